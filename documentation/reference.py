@@ -40,7 +40,7 @@ _ASKED = re.compile(r'environ(?:\.get\(|\[)"([A-Z_]+)"|"([A-Z_]+)" (?:not )?in o
 _SOURCES = ("miniraft", "etcdctl_py")
 
 
-class Undescribed(Exception):  # noqa: N818
+class Undescribed(Exception):
     """Something has no description."""
 
 

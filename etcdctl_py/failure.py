@@ -47,7 +47,7 @@ class CommandError(Exception):
         return [*([f"Error: {self.message}"] if self.message else []), *(f"  {note}" for note in self.notes)]
 
 
-class SilentExit(Exception):  # noqa: N818 (an exit, not an error: everything has been printed)
+class SilentExit(Exception):
     """Ends the command with an exit code and prints nothing more."""
 
     def __init__(self, code: int) -> None:
@@ -66,47 +66,47 @@ _TIMED_OUT = (
     "See which members are up with: etcdctl-py endpoint status -w table, on all endpoints",
 )
 _ADVICE = {
-    errors.NO_SPACE.message: (
+    errors.NoSpace.message: (
         "The store has reached its quota, and writes are refused until space is freed. Three steps:",
         "  1. etcdctl-py compaction <revision>   (the revision from 'endpoint status -w fields')",
         "  2. etcdctl-py defrag --cluster        (returns the freed space)",
         "  3. etcdctl-py alarm disarm            (allows writes again)",
     ),
-    errors.NO_LEADER.message: (
+    errors.NoLeader.message: (
         "The member is up but has no leader: most members are down or cannot reach each other.",
         "Start the missing members; see which are up with: etcdctl-py endpoint status (all endpoints)",
     ),
-    errors.TIMED_OUT.message: _TIMED_OUT,
-    errors.TIMED_OUT_LEADER_FAILURE.message: _TIMED_OUT,
-    errors.TIMED_OUT_CONNECTION_LOST.message: _TIMED_OUT,
-    errors.USER_NAME_EMPTY.message: (
+    errors.TimedOut.message: _TIMED_OUT,
+    errors.TimedOutLeaderFailure.message: _TIMED_OUT,
+    errors.TimedOutConnectionLost.message: _TIMED_OUT,
+    errors.UserNameEmpty.message: (
         "Authentication is on: log in with --user name:password or a client certificate.",
     ),
-    errors.PERMISSION_DENIED.message: (
+    errors.PermissionDenied.message: (
         "The user's roles do not allow this. To see them: etcdctl-py user get <name> --detail",
     ),
-    errors.AUTH_FAILED.message: ("Check --user and the password; user names are case-sensitive.",),
-    errors.COMPACTED.message: (
+    errors.AuthFailed.message: ("Check --user and the password; user names are case-sensitive.",),
+    errors.Compacted.message: (
         "The history before that revision was discarded. Leave out --rev to read the current state.",
     ),
-    errors.REQUEST_TOO_LARGE.message: ("The member's limit is its --max-request-bytes (default: 1.5 MiB).",),
-    errors.TOO_MANY_OPERATIONS.message: (
+    errors.RequestTooLarge.message: ("The member's limit is its --max-request-bytes (default: 1.5 MiB).",),
+    errors.TooManyOperations.message: (
         "The member's limit is its --max-txn-ops (default: 128). Split the transaction.",
     ),
-    errors.NOT_LEADER.message: (
+    errors.NotLeader.message: (
         "Send it to the leader, which is shown by: etcdctl-py endpoint status --cluster -w table",
     ),
-    errors.LEARNER_UNSUPPORTED.message: ("This endpoint is a learner. Add a voting member to --endpoints.",),
-    errors.UNHEALTHY_CLUSTER.message: (
+    errors.LearnerUnsupported.message: ("This endpoint is a learner. Add a voting member to --endpoints.",),
+    errors.UnhealthyCluster.message: (
         "After this change, the members that are up would no longer be a majority.",
         "Restore the other members first. See their state with: etcdctl-py endpoint health --cluster",
     ),
-    errors.NOT_ENOUGH_STARTED.message: (
+    errors.NotEnoughStarted.message: (
         "After this change, the started members would no longer be a majority.",
         "Start the members that 'etcdctl-py member list' shows as unstarted, or remove them first.",
     ),
-    errors.ROOT_USER_MISSING.message: ("Create it first: etcdctl-py user add root",),
-    errors.CORRUPT_CLUSTER.message: (
+    errors.RootUserMissing.message: ("Create it first: etcdctl-py user add root",),
+    errors.CorruptCluster.message: (
         "A member's data differs from the others'. Compare them with: etcdctl-py endpoint hashkv --cluster",
     ),
 }
@@ -125,5 +125,5 @@ def server_error(error: EtcdError) -> CommandError:
         message = f"rpc error: code = {name} desc = {message}"
     # etcdctl logs in while connecting, and has an exit code for failed connections.
     return CommandError(
-        message, ExitCode.BAD_CONNECTION if message == errors.AUTH_FAILED.message else ExitCode.ERROR, notes
+        message, ExitCode.BAD_CONNECTION if message == errors.AuthFailed.message else ExitCode.ERROR, notes
     )

@@ -2,8 +2,8 @@
 
 Official clients match on the message, so the texts are part of the interface. Each error is a class:
 
-    raise NOT_LEADER
-    except NOT_LEADER:
+    raise NotLeader
+    except NotLeader:
 """
 
 from __future__ import annotations
@@ -61,20 +61,17 @@ class EtcdError(Exception):
         return f"EtcdError({self.code.name}, {self.message!r})"
 
 
-class KnownError(EtcdError):
-    """An error whose code and message are always the same."""
-
-    def __init__(self) -> None:
-        super().__init__(self.code, self.message)
-
-
 _KNOWN: dict[tuple[int, str], type[KnownError]] = {}
 
 
-def known_error(code: Code, message: str) -> type[KnownError]:
-    """Defines the class of an error that is always the same."""
-    kind = type("EtcdError", (KnownError,), {"code": code, "message": message})
-    return _KNOWN.setdefault((code, message), kind)
+class KnownError(EtcdError):
+    """An error whose code and message are always the same: its subclass sets them."""
+
+    def __init_subclass__(cls) -> None:
+        _KNOWN[cls.code, cls.message] = cls
+
+    def __init__(self) -> None:
+        super().__init__(self.code, self.message)
 
 
 def error_from(code: int, message: str) -> EtcdError:
@@ -83,110 +80,352 @@ def error_from(code: int, message: str) -> EtcdError:
     return kind() if kind is not None else EtcdError(Code(code), message)
 
 
-# Requests
-EMPTY_KEY = known_error(Code.INVALID_ARGUMENT, "etcdserver: key is not provided")
-KEY_NOT_FOUND = known_error(Code.INVALID_ARGUMENT, "etcdserver: key not found")
-VALUE_PROVIDED = known_error(Code.INVALID_ARGUMENT, "etcdserver: value is provided")
-LEASE_PROVIDED = known_error(Code.INVALID_ARGUMENT, "etcdserver: lease is provided")
-TOO_MANY_OPERATIONS = known_error(Code.INVALID_ARGUMENT, "etcdserver: too many operations in txn request")
-DUPLICATE_KEY = known_error(Code.INVALID_ARGUMENT, "etcdserver: duplicate key given in txn request")
-INVALID_SORT_OPTION = known_error(Code.INVALID_ARGUMENT, "etcdserver: invalid sort option")
-INVALID_CLIENT_API_VERSION = known_error(Code.INVALID_ARGUMENT, "etcdserver: invalid client api version")
-REQUEST_TOO_LARGE = known_error(Code.INVALID_ARGUMENT, "etcdserver: request is too large")
+# Requests -----------------------------------------------------------------------------------------
+class EmptyKey(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: key is not provided"
 
-# Keyspace
-COMPACTED = known_error(Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted")
-FUTURE_REVISION = known_error(Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision is a future revision")
-NO_SPACE = known_error(Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded")
 
-# Leases
-LEASE_NOT_FOUND = known_error(Code.NOT_FOUND, "etcdserver: requested lease not found")
-LEASE_EXISTS = known_error(Code.FAILED_PRECONDITION, "etcdserver: lease already exists")
-LEASE_TTL_TOO_LARGE = known_error(Code.OUT_OF_RANGE, "etcdserver: too large lease TTL")
-NOT_PRIMARY_LESSOR = known_error(Code.UNKNOWN, "not a primary lessor")
+class KeyNotFound(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: key not found"
 
-# Locks and elections
-LOCK_SESSION_EXPIRED = known_error(Code.UNKNOWN, "mutex: session is expired")
-ELECTION_NOT_LEADER = known_error(Code.UNKNOWN, "election: not leader")
-ELECTION_NO_LEADER = known_error(Code.UNKNOWN, "election: no leader")
-LEADER_KEY_MISSING = known_error(Code.UNKNOWN, '"leader" field must be provided')
 
-# Members
-MEMBER_NOT_FOUND = known_error(Code.NOT_FOUND, "etcdserver: member not found")
-MEMBER_ID_EXISTS = known_error(Code.FAILED_PRECONDITION, "etcdserver: member ID already exist")
-PEER_URLS_EXIST = known_error(Code.FAILED_PRECONDITION, "etcdserver: Peer URLs already exists")
-LEARNERS_ONLY_PROMOTED = known_error(
-    Code.FAILED_PRECONDITION, "etcdserver: can only promote a learner member"
-)
-TOO_MANY_LEARNERS = known_error(Code.FAILED_PRECONDITION, "etcdserver: too many learner members in cluster")
-NOT_LEADER = known_error(Code.FAILED_PRECONDITION, "etcdserver: not leader")
-MEMBER_URLS_INVALID = known_error(Code.INVALID_ARGUMENT, "etcdserver: given member URLs are invalid")
-LEARNER_NOT_READY = known_error(
-    Code.FAILED_PRECONDITION, "etcdserver: can only promote a learner member which is in sync with leader"
-)
-NOT_ENOUGH_STARTED = known_error(  # not FAILED_PRECONDITION: etcd forgot to map it
-    Code.UNKNOWN, "etcdserver: re-configuration failed due to not enough started members"
-)
-UNHEALTHY_CLUSTER = known_error(Code.UNAVAILABLE, "etcdserver: unhealthy cluster")
-BAD_LEADER_TRANSFEREE = known_error(Code.FAILED_PRECONDITION, "etcdserver: bad leader transferee")
-NOT_CAPABLE = known_error(Code.FAILED_PRECONDITION, "etcdserver: not capable")
-LEARNER_UNSUPPORTED = known_error(Code.FAILED_PRECONDITION, "etcdserver: rpc not supported for learner")
+class ValueProvided(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: value is provided"
 
-# Availability
-NO_LEADER = known_error(Code.UNAVAILABLE, "etcdserver: no leader")
-LEADER_CHANGED = known_error(Code.UNAVAILABLE, "etcdserver: leader changed")
-SERVER_STOPPED = known_error(Code.UNAVAILABLE, "etcdserver: server stopped")
-TIMED_OUT = known_error(Code.UNAVAILABLE, "etcdserver: request timed out")
-TIMED_OUT_LEADER_FAILURE = known_error(
-    Code.UNAVAILABLE, "etcdserver: request timed out, possibly due to previous leader failure"
-)
-TIMED_OUT_CONNECTION_LOST = known_error(
-    Code.UNAVAILABLE, "etcdserver: request timed out, possibly due to connection lost"
-)
-TRANSFER_TIMED_OUT = known_error(Code.UNKNOWN, "etcdserver: request timed out, leader transfer took too long")
-TOO_MANY_REQUESTS = known_error(Code.UNKNOWN, "etcdserver: too many requests")
-CORRUPT_CLUSTER = known_error(Code.DATA_LOSS, "etcdserver: corrupt cluster")
-DEADLINE_EXCEEDED = known_error(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
 
-# Downgrade
-DOWNGRADE_VERSION_FORMAT = known_error(
-    Code.INVALID_ARGUMENT, "etcdserver: wrong downgrade target version format"
-)
-DOWNGRADE_VERSION_INVALID = known_error(Code.INVALID_ARGUMENT, "etcdserver: invalid downgrade target version")
-CLUSTER_VERSION_UNKNOWN = known_error(
-    Code.FAILED_PRECONDITION, "etcdserver: cluster version not found during downgrade"
-)
-NO_OLDER_VERSION = known_error(  # not in etcd, which would start the downgrade here
-    Code.FAILED_PRECONDITION,
-    "etcdserver: this server has no older version to go back to: save a snapshot and restore it with "
-    "the etcdutl of the etcd version you want",
-)
-UNKNOWN_METHOD = known_error(Code.UNKNOWN, "etcdserver: unknown method")
+class LeaseProvided(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: lease is provided"
 
-# Authentication
-USER_NAME_EMPTY = known_error(Code.INVALID_ARGUMENT, "etcdserver: user name is empty")
-ROLE_NAME_EMPTY = known_error(Code.INVALID_ARGUMENT, "etcdserver: role name is empty")
-AUTH_FAILED = known_error(
-    Code.INVALID_ARGUMENT, "etcdserver: authentication failed, invalid user ID or password"
-)
-PERMISSION_NOT_GIVEN = known_error(Code.INVALID_ARGUMENT, "etcdserver: permission not given")
-INVALID_AUTH_MANAGEMENT = known_error(Code.INVALID_ARGUMENT, "etcdserver: invalid auth management")
-AUTH_REVISION_OLD = known_error(Code.INVALID_ARGUMENT, "etcdserver: revision of auth store is old")
-PERMISSION_DENIED = known_error(Code.PERMISSION_DENIED, "etcdserver: permission denied")
-ROOT_USER_MISSING = known_error(Code.FAILED_PRECONDITION, "etcdserver: root user does not exist")
-ROOT_ROLE_NOT_GRANTED = known_error(Code.FAILED_PRECONDITION, "etcdserver: root user does not have root role")
-USER_EXISTS = known_error(Code.FAILED_PRECONDITION, "etcdserver: user name already exists")
-USER_NOT_FOUND = known_error(Code.FAILED_PRECONDITION, "etcdserver: user name not found")
-ROLE_EXISTS = known_error(Code.FAILED_PRECONDITION, "etcdserver: role name already exists")
-ROLE_NOT_FOUND = known_error(Code.FAILED_PRECONDITION, "etcdserver: role name not found")
-ROLE_NOT_GRANTED = known_error(Code.FAILED_PRECONDITION, "etcdserver: role is not granted to the user")
-PERMISSION_NOT_GRANTED = known_error(
-    Code.FAILED_PRECONDITION, "etcdserver: permission is not granted to the role"
-)
-AUTH_NOT_ENABLED = known_error(Code.FAILED_PRECONDITION, "etcdserver: authentication is not enabled")
-INVALID_AUTH_TOKEN = known_error(Code.UNAUTHENTICATED, "etcdserver: invalid auth token")
-NO_PASSWORD_USER = known_error(
-    Code.UNKNOWN, "auth: authentication failed, password was given for no password user"
-)
-VERIFY_ONLY_KEY = known_error(Code.UNKNOWN, "auth: token signing attempted with verify-only key")
-PASSWORD_TOO_LONG = known_error(Code.UNKNOWN, "bcrypt: password length exceeds 72 bytes")
+
+class TooManyOperations(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: too many operations in txn request"
+
+
+class DuplicateKey(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: duplicate key given in txn request"
+
+
+class InvalidSortOption(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: invalid sort option"
+
+
+class InvalidClientApiVersion(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: invalid client api version"
+
+
+class RequestTooLarge(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: request is too large"
+
+
+# Keyspace -----------------------------------------------------------------------------------------
+class Compacted(KnownError):
+    code = Code.OUT_OF_RANGE
+    message = "etcdserver: mvcc: required revision has been compacted"
+
+
+class FutureRevision(KnownError):
+    code = Code.OUT_OF_RANGE
+    message = "etcdserver: mvcc: required revision is a future revision"
+
+
+class NoSpace(KnownError):
+    code = Code.RESOURCE_EXHAUSTED
+    message = "etcdserver: mvcc: database space exceeded"
+
+
+# Leases -------------------------------------------------------------------------------------------
+class LeaseNotFound(KnownError):
+    code = Code.NOT_FOUND
+    message = "etcdserver: requested lease not found"
+
+
+class LeaseExists(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: lease already exists"
+
+
+class LeaseTtlTooLarge(KnownError):
+    code = Code.OUT_OF_RANGE
+    message = "etcdserver: too large lease TTL"
+
+
+class NotPrimaryLessor(KnownError):
+    code = Code.UNKNOWN
+    message = "not a primary lessor"
+
+
+# Locks and elections ------------------------------------------------------------------------------
+class LockSessionExpired(KnownError):
+    code = Code.UNKNOWN
+    message = "mutex: session is expired"
+
+
+class ElectionNotLeader(KnownError):
+    code = Code.UNKNOWN
+    message = "election: not leader"
+
+
+class ElectionNoLeader(KnownError):
+    code = Code.UNKNOWN
+    message = "election: no leader"
+
+
+class LeaderKeyMissing(KnownError):
+    code = Code.UNKNOWN
+    message = '"leader" field must be provided'
+
+
+# Members ------------------------------------------------------------------------------------------
+class MemberNotFound(KnownError):
+    code = Code.NOT_FOUND
+    message = "etcdserver: member not found"
+
+
+class MemberIdExists(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: member ID already exist"
+
+
+class PeerUrlsExist(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: Peer URLs already exists"
+
+
+class LearnersOnlyPromoted(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: can only promote a learner member"
+
+
+class TooManyLearners(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: too many learner members in cluster"
+
+
+class NotLeader(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: not leader"
+
+
+class MemberUrlsInvalid(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: given member URLs are invalid"
+
+
+class LearnerNotReady(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: can only promote a learner member which is in sync with leader"
+
+
+class NotEnoughStarted(KnownError):  # not FAILED_PRECONDITION: etcd forgot to map it
+    code = Code.UNKNOWN
+    message = "etcdserver: re-configuration failed due to not enough started members"
+
+
+class UnhealthyCluster(KnownError):
+    code = Code.UNAVAILABLE
+    message = "etcdserver: unhealthy cluster"
+
+
+class BadLeaderTransferee(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: bad leader transferee"
+
+
+class NotCapable(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: not capable"
+
+
+class LearnerUnsupported(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: rpc not supported for learner"
+
+
+# Availability -------------------------------------------------------------------------------------
+class NoLeader(KnownError):
+    code = Code.UNAVAILABLE
+    message = "etcdserver: no leader"
+
+
+class LeaderReplaced(KnownError):
+    code = Code.UNAVAILABLE
+    message = "etcdserver: leader changed"
+
+
+class ServerStopped(KnownError):
+    code = Code.UNAVAILABLE
+    message = "etcdserver: server stopped"
+
+
+class TimedOut(KnownError):
+    code = Code.UNAVAILABLE
+    message = "etcdserver: request timed out"
+
+
+class TimedOutLeaderFailure(KnownError):
+    code = Code.UNAVAILABLE
+    message = "etcdserver: request timed out, possibly due to previous leader failure"
+
+
+class TimedOutConnectionLost(KnownError):
+    code = Code.UNAVAILABLE
+    message = "etcdserver: request timed out, possibly due to connection lost"
+
+
+class TransferTimedOut(KnownError):
+    code = Code.UNKNOWN
+    message = "etcdserver: request timed out, leader transfer took too long"
+
+
+class TooManyRequests(KnownError):
+    code = Code.UNKNOWN
+    message = "etcdserver: too many requests"
+
+
+class CorruptCluster(KnownError):
+    code = Code.DATA_LOSS
+    message = "etcdserver: corrupt cluster"
+
+
+class DeadlineExceeded(KnownError):
+    code = Code.DEADLINE_EXCEEDED
+    message = "context deadline exceeded"
+
+
+# Downgrade ----------------------------------------------------------------------------------------
+class DowngradeVersionFormat(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: wrong downgrade target version format"
+
+
+class DowngradeVersionInvalid(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: invalid downgrade target version"
+
+
+class ClusterVersionUnknown(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: cluster version not found during downgrade"
+
+
+class NoOlderVersion(KnownError):  # not in etcd, which would start the downgrade here
+    code = Code.FAILED_PRECONDITION
+    message = (
+        "etcdserver: this server has no older version to go back to: save a snapshot and restore it with "
+        "the etcdutl of the etcd version you want"
+    )
+
+
+class UnknownMethod(KnownError):
+    code = Code.UNKNOWN
+    message = "etcdserver: unknown method"
+
+
+# Authentication -----------------------------------------------------------------------------------
+class UserNameEmpty(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: user name is empty"
+
+
+class RoleNameEmpty(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: role name is empty"
+
+
+class AuthFailed(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: authentication failed, invalid user ID or password"
+
+
+class PermissionNotGiven(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: permission not given"
+
+
+class InvalidAuthManagement(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: invalid auth management"
+
+
+class AuthRevisionOld(KnownError):
+    code = Code.INVALID_ARGUMENT
+    message = "etcdserver: revision of auth store is old"
+
+
+class PermissionDenied(KnownError):
+    code = Code.PERMISSION_DENIED
+    message = "etcdserver: permission denied"
+
+
+class RootUserMissing(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: root user does not exist"
+
+
+class RootRoleNotGranted(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: root user does not have root role"
+
+
+class UserExists(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: user name already exists"
+
+
+class UserNotFound(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: user name not found"
+
+
+class RoleExists(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: role name already exists"
+
+
+class RoleNotFound(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: role name not found"
+
+
+class RoleNotGranted(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: role is not granted to the user"
+
+
+class PermissionNotGranted(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: permission is not granted to the role"
+
+
+class AuthNotEnabled(KnownError):
+    code = Code.FAILED_PRECONDITION
+    message = "etcdserver: authentication is not enabled"
+
+
+class InvalidAuthToken(KnownError):
+    code = Code.UNAUTHENTICATED
+    message = "etcdserver: invalid auth token"
+
+
+class NoPasswordUser(KnownError):
+    code = Code.UNKNOWN
+    message = "auth: authentication failed, password was given for no password user"
+
+
+class VerifyOnlyKey(KnownError):
+    code = Code.UNKNOWN
+    message = "auth: token signing attempted with verify-only key"
+
+
+class PasswordTooLong(KnownError):
+    code = Code.UNKNOWN
+    message = "bcrypt: password length exceeds 72 bytes"

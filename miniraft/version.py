@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.errors import CLUSTER_VERSION_UNKNOWN, DOWNGRADE_VERSION_FORMAT, DOWNGRADE_VERSION_INVALID
+from miniraft.errors import ClusterVersionUnknown, DowngradeVersionFormat, DowngradeVersionInvalid
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -48,15 +48,15 @@ def lowest_version(versions: Iterable[str]) -> str:
 def check_downgrade(target: str, cluster_version: str) -> None:
     """Checks that a downgrade target is exactly one minor version below the cluster's.
 
-    Raises DOWNGRADE_VERSION_FORMAT, CLUSTER_VERSION_UNKNOWN or DOWNGRADE_VERSION_INVALID,
+    Raises DowngradeVersionFormat, ClusterVersionUnknown or DowngradeVersionInvalid,
     checked in this order as in etcd.
     """
     try:
         wanted = parse_version(target)
     except ValueError:
-        raise DOWNGRADE_VERSION_FORMAT from None
+        raise DowngradeVersionFormat from None
     if not cluster_version:
-        raise CLUSTER_VERSION_UNKNOWN
+        raise ClusterVersionUnknown
     current = parse_version(cluster_version)
     if wanted != Version(current.major, current.minor - 1):
-        raise DOWNGRADE_VERSION_INVALID
+        raise DowngradeVersionInvalid

@@ -12,7 +12,7 @@ from etcdctl_py.flags import number, switch
 from etcdctl_py.output import go_bool, name_of, plain, unsupported
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
-from miniraft.errors import PERMISSION_DENIED
+from miniraft.errors import PermissionDenied
 from miniraft.gotext import NumberError, format_duration, humanize_bytes, parse_uint
 
 if TYPE_CHECKING:
@@ -109,7 +109,7 @@ def _read_health_key(member: Cluster, request: pb.RangeRequest) -> str:
     try:
         member.send(rpcs.RANGE, request)
     except CommandError as error:
-        if error.message != PERMISSION_DENIED.message:
+        if error.message != PermissionDenied.message:
             raise
     try:
         alarms = member.send(rpcs.ALARM, pb.AlarmRequest(action="GET")).alarms

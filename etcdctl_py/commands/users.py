@@ -43,7 +43,7 @@ def enable(call: Invocation) -> None:
     try:
         call.send(rpcs.AUTH_ENABLE, pb.AuthEnableRequest())
     except CommandError as error:
-        if error.message != errors.ROOT_ROLE_NOT_GRANTED.message:
+        if error.message != errors.RootRoleNotGranted.message:
             raise
         _make_root(call)
         call.send(rpcs.AUTH_ENABLE, pb.AuthEnableRequest())
@@ -55,7 +55,7 @@ def _make_root(call: Invocation) -> None:
     try:
         call.send(rpcs.ROLE_ADD, pb.AuthRoleAddRequest(name="root"))
     except CommandError as error:
-        if error.message != errors.ROLE_EXISTS.message:
+        if error.message != errors.RoleExists.message:
             raise
     call.send(rpcs.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user="root", role="root"))
 

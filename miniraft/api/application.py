@@ -17,7 +17,7 @@ from miniraft.api.grpc import GrpcStreamCall, GrpcUnaryCall
 from miniraft.api.operations import OPERATIONS
 from miniraft.api.pages import NOT_FOUND, Information, Monitoring, Response
 from miniraft.http.exchange import Receiver
-from miniraft.http.grpc import UnknownMethod, is_grpc
+from miniraft.http.grpc import UnknownMethodCall, is_grpc
 from miniraft.http.http2 import Http2Exchange
 from miniraft.tasks import Cancelled, Task
 
@@ -97,7 +97,7 @@ class ClientApi:
 
     def _open_other(self, connection: Http2Connection, stream_id: int, head: RequestHead) -> Http2Stream:
         if self._serves_grpc and is_grpc(head.header(b"content-type")):
-            return UnknownMethod(connection, stream_id, head)
+            return UnknownMethodCall(connection, stream_id, head)
         exchange = Http2Exchange(connection, stream_id, head)
         if head.path in self.context.endpoints:
             exchange.respond(415, (PLAIN_TEXT,), _NOT_GRPC if self._serves_grpc else _NO_GRPC)

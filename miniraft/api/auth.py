@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.operation import replicated, unary
 from miniraft.errors import (
-    AUTH_FAILED,
-    AUTH_NOT_ENABLED,
-    AUTH_REVISION_OLD,
-    NO_PASSWORD_USER,
+    AuthFailed,
+    AuthNotEnabled,
+    AuthRevisionOld,
+    NoPasswordUser,
 )
 from miniraft.member.auth.users import Caller
 from miniraft.member.commands import Command, RequestKind
@@ -34,7 +34,7 @@ _LOGIN_ATTEMPTS = 10
 # Login ----------------------------------------------------------------------------------------
 @unary(_AUTH + "AuthStatus", json="auth/status")
 async def status(call: Call, _request: rpc.AuthStatusRequest) -> rpc.AuthStatusResponse:
-    """Returns whether authentication is enabled. Raises INVALID_AUTH_TOKEN."""
+    """Returns whether authentication is enabled. Raises InvalidAuthToken."""
     await call.caller()  # no token is required, but an invalid one is rejected
     await call.service.read_index()
     authorization = call.service.authorization
@@ -52,22 +52,22 @@ async def authenticate(call: Call, request: rpc.AuthenticateRequest) -> rpc.Auth
         token = await _new_token(call, caller)
         if token is not None:
             return rpc.AuthenticateResponse(header=call.header(), token=token)
-    raise AUTH_REVISION_OLD
+    raise AuthRevisionOld
 
 
 async def _check_password(call: Call, name: str, password: str) -> Caller:
     """Returns the user with the auth revision at which the password was checked."""
     authorization = call.service.authorization
     if not authorization.enabled:
-        raise AUTH_NOT_ENABLED
+        raise AuthNotEnabled
     caller = Caller(name, authorization.users.revision)
     user = authorization.users.user(name)
     if user is None:
-        raise AUTH_FAILED
+        raise AuthFailed
     if user.options.no_password:
-        raise NO_PASSWORD_USER
+        raise NoPasswordUser
     if not await call.service.credentials.is_password(password, user.password):
-        raise AUTH_FAILED
+        raise AuthFailed
     return caller
 
 
@@ -81,7 +81,7 @@ async def _new_token(call: Call, caller: Caller) -> str | None:
     header = ProposalHeader(username=caller.username, auth_revision=caller.auth_revision)
     try:
         return await service.propose(RequestKind.AUTHENTICATE, request, header.SerializeToString())
-    except AUTH_REVISION_OLD:
+    except AuthRevisionOld:
         return None
 
 
@@ -112,11 +112,11 @@ async def _hash(call: Call, password: str) -> str:
 
 
 def _decode_hash(text: str) -> bytes:
-    """Decodes a bcrypt hash from a log entry. Raises NO_PASSWORD_USER if it is not valid base64."""
+    """Decodes a bcrypt hash from a log entry. Raises NoPasswordUser if it is not valid base64."""
     try:
         return base64.b64decode(text, validate=True)
     except binascii.Error:
-        raise NO_PASSWORD_USER from None
+        raise NoPasswordUser from None
 
 
 async def _serve_user_add(call: Call, request: rpc.AuthUserAddRequest) -> bytes:

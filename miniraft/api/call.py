@@ -19,14 +19,14 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 from google.protobuf.message import DecodeError
 
 from miniraft.errors import (
-    INVALID_CLIENT_API_VERSION,
-    LEARNER_UNSUPPORTED,
-    NO_LEADER,
-    NO_SPACE,
-    SERVER_STOPPED,
     Code,
     EtcdError,
-    known_error,
+    InvalidClientApiVersion,
+    KnownError,
+    LearnerUnsupported,
+    NoLeader,
+    NoSpace,
+    ServerStopped,
 )
 from miniraft.http.grpc import parse_timeout_ms
 from miniraft.member.alarms import NOSPACE, alarm_request
@@ -48,8 +48,13 @@ if TYPE_CHECKING:
 _log = logging.getLogger("miniraft.api")
 
 _OK: Final = Code.OK  # in Python 3.11, accessing the enum member takes ten times as long
-# Ends a call whose client has disconnected. It is counted, but no response is sent.
-CLIENT_GONE = known_error(Code.CANCELLED, "the client has disconnected")
+
+
+class ClientGone(KnownError):
+    """Ends a call whose client has disconnected. It is counted, but no response is sent."""
+
+    code = Code.CANCELLED
+    message = "the client has disconnected"
 
 
 class Route:
@@ -108,7 +113,7 @@ class Call:
     async def propose(self, kind: Kind[Any, Result], request: bytes) -> Result:
         """Replicates a request on behalf of the caller; returns the result of its command.
 
-        Raises what `Service.propose` fails with. As in etcd, NO_SPACE is raised once the alarm is active.
+        Raises what `Service.propose` fails with. As in etcd, NoSpace is raised once the alarm is active.
         """
         service = self.context.service
         header = await self.proposal_header() if service.authorization.enabled else b""
@@ -118,13 +123,13 @@ class Call:
         except Cancelled:
             service.member.writes.withdraw(proposed)
             raise
-        except NO_SPACE:
+        except NoSpace:
             if not service.member.alarms.has(NOSPACE):
                 await self._raise_alarm()
             raise
 
     async def require_space(self, cost: Callable[[Any], int], request: Message) -> None:
-        """Raises NO_SPACE if the request would exceed the quota, after raising the alarm of the same name.
+        """Raises NoSpace if the request would exceed the quota, after raising the alarm of the same name.
 
         `cost` returns the number of bytes that the request counts; it is called only near the quota.
         """
@@ -135,18 +140,18 @@ class Call:
         if cost_bytes and not service.has_space_for(cost_bytes):
             if not service.member.alarms.is_raised(service.member.member_id, NOSPACE):
                 await self._raise_alarm()
-            raise NO_SPACE
+            raise NoSpace
 
     async def _raise_alarm(self) -> None:
         service = self.context.service
-        with contextlib.suppress(EtcdError):  # the client gets NO_SPACE in any case
+        with contextlib.suppress(EtcdError):  # the client gets NoSpace in any case
             await service.propose(RequestKind.ALARM, alarm_request(service.member.member_id, NOSPACE))
 
     # Authentication and authorization. While authentication is off, all checks pass. -----------
     async def caller(self) -> Caller:
         """Returns the user identified by the token, else by the client certificate, else ANONYMOUS.
 
-        May wait for a token that this member does not know yet. Raises INVALID_AUTH_TOKEN.
+        May wait for a token that this member does not know yet. Raises InvalidAuthToken.
         """
         service = self.context.service
         if not service.authorization.enabled:
@@ -173,19 +178,19 @@ class Call:
         return header.SerializeToString()
 
     async def require_user(self) -> None:
-        """Allows any authenticated user. Raises INVALID_AUTH_TOKEN, USER_NAME_EMPTY."""
+        """Allows any authenticated user. Raises InvalidAuthToken, UserNameEmpty."""
         authorization = self.context.service.authorization
         if authorization.enabled:
             authorization.check_user(await self.caller())
 
     async def require_root(self) -> None:
-        """Allows users with the role root. Raises INVALID_AUTH_TOKEN, and what `check_root` raises."""
+        """Allows users with the role root. Raises InvalidAuthToken, and what `check_root` raises."""
         authorization = self.context.service.authorization
         if authorization.enabled:
             authorization.check_root(await self.caller())
 
     async def require_read(self, key: bytes, range_end: bytes = b"") -> None:
-        """Allows users who may read the whole range. Raises INVALID_AUTH_TOKEN, and as `check_read` does."""
+        """Allows users who may read the whole range. Raises InvalidAuthToken, and as `check_read` does."""
         authorization = self.context.service.authorization
         if authorization.enabled:
             authorization.check_read(await self.caller(), key, range_end)
@@ -198,7 +203,7 @@ class Call:
     def admit(self) -> None:
         """Counts the call and checks, in etcd's order, whether it may start.
 
-        Raises LEARNER_UNSUPPORTED, INVALID_CLIENT_API_VERSION, NO_LEADER, SERVER_STOPPED;
+        Raises LearnerUnsupported, InvalidClientApiVersion, NoLeader, ServerStopped;
         INVALID_ARGUMENT for a malformed timeout.
         """
         route = self.route
@@ -209,14 +214,14 @@ class Call:
         if self.timeout is not None:
             parse_timeout_ms(self.timeout)
         if not endpoint.operation.on_learner and context.service.member.is_learner:
-            raise LEARNER_UNSUPPORTED
+            raise LearnerUnsupported
         if route.version_counts is None:
-            raise INVALID_CLIENT_API_VERSION
+            raise InvalidClientApiVersion
         route.version_counts[not endpoint.is_unary] += 1
         if route.needs_leader and not context.service.member.raft.leader:
-            raise NO_LEADER
+            raise NoLeader
         if context.is_stopping and endpoint.operation.is_long:
-            raise SERVER_STOPPED
+            raise ServerStopped
 
     def end(self, reason: EtcdError) -> None:
         """Ends a call with an error: now if it is waiting, else as soon as it has to wait."""
@@ -247,7 +252,7 @@ class Call:
             error = self.end_reason
         told = client_error(endpoint, error)
         endpoint.ended(told.code, self)
-        if not isinstance(told, CLIENT_GONE):
+        if not isinstance(told, ClientGone):
             self.refuse(told)
 
 
@@ -493,7 +498,7 @@ def client_error(endpoint: Endpoint, error: BaseException) -> EtcdError:
     if isinstance(error, EtcdError):
         return error
     if isinstance(error, OSError):  # from the store, which logs it: the member is about to stop
-        return SERVER_STOPPED()
+        return ServerStopped()
     _log.error("unexpected error in %s", endpoint.operation.path, exc_info=error)
     return EtcdError(Code.UNKNOWN, "unexpected error in the server: its log has the details")
 

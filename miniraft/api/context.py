@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from miniraft.api.renewals import SharedRenewals
 from miniraft.api.responses import HeaderWriter, WatchResponses
-from miniraft.errors import DEADLINE_EXCEEDED, NO_LEADER, SERVER_STOPPED, Code
+from miniraft.errors import Code, DeadlineExceeded, NoLeader, ServerStopped
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -99,7 +99,7 @@ class Deadlines:
 
     def _end(self, due_ms: int) -> None:
         for call in list(self._due.pop(due_ms)):
-            call.end(DEADLINE_EXCEEDED())
+            call.end(DeadlineExceeded())
 
 
 class Context:
@@ -154,17 +154,17 @@ class Context:
             )
 
     def stop(self) -> None:
-        """Ends long-running calls, such as streams, with SERVER_STOPPED, and refuses new ones."""
+        """Ends long-running calls, such as streams, with ServerStopped, and refuses new ones."""
         self.is_stopping = True
         for call in list(self.waiting):
             if call.route.endpoint.operation.is_long:
-                call.end(SERVER_STOPPED())
+                call.end(ServerStopped())
 
     def _leader_lost(self) -> None:
         """Ends the streams of clients that require a leader, so that they reconnect to another member."""
         for call in list(self.waiting):
             if call.route.needs_leader and not call.route.endpoint.is_unary:
-                call.end(NO_LEADER())
+                call.end(NoLeader())
 
     # Clients by version -----------------------------------------------------------------------
     def count_version(self, version: bytes | None) -> list[int] | None:

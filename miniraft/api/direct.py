@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.api.call import CLIENT_GONE, Call, Route, StreamCall, UnaryCall
+from miniraft.api.call import Call, ClientGone, Route, StreamCall, UnaryCall
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -30,7 +30,7 @@ class _DirectCall(Call):
 
     def cancel(self) -> None:
         """Cancels the call. No callback is called afterwards."""
-        self.end(CLIENT_GONE())
+        self.end(ClientGone())
 
 
 class DirectUnaryCall(_DirectCall, UnaryCall):

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.key_queue import KeyQueue, errors_as_unknown
 from miniraft.api.operation import stream, unary
-from miniraft.errors import ELECTION_NO_LEADER, ELECTION_NOT_LEADER, LEADER_KEY_MISSING
+from miniraft.errors import ElectionNoLeader, ElectionNotLeader, LeaderKeyMissing
 from miniraft.pb.election_pb2 import (
     CampaignRequest,
     CampaignResponse,
@@ -42,7 +42,7 @@ async def campaign(call: Call, request: CampaignRequest) -> CampaignResponse:
                 await queue.set_value(place.key, place.create_revision, lease_id, request.value)
             revision = await queue.wait_for_turn(place)
         if revision is None:
-            raise ELECTION_NOT_LEADER
+            raise ElectionNotLeader
     leader = LeaderKey(name=request.name, key=place.key, rev=place.create_revision, lease=lease_id)
     return CampaignResponse(header=call.header(place.revision), leader=leader)
 
@@ -51,7 +51,7 @@ async def campaign(call: Call, request: CampaignRequest) -> CampaignResponse:
 async def proclaim(call: Call, request: ProclaimRequest) -> ProclaimResponse:
     """Changes the leader's value."""
     if not request.HasField("leader"):
-        raise LEADER_KEY_MISSING
+        raise LeaderKeyMissing
     leader = request.leader
     queue = KeyQueue(call, leader.name)
     with errors_as_unknown():
@@ -64,7 +64,7 @@ async def proclaim(call: Call, request: ProclaimRequest) -> ProclaimResponse:
 async def resign(call: Call, request: ResignRequest) -> ResignResponse:
     """Gives up leadership. Succeeds even if it has already been lost."""
     if not request.HasField("leader"):
-        raise LEADER_KEY_MISSING
+        raise LeaderKeyMissing
     leader = request.leader
     with errors_as_unknown():
         result = await KeyQueue(call, leader.name).give_up(leader.key, leader.rev)
@@ -78,7 +78,7 @@ async def leader(call: Call, request: LeaderRequest) -> LeaderResponse:
     with errors_as_unknown():
         revision, pair = await KeyQueue(call, request.name).first()
     if pair is None:
-        raise ELECTION_NO_LEADER
+        raise ElectionNoLeader
     return LeaderResponse(header=call.header(revision), kv=pair)
 
 

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 
 import orjson
 
-from miniraft.api.call import CLIENT_GONE, Call, Route, StreamCall, UnaryCall, common_name
+from miniraft.api.call import Call, ClientGone, Route, StreamCall, UnaryCall, common_name
 from miniraft.api.json_codec import JsonError, JsonSplitter, MessageCodec
-from miniraft.errors import Code, EtcdError, known_error
+from miniraft.errors import Code, EtcdError, KnownError
 from miniraft.http.exchange import Receiver
 
 if TYPE_CHECKING:
@@ -40,8 +40,16 @@ _METADATA_PREFIX = b"grpc-metadata-"
 _CERTIFICATE_IGNORED = (
     b"CommonName of client sending a request against gateway will be ignored and not used as expected\n"
 )
-_WRONG_METHOD = known_error(Code.UNIMPLEMENTED, "Method Not Allowed")
-_UNKNOWN_PATH = known_error(Code.NOT_FOUND, "Not Found")
+
+
+class _WrongMethod(KnownError):
+    code = Code.UNIMPLEMENTED
+    message = "Method Not Allowed"
+
+
+class _UnknownPath(KnownError):
+    code = Code.NOT_FOUND
+    message = "Not Found"
 
 
 def is_gateway_path(path: str) -> bool:
@@ -93,7 +101,7 @@ class Gateway:
         if exchange.caller.certificate is not None and self._ignores_certificate(exchange.caller.certificate):
             exchange.respond(400, (*access_headers, PLAIN_TEXT, NO_SNIFF), _CERTIFICATE_IGNORED)
         elif known is None:
-            error = _WRONG_METHOD if head.path in self._endpoints else _UNKNOWN_PATH
+            error = _WrongMethod if head.path in self._endpoints else _UnknownPath
             respond_error(exchange, access_headers, error())
         elif known.route.endpoint.is_unary:
             exchange.expect_one_message()
@@ -138,7 +146,7 @@ class _JsonCall(Call, Receiver):
         self.timeout = exchange.timeout
 
     def client_gone(self) -> None:
-        self.end(CLIENT_GONE())
+        self.end(ClientGone())
 
 
 class JsonUnaryCall(_JsonCall, UnaryCall):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.api.call import CLIENT_GONE, Call, StreamCall, UnaryCall
+from miniraft.api.call import Call, ClientGone, StreamCall, UnaryCall
 from miniraft.errors import Code, EtcdError
 from miniraft.http.grpc import PREFIX_BYTES, GrpcServerCall
 
@@ -25,7 +25,7 @@ class _GrpcCall(GrpcServerCall, Call):
         self.finish_call(error.code, error.message)
 
     def client_gone(self) -> None:
-        self.end(CLIENT_GONE())
+        self.end(ClientGone())
 
 
 class GrpcUnaryCall(_GrpcCall, UnaryCall):

@@ -10,7 +10,7 @@ from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.errors import ELECTION_NOT_LEADER, Code, EtcdError
+from miniraft.errors import Code, ElectionNotLeader, EtcdError
 from miniraft.member.commands import RequestKind
 from miniraft.member.validation import check_txn, txn_cost
 from miniraft.pb.kv_pb2 import KeyValue
@@ -82,7 +82,7 @@ class KeyQueue:
     async def _enter(self, lease_id: int, value: bytes) -> Place:
         """Takes a place in the queue, or finds the one that the lease already has.
 
-        Raises LEASE_NOT_FOUND, and what a transaction raises.
+        Raises LeaseNotFound, and what a transaction raises.
         """
         key = self._prefix + b"%x" % lease_id  # the format that etcd's clients expect
         get_first = RequestOp(request_range=self._first_request())
@@ -104,11 +104,11 @@ class KeyQueue:
         return Place(key, own.create_revision, result.revision, own.value, first.key == key)
 
     async def set_value(self, key: bytes, create_revision: int, lease_id: int, value: bytes) -> int:
-        """Sets the value of a place; returns the revision. Raises ELECTION_NOT_LEADER if it is lost."""
+        """Sets the value of a place; returns the revision. Raises ElectionNotLeader if it is lost."""
         put = RequestOp(request_put=PutRequest(key=key, value=value, lease=lease_id))
         result = await self._txn(TxnRequest(compare=[_is_same(key, create_revision)], success=[put]))
         if not result.succeeded:
-            raise ELECTION_NOT_LEADER
+            raise ElectionNotLeader
         return result.revision
 
     async def give_up(self, key: bytes, create_revision: int) -> TxnResult:

@@ -13,7 +13,7 @@ from miniraft.api.responses import (
     range_response,
     txn_response,
 )
-from miniraft.errors import LEARNER_UNSUPPORTED, Code, known_error
+from miniraft.errors import Code, KnownError, LearnerUnsupported
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.commands import RequestKind
 from miniraft.member.service import KeyspaceReplaced
@@ -105,7 +105,7 @@ async def range_(call: Call, request: rpc.RangeRequest) -> bytes | list[bytes]:
         check_range(request)
         if not request.serializable:
             if service.member.is_learner:
-                raise LEARNER_UNSUPPORTED
+                raise LearnerUnsupported
             await service.read_index()
         if service.authorization.enabled:
             await call.require_read(request.key, request.range_end)
@@ -282,8 +282,15 @@ def compact(state: StateMachine, request: rpc.CompactionRequest) -> CompactionRe
 _FIRST_PIECE_KEYS = 10
 _RANGE_RESPONSE = b"\x0a"  # RangeStreamResponse.range_response
 
-_CUSTOM_SORT = known_error(Code.UNIMPLEMENTED, "RangeStream does not support custom sort orders")
-_FILTERS = known_error(Code.UNIMPLEMENTED, "RangeStream does not support revision filters")
+
+class _SortUnsupported(KnownError):
+    code = Code.UNIMPLEMENTED
+    message = "RangeStream does not support custom sort orders"
+
+
+class _FiltersUnsupported(KnownError):
+    code = Code.UNIMPLEMENTED
+    message = "RangeStream does not support revision filters"
 
 
 @stream(_KV + "RangeStream")
@@ -346,6 +353,6 @@ def _check_range_stream(request: rpc.RangeRequest) -> None:
         request.sort_target == rpc.RangeRequest.KEY and request.sort_order != rpc.RangeRequest.DESCEND
     )
     if request.sort_order != rpc.RangeRequest.NONE and not in_key_order:
-        raise _CUSTOM_SORT
+        raise _SortUnsupported
     if has_bounds(request):
-        raise _FILTERS
+        raise _FiltersUnsupported

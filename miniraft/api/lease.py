@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.operation import replicated, stream, unary
 from miniraft.api.renewals import MAX_BATCH, renewal
-from miniraft.errors import LEASE_NOT_FOUND
+from miniraft.errors import LeaseNotFound
 from miniraft.member.commands import RequestKind
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.storage.keyspace.results import DeleteRangeResult, LeaseGrantResult
@@ -73,7 +73,7 @@ def revoke(state: StateMachine, request: rpc.LeaseRevokeRequest) -> Steps[Delete
     """Revokes a lease and deletes its keys, in one revision."""
     lease = state.keyspace.leases.find(request.ID)
     if lease is None:
-        raise LEASE_NOT_FOUND
+        raise LeaseNotFound
     result = yield from state.keyspace.delete_keys_in_steps(lease.keys)
     state.keyspace.leases.remove(lease)
     state.lease_changes.append(lease)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.key_queue import KeyQueue, errors_as_unknown
 from miniraft.api.operation import unary
-from miniraft.errors import LOCK_SESSION_EXPIRED
+from miniraft.errors import LockSessionExpired
 from miniraft.member.commands import RequestKind
 from miniraft.member.validation import check_delete_range
 from miniraft.pb.lock_pb2 import LockRequest, LockResponse, UnlockRequest
@@ -32,7 +32,7 @@ async def lock(call: Call, request: LockRequest) -> LockResponse:
         async with queue.entered(lease_id, b"") as place:
             revision = await queue.wait_for_turn(place)
         if revision is None:
-            raise LOCK_SESSION_EXPIRED
+            raise LockSessionExpired
     return LockResponse(header=call.header(revision), key=place.key)
 
 

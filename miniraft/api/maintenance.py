@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.api.operation import replicated, stream, unary
-from miniraft.errors import NO_LEADER, NO_OLDER_VERSION, UNKNOWN_METHOD
+from miniraft.errors import NoLeader, NoOlderVersion, UnknownMethod
 from miniraft.member.commands import RequestKind
 from miniraft.member.comparison import hash_keyspace
 from miniraft.member.effects import AlarmChanged
@@ -31,8 +31,8 @@ async def status(call: Call, _request: rpc.StatusRequest) -> rpc.StatusResponse:
     member = call.service.member
     found = member.status()
     errors = list(found.errors)
-    if not found.leader and NO_LEADER.message not in errors:
-        errors.append(NO_LEADER.message)
+    if not found.leader and NoLeader.message not in errors:
+        errors.append(NoLeader.message)
     return rpc.StatusResponse(
         header=call.header(),
         version=SERVER_VERSION,
@@ -150,8 +150,8 @@ async def downgrade(call: Call, request: rpc.DowngradeRequest) -> rpc.DowngradeR
     if request.action in (rpc.DowngradeRequest.VALIDATE, rpc.DowngradeRequest.ENABLE):
         await service.read_index()
         check_downgrade(request.version, service.member.cluster.version)
-        raise NO_OLDER_VERSION
+        raise NoOlderVersion
     if request.action != rpc.DowngradeRequest.CANCEL:
-        raise UNKNOWN_METHOD
+        raise UnknownMethod
     version = service.member.cluster.version.rpartition(".")[0]
     return rpc.DowngradeResponse(header=call.header(), version=version)

@@ -122,7 +122,7 @@ class Cluster(Part[Mode]):
             if status.leader == status.header.member_id:
                 await member.call(rpcs.MOVE_LEADER, request)
                 return
-        raise RefusedError(errors.NOT_LEADER.code, "the leader is not among this client's endpoints")
+        raise RefusedError(errors.NotLeader.code, "the leader is not among this client's endpoints")
 
 
 class Maintenance(Part[Mode]):

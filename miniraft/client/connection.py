@@ -144,7 +144,7 @@ class Connection(NamedTuple):
             try:
                 login.token = (await self.call(AUTHENTICATE, request)).token
             except RefusedError as error:
-                if error.message != errors.AUTH_NOT_ENABLED.message:
+                if error.message != errors.AuthNotEnabled.message:
                     raise
                 login.token = ""
 

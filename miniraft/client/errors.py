@@ -112,17 +112,17 @@ class ClosedError(EtcdError):
 _BY_MESSAGE: dict[str, type[EtcdError]] = {
     known.message: kind
     for kind, texts in {
-        LeaseExpiredError: (server.LEASE_NOT_FOUND, server.LOCK_SESSION_EXPIRED, server.ELECTION_NOT_LEADER),
-        CompactedError: (server.COMPACTED,),
-        NotFoundError: (server.USER_NOT_FOUND, server.ROLE_NOT_FOUND, server.ELECTION_NO_LEADER),
+        LeaseExpiredError: (server.LeaseNotFound, server.LockSessionExpired, server.ElectionNotLeader),
+        CompactedError: (server.Compacted,),
+        NotFoundError: (server.UserNotFound, server.RoleNotFound, server.ElectionNoLeader),
         AlreadyExistsError: (
-            *(server.LEASE_EXISTS, server.MEMBER_ID_EXISTS, server.PEER_URLS_EXIST),
-            *(server.USER_EXISTS, server.ROLE_EXISTS),
+            *(server.LeaseExists, server.MemberIdExists, server.PeerUrlsExist),
+            *(server.UserExists, server.RoleExists),
         ),
-        UnauthenticatedError: (server.USER_NAME_EMPTY, server.AUTH_FAILED, server.NO_PASSWORD_USER),
-        RequestTooLargeError: (server.REQUEST_TOO_LARGE, server.TOO_MANY_OPERATIONS),
-        NoSpaceError: (server.NO_SPACE,),
-        RefusedError: (server.NOT_ENOUGH_STARTED,),
+        UnauthenticatedError: (server.UserNameEmpty, server.AuthFailed, server.NoPasswordUser),
+        RequestTooLargeError: (server.RequestTooLarge, server.TooManyOperations),
+        NoSpaceError: (server.NoSpace,),
+        RefusedError: (server.NotEnoughStarted,),
     }.items()
     for known in texts
 }
@@ -153,7 +153,7 @@ def explain(error: Error, text: str) -> Error:
 
 def lease_expired(text: str) -> LeaseExpiredError:
     """Returns the error for a lease that the client itself knows to have ended."""
-    return explain(LeaseExpiredError(server.LEASE_NOT_FOUND.code, server.LEASE_NOT_FOUND.message), text)
+    return explain(LeaseExpiredError(server.LeaseNotFound.code, server.LeaseNotFound.message), text)
 
 
 def from_status(code: Code, message: str) -> EtcdError:

@@ -32,10 +32,10 @@ if TYPE_CHECKING:
 
 _REFUSED = {
     error.message
-    for error in (errors.NO_LEADER, errors.TOO_MANY_REQUESTS, errors.NOT_CAPABLE, errors.LEARNER_UNSUPPORTED)
+    for error in (errors.NoLeader, errors.TooManyRequests, errors.NotCapable, errors.LearnerUnsupported)
 }
 STALE_TOKEN = {
-    error.message for error in (errors.INVALID_AUTH_TOKEN, errors.AUTH_REVISION_OLD, errors.USER_NAME_EMPTY)
+    error.message for error in (errors.InvalidAuthToken, errors.AuthRevisionOld, errors.UserNameEmpty)
 }
 _LOST = {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL, Code.CANCELLED}
 _LOGIN_LIMIT = 3  # a new token may be outdated immediately while users are being changed
@@ -62,13 +62,13 @@ def judge(failure: RpcFailure, *, repeatable: bool, has_password: bool) -> Verdi
         if has_password:
             return Verdict.LOG_IN
         # A user authenticated by certificate has no token to renew.
-        old = failure.message == errors.AUTH_REVISION_OLD.message
+        old = failure.message == errors.AuthRevisionOld.message
         return Verdict.REPEAT if old else Verdict.REPORT
     if not failure.sent or failure.message in _REFUSED:
         return Verdict.REPEAT
-    if failure.message == errors.UNHEALTHY_CLUSTER.message:  # refused, although its code is UNAVAILABLE
+    if failure.message == errors.UnhealthyCluster.message:  # refused, although its code is UNAVAILABLE
         return Verdict.REPORT
-    if failure.code in _LOST or failure.message == errors.DEADLINE_EXCEEDED.message:
+    if failure.code in _LOST or failure.message == errors.DeadlineExceeded.message:
         return Verdict.REPEAT if repeatable else Verdict.OUTCOME_UNKNOWN
     return Verdict.REPORT
 

@@ -27,7 +27,7 @@ PING_INTERVAL_MS = 6000
 PING_TIMEOUT_MS = 3000
 
 
-class RpcFailure(Exception):  # noqa: N818 - internal: `retry.py` converts it to an EtcdError
+class RpcFailure(Exception):
     """The failure of a call or stream.
 
     `sent` is False only if the request certainly did not reach a server. `is_permanent`: connecting to this

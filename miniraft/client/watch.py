@@ -59,7 +59,7 @@ class Event(NamedTuple):
 
 def compacted(oldest: int, wanted: int) -> CompactedError:
     """Returns the error for a watch whose next revision has been compacted."""
-    error = CompactedError(errors.COMPACTED.code, errors.COMPACTED.message)
+    error = CompactedError(errors.Compacted.code, errors.Compacted.message)
     error.revision = oldest
     return explain(error, f"revision {wanted} has been compacted; the oldest available is {oldest}")
 

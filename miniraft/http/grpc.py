@@ -262,7 +262,7 @@ class GrpcServerCall(GrpcStream):
         self.client_gone()
 
 
-class UnknownMethod(GrpcServerCall):
+class UnknownMethodCall(GrpcServerCall):
     """Answers a call of a service or method that does not exist."""
 
     def __init__(self, connection: Http2Connection, stream_id: int, head: RequestHead) -> None:

@@ -34,7 +34,7 @@ _TARGET = re.compile(  # RFC 9112, 3.2: an absolute URL or a path, with valid % 
 )
 
 
-class BadRequest(Exception):  # noqa: N818 (named after the client's request)
+class BadRequest(Exception):
     """An invalid request: the connection answers with this status and text, and closes."""
 
     def __init__(self, status: int, text: str, headers: Headers = ()) -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from miniraft.errors import CORRUPT_CLUSTER, NO_SPACE
+from miniraft.errors import CorruptCluster, NoSpace
 from miniraft.pb.rpc_pb2 import AlarmMember, AlarmRequest, AlarmType
 from miniraft.storage.store import Bucket
 
@@ -78,9 +78,9 @@ class Alarms:
     def refusal(self, command: Command, request: Any) -> EtcdError | None:
         """Returns the error if an active alarm forbids this request, CORRUPT before NOSPACE; else None."""
         if self._corrupt and command.is_refused_when_corrupt:
-            return CORRUPT_CLUSTER()
+            return CorruptCluster()
         if self._no_space and command.cost is not None and command.cost(request):
-            return NO_SPACE()
+            return NoSpace()
         return None
 
     def _keep(self, raised: Iterable[Alarm]) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from types import GeneratorType
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
-from miniraft.errors import LEADER_CHANGED, NO_SPACE, EtcdError
+from miniraft.errors import EtcdError, LeaderReplaced, NoSpace
 from miniraft.member.alarms import Alarms
 from miniraft.member.auth.users import ANONYMOUS, Caller
 from miniraft.member.commands import Command, RequestKind, by_kind
@@ -205,12 +205,12 @@ class StateMachine:
     def _read_header(self, header: bytes, term: int) -> bool:
         """Sets `caller`; returns whether the entry is the leader's own proposal rather than a client's.
 
-        Such a proposal is valid only in the term in which it was made. Raises LEADER_CHANGED.
+        Such a proposal is valid only in the term in which it was made. Raises LeaderReplaced.
         """
         decoded = ProposalHeader.FromString(header)
         if decoded.leader_term:
             if decoded.leader_term != term:
-                raise LEADER_CHANGED
+                raise LeaderReplaced
             return True
         self.caller = Caller(decoded.username, decoded.auth_revision)
         return False
@@ -221,12 +221,12 @@ class StateMachine:
             raise refusal
 
     def _check_space(self, command: Command, request: Any) -> None:
-        """Raises NO_SPACE if an applied write exceeded the quota. As in etcd, the write is kept, because
+        """Raises NoSpace if an applied write exceeded the quota. As in etcd, the write is kept, because
         other members may have had space for it and the states must not diverge."""
         cost = 0 if command.cost is None else command.cost(request)
         if cost and 0 <= self._quota_bytes <= self.store.size_bytes() + cost:
             self.out_of_space = True
-            raise NO_SPACE
+            raise NoSpace
 
 
 # Commands that only members propose ---------------------------------------------------------------

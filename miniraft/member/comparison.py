@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from miniraft.errors import SERVER_STOPPED, EtcdError, error_from
+from miniraft.errors import EtcdError, ServerStopped, error_from
 from miniraft.member.alarms import CORRUPT, alarm_request
 from miniraft.member.commands import RequestKind
 from miniraft.member.host import HASH_KEYSPACE, PeerUnreachableError
@@ -43,7 +43,7 @@ async def hash_keyspace(service: Service, revision: int) -> RevisionHash:
     try:
         return await _hash_in_steps(service, revision)
     except StoreDamaged:
-        raise SERVER_STOPPED from None  # the member is about to stop, and logs the reason
+        raise ServerStopped from None  # the member is about to stop, and logs the reason
 
 
 async def _hash_in_steps(service: Service, revision: int) -> RevisionHash:

@@ -21,7 +21,7 @@ class Limits:
 
     max_request_bytes: int = 1572864
     max_txn_operations: int = 128
-    max_unapplied_entries: int = 5000  # committed but not applied; beyond it: TOO_MANY_REQUESTS
+    max_unapplied_entries: int = 5000  # committed but not applied; beyond it: TooManyRequests
     max_unstored_bytes: int = 256 * 1024 * 1024  # applied but not committed to the store; beyond it: the same
     quota_backend_bytes: int = 0  # 0: 2 GiB; negative: no quota
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.errors import COMPACTED
+from miniraft.errors import Compacted
 from miniraft.histogram import Histogram, exponential
 from miniraft.storage.keyspace.results import OperationCounters
 
@@ -66,7 +66,7 @@ class ApplyFigures:
         seconds = (now - self._started) / count
         self._started = now
         # As in etcd, it is not a failure if the revision had already been compacted.
-        succeeded = error is None or isinstance(error, COMPACTED)
+        succeeded = error is None or isinstance(error, Compacted)
         histograms = self.succeeded if succeeded else self.failed
         histogram = histograms.get(command)
         if histogram is None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING
 
-from miniraft.errors import MEMBER_URLS_INVALID
+from miniraft.errors import MemberUrlsInvalid
 from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
@@ -49,11 +49,11 @@ def parse_peer_urls(urls: Iterable[str]) -> tuple[str, ...]:
     Stricter than etcd in one point: a URL that no peer could dial (a socket path, a missing host) is
     rejected, because the new member would count towards the quorum but never be reachable.
 
-    Raises MEMBER_URLS_INVALID.
+    Raises MemberUrlsInvalid.
     """
     parsed = sorted(_checked(url.strip()) for url in urls)
     if not parsed:
-        raise MEMBER_URLS_INVALID
+        raise MemberUrlsInvalid
     return tuple(parsed)
 
 
@@ -61,7 +61,7 @@ def _checked(url: str) -> str:
     try:
         parsed = parse_url(url)
     except ValueError:
-        raise MEMBER_URLS_INVALID from None
+        raise MemberUrlsInvalid from None
     if "/" in parsed.path:  # unix://n1:1 is allowed: a socket in the members' working directory
-        raise MEMBER_URLS_INVALID
+        raise MemberUrlsInvalid
     return url

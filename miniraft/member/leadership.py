@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.errors import (
-    BAD_LEADER_TRANSFEREE,
-    NOT_LEADER,
-    TIMED_OUT,
-    TIMED_OUT_CONNECTION_LOST,
-    TIMED_OUT_LEADER_FAILURE,
-    TRANSFER_TIMED_OUT,
+    BadLeaderTransferee,
+    NotLeader,
+    TimedOut,
+    TimedOutConnectionLost,
+    TimedOutLeaderFailure,
+    TransferTimedOut,
 )
 from miniraft.member.effects import Reply
 from miniraft.raft.quorum import majority
@@ -40,9 +40,9 @@ class LeadershipTransfers:
     def start(self, handle: Any, target: int, raft: Raft, now_ms: int) -> Reply | None:
         """Starts a transfer, or returns the reply if none is needed or possible (checked in etcd's order)."""
         if raft.leader != raft.member_id:
-            return Reply(handle, None, NOT_LEADER())
+            return Reply(handle, None, NotLeader())
         if target not in raft.config.voters:
-            return Reply(handle, None, BAD_LEADER_TRANSFEREE())
+            return Reply(handle, None, BadLeaderTransferee())
         if target == raft.member_id:
             return Reply(handle, None, None)
         raft.transfer_leadership(target)
@@ -55,11 +55,11 @@ class LeadershipTransfers:
 
     def target_gone(self, member_id: int, replies: list[Reply]) -> None:
         """Fails the transfers to a member that has stopped."""
-        self._end(lambda transfer: transfer.target == member_id, TRANSFER_TIMED_OUT(), replies)
+        self._end(lambda transfer: transfer.target == member_id, TransferTimedOut(), replies)
 
     def expire(self, now_ms: int, replies: list[Reply]) -> None:
         """Fails the transfers that have timed out."""
-        self._end(lambda transfer: transfer.deadline_ms <= now_ms, TRANSFER_TIMED_OUT(), replies)
+        self._end(lambda transfer: transfer.deadline_ms <= now_ms, TransferTimedOut(), replies)
 
     def _end(
         self, is_over: Callable[[_Transfer], bool], error: EtcdError | None, replies: list[Reply]
@@ -97,12 +97,12 @@ class Connectivity:
         """Returns etcd's error for a proposal that Raft accepted at `started_ms` but that was not applied."""
         found_ms = self._leader_found_ms
         if found_ms is not None and found_ms - self._election_window_ms < started_ms < found_ms:
-            return TIMED_OUT_LEADER_FAILURE()
+            return TimedOutLeaderFailure()
         if raft.leader == raft.member_id:
-            return TIMED_OUT() if self._reaches_quorum(raft, started_ms) else TIMED_OUT_CONNECTION_LOST()
+            return TimedOut() if self._reaches_quorum(raft, started_ms) else TimedOutConnectionLost()
         if raft.leader and self._lost_since(raft.leader, started_ms):
-            return TIMED_OUT_CONNECTION_LOST()
-        return TIMED_OUT()
+            return TimedOutConnectionLost()
+        return TimedOut()
 
     def _lost_since(self, member_id: int, started_ms: int) -> bool:
         lost_ms = self._lost_ms.get(member_id)

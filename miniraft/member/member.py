@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.errors import NOT_PRIMARY_LESSOR, SERVER_STOPPED, TOO_MANY_REQUESTS
+from miniraft.errors import NotPrimaryLessor, ServerStopped, TooManyRequests
 from miniraft.member.alarms import NOSPACE, alarm_name
 from miniraft.member.apply import Applied, ApplyError, StateMachine
 from miniraft.member.auth.authorization import Authorization
@@ -184,15 +184,15 @@ class Member:
     def propose(self, handle: Any, kind: int, request: bytes, header: bytes, now_ms: int) -> None:
         """Replicates a client's write; answered with the result of its kind once it is applied here.
 
-        Errors: REQUEST_TOO_LARGE, TOO_MANY_REQUESTS, TIMED_OUT and its variants,
-        DEADLINE_EXCEEDED if no leader accepted it in time, SERVER_STOPPED, and what apply raises.
+        Errors: RequestTooLarge, TooManyRequests, TimedOut and its variants,
+        DeadlineExceeded if no leader accepted it in time, ServerStopped, and what apply raises.
         While there is no leader, the write is kept until one is elected or the timeout expires.
         """
         self._now_ms = now_ms
-        refusal: EtcdError | None = SERVER_STOPPED()
+        refusal: EtcdError | None = ServerStopped()
         if not self._stopped:
             if self.store.pending_bytes() > self.limits.max_unstored_bytes:
-                refusal = TOO_MANY_REQUESTS()  # the disk cannot keep up
+                refusal = TooManyRequests()  # the disk cannot keep up
             else:
                 unapplied = self.raft.committed - self._applied.index
                 refusal = self.writes.add(handle, kind, request, header, now_ms, unapplied)
@@ -205,18 +205,18 @@ class Member:
         Errors: those of `propose` and of `WriteRequests.check_change`.
         """
         self._now_ms = now_ms
-        refusal = SERVER_STOPPED() if self._stopped else self.writes.add_change(handle, change, now_ms)
+        refusal = ServerStopped() if self._stopped else self.writes.add_change(handle, change, now_ms)
         if refusal is not None:
             self._refuse(handle, refusal)
 
     def read_index(self, handle: Any, now_ms: int) -> None:
         """Starts a linearizable read; answered with None once the local keyspace is recent enough for it.
 
-        Errors: TIMED_OUT, SERVER_STOPPED.
+        Errors: TimedOut, ServerStopped.
         """
         self._now_ms = now_ms
         if self._stopped:
-            self._refuse(handle, SERVER_STOPPED())
+            self._refuse(handle, ServerStopped())
         else:
             self._reads.add(handle, now_ms)
 
@@ -247,22 +247,22 @@ class Member:
         Nothing is replicated. Answered with a LeaseTimes for each lease, None for one that does not exist.
         The renewal of an expired lease is answered only once the lease has been revoked. With `at_once`, a
         renewal that would have to wait for a log entry is not made, and its answer is AWAITS_ENTRY.
-        Errors: NOT_PRIMARY_LESSOR (this member is not the leader), LEADER_CHANGED, TIMED_OUT, SERVER_STOPPED.
+        Errors: NotPrimaryLessor (this member is not the leader), LeaderReplaced, TimedOut, ServerStopped.
         """
         self._now_ms = now_ms
         if not self._stopped and self.raft.leader == self.member_id:
             self._lessor.ask(handle, lease_ids, now_ms, renew=renew, with_keys=with_keys, at_once=at_once)
         else:
-            self._refuse(handle, SERVER_STOPPED() if self._stopped else NOT_PRIMARY_LESSOR())
+            self._refuse(handle, ServerStopped() if self._stopped else NotPrimaryLessor())
 
     def transfer_leadership(self, handle: Any, target: int, now_ms: int) -> None:
         """Transfers leadership; answered once `target` is the leader.
 
-        Errors: NOT_LEADER, BAD_LEADER_TRANSFEREE, TRANSFER_TIMED_OUT, SERVER_STOPPED.
+        Errors: NotLeader, BadLeaderTransferee, TransferTimedOut, ServerStopped.
         """
         self._now_ms = now_ms
         if self._stopped:
-            answer: Reply | None = Reply(handle, None, SERVER_STOPPED())
+            answer: Reply | None = Reply(handle, None, ServerStopped())
         else:
             answer = self._transfers.start(handle, target, self.raft, now_ms)
         if answer is not None:
@@ -325,12 +325,12 @@ class Member:
             self.raft.report_snapshot_sent(member_id, succeeded)
 
     def stop(self) -> None:
-        """Stops the member and fails all pending requests with SERVER_STOPPED."""
+        """Stops the member and fails all pending requests with ServerStopped."""
         self._stopped = True
         waiters = (self.writes, self._reads, self._transfers, self._compaction, self._lessor)
         for waiting in waiters:
             for handle in waiting.take_all():
-                self._refuse(handle, SERVER_STOPPED())
+                self._refuse(handle, ServerStopped())
 
     def _refuse(self, handle: Any, error: EtcdError) -> None:
         self._effects.replies.append(Reply(handle, None, error))

@@ -12,12 +12,12 @@ import json
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.errors import (
-    LEARNERS_ONLY_PROMOTED,
-    MEMBER_ID_EXISTS,
-    MEMBER_NOT_FOUND,
-    NOT_ENOUGH_STARTED,
-    PEER_URLS_EXIST,
-    TOO_MANY_LEARNERS,
+    LearnersOnlyPromoted,
+    MemberIdExists,
+    MemberNotFound,
+    NotEnoughStarted,
+    PeerUrlsExist,
+    TooManyLearners,
 )
 from miniraft.member.identity import format_id
 from miniraft.raft.state import ConfigChangeKind, ConfigState
@@ -92,23 +92,23 @@ class Cluster:
     def check(self, change: ConfigChange) -> None:
         """Raises EtcdError if the change is invalid for the current membership.
 
-        Raises MEMBER_NOT_FOUND (also for any removed id), MEMBER_ID_EXISTS, PEER_URLS_EXIST,
-        TOO_MANY_LEARNERS, LEARNERS_ONLY_PROMOTED, in etcd's order; NOT_ENOUGH_STARTED for the last voter.
+        Raises MemberNotFound (also for any removed id), MemberIdExists, PeerUrlsExist,
+        TooManyLearners, LearnersOnlyPromoted, in etcd's order; NotEnoughStarted for the last voter.
         """
         if change.member_id in self._removed:
-            raise MEMBER_NOT_FOUND
+            raise MemberNotFound
         if change.kind in (ConfigChangeKind.ADD_VOTER, ConfigChangeKind.ADD_LEARNER):
             self._check_addition(change)
             return
         member = self._members.get(change.member_id)
         if member is None:
-            raise MEMBER_NOT_FOUND
+            raise MemberNotFound
         if change.kind == ConfigChangeKind.PROMOTE and not member.is_learner:
-            raise LEARNERS_ONLY_PROMOTED
+            raise LearnersOnlyPromoted
         if change.kind == ConfigChangeKind.UPDATE:
             self._check_peer_urls(change)
         if change.kind == ConfigChangeKind.REMOVE and self._is_last_voter(member):
-            raise NOT_ENOUGH_STARTED  # without voters, nothing could be committed
+            raise NotEnoughStarted  # without voters, nothing could be committed
 
     # Changes ------------------------------------------------------------------------------
     def apply(self, store: Store, change: ConfigChange) -> None:
@@ -160,12 +160,12 @@ class Cluster:
 
     def _check_addition(self, change: ConfigChange) -> None:
         if change.member_id in self._members:
-            raise MEMBER_ID_EXISTS
+            raise MemberIdExists
         self._check_peer_urls(change)
         if change.kind == ConfigChangeKind.ADD_LEARNER:
             learners = sum(member.is_learner for member in self._members.values())
             if learners >= self._max_learners:
-                raise TOO_MANY_LEARNERS
+                raise TooManyLearners
 
     def _is_last_voter(self, member: MemberInfo) -> bool:
         return voters_of(self._members.values()) == [member]
@@ -174,7 +174,7 @@ class Cluster:
         urls = set(change.peer_urls)
         for member in self._members.values():
             if member.id != change.member_id and not urls.isdisjoint(member.peer_urls):
-                raise PEER_URLS_EXIST
+                raise PeerUrlsExist
 
     def _write(self, store: Store, member: MemberInfo) -> None:
         write_member(store, member)

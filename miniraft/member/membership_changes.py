@@ -13,13 +13,13 @@ import contextlib
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.errors import (
-    LEARNER_NOT_READY,
-    MEMBER_NOT_FOUND,
-    NOT_ENOUGH_STARTED,
-    NOT_LEADER,
-    TIMED_OUT,
-    UNHEALTHY_CLUSTER,
     EtcdError,
+    LearnerNotReady,
+    MemberNotFound,
+    NotEnoughStarted,
+    NotLeader,
+    TimedOut,
+    UnhealthyCluster,
     error_from,
 )
 from miniraft.member.host import CHECK_LEARNER, PeerUnreachableError
@@ -133,14 +133,14 @@ class MembershipChanges:
         while True:
             try:
                 await self._ask_leader(member_id)
-            except NOT_LEADER:
+            except NotLeader:
                 pass
             except PeerUnreachableError as error:
                 self._host.log("warn", "could not ask the leader if a learner is in sync", error=str(error))
             else:
                 return
             if self._host.now_ms() >= until_ms:
-                raise TIMED_OUT
+                raise TimedOut
             await self._host.sleep(_LEADER_RETRY_MS)
 
     async def _ask_leader(self, member_id: int) -> None:
@@ -149,7 +149,7 @@ class MembershipChanges:
             self._check_learner(member_id)
             return
         if not leader:
-            raise NOT_LEADER
+            raise NotLeader
         question = peer_pb2.LearnerQuestion(member_id=member_id).SerializeToString()
         encoded = await self._host.call_peer(leader, CHECK_LEARNER, question, _PEER_TIMEOUT_MS)
         answer = peer_pb2.LearnerAnswer.FromString(encoded)
@@ -159,7 +159,7 @@ class MembershipChanges:
     def _check_learner(self, member_id: int) -> None:
         try:
             check_learner_ready(self._member.raft, member_id)
-        except (LEARNER_NOT_READY, MEMBER_NOT_FOUND) as error:
+        except (LearnerNotReady, MemberNotFound) as error:
             self._host.log(
                 "warn", "refused to promote a member", member_id=format_id(member_id), error=error.message
             )
@@ -171,7 +171,7 @@ class MembershipChanges:
         try:
             self._check_learner(question.member_id)
         except EtcdError as error:
-            if not isinstance(error, NOT_LEADER):
+            if not isinstance(error, NotLeader):
                 self._member.figures.count_failed_promotion(error.message)
             return peer_pb2.LearnerAnswer(error_code=error.code, error=error.message).SerializeToString()
         return b""
@@ -200,7 +200,7 @@ class Links(NamedTuple):
 
 
 def check_addition(members: Iterable[MemberInfo], is_learner: bool, links: Links) -> None:
-    """Raises NOT_ENOUGH_STARTED (voters only), UNHEALTHY_CLUSTER.
+    """Raises NotEnoughStarted (voters only), UnhealthyCluster.
 
     Requires healthy connections to a quorum, where etcd requires them to all members. This way, a failed
     member can be replaced before it is removed, and a learner can be added whenever there is a quorum.
@@ -209,13 +209,13 @@ def check_addition(members: Iterable[MemberInfo], is_learner: bool, links: Links
     needed = majority(len(voters) + (not is_learner))
     alone = len(voters) == 1 and _started(voters) == 1  # growing from one member to two must be possible
     if not is_learner and not alone and _started(voters) < needed:
-        raise NOT_ENOUGH_STARTED
+        raise NotEnoughStarted
     if len(voters) > 1 and links.healthy_count(voters) < needed:
-        raise UNHEALTHY_CLUSTER
+        raise UnhealthyCluster
 
 
 def check_removal(members: Iterable[MemberInfo], member_id: int, links: Links) -> None:
-    """Raises NOT_ENOUGH_STARTED, UNHEALTHY_CLUSTER. Removing a learner or an unknown id is always allowed.
+    """Raises NotEnoughStarted, UnhealthyCluster. Removing a learner or an unknown id is always allowed.
 
     A member that is not connected can be removed, because the current quorum does not depend on it. Stricter
     than etcd in one point: this member must be connected to a quorum of the remaining voters. Otherwise a
@@ -229,17 +229,17 @@ def check_removal(members: Iterable[MemberInfo], member_id: int, links: Links) -
     others = [voter for voter in voters if voter.id != member_id]
     needed = majority(len(others))
     if _started(others) < needed:
-        raise NOT_ENOUGH_STARTED
+        raise NotEnoughStarted
     if links.connected_count([member_id]):
         remaining = links.healthy_count(voters) - 1
     else:
         remaining = links.connected_count(voter.id for voter in others)
     if remaining < needed:
-        raise UNHEALTHY_CLUSTER
+        raise UnhealthyCluster
 
 
 def check_promotion(members: Iterable[MemberInfo], member_id: int, links: Links) -> None:
-    """Raises NOT_ENOUGH_STARTED, UNHEALTHY_CLUSTER. The learner counts as started, since it follows the log.
+    """Raises NotEnoughStarted, UnhealthyCluster. The learner counts as started, since it follows the log.
 
     Stricter than etcd in one point: if the learner has failed since it was in sync, its promotion could cost
     the cluster its quorum. A quorum of the future voters must therefore be connected. It does not matter for
@@ -249,25 +249,25 @@ def check_promotion(members: Iterable[MemberInfo], member_id: int, links: Links)
     voters = voters_of(members)
     needed = majority(len(voters) + 1)
     if _started(voters) + 1 < needed:
-        raise NOT_ENOUGH_STARTED
+        raise NotEnoughStarted
     if any(voter.id == member_id for voter in voters):
         return
     if links.connected_count({member_id, *(voter.id for voter in voters)}) < needed:
-        raise UNHEALTHY_CLUSTER
+        raise UnhealthyCluster
 
 
 def check_learner_ready(raft: Raft, member_id: int) -> None:
     """Checks that a member has nearly all of the leader's log. Only the leader knows this.
 
-    Raises NOT_LEADER, MEMBER_NOT_FOUND, LEARNER_NOT_READY.
+    Raises NotLeader, MemberNotFound, LearnerNotReady.
     """
     match = {view.member_id: view.match for view in raft.progress()}
     if raft.member_id not in match:
-        raise NOT_LEADER
+        raise NotLeader
     if member_id not in match:
-        raise MEMBER_NOT_FOUND
+        raise MemberNotFound
     if match[member_id] < READY_SHARE * match[raft.member_id]:
-        raise LEARNER_NOT_READY
+        raise LearnerNotReady
 
 
 def _started(members: Iterable[MemberInfo]) -> int:

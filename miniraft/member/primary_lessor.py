@@ -25,7 +25,7 @@ from dataclasses import dataclass, field
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
-from miniraft.errors import LEASE_NOT_FOUND, NOT_PRIMARY_LESSOR, TIMED_OUT
+from miniraft.errors import LeaseNotFound, NotPrimaryLessor, TimedOut
 from miniraft.histogram import Histogram, exponential
 from miniraft.member.commands import RequestKind
 from miniraft.member.effects import Reply
@@ -142,7 +142,7 @@ class PrimaryLessor:
         """Adds a question; `what` are the flags of LeaseQuestion.
 
         Answered with a LeaseTimes for each lease, None for one that does not exist.
-        Errors: NOT_PRIMARY_LESSOR (this member is no longer the leader), LEADER_CHANGED, TIMED_OUT.
+        Errors: NotPrimaryLessor (this member is no longer the leader), LeaderReplaced, TimedOut.
         """
         self._asked.append(LeaseQuestion(handle, lease_ids, now_ms + self._timeout_ms, **what))
 
@@ -166,7 +166,7 @@ class PrimaryLessor:
             return
         if not self._term:
             for reply in confirmed:
-                _fail(reply.handle, NOT_PRIMARY_LESSOR(), replies)
+                _fail(reply.handle, NotPrimaryLessor(), replies)
             return
         clock_ms = self._clock.read(now_ms)
         for reply in confirmed:
@@ -225,7 +225,7 @@ class PrimaryLessor:
 
     def leader_lost(self, replies: list[Reply]) -> None:
         """Fails all questions, because this member is not the leader."""
-        _fail(self._take_unconfirmed(), NOT_PRIMARY_LESSOR(), replies)
+        _fail(self._take_unconfirmed(), NotPrimaryLessor(), replies)
         if self._term:
             self._demote(replies)
 
@@ -235,7 +235,7 @@ class PrimaryLessor:
         self._restarted.clear()
         self._expired.clear()
         self._revoking.clear()
-        _fail(self._take_waiting(), NOT_PRIMARY_LESSOR(), replies)
+        _fail(self._take_waiting(), NotPrimaryLessor(), replies)
 
     # Applied entries --------------------------------------------------------------------------
     def changed(self, leases: Iterable[Lease], lessor: Lessor, now_ms: int, replies: list[Reply]) -> None:
@@ -258,7 +258,7 @@ class PrimaryLessor:
         if expired is not None:
             if error is None:
                 self.counters.expired += 1
-            elif not isinstance(error, LEASE_NOT_FOUND):  # an alarm forbids it: try again later
+            elif not isinstance(error, LeaseNotFound):  # an alarm forbids it: try again later
                 self._deadlines.try_again(expired, self._clock.read(now_ms) + self._timeout_ms)
         for question, timed in self._logged_renewals.pop(request_id, ()):
             if error is not None:
@@ -311,8 +311,8 @@ class PrimaryLessor:
     def _expire(self, now_ms: int, replies: list[Reply]) -> None:
         overdue: list[Reply] = []
         self._questions.expire(now_ms, overdue)
-        _fail(chain.from_iterable(reply.handle for reply in overdue), TIMED_OUT(), replies)
-        _fail((one for one in self._waiting() if one.deadline_ms <= now_ms), TIMED_OUT(), replies)
+        _fail(chain.from_iterable(reply.handle for reply in overdue), TimedOut(), replies)
+        _fail((one for one in self._waiting() if one.deadline_ms <= now_ms), TimedOut(), replies)
         for lease_id, questions in list(self._until_revoked.items()):
             self._until_revoked[lease_id] = [question for question in questions if not question.is_over]
             if not self._until_revoked[lease_id]:

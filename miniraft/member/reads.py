@@ -10,7 +10,7 @@ from collections import deque
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.errors import TIMED_OUT
+from miniraft.errors import TimedOut
 from miniraft.member.effects import Reply
 
 if TYPE_CHECKING:
@@ -166,5 +166,5 @@ class ReadRequests:
 def _split_expired(reads: list[_Read], now_ms: int, replies: list[Reply]) -> list[_Read]:
     """Fails the reads that have timed out and returns the rest. `reads` are in order of their deadlines."""
     expired = [*takewhile(lambda read: read.deadline_ms <= now_ms, reads)]
-    replies.extend(Reply(read.handle, None, TIMED_OUT()) for read in expired)
+    replies.extend(Reply(read.handle, None, TimedOut()) for read in expired)
     return reads[len(expired) :]

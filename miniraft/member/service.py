@@ -10,13 +10,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from miniraft.errors import (
-    LEADER_CHANGED,
-    NO_LEADER,
-    NOT_PRIMARY_LESSOR,
-    SERVER_STOPPED,
-    TIMED_OUT,
-    UNKNOWN_METHOD,
     EtcdError,
+    LeaderReplaced,
+    NoLeader,
+    NotPrimaryLessor,
+    ServerStopped,
+    TimedOut,
+    UnknownMethod,
     error_from,
 )
 from miniraft.member.auth.credentials import Credentials, CredentialSettings
@@ -46,7 +46,7 @@ _LEADER_RETRY_MS = 50  # as in etcd
 _LEADERLESS_ELECTION_TIMEOUTS = 3  # without a leader, until `when_leaderless` is called; as in etcd
 
 
-class KeyspaceReplaced(Exception):  # noqa: N818 (not an error)
+class KeyspaceReplaced(Exception):
     """A long read has to start over, because a snapshot from the leader has replaced the keyspace."""
 
 
@@ -173,7 +173,7 @@ class Service:
     def renew_leases(self, lease_ids: Sequence[int]) -> Awaitable[Sequence[LeaseTimes | None]]:
         """Renews leases through the leader; returns None for each one that does not exist.
 
-        If a lease has expired, waits until it is revoked. Raises NO_LEADER, TIMED_OUT, SERVER_STOPPED.
+        If a lease has expired, waits until it is revoked. Raises NoLeader, TimedOut, ServerStopped.
         """
         return self._ask_until_answered(lease_ids, renew=True)
 
@@ -187,7 +187,7 @@ class Service:
     async def lease_time_to_live(self, lease_id: int, *, with_keys: bool) -> LeaseTimes | None:
         """Returns a lease's remaining time from the leader, None if it does not exist.
 
-        Raises NO_LEADER, TIMED_OUT, SERVER_STOPPED.
+        Raises NoLeader, TimedOut, ServerStopped.
         """
         (times,) = await self._ask_until_answered((lease_id,), renew=False, with_keys=with_keys)
         return times
@@ -200,10 +200,10 @@ class Service:
             has_leader = self.member.raft.leader != 0
             try:
                 return await self._ask_leader(lease_ids, **what)
-            except (PeerUnreachableError, NOT_PRIMARY_LESSOR, LEADER_CHANGED):
+            except (PeerUnreachableError, NotPrimaryLessor, LeaderReplaced):
                 pass
             if self.host.now_ms() >= deadline_ms:
-                raise TIMED_OUT if has_leader else NO_LEADER
+                raise TimedOut if has_leader else NoLeader
             await self.host.sleep(_LEADER_RETRY_MS)
 
     async def _ask_leader(self, lease_ids: Sequence[int], **what: bool) -> Sequence[LeaseTimes | None]:
@@ -212,7 +212,7 @@ class Service:
         if leader == self.member.member_id:
             return await self._ask_here(lease_ids, **what)
         if not leader:
-            raise NOT_PRIMARY_LESSOR
+            raise NotPrimaryLessor
         question = peer_pb2.LeaseQuestion(lease_ids=lease_ids, **what).SerializeToString()
         encoded = await self.host.call_peer(leader, ASK_LEASES, question, _PEER_TIMEOUT_MS)
         answer = peer_pb2.LeaseAnswer.FromString(encoded)
@@ -224,15 +224,15 @@ class Service:
         return self._ask(self.member.ask_about_leases, lease_ids, **what)
 
     async def _answer_about_leases(self, encoded: bytes) -> bytes:
-        """Answers a peer's LeaseQuestion. It is not forwarded: a follower answers NOT_PRIMARY_LESSOR."""
+        """Answers a peer's LeaseQuestion. It is not forwarded: a follower answers NotPrimaryLessor."""
         question = peer_pb2.LeaseQuestion.FromString(encoded)
         what = {"renew": question.renew, "with_keys": question.with_keys, "at_once": question.at_once}
         try:
             leases = map(_write_times, await self._ask_here(question.lease_ids, **what))
             answer = peer_pb2.LeaseAnswer(leases=leases)
         except EtcdError as error:
-            if isinstance(error, SERVER_STOPPED):
-                error = NOT_PRIMARY_LESSOR()  # this member is stopping; the peer should ask the next leader
+            if isinstance(error, ServerStopped):
+                error = NotPrimaryLessor()  # this member is stopping; the peer should ask the next leader
             answer = peer_pb2.LeaseAnswer(error_code=int(error.code), error=error.message)
         return answer.SerializeToString()
 
@@ -245,7 +245,7 @@ class Service:
             return await self.changes.answer_peer(encoded)
         if question == HASH_KEYSPACE:
             return await answer_hash(self, encoded)
-        raise UNKNOWN_METHOD
+        raise UnknownMethod
 
     def tick(self, election_ticks: int) -> None:
         """Called once per heartbeat interval; detects a missing leader."""

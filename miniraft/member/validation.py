@@ -10,13 +10,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.errors import (
-    DUPLICATE_KEY,
-    EMPTY_KEY,
-    INVALID_SORT_OPTION,
-    KEY_NOT_FOUND,
-    LEASE_PROVIDED,
-    TOO_MANY_OPERATIONS,
-    VALUE_PROVIDED,
+    DuplicateKey,
+    EmptyKey,
+    InvalidSortOption,
+    KeyNotFound,
+    LeaseProvided,
+    TooManyOperations,
+    ValueProvided,
 )
 from miniraft.pb.rpc_pb2 import RangeRequest
 from miniraft.storage.keyspace.key_ranges import RangeSet
@@ -34,27 +34,27 @@ _SORT_TARGETS = frozenset(RangeRequest.SortTarget.values())
 
 # Single requests ------------------------------------------------------------------------------
 def check_range(request: RangeRequest) -> None:
-    """Raises EMPTY_KEY, INVALID_SORT_OPTION."""
+    """Raises EmptyKey, InvalidSortOption."""
     if not request.key:
-        raise EMPTY_KEY
+        raise EmptyKey
     if request.sort_order not in _SORT_ORDERS or request.sort_target not in _SORT_TARGETS:
-        raise INVALID_SORT_OPTION
+        raise InvalidSortOption
 
 
 def check_put(request: PutRequest) -> None:
-    """Raises EMPTY_KEY, VALUE_PROVIDED, LEASE_PROVIDED."""
+    """Raises EmptyKey, ValueProvided, LeaseProvided."""
     if not request.key:
-        raise EMPTY_KEY
+        raise EmptyKey
     if request.ignore_value and request.value:
-        raise VALUE_PROVIDED
+        raise ValueProvided
     if request.ignore_lease and request.lease:
-        raise LEASE_PROVIDED
+        raise LeaseProvided
 
 
 def check_delete_range(request: DeleteRangeRequest) -> None:
-    """Raises EMPTY_KEY."""
+    """Raises EmptyKey."""
     if not request.key:
-        raise EMPTY_KEY
+        raise EmptyKey
 
 
 # Transactions ---------------------------------------------------------------------------------
@@ -63,7 +63,7 @@ def check_txn(request: TxnRequest, max_operations: int) -> bool:
 
     `max_operations` limits each of the three lists. A nested transaction is limited to what the longest
     list around it leaves. As in etcd, a nested transaction always counts as a write, and all operations are
-    checked before their overlaps. Raises TOO_MANY_OPERATIONS, DUPLICATE_KEY, and what each operation raises.
+    checked before their overlaps. Raises TooManyOperations, DuplicateKey, and what each operation raises.
     """
     if not _check_operations(request, max_operations):
         return False
@@ -100,10 +100,10 @@ def _check_operations(request: TxnRequest, max_operations: int) -> bool:
     compares, success, failure = request.compare[:], request.success[:], request.failure[:]
     longest = max(len(compares), len(success), len(failure))
     if longest > max_operations:
-        raise TOO_MANY_OPERATIONS
+        raise TooManyOperations
     for compare in compares:
         if not compare.key:
-            raise EMPTY_KEY
+            raise EmptyKey
     may_write = False
     for operation in success + failure:
         may_write |= _check_operation(operation, max_operations - longest)
@@ -122,7 +122,7 @@ def _check_operation(operation: RequestOp, max_nested_operations: int) -> bool:
     elif kind == "request_txn":
         _check_operations(operation.request_txn, max_nested_operations)
     else:
-        raise KEY_NOT_FOUND
+        raise KeyNotFound
     return bool(kind != "request_range")
 
 
@@ -140,7 +140,7 @@ def _operations_cost(operations: Sequence[RequestOp]) -> int:
 def _collect_writes(operations: Sequence[RequestOp]) -> tuple[set[bytes], RangeSet]:
     """Returns the keys that one branch may put and delete, including nested transactions.
 
-    Raises DUPLICATE_KEY if a key may be put twice, or put and deleted. The two branches of a nested
+    Raises DuplicateKey if a key may be put twice, or put and deleted. The two branches of a nested
     transaction cannot conflict with each other. Two conflicts are not detected, as in etcd, because clients
     may rely on it: a delete with the range end `\\0` (all following keys) conflicts with nothing, and the
     puts of a nested transaction do not conflict with the deletes of a later one in the same branch.
@@ -162,7 +162,7 @@ def _collect_writes(operations: Sequence[RequestOp]) -> tuple[set[bytes], RangeS
         _collect_nested_writes(txn, puts, deletes)
     for key in own_puts:
         if key in puts or key in deletes:
-            raise DUPLICATE_KEY
+            raise DuplicateKey
         puts.add(key)
     return puts, deletes
 
@@ -172,7 +172,7 @@ def _collect_nested_writes(request: TxnRequest, puts: set[bytes], deletes: Range
     failure_puts, failure_deletes = _collect_writes(request.failure[:])
     nested = success_puts | failure_puts
     if not puts.isdisjoint(nested) or any(key in deletes for key in nested):
-        raise DUPLICATE_KEY
+        raise DuplicateKey
     puts |= nested
     deletes.update(success_deletes)
     deletes.update(failure_deletes)

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from miniraft.errors import (
-    DEADLINE_EXCEEDED,
-    REQUEST_TOO_LARGE,
-    TIMED_OUT_LEADER_FAILURE,
-    TOO_MANY_REQUESTS,
+    DeadlineExceeded,
     EtcdError,
+    RequestTooLarge,
+    TimedOutLeaderFailure,
+    TooManyRequests,
 )
 from miniraft.member.commands import RequestKind
 from miniraft.member.effects import Reply
@@ -113,15 +113,15 @@ class WriteRequests:
 
     def _refusal(self, size_bytes: int) -> EtcdError | None:
         if size_bytes > self._config.limits.max_request_bytes:
-            return REQUEST_TOO_LARGE()
+            return RequestTooLarge()
         if self._buffer.size_bytes + size_bytes > self._config.max_buffered_bytes:
-            return TOO_MANY_REQUESTS()
+            return TooManyRequests()
         return None
 
     def _backlog_refusal(self, kind: int, unapplied: int) -> EtcdError | None:
         if self._config.prefers_revocations and kind == RequestKind.LEASE_REVOKE:  # these free space
-            return TOO_MANY_REQUESTS() if unapplied > 2 * self._config.limits.max_unapplied_entries else None
-        return TOO_MANY_REQUESTS()
+            return TooManyRequests() if unapplied > 2 * self._config.limits.max_unapplied_entries else None
+        return TooManyRequests()
 
     # Proposing to Raft ------------------------------------------------------------------------
     def offer(self, raft: Raft, replies: list[Reply]) -> None:
@@ -171,7 +171,7 @@ class WriteRequests:
         """
         for request_id in self._buffer.term_applied(term):
             self._figures.proposals_failed += 1
-            replies.append(Reply(self.take(request_id), None, TIMED_OUT_LEADER_FAILURE()))
+            replies.append(Reply(self.take(request_id), None, TimedOutLeaderFailure()))
 
     def snapshot_installed(self, term: int, replies: list[Reply]) -> None:
         """Called when a snapshot whose last entry is of `term` was installed.
@@ -191,7 +191,7 @@ class WriteRequests:
                 break
             self._figures.proposals_failed += 1
             if self._buffer.discard(request_id):
-                error: EtcdError = DEADLINE_EXCEEDED()  # no leader has accepted it
+                error: EtcdError = DeadlineExceeded()  # no leader has accepted it
             else:
                 error = self._connectivity.timeout_error(started_ms, raft)
             replies.append(Reply(self.take(request_id), None, error))

@@ -108,11 +108,11 @@ class RaftConfig:
             raise ValueError("snapshot_catchup_bytes, snapshot_catchup_ticks must not be negative")
 
 
-class ProposalDropped(Exception):  # noqa: N818 (the name used in etcd-io/raft)
+class ProposalDropped(Exception):
     """A proposal was not accepted, for instance because there is no leader or too much is uncommitted."""
 
 
-class InvariantViolation(Exception):  # noqa: N818 (names the condition; callers cannot handle it)
+class InvariantViolation(Exception):
     """The state contradicts Raft's guarantees, so continuing could lose or contradict acknowledged data.
 
     Either a durable log was lost or modified outside Raft, or there is a bug. The text names the violated

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from miniraft.errors import SERVER_STOPPED
+from miniraft.errors import ServerStopped
 from miniraft.tasks import Cancelled, Future, Task
 
 if TYPE_CHECKING:
@@ -40,10 +40,10 @@ def run(work: Awaitable[Result]) -> asyncio.Future[Result]:
 
 
 def resolve_with(future: Future[Result], source: asyncio.Future[Result]) -> None:
-    """Resolves `future` with the result or error of `source`, or with SERVER_STOPPED if it is cancelled."""
+    """Resolves `future` with the result or error of `source`, or with ServerStopped if it is cancelled."""
 
     def done(_: asyncio.Future[Result]) -> None:
-        error = SERVER_STOPPED() if source.cancelled() else source.exception()
+        error = ServerStopped() if source.cancelled() else source.exception()
         if error is None:
             future.resolve(source.result())
         else:

@@ -18,7 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from random import SystemRandom
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from miniraft.errors import SERVER_STOPPED
+from miniraft.errors import ServerStopped
 from miniraft.member.effects import CompactionFinished, MembersChanged
 from miniraft.member.host import SEND_KEYSPACE, Host
 from miniraft.member.service import Service
@@ -205,7 +205,7 @@ class Node(Host, PeerEvents):
     def in_thread(self, function: Callable[..., Result], *arguments: Any) -> Future[Result]:
         future: Future[Result] = Future()
         if self._failed:
-            future.fail(SERVER_STOPPED())
+            future.fail(ServerStopped())
         else:
             resolve_with(future, self._loop.run_in_executor(self._threads, function, *arguments))
         return future
@@ -216,7 +216,7 @@ class Node(Host, PeerEvents):
     def call_peer(self, member_id: int, method: str, question: bytes, timeout_ms: int) -> Future[bytes]:
         if self._failed:
             future: Future[bytes] = Future()
-            future.fail(SERVER_STOPPED())
+            future.fail(ServerStopped())
             return future
         return self._questions.run(self.transport.ask(member_id, method, question, timeout_ms))
 

@@ -15,18 +15,18 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft.api.operations import COMMANDS
 from miniraft.errors import (
-    DEADLINE_EXCEEDED,
-    INVALID_AUTH_TOKEN,
-    LEADER_CHANGED,
-    LEARNER_UNSUPPORTED,
-    NO_LEADER,
-    NO_SPACE,
-    SERVER_STOPPED,
-    TIMED_OUT,
-    TIMED_OUT_CONNECTION_LOST,
-    TIMED_OUT_LEADER_FAILURE,
-    TOO_MANY_REQUESTS,
+    DeadlineExceeded,
     EtcdError,
+    InvalidAuthToken,
+    LeaderReplaced,
+    LearnerUnsupported,
+    NoLeader,
+    NoSpace,
+    ServerStopped,
+    TimedOut,
+    TimedOutConnectionLost,
+    TimedOutLeaderFailure,
+    TooManyRequests,
 )
 from miniraft.member.bootstrap import FIRST_INDEX
 from miniraft.member.commands import RequestKind
@@ -43,10 +43,10 @@ if TYPE_CHECKING:
     from miniraft.sim.server import SimServer
     from miniraft.sim.world import World
 
-_TIMEOUTS = (TIMED_OUT, TIMED_OUT_CONNECTION_LOST, TIMED_OUT_LEADER_FAILURE)
+_TIMEOUTS = (TimedOut, TimedOutConnectionLost, TimedOutLeaderFailure)
 # Who is told one of these does not know what has become of the request, or will.
-UNCERTAIN = [error.message for error in (LEADER_CHANGED, NO_LEADER, SERVER_STOPPED, *_TIMEOUTS)]
-_WITHOUT_EFFECT = [error.message for error in (DEADLINE_EXCEEDED, TOO_MANY_REQUESTS)]
+UNCERTAIN = [error.message for error in (LeaderReplaced, NoLeader, ServerStopped, *_TIMEOUTS)]
+_WITHOUT_EFFECT = [error.message for error in (DeadlineExceeded, TooManyRequests)]
 _KINDS = {command.request: int(command.kind) for command in COMMANDS}
 
 
@@ -130,11 +130,11 @@ class AnswerChecker:
         state = self._model.state(index)
         if told in UNCERTAIN or told == question.refusal:
             return True
-        if told == NO_SPACE.message and self._world.options.quota_bytes:
+        if told == NoSpace.message and self._world.options.quota_bytes:
             return True  # the write may stand: the others may have had room for it
-        if told == INVALID_AUTH_TOKEN.message:
+        if told == InvalidAuthToken.message:
             return bool(question.user)  # tokens live in memory: a member that starts anew knows none
-        if told == LEARNER_UNSUPPORTED.message:
+        if told == LearnerUnsupported.message:
             return question.server.member_id in self._membership.at(index).config.learners
         try:
             if not hasattr(question.request, "key"):

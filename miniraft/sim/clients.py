@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from miniraft.api.direct import DirectStreamCall, DirectUnaryCall
 from miniraft.api.operations import OPERATIONS
 from miniraft.errors import (
-    AUTH_REVISION_OLD,
-    INVALID_AUTH_TOKEN,
-    USER_NAME_EMPTY,
+    AuthRevisionOld,
     Code,
     EtcdError,
-    known_error,
+    InvalidAuthToken,
+    KnownError,
+    UserNameEmpty,
 )
 from miniraft.pb.rpc_pb2 import AuthenticateRequest
 from miniraft.sim.world import Observer, must_not_fail
@@ -43,8 +43,12 @@ _RETRY_US = 100_000  # after a server that is down
 _UNARY = {operation.request: operation for operation in OPERATIONS if operation.is_unary}
 _STREAMS = {operation.path: operation.response for operation in OPERATIONS if not operation.is_unary}
 # Who is told one of these has to log in again.
-WITHOUT_TOKEN = [error.message for error in (AUTH_REVISION_OLD, INVALID_AUTH_TOKEN, USER_NAME_EMPTY)]
-_LOST = known_error(Code.UNAVAILABLE, "the connection was lost, or the client gave up")
+WITHOUT_TOKEN = [error.message for error in (AuthRevisionOld, InvalidAuthToken, UserNameEmpty)]
+
+
+class _ConnectionLost(KnownError):
+    code = Code.UNAVAILABLE
+    message = "the connection was lost, or the client gave up"
 
 
 class Answer(NamedTuple):
@@ -115,7 +119,7 @@ class Clients(Observer):
 
         def give_up() -> None:
             if not future.is_done:
-                self._end(future, Answer(None, _LOST(), server))
+                self._end(future, Answer(None, _ConnectionLost(), server))
                 if calls and process is not None:
                     process.run(calls[0].cancel)
 
@@ -159,7 +163,7 @@ class Clients(Observer):
     def crashed(self, server: SimServer) -> None:
         """The connections to this server break."""
         for future in [waiting for waiting, asked in self._waiting.items() if asked is server]:
-            self._end(future, Answer(None, _LOST(), server))
+            self._end(future, Answer(None, _ConnectionLost(), server))
         self._streams = {stream: None for stream in self._streams if not stream.is_over}
         for stream in [stream for stream in self._streams if stream.server is server]:
             stream.close()

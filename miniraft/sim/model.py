@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.api.operations import COMMANDS
 from miniraft.errors import (
-    COMPACTED,
-    CORRUPT_CLUSTER,
-    FUTURE_REVISION,
-    KEY_NOT_FOUND,
-    LEASE_EXISTS,
-    LEASE_NOT_FOUND,
-    NO_SPACE,
+    Compacted,
+    CorruptCluster,
     EtcdError,
+    FutureRevision,
+    KeyNotFound,
+    LeaseExists,
+    LeaseNotFound,
+    NoSpace,
 )
 from miniraft.member.bootstrap import FIRST_INDEX
 from miniraft.member.commands import RequestKind
@@ -123,10 +123,10 @@ class Model:
     def _check_alarms(self, kind: int, request: Any) -> None:
         raised = {alarm for _, alarm in self._state.alarms}
         if rpc.CORRUPT in raised and kind in _COMMANDS and kind != RequestKind.ALARM:
-            raise CORRUPT_CLUSTER
+            raise CorruptCluster
         takes_space = kind in (RequestKind.PUT, RequestKind.LEASE_GRANT)
         if rpc.NOSPACE in raised and (takes_space or (kind == RequestKind.TXN and _puts(request))):
-            raise NO_SPACE
+            raise NoSpace
 
     def _check_rights(self, who: Who, kind: int, request: Any) -> None:
         """Who ends a lease, or puts on one, may have to do with all its keys."""
@@ -251,9 +251,9 @@ class Model:
 
     def _check_put(self, put: rpc.PutRequest) -> None:
         if put.lease and put.lease not in self.leases:
-            raise LEASE_NOT_FOUND
+            raise LeaseNotFound
         if put.ignore_value and self.pair(put.key, self._seen) is None:
-            raise KEY_NOT_FOUND
+            raise KeyNotFound
 
     def _put(self, put: rpc.PutRequest) -> rpc.PutResponse:
         self._check_put(put)
@@ -313,7 +313,7 @@ class Model:
 
     def _compact(self, request: rpc.CompactionRequest) -> None:
         if request.revision <= self._state.compacted:
-            raise COMPACTED
+            raise Compacted
         _check_revision(request.revision, self.revision, 0)
         self.compactions.append(request.revision)
         self._state = self._state._replace(compacted=request.revision)
@@ -321,13 +321,13 @@ class Model:
     # Leases and alarms --------------------------------------------------------------------------
     def _grant(self, request: rpc.LeaseGrantRequest) -> rpc.LeaseGrantResponse:
         if request.ID in self.leases:
-            raise LEASE_EXISTS
+            raise LeaseExists
         self.leases[request.ID] = set()
         return rpc.LeaseGrantResponse(ID=request.ID, TTL=request.TTL)
 
     def _revoke(self, request: rpc.LeaseRevokeRequest) -> None:
         if request.ID not in self.leases:
-            raise LEASE_NOT_FOUND
+            raise LeaseNotFound
         for key in sorted(self.leases[request.ID]):
             self._write(key, None)
         del self.leases[request.ID]
@@ -357,9 +357,9 @@ def _header(revision: int) -> rpc.ResponseHeader:
 
 def _check_revision(revision: int, current: int, compacted: int) -> None:
     if revision > current:
-        raise FUTURE_REVISION
+        raise FutureRevision
     if 0 < revision < compacted:
-        raise COMPACTED
+        raise Compacted
 
 
 def _puts(txn: rpc.TxnRequest) -> bool:

@@ -11,10 +11,10 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
-from miniraft.api.call import CLIENT_GONE
+from miniraft.api.call import ClientGone
 from miniraft.api.context import Context
 from miniraft.api.operations import OPERATIONS
-from miniraft.errors import Code, EtcdError, known_error
+from miniraft.errors import Code, EtcdError, KnownError
 from miniraft.member.auth.credentials import CredentialSettings
 from miniraft.member.comparison import check_before_serving
 from miniraft.member.host import Host
@@ -50,7 +50,11 @@ _THREAD_US = (1_000, 100_000)  # what is given to a thread takes
 _PROGRESS_INTERVAL_MS = 300
 _FIRST_UNIX_SECONDS = 1_700_000_000
 _BCRYPT_COST = 4  # the least there is
-_NO_FILES = known_error(Code.UNIMPLEMENTED, "a simulated member has no files to read from")
+
+
+class _NoFiles(KnownError):
+    code = Code.UNIMPLEMENTED
+    message = "a simulated member has no files to read from"
 
 
 class Process(Host):
@@ -117,7 +121,7 @@ class Process(Host):
         """The process is gone, and with it all connections to clients."""
         self._is_over = True
         for call in list(self.api.waiting):
-            call.end(CLIENT_GONE())
+            call.end(ClientGone())
 
     def go_on(self) -> None:
         """A pause is over."""
@@ -300,7 +304,7 @@ class Process(Host):
         return self.in_thread(self._server.persistence.store.defragment)
 
     def hash_store(self) -> NoReturn:
-        raise _NO_FILES
+        raise _NoFiles
 
     def open_snapshot(self) -> NoReturn:
-        raise _NO_FILES
+        raise _NoFiles

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.errors import DEADLINE_EXCEEDED
+from miniraft.errors import DeadlineExceeded
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
 from miniraft.raft.quorum import majority
 from miniraft.sim.answers import UNCERTAIN
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 _WRITERS = 3  # at each member
 _BEFORE_US, _AFTER_US = 50_000, 100_000  # how long they write, around the leader's end
 _LONGEST_WRITE_US = 20_000_000
-_FAILED = frozenset((DEADLINE_EXCEEDED.message, *UNCERTAIN))
+_FAILED = frozenset((DeadlineExceeded.message, *UNCERTAIN))
 _STEP_US = 200_000
 _LIMIT_US = 60_000_000  # to elect, commit, catch up: some election timeouts
 _RECALL_US = 10_000_000  # of which that ought to be over without members that have left

@@ -5,18 +5,18 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.errors import (
-    AUTH_REVISION_OLD,
-    INVALID_AUTH_MANAGEMENT,
-    PERMISSION_DENIED,
-    PERMISSION_NOT_GRANTED,
-    ROLE_EXISTS,
-    ROLE_NOT_FOUND,
-    ROLE_NOT_GRANTED,
-    ROOT_ROLE_NOT_GRANTED,
-    ROOT_USER_MISSING,
-    USER_EXISTS,
-    USER_NAME_EMPTY,
-    USER_NOT_FOUND,
+    AuthRevisionOld,
+    InvalidAuthManagement,
+    PermissionDenied,
+    PermissionNotGranted,
+    RoleExists,
+    RoleNotFound,
+    RoleNotGranted,
+    RootRoleNotGranted,
+    RootUserMissing,
+    UserExists,
+    UserNameEmpty,
+    UserNotFound,
 )
 from miniraft.member.commands import RequestKind
 from miniraft.pb.auth_pb2 import Permission
@@ -50,8 +50,8 @@ class Users(NamedTuple):
     def after(self, kind: int, request: Any) -> Users:
         """Returns the state after a request that changes it. Raises EtcdError when it is refused."""
         if kind == RequestKind.AUTH_ENABLE:
-            _refuse(ROOT_USER_MISSING, when=ROOT not in self.roles_of)
-            _refuse(ROOT_ROLE_NOT_GRANTED, when=ROOT not in self.roles_of[ROOT])
+            _refuse(RootUserMissing, when=ROOT not in self.roles_of)
+            _refuse(RootRoleNotGranted, when=ROOT not in self.roles_of[ROOT])
             return self._replace(enabled=True)
         if kind == RequestKind.AUTH_DISABLE:
             return self._replace(enabled=False, revision=self.revision + self.enabled)
@@ -65,18 +65,18 @@ class Users(NamedTuple):
     def _user_after(self, kind: int, request: Any) -> Users:
         name = request.user if kind == RequestKind.USER_GRANT_ROLE else request.name
         if kind == RequestKind.USER_ADD:
-            _refuse(USER_EXISTS, when=name in self.roles_of)
+            _refuse(UserExists, when=name in self.roles_of)
             return self._with_user(name, frozenset())
         takes_root = kind == RequestKind.USER_DELETE or getattr(request, "role", "") == ROOT
         if kind in (RequestKind.USER_DELETE, RequestKind.USER_REVOKE_ROLE):
-            _refuse(INVALID_AUTH_MANAGEMENT, when=self.enabled and name == ROOT and takes_root)
-        _refuse(USER_NOT_FOUND, when=name not in self.roles_of)
+            _refuse(InvalidAuthManagement, when=self.enabled and name == ROOT and takes_root)
+        _refuse(UserNotFound, when=name not in self.roles_of)
         roles = self.roles_of[name]
         if kind == RequestKind.USER_GRANT_ROLE:
-            _refuse(ROLE_NOT_FOUND, when=request.role not in (ROOT, *self.rights_of))
+            _refuse(RoleNotFound, when=request.role not in (ROOT, *self.rights_of))
             return self if request.role in roles else self._with_user(name, roles | {request.role})
         if kind == RequestKind.USER_REVOKE_ROLE:
-            _refuse(ROLE_NOT_GRANTED, when=request.role not in roles)
+            _refuse(RoleNotGranted, when=request.role not in roles)
             return self._with_user(name, roles - {request.role})
         return self._with_user(name, None if kind == RequestKind.USER_DELETE else roles)
 
@@ -88,14 +88,14 @@ class Users(NamedTuple):
 
     def _role_after(self, kind: int, request: Any) -> Users:
         name = request.role if kind == RequestKind.ROLE_REVOKE_PERMISSION else request.name
-        _refuse(ROLE_EXISTS, when=kind == RequestKind.ROLE_ADD and name in self.rights_of)
-        _refuse(ROLE_NOT_FOUND, when=kind != RequestKind.ROLE_ADD and name not in self.rights_of)
+        _refuse(RoleExists, when=kind == RequestKind.ROLE_ADD and name in self.rights_of)
+        _refuse(RoleNotFound, when=kind != RequestKind.ROLE_ADD and name not in self.rights_of)
         rights = dict(self.rights_of.get(name, {}))
         if kind == RequestKind.ROLE_GRANT_PERMISSION:
             rights[request.perm.key, request.perm.range_end] = request.perm.permType
         elif kind == RequestKind.ROLE_REVOKE_PERMISSION:
             kept = rights.pop((request.key, request.range_end), None)
-            _refuse(PERMISSION_NOT_GRANTED, when=kept is None)
+            _refuse(PermissionNotGranted, when=kept is None)
         return self._replace(rights_of={**self.rights_of, name: rights}, revision=self.revision + 1)
 
     # Rights. Each check raises EtcdError for who may not. ---------------------------------------
@@ -106,9 +106,9 @@ class Users(NamedTuple):
     def check_root(self, who: Who) -> None:
         """Who manages users, members, or the data as a whole."""
         if self.enabled:
-            _refuse(USER_NAME_EMPTY, when=not who.name)
-            _refuse(USER_NOT_FOUND, when=who.name not in self.roles_of)
-            _refuse(PERMISSION_DENIED, when=not self.is_root(who))
+            _refuse(UserNameEmpty, when=not who.name)
+            _refuse(UserNotFound, when=who.name not in self.roles_of)
+            _refuse(PermissionDenied, when=not self.is_root(who))
 
     def check_read(self, who: Who, request: Any) -> None:
         """Who reads the key or range that a message names."""
@@ -137,8 +137,8 @@ class Users(NamedTuple):
     def _check_keys(self, who: Who, key: bytes, range_end: bytes, wanted: tuple[int, ...]) -> None:
         if not self.enabled:
             return
-        _refuse(USER_NAME_EMPTY, when=not who.auth_revision)
-        _refuse(AUTH_REVISION_OLD, when=who.auth_revision < self.revision)
+        _refuse(UserNameEmpty, when=not who.auth_revision)
+        _refuse(AuthRevisionOld, when=who.auth_revision < self.revision)
         if not self.is_root(who):
             rights = [self.rights_of.get(role, {}) for role in self.roles_of.get(who.name, ())]
             granted = [_bounds(*keys) for ranges in rights for keys, kind in ranges.items() if kind in wanted]
@@ -146,7 +146,7 @@ class Users(NamedTuple):
             for first, last in sorted(granted):
                 if first <= start < last:
                     start = last
-            _refuse(PERMISSION_DENIED, when=start < end)
+            _refuse(PermissionDenied, when=start < end)
 
 
 def _bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from miniraft.errors import DUPLICATE_KEY, EMPTY_KEY, VALUE_PROVIDED
+from miniraft.errors import DuplicateKey, EmptyKey, ValueProvided
 from miniraft.pb.rpc_pb2 import (
     CompactionRequest,
     Compare,
@@ -155,10 +155,10 @@ class Workload:
         put = RequestOp(request_put=PutRequest(key=self._key()))
         return self._random.choice(
             (
-                (PutRequest(value=b"x"), EMPTY_KEY.message),
-                (PutRequest(key=b"key0", value=b"x", ignore_value=True), VALUE_PROVIDED.message),
-                (RangeRequest(range_end=b"\0"), EMPTY_KEY.message),
-                (TxnRequest(success=[put, put]), DUPLICATE_KEY.message),
+                (PutRequest(value=b"x"), EmptyKey.message),
+                (PutRequest(key=b"key0", value=b"x", ignore_value=True), ValueProvided.message),
+                (RangeRequest(range_end=b"\0"), EmptyKey.message),
+                (TxnRequest(success=[put, put]), DuplicateKey.message),
             )
         )
 

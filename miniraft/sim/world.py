@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from miniraft.storage.log.recovery import RecoveredLog
 
 
-class Violation(Exception):  # noqa: N818 (a finding, not an error of the simulator)
+class Violation(Exception):
     """The cluster broke a promise. The message says which, where, and with which values."""
 
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
-from miniraft.errors import LEASE_EXISTS, LEASE_NOT_FOUND, LEASE_TTL_TOO_LARGE
+from miniraft.errors import LeaseExists, LeaseNotFound, LeaseTtlTooLarge
 from miniraft.pb.lease_pb2 import Lease as StoredLease
 from miniraft.storage.store import Bucket
 
@@ -82,13 +82,13 @@ class Lessor:
 
     # Log entries ------------------------------------------------------------------------------
     def grant(self, lease_id: int, ttl_seconds: int) -> Lease:
-        """Adds a lease. Raises LEASE_TTL_TOO_LARGE, LEASE_EXISTS, LEASE_NOT_FOUND (id 0)."""
+        """Adds a lease. Raises LeaseTtlTooLarge, LeaseExists, LeaseNotFound (id 0)."""
         if not lease_id:
-            raise LEASE_NOT_FOUND
+            raise LeaseNotFound
         if ttl_seconds > LARGEST_TTL_SECONDS:
-            raise LEASE_TTL_TOO_LARGE
+            raise LeaseTtlTooLarge
         if lease_id in self._leases:
-            raise LEASE_EXISTS
+            raise LeaseExists
         lease = Lease(lease_id, ttl_seconds)
         self._leases[lease_id] = lease
         self._write(lease)

@@ -52,7 +52,7 @@ BUCKET_NAMES: dict[Bucket, bytes] = {
 }
 
 
-class StoreDamaged(OSError):  # noqa: N818 (names the condition)
+class StoreDamaged(OSError):
     """The store's data is corrupt. The message names the location and what to do."""
 
     def __init__(self, name: str, reason: str) -> None:

@@ -10,7 +10,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from miniraft.api.metrics.figures import Metrics, PeerStatistics
 from miniraft.api.operations import OPERATIONS
-from miniraft.errors import COMPACTED, EMPTY_KEY, Code
+from miniraft.errors import Code, Compacted, EmptyKey
 from miniraft.pb.rpc_pb2 import AlarmRequest, WatchCreateRequest, WatchRequest
 from miniraft.server.process import process_metrics
 from tests.support.client_api import served
@@ -151,8 +151,8 @@ def test_what_others_count(api):
     figures.leader_changes += 2
     figures.applies.begin()
     figures.applies.applied("Put", None)
-    figures.applies.applied("Put", EMPTY_KEY())
-    figures.applies.applied("Compaction", COMPACTED())
+    figures.applies.applied("Put", EmptyKey())
+    figures.applies.applied("Compaction", Compacted())
     api.service.member.lease_counters.granted_ttl_seconds.observe(60)
     peer.round_trip_seconds.observe(0.001)
     metrics.peers = lambda: {0x2A: peer}

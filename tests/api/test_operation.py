@@ -11,7 +11,7 @@ from miniraft.api.direct import DirectStreamCall, DirectUnaryCall
 from miniraft.api.operation import replicated, stream, unary
 from miniraft.api.operations import COMMANDS, OPERATIONS
 from miniraft.api.responses import put_response
-from miniraft.errors import EMPTY_KEY
+from miniraft.errors import EmptyKey
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.validation import check_put, put_cost
 from miniraft.pb import pool
@@ -123,7 +123,7 @@ def test_unary_operations(api, call):
     for word in (b"to", b"get", b"her"):
         assert call(api, append, PutRequest(key=b"k", value=word)).header.revision == api.service.revision
     assert call(api, length, RangeRequest(key=b"k")).count == len(b"together")
-    assert call(api, append, PutRequest(value=b"x")) == EMPTY_KEY.message
+    assert call(api, append, PutRequest(value=b"x")) == EmptyKey.message
 
 
 def test_a_stream(api):

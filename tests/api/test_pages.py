@@ -3,7 +3,7 @@
 import pytest
 
 from miniraft.api.application import ApiOptions
-from miniraft.errors import TIMED_OUT
+from miniraft.errors import TimedOut
 from miniraft.server.process import process_variables
 from tests.support.client_api import served
 from tests.support.memory_service import MEMBER_ID, MemoryService
@@ -68,7 +68,7 @@ def test_health(api):
 
 
 def test_health_checks_alarms_then_leader_then_reads(api):
-    api.service.read_error = TIMED_OUT()
+    api.service.read_error = TimedOut()
     assert health(api) == (503, '{"health":"false","reason":"RANGE ERROR:etcdserver: request timed out"}\n')
     api.service.member.raft.leader = 0
     assert health(api) == (503, '{"health":"false","reason":"RAFT NO LEADER"}\n')
@@ -102,7 +102,7 @@ def test_probes_pass(api):
 
 
 def test_failing_probe_is_always_detailed(api):
-    api.service.read_error = TIMED_OUT()
+    api.service.read_error = TimedOut()
     answer = api.get("/readyz")
     assert answer.status == 503
     assert "[-]linearizable_read failed: etcdserver: request timed out\n" in answer.text

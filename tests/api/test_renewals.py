@@ -5,7 +5,7 @@ import pytest
 from miniraft.api.context import Context
 from miniraft.api.direct import DirectStreamCall
 from miniraft.api.operations import OPERATIONS
-from miniraft.errors import LEADER_CHANGED, Code
+from miniraft.errors import Code, LeaderReplaced
 from miniraft.member.lease_deadlines import LeaseTimes
 from miniraft.member.primary_lessor import AWAITS_ENTRY
 from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse
@@ -118,7 +118,7 @@ def test_a_question_that_fails_is_asked_again_for_each_stream(lessor, context):
     clients = [Client(context, 1), Client(context, 2)]
     _, future = lessor.take(lessor.shared)
     lessor.member.raft.leader = 4711
-    future.fail(LEADER_CHANGED())
+    future.fail(LeaderReplaced())
     assert [asked for asked, _ in lessor.own] == [[1], [2]]
     for _, answer in lessor.own:
         answer.resolve([RENEWED])

@@ -5,21 +5,25 @@ import pickle
 import pytest
 
 from miniraft.client.errors import CompactedError, explain, from_status
-from miniraft.errors import COMPACTED, NOT_LEADER, Code, EtcdError, error_from
+from miniraft.errors import Code, Compacted, EtcdError, NotLeader, error_from
 
 
 def test_a_failure_goes_from_process_to_process():
     """As those of `concurrent.futures` and of task queues do."""
-    sent = explain(from_status(COMPACTED.code, COMPACTED.message), "the watch cannot go on")
+    sent = explain(from_status(Compacted.code, Compacted.message), "the watch cannot go on")
     sent.revision = 7
     received = pickle.loads(pickle.dumps(sent))
     assert type(received) is CompactedError
-    assert (received.code, received.message, received.revision) == (COMPACTED.code, COMPACTED.message, 7)
+    assert (received.code, received.message, received.revision) == (Compacted.code, Compacted.message, 7)
     assert str(received) == "the watch cannot go on"
 
 
+def test_an_error_of_the_server_keeps_its_class_when_pickled():
+    assert type(pickle.loads(pickle.dumps(NotLeader()))) is NotLeader
+
+
 def test_another_members_error_is_caught_by_its_name():
-    with pytest.raises(NOT_LEADER):
-        raise error_from(int(NOT_LEADER.code), NOT_LEADER.message)
+    with pytest.raises(NotLeader):
+        raise error_from(int(NotLeader.code), NotLeader.message)
     other = error_from(2, "something new")
     assert (type(other), other.code, other.message) == (EtcdError, Code.UNKNOWN, "something new")

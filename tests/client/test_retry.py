@@ -29,23 +29,23 @@ REPEAT, LOG_IN, UNKNOWN, REPORT = Verdict.REPEAT, Verdict.LOG_IN, Verdict.OUTCOM
     ("failure", "harmless", "other"),
     [
         (unavailable("Connection refused", sent=False), REPEAT, REPEAT),
-        (errors.NO_LEADER, REPEAT, REPEAT),
-        (errors.TOO_MANY_REQUESTS, REPEAT, REPEAT),
-        (errors.LEARNER_UNSUPPORTED, REPEAT, REPEAT),
-        (errors.INVALID_AUTH_TOKEN, LOG_IN, LOG_IN),
-        (errors.AUTH_REVISION_OLD, LOG_IN, LOG_IN),
-        (errors.USER_NAME_EMPTY, LOG_IN, LOG_IN),
+        (errors.NoLeader, REPEAT, REPEAT),
+        (errors.TooManyRequests, REPEAT, REPEAT),
+        (errors.LearnerUnsupported, REPEAT, REPEAT),
+        (errors.InvalidAuthToken, LOG_IN, LOG_IN),
+        (errors.AuthRevisionOld, LOG_IN, LOG_IN),
+        (errors.UserNameEmpty, LOG_IN, LOG_IN),
         (unavailable("Socket closed"), REPEAT, UNKNOWN),
-        (errors.TIMED_OUT, REPEAT, UNKNOWN),
-        (errors.TIMED_OUT_LEADER_FAILURE, REPEAT, UNKNOWN),
-        (errors.SERVER_STOPPED, REPEAT, UNKNOWN),
-        (errors.LEADER_CHANGED, REPEAT, UNKNOWN),
-        (errors.DEADLINE_EXCEEDED, REPEAT, UNKNOWN),
+        (errors.TimedOut, REPEAT, UNKNOWN),
+        (errors.TimedOutLeaderFailure, REPEAT, UNKNOWN),
+        (errors.ServerStopped, REPEAT, UNKNOWN),
+        (errors.LeaderReplaced, REPEAT, UNKNOWN),
+        (errors.DeadlineExceeded, REPEAT, UNKNOWN),
         (RpcFailure(Code.UNKNOWN, "context deadline exceeded"), REPEAT, UNKNOWN),  # as 3.4 says it
-        (errors.UNHEALTHY_CLUSTER, REPORT, REPORT),
-        (errors.COMPACTED, REPORT, REPORT),
-        (errors.NO_SPACE, REPORT, REPORT),
-        (errors.PERMISSION_DENIED, REPORT, REPORT),
+        (errors.UnhealthyCluster, REPORT, REPORT),
+        (errors.Compacted, REPORT, REPORT),
+        (errors.NoSpace, REPORT, REPORT),
+        (errors.PermissionDenied, REPORT, REPORT),
     ],
     ids=lambda value: getattr(value, "message", None),
 )
@@ -56,7 +56,7 @@ def test_the_table(failure, harmless, other):
 
 
 def test_without_a_password_there_is_nothing_to_log_in_with():
-    for error, verdict in ((errors.INVALID_AUTH_TOKEN, REPORT), (errors.AUTH_REVISION_OLD, REPEAT)):
+    for error, verdict in ((errors.InvalidAuthToken, REPORT), (errors.AuthRevisionOld, REPEAT)):
         failure = RpcFailure(error.code, error.message)
         assert judge(failure, repeatable=False, has_password=False) is verdict
 
@@ -118,7 +118,7 @@ class UnreliableCluster:
         if what == "refuses":
             raise unavailable("Connection refused", sent=False)
         if what == "leaderless":
-            raise RpcFailure(errors.NO_LEADER.code, errors.NO_LEADER.message)
+            raise RpcFailure(errors.NoLeader.code, errors.NoLeader.message)
         if what == "lost before":
             raise unavailable("Socket closed")
         self.carried_out += 1
@@ -161,7 +161,7 @@ def test_a_write_that_is_only_ever_refused_is_known_not_to_be_carried_out():
             await asyncio.sleep(min(timeout, 0.1))
             if timeout < 0.1:
                 raise RpcFailure(Code.DEADLINE_EXCEEDED, "Deadline Exceeded")
-            raise RpcFailure(errors.NO_LEADER.code, errors.NO_LEADER.message)
+            raise RpcFailure(errors.NoLeader.code, errors.NoLeader.message)
 
     async def main(runtime):
         with pytest.raises(UnavailableError, match="no leader"):
@@ -192,11 +192,11 @@ class Users:
         await asyncio.sleep(0.01)
         if path == AUTHENTICATE.path:
             if pb.AuthenticateRequest.FromString(request).password != self.password:
-                raise RpcFailure(errors.AUTH_FAILED.code, errors.AUTH_FAILED.message)
+                raise RpcFailure(errors.AuthFailed.code, errors.AuthFailed.message)
             self.logins, self.left = self.logins + 1, self.uses
             return pb.AuthenticateResponse(token=f"token-{self.logins}").SerializeToString()
         if self.left == 0 or ("token", f"token-{self.logins}") not in metadata:
-            raise RpcFailure(errors.INVALID_AUTH_TOKEN.code, errors.INVALID_AUTH_TOKEN.message)
+            raise RpcFailure(errors.InvalidAuthToken.code, errors.InvalidAuthToken.message)
         self.left -= 1
         self.reads += 1
         return b""
@@ -308,4 +308,4 @@ def test_without_waiting_it_ends_when_nobody_can_be_reached():
 
     assert attempts(refused, refused, refused) == 2
     assert attempts(refused, slow, refused, slow, slow) == 4
-    assert attempts(refused, RpcFailure(Code.UNAVAILABLE, errors.NO_LEADER.message), refused, refused) == 4
+    assert attempts(refused, RpcFailure(Code.UNAVAILABLE, errors.NoLeader.message), refused, refused) == 4

@@ -62,7 +62,7 @@ KNOWN_DIFFERENCES = (
 
 _APPLY_ERRORS = {
     (int(error.code), error.message)
-    for error in (errors.KEY_NOT_FOUND, errors.LEASE_NOT_FOUND, errors.COMPACTED, errors.FUTURE_REVISION)
+    for error in (errors.KeyNotFound, errors.LeaseNotFound, errors.Compacted, errors.FutureRevision)
 }
 
 

@@ -37,7 +37,7 @@ _TOO_BUSY = re.compile(r"no answer|deadline exceeded")
 _READY = ("ready to serve client requests", "ready to proxy client requests")
 
 
-class Broken(Exception):  # noqa: N818
+class Broken(Exception):
     """A result differs from the page."""
 
 

@@ -14,7 +14,7 @@ from miniraft.http.grpc import (
     GrpcClientCall,
     GrpcServerCall,
     GrpcStatus,
-    UnknownMethod,
+    UnknownMethodCall,
     is_grpc,
     parse_timeout_ms,
     percent_encode,
@@ -313,7 +313,7 @@ def test_status_and_metadata():
     ],
 )
 def test_unknown_methods(path, text):
-    server = Server(stream=UnknownMethod)
+    server = Server(stream=UnknownMethodCall)
     request = headers(1, [*REQUEST[:2], (b":path", path), *REQUEST[3:]])
     fields, _ = response(server.send(request + data(1, framed(b"x"), END_STREAM)))
     assert (int(fields[b"grpc-status"]), unquote_to_bytes(fields[b"grpc-message"])) == (12, text.encode())

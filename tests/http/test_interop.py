@@ -14,7 +14,7 @@ import h2.settings
 import pytest
 
 from miniraft.errors import Code
-from miniraft.http.grpc import GrpcClientCall, GrpcServerCall, UnknownMethod, is_grpc
+from miniraft.http.grpc import GrpcClientCall, GrpcServerCall, UnknownMethodCall, is_grpc
 from miniraft.http.http2 import Http2Exchange
 from tests.http.driver import connect, running_loop, served
 from tests.http.wire import REQUEST, Server
@@ -75,7 +75,7 @@ def open_stream(connection, stream_id, head):
         exchange.receiver = Page(exchange)
         return exchange
     if not head.path.startswith("/t.T/"):
-        return UnknownMethod(connection, stream_id, head)
+        return UnknownMethodCall(connection, stream_id, head)
     return Echo(connection, stream_id, head)
 
 

@@ -123,7 +123,7 @@ def test_nospace_refuses_what_takes_space_and_nothing_else():
         (RequestKind.TXN, PUT_TXN),
         (RequestKind.LEASE_GRANT, GRANT),
     ):
-        assert propose(kind, raw).message == errors.NO_SPACE.message
+        assert propose(kind, raw).message == errors.NoSpace.message
     for kind, raw in (
         (RequestKind.TXN, DELETE_TXN),
         (RequestKind.DELETE_RANGE, DELETE),
@@ -145,9 +145,9 @@ def test_corrupt_refuses_every_write_and_comes_before_nospace():
         (RequestKind.COMPACT, COMPACT),
         (RequestKind.LEASE_GRANT, GRANT),
     ):
-        assert propose(kind, raw).message == errors.CORRUPT_CLUSTER.message
+        assert propose(kind, raw).message == errors.CorruptCluster.message
     propose.alarm(AlarmRequest.DEACTIVATE, CORRUPT)
-    assert propose(RequestKind.PUT, put(b"k")).message == errors.NO_SPACE.message
+    assert propose(RequestKind.PUT, put(b"k")).message == errors.NoSpace.message
 
 
 def test_status_names_the_alarms():
@@ -164,7 +164,7 @@ def test_a_write_beyond_the_quota_at_apply_stands_and_raises_the_alarm():
         propose.node.commit_store()
     refused = propose.count
     found = propose.node.member.keyspace.key_count
-    assert propose.node.answers.error(refused).message == errors.NO_SPACE.message
+    assert propose.node.answers.error(refused).message == errors.NoSpace.message
     assert found == refused, "the write that was answered with an error was not kept"
     propose.cluster.tick()
     own = Alarm(propose.node.member.member_id, NOSPACE)
@@ -175,7 +175,7 @@ def test_a_write_beyond_the_quota_at_apply_stands_and_raises_the_alarm():
     propose.alarm(AlarmRequest.DEACTIVATE, NOSPACE)
     propose.cluster.tick()
     assert not propose.node.member.alarms.any
-    assert propose(RequestKind.PUT, put(b"again")).message == errors.NO_SPACE.message
+    assert propose(RequestKind.PUT, put(b"again")).message == errors.NoSpace.message
     propose.cluster.tick()
     assert propose.node.member.alarms.any
 
@@ -197,7 +197,7 @@ def test_alarms_reach_every_member_and_survive_a_snapshot():
     assert late.member.alarms.all() == (Alarm(7, NOSPACE),)
     late.put("refused", now_ms=cluster.now_ms)
     cluster.tick(2)
-    assert late.answers.error("refused").message == errors.NO_SPACE.message
+    assert late.answers.error("refused").message == errors.NoSpace.message
 
 
 def test_a_change_of_members_is_noted_with_before_and_after():

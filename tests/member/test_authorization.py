@@ -97,7 +97,7 @@ def outcome(check, *arguments):
     return None
 
 
-DENIED = errors.PERMISSION_DENIED.message
+DENIED = errors.PermissionDenied.message
 
 
 def put(key, **fields):
@@ -173,14 +173,14 @@ def test_a_comparison_reads_its_whole_range(authorization, end, is_allowed):
 
 
 def test_what_each_kind_of_caller_is_told(authorization):
-    empty, old = errors.USER_NAME_EMPTY.message, errors.AUTH_REVISION_OLD.message
+    empty, old = errors.UserNameEmpty.message, errors.AuthRevisionOld.message
     expected = {
         # caller: (key check, root check, user check)
         "ann": (None, DENIED, None),
         "root": (None, None, None),
         "anonymous": (empty, empty, empty),
         "stale": (old, DENIED, None),  # the role is looked at, not the revision
-        "gone": (DENIED, errors.USER_NOT_FOUND.message, None),
+        "gone": (DENIED, errors.UserNotFound.message, None),
     }
     for name, caller in callers(authorization).items():
         told = (
@@ -197,7 +197,7 @@ def test_users_see_themselves_and_their_roles_only(authorization):
     assert outcome(authorization.check_user_shown, ann, "root") == DENIED
     assert outcome(authorization.check_role_shown, ann, "r") is None
     assert outcome(authorization.check_role_shown, ann, "root") == DENIED
-    assert outcome(authorization.check_role_shown, ANONYMOUS, "r") == errors.USER_NAME_EMPTY.message
+    assert outcome(authorization.check_role_shown, ANONYMOUS, "r") == errors.UserNameEmpty.message
 
 
 def test_leases_are_judged_by_their_keys(authorization):
@@ -207,7 +207,7 @@ def test_leases_are_judged_by_their_keys(authorization):
     assert outcome(authorization.check_lease_write, who["root"], FOREIGN_LEASE) is None
     assert outcome(authorization.check_lease_read, who["ann"], LEASE) is None
     assert outcome(authorization.check_lease_read, who["ann"], FOREIGN_LEASE) == DENIED
-    assert outcome(authorization.check_lease_write, ANONYMOUS, LEASE) == errors.USER_NAME_EMPTY.message
+    assert outcome(authorization.check_lease_write, ANONYMOUS, LEASE) == errors.UserNameEmpty.message
 
 
 # At apply -------------------------------------------------------------------------------------
@@ -235,7 +235,7 @@ def test_no_kind_of_request_is_forgotten(apply, kind):
         RequestKind.DELETE_RANGE: rpc.DeleteRangeRequest(key=b"b"),
         RequestKind.PUT: PUT,
     }
-    refusal = errors.AUTH_REVISION_OLD if kind == RequestKind.AUTHENTICATE else errors.USER_NAME_EMPTY
+    refusal = errors.AuthRevisionOld if kind == RequestKind.AUTHENTICATE else errors.UserNameEmpty
     assert apply(kind, b"", requests.get(kind)) == refusal.message
 
 
@@ -250,7 +250,7 @@ def test_an_entry_is_checked_against_the_users_as_they_are_when_it_is_applied(ap
     entry = header(callers(authorization)["ann"])
     assert apply(RequestKind.PUT, entry, PUT) is None
     authorization.users.add_role("another")
-    assert apply(RequestKind.PUT, entry, PUT) == errors.AUTH_REVISION_OLD.message
+    assert apply(RequestKind.PUT, entry, PUT) == errors.AuthRevisionOld.message
 
 
 def test_what_the_members_decide_themselves_needs_no_user(apply):
@@ -270,7 +270,7 @@ def token_of(apply, authorization, name="ann"):
 
 def test_a_token_is_not_given_out_for_users_as_they_were(apply, authorization):
     entry = header(callers(authorization)["stale"])
-    assert apply(RequestKind.AUTHENTICATE, entry, LETTERS) == errors.AUTH_REVISION_OLD.message
+    assert apply(RequestKind.AUTHENTICATE, entry, LETTERS) == errors.AuthRevisionOld.message
     assert len(authorization.tokens) == 0
 
 
@@ -291,7 +291,7 @@ def test_a_token_ends_with_the_password_the_user_and_authentication(apply, autho
         expected = None if change == RequestKind.AUTH_DISABLE else "root"
         assert authorization.tokens.use(roots) == expected
     assert not authorization.enabled
-    assert apply(RequestKind.AUTHENTICATE, b"", LETTERS) == errors.AUTH_NOT_ENABLED.message
+    assert apply(RequestKind.AUTHENTICATE, b"", LETTERS) == errors.AuthNotEnabled.message
 
 
 def test_other_changes_leave_tokens_alone(apply, authorization):
@@ -323,5 +323,5 @@ def test_everything_passes_while_authentication_is_off(store):
 def test_a_hash_that_is_none_is_refused(apply, authorization):
     request = rpc.AuthUserAddRequest(name="u", hashedPassword="!")
     told = apply(RequestKind.USER_ADD, header(callers(authorization)["root"]), request)
-    assert told == errors.NO_PASSWORD_USER.message
+    assert told == errors.NoPasswordUser.message
     assert authorization.users.user("u") is None

@@ -2,7 +2,7 @@
 
 from random import Random
 
-from miniraft.errors import SERVER_STOPPED
+from miniraft.errors import ServerStopped
 from miniraft.member.commands import RequestKind
 from miniraft.pb.rpc_pb2 import CompactionRequest, PutRequest
 from miniraft.storage.store import Bucket, StoreDamaged
@@ -29,7 +29,7 @@ def test_an_entry_that_needs_a_damaged_value_ends_the_member_and_no_other():
     follower.member.propose("asked", RequestKind.PUT, request, b"", cluster.now_ms)
     cluster.pump()
     assert "is damaged" in follower.stopped
-    assert follower.answers.error("asked").message == SERVER_STOPPED.message
+    assert follower.answers.error("asked").message == ServerStopped.message
     assert isinstance(follower.store.failure, StoreDamaged)
     assert (leader.stopped, cluster.nodes[2].stopped) == ("", "")
     assert leader.member.keyspace.revision == cluster.nodes[2].member.keyspace.revision == 3

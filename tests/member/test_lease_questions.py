@@ -1,7 +1,7 @@
 """Questions about leases on their way from a member to the one that leads, and the answers back."""
 
 from miniraft.api.operations import COMMANDS
-from miniraft.errors import LEADER_CHANGED, TIMED_OUT, EtcdError
+from miniraft.errors import EtcdError, LeaderReplaced, TimedOut
 from miniraft.member.lease_deadlines import LeaseTimes
 from miniraft.member.primary_lessor import AWAITS_ENTRY
 from miniraft.member.service import Service
@@ -64,7 +64,7 @@ def test_what_is_wanted_and_what_is_answered_arrive():
 def test_only_one_that_may_wait_asks_again():
     network = Network()
     ask, service = network.ask, network.follower
-    network.answers = {7: [LEADER_CHANGED(), LEADER_CHANGED(), AWAITS_ENTRY, TIMED_OUT()]}
-    assert ask(service.renew_leases_at_once([7])) == LEADER_CHANGED.message
+    network.answers = {7: [LeaderReplaced(), LeaderReplaced(), AWAITS_ENTRY, TimedOut()]}
+    assert ask(service.renew_leases_at_once([7])) == LeaderReplaced.message
     assert ask(service.renew_leases([7])) == [AWAITS_ENTRY]
-    assert ask(service.renew_leases([7])) == TIMED_OUT.message
+    assert ask(service.renew_leases([7])) == TimedOut.message

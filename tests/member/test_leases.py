@@ -2,7 +2,7 @@
 
 import pytest
 
-from miniraft.errors import NOT_PRIMARY_LESSOR
+from miniraft.errors import NotPrimaryLessor
 from miniraft.member.commands import RequestKind
 from miniraft.member.config import MemberConfig
 from miniraft.member.lease_deadlines import LeaseTimes
@@ -238,7 +238,7 @@ def test_time_to_live_tells_whole_seconds_and_keys(cluster):
 def test_a_member_that_does_not_lead_says_so(cluster):
     grant(cluster, 7, 10)
     follower = cluster.nodes[1]
-    assert follower.answers.error(renew(cluster, 7, follower)) == NOT_PRIMARY_LESSOR
+    assert follower.answers.error(renew(cluster, 7, follower)) == NotPrimaryLessor
 
 
 def test_the_list_is_ordered_by_what_is_left(cluster):
@@ -401,7 +401,7 @@ def test_a_leader_that_was_cut_off_renews_nothing(cluster):
     cluster.down.add(leader)
     handle = renew(cluster, 7)
     cluster.tick(ticks(3 * ELECTION_MS))
-    assert leader.answers.error(handle) == NOT_PRIMARY_LESSOR
+    assert leader.answers.error(handle) == NotPrimaryLessor
 
 
 def test_a_paused_leader_that_wakes_ends_nothing_that_its_successor_has_renewed(cluster):

@@ -105,7 +105,7 @@ def test_without_a_leader_a_put_ends_with_deadline_exceeded():
     cluster.tick(TICKS_TO_TIMEOUT - 1)
     assert "a" not in node.answers.replies
     cluster.tick(1)
-    assert node.answers.error("a") == errors.DEADLINE_EXCEEDED
+    assert node.answers.error("a") == errors.DeadlineExceeded
 
 
 def test_put_that_ended_without_leader_is_not_proposed_later():
@@ -128,7 +128,7 @@ def test_a_forwarded_put_times_out_when_nothing_reaches_the_leader():
     cluster.lose = lambda message: type(message) is ForwardProposals
     follower.put("a", now_ms=cluster.now_ms)
     cluster.tick(TICKS_TO_TIMEOUT)
-    assert follower.answers.error("a") == errors.TIMED_OUT
+    assert follower.answers.error("a") == errors.TimedOut
     cluster.lose = lambda message: False
     cluster.tick(3)
     assert value_of(follower) is None, "nobody waits for it any more"
@@ -145,7 +145,7 @@ def test_timeout_around_a_change_of_leader_names_it():
     leader.member.raft.transfer_leadership(successor.member.member_id)
     cluster.tick(TICKS_TO_TIMEOUT)
     assert successor.member.raft.role == "leader"
-    assert follower.answers.error("a") == errors.TIMED_OUT_LEADER_FAILURE
+    assert follower.answers.error("a") == errors.TimedOutLeaderFailure
 
 
 def test_timeout_after_messages_to_the_leader_were_lost():
@@ -158,7 +158,7 @@ def test_timeout_after_messages_to_the_leader_were_lost():
     cluster.pump()
     follower.member.report_unreachable(leader.member.member_id)
     cluster.tick(TICKS_TO_TIMEOUT)
-    assert follower.answers.error("a") == errors.TIMED_OUT_CONNECTION_LOST
+    assert follower.answers.error("a") == errors.TimedOutConnectionLost
 
 
 def test_too_large_and_too_many():
@@ -166,7 +166,7 @@ def test_too_large_and_too_many():
     leader = cluster.elect()
     leader.put("large", value=b"x" * 100)
     cluster.pump()
-    assert leader.answers.error("large") == errors.REQUEST_TOO_LARGE
+    assert leader.answers.error("large") == errors.RequestTooLarge
     leader.hold_log = True  # the others commit what this one may not apply yet
     for number in range(4):
         leader.put(number)
@@ -174,7 +174,7 @@ def test_too_large_and_too_many():
     assert leader.member.raft.committed - leader.member.raft.applied > 2
     leader.put("many")
     cluster.pump()
-    assert leader.answers.error("many") == errors.TOO_MANY_REQUESTS
+    assert leader.answers.error("many") == errors.TooManyRequests
 
 
 @pytest.mark.parametrize("prefers", [False, True])
@@ -192,7 +192,7 @@ def test_revocations_may_come_where_other_requests_are_too_many(prefers):
     leader.put("put")
     leader.member.propose("revoke", RequestKind.LEASE_REVOKE, revoke, b"", cluster.now_ms)
     cluster.pump()
-    assert leader.answers.error("put") == errors.TOO_MANY_REQUESTS
+    assert leader.answers.error("put") == errors.TooManyRequests
     assert ("revoke" in leader.answers.replies) is not prefers
     change = ConfigChange(kind=ConfigChange.UPDATE, member_id=77).SerializeToString()
     leader.member.propose_config_change("change", change, cluster.now_ms)
@@ -200,12 +200,12 @@ def test_revocations_may_come_where_other_requests_are_too_many(prefers):
     assert "change" not in leader.answers.replies
     leader.member.propose("too late", RequestKind.LEASE_REVOKE, revoke, b"", cluster.now_ms)
     cluster.pump()
-    assert leader.answers.error("too late") == errors.TOO_MANY_REQUESTS, "twice as much is the limit"
+    assert leader.answers.error("too late") == errors.TooManyRequests, "twice as much is the limit"
 
     cluster.release(leader)
     cluster.tick()
-    assert leader.answers.error("change").message == errors.MEMBER_NOT_FOUND.message
-    expected = errors.LEASE_NOT_FOUND if prefers else errors.TOO_MANY_REQUESTS
+    assert leader.answers.error("change").message == errors.MemberNotFound.message
+    expected = errors.LeaseNotFound if prefers else errors.TooManyRequests
     assert leader.answers.error("revoke").message == expected.message
 
 
@@ -216,7 +216,7 @@ def test_too_much_that_is_not_on_disk_is_too_many_requests():
     for number in range(30):
         node.put(number, b"k", b"v" * 1000)
         cluster.pump()
-    refused = [number for number in range(30) if node.answers.error(number) is errors.TOO_MANY_REQUESTS]
+    refused = [number for number in range(30) if node.answers.error(number) is errors.TooManyRequests]
     assert refused == [*range(refused[0], 30)]
     assert 5 < refused[0] < 11
     node.commit_store()
@@ -233,7 +233,7 @@ def test_what_waits_for_a_leader_is_bounded():
     cluster.pump()
     refused = [number for number in range(20) if number in node.answers.replies]
     assert 0 < len(refused) < 20
-    assert {node.answers.error(number) for number in refused} == {errors.TOO_MANY_REQUESTS}
+    assert {node.answers.error(number) for number in refused} == {errors.TooManyRequests}
 
 
 def test_a_put_that_raft_drops_during_a_transfer_is_offered_again():
@@ -257,7 +257,7 @@ def test_errors_of_apply_are_answers():
     node.member.propose("a", RequestKind.PUT, request, b"", 0)
     node.member.propose("b", RequestKind.TXN, TxnRequest().SerializeToString(), b"", 0)
     cluster.pump()
-    assert node.answers.error("a").message == errors.KEY_NOT_FOUND.message
+    assert node.answers.error("a").message == errors.KeyNotFound.message
     assert node.answers.result("b").succeeded
     assert node.member.keyspace.revision == 1
 
@@ -316,7 +316,7 @@ def test_read_without_leader_times_out():
     node = cluster.nodes[0]
     node.member.read_index("a", 0)
     cluster.tick(TICKS_TO_TIMEOUT)
-    assert node.answers.error("a") == errors.TIMED_OUT
+    assert node.answers.error("a") == errors.TimedOut
 
 
 def test_read_that_waited_for_an_election_is_served_by_the_new_leader():
@@ -363,8 +363,8 @@ def test_leadership_transfer_refusals():
     leader.member.transfer_leadership("unknown", 12345, 0)
     leader.member.transfer_leadership("itself", own, 0)
     cluster.pump()
-    assert cluster.nodes[1].answers.error("not here") == errors.NOT_LEADER
-    assert leader.answers.error("unknown") == errors.BAD_LEADER_TRANSFEREE
+    assert cluster.nodes[1].answers.error("not here") == errors.NotLeader
+    assert leader.answers.error("unknown") == errors.BadLeaderTransferee
     assert leader.answers.error("itself") is None
 
 
@@ -374,7 +374,7 @@ def test_leadership_transfer_times_out():
     cluster.lose = lambda message: type(message) is TimeoutNow
     leader.member.transfer_leadership("move", cluster.nodes[1].member.member_id, cluster.now_ms)
     cluster.tick(TICKS_TO_TIMEOUT)
-    assert leader.answers.error("move") == errors.TRANSFER_TIMED_OUT
+    assert leader.answers.error("move") == errors.TransferTimedOut
 
 
 def test_a_transfer_to_a_member_that_has_ended_is_over_at_once():
@@ -387,7 +387,7 @@ def test_a_transfer_to_a_member_that_has_ended_is_over_at_once():
     leader.member.report_disconnected(target)
     leader.put("a", now_ms=cluster.now_ms)
     cluster.pump()
-    assert leader.answers.error("move") == errors.TRANSFER_TIMED_OUT
+    assert leader.answers.error("move") == errors.TransferTimedOut
     assert leader.answers.result("a").revision == 2  # writes wait during a transfer
 
 
@@ -428,7 +428,7 @@ def test_refused_membership_change_does_not_block_the_next():
     leader = cluster.elect()
     add_learner(cluster, leader)
     refused = add_learner(cluster, leader, 78)
-    assert leader.answers.error(refused).message == errors.TOO_MANY_LEARNERS.message
+    assert leader.answers.error(refused).message == errors.TooManyLearners.message
     assert 78 not in leader.member.raft.config.learners
     remove = ConfigChange(kind=ConfigChange.REMOVE, member_id=77).SerializeToString()
     leader.member.propose_config_change("remove", remove, cluster.now_ms)
@@ -554,7 +554,7 @@ def test_stop_answers_everything_once():
     leader.member.transfer_leadership("late move", 1, 0)
     cluster.pump()
     handles = ("write", "read", "move", "buffered", "late", "late read", "late move")
-    assert {leader.answers.error(handle) for handle in handles} == {errors.SERVER_STOPPED}
+    assert {leader.answers.error(handle) for handle in handles} == {errors.ServerStopped}
     cluster.tick(TICKS_TO_TIMEOUT)
 
 
@@ -577,10 +577,10 @@ def test_entry_that_cannot_be_applied_stops_the_member(data, said):
     cluster.pump()
     assert said in node.stopped
     assert "log entry" in node.stopped
-    assert node.answers.error("behind") == errors.SERVER_STOPPED
+    assert node.answers.error("behind") == errors.ServerStopped
     node.put("late")
     cluster.pump()
-    assert node.answers.error("late") == errors.SERVER_STOPPED
+    assert node.answers.error("late") == errors.ServerStopped
 
 
 def test_a_contradiction_in_raft_stops_the_member():
@@ -592,7 +592,7 @@ def test_a_contradiction_in_raft_stops_the_member():
     leader.member.receive([impostor])
     cluster.pump()
     assert "two leaders" in leader.stopped
-    assert leader.answers.error("a") == errors.SERVER_STOPPED
+    assert leader.answers.error("a") == errors.ServerStopped
 
 
 def test_entries_of_a_stopped_member_stay_unapplied():

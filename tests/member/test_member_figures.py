@@ -51,9 +51,9 @@ def test_each_request_has_the_time_since_the_one_before():
     figures.begin()
     for took, kind, error in (
         (0.001, "Put", None),
-        (0.09, "Put", errors.LEASE_NOT_FOUND()),
+        (0.09, "Put", errors.LeaseNotFound()),
         (0.15, "Txn", None),
-        (0.01, "Compaction", errors.COMPACTED()),
+        (0.01, "Compaction", errors.Compacted()),
     ):
         clock.now += took
         figures.applied(kind, error)
@@ -142,7 +142,7 @@ def test_reads_of_a_member_are_counted():
     leader.member.read_index("lost", cluster.now_ms)
     cluster.pump()
     cluster.tick(leader.config.request_timeout_ms // 100 + 1, [leader])
-    assert leader.answers.error("lost") == errors.TIMED_OUT
+    assert leader.answers.error("lost") == errors.TimedOut
     assert leader.member.figures.read_rounds_slow == 1
 
 

@@ -70,19 +70,19 @@ def test_changes_survive_a_restart():
     [
         (
             change(ConfigChange.ADD_VOTER, 9, "http://one:2380"),
-            errors.MEMBER_NOT_FOUND,
+            errors.MemberNotFound,
         ),  # removed comes first
-        (change(ConfigChange.REMOVE, 9), errors.MEMBER_NOT_FOUND),
-        (change(ConfigChange.PROMOTE, 9), errors.MEMBER_NOT_FOUND),
-        (change(ConfigChange.ADD_VOTER, 1, "http://one:2380"), errors.MEMBER_ID_EXISTS),
-        (change(ConfigChange.ADD_VOTER, 7, "http://x:1", "http://two:2380"), errors.PEER_URLS_EXIST),
-        (change(ConfigChange.ADD_LEARNER, 7, "http://one:2380"), errors.PEER_URLS_EXIST),
-        (change(ConfigChange.ADD_LEARNER, 7, "http://x:1"), errors.TOO_MANY_LEARNERS),
-        (change(ConfigChange.REMOVE, 7), errors.MEMBER_NOT_FOUND),
-        (change(ConfigChange.UPDATE, 7, "http://x:1"), errors.MEMBER_NOT_FOUND),
-        (change(ConfigChange.UPDATE, 1, "http://two:2380"), errors.PEER_URLS_EXIST),
-        (change(ConfigChange.PROMOTE, 7), errors.MEMBER_NOT_FOUND),
-        (change(ConfigChange.PROMOTE, 1), errors.LEARNERS_ONLY_PROMOTED),
+        (change(ConfigChange.REMOVE, 9), errors.MemberNotFound),
+        (change(ConfigChange.PROMOTE, 9), errors.MemberNotFound),
+        (change(ConfigChange.ADD_VOTER, 1, "http://one:2380"), errors.MemberIdExists),
+        (change(ConfigChange.ADD_VOTER, 7, "http://x:1", "http://two:2380"), errors.PeerUrlsExist),
+        (change(ConfigChange.ADD_LEARNER, 7, "http://one:2380"), errors.PeerUrlsExist),
+        (change(ConfigChange.ADD_LEARNER, 7, "http://x:1"), errors.TooManyLearners),
+        (change(ConfigChange.REMOVE, 7), errors.MemberNotFound),
+        (change(ConfigChange.UPDATE, 7, "http://x:1"), errors.MemberNotFound),
+        (change(ConfigChange.UPDATE, 1, "http://two:2380"), errors.PeerUrlsExist),
+        (change(ConfigChange.PROMOTE, 7), errors.MemberNotFound),
+        (change(ConfigChange.PROMOTE, 1), errors.LearnersOnlyPromoted),
     ],
 )
 def test_refused_changes_change_nothing(refused, error):

@@ -209,7 +209,7 @@ def test_what_a_snapshot_may_hold_ends_soon_and_is_not_proposed_again(is_committ
     cluster.lose = lambda message: False
     cluster.tick(5)
     assert any(effects.install_snapshot for effects in behind.effects)
-    assert behind.answers.error("a") == errors.TIMED_OUT_LEADER_FAILURE
+    assert behind.answers.error("a") == errors.TimedOutLeaderFailure
     cluster.tick(5)
     assert versions(behind) == [1] * is_committed
 
@@ -224,7 +224,7 @@ def test_what_waits_for_an_answer_is_bounded():
         cluster.pump()
     refused = [number for number in range(20) if number in follower.answers.replies]
     assert 0 < len(refused) < 20
-    assert {follower.answers.error(number) for number in refused} == {errors.TOO_MANY_REQUESTS}
+    assert {follower.answers.error(number) for number in refused} == {errors.TooManyRequests}
 
 
 def test_a_read_is_asked_of_the_next_leader(cluster):

@@ -43,8 +43,8 @@ def verdict(check, *arguments):
     return "taken"
 
 
-NOT_STARTED = errors.NOT_ENOUGH_STARTED.message.removeprefix("etcdserver: ")
-UNHEALTHY = errors.UNHEALTHY_CLUSTER.message.removeprefix("etcdserver: ")
+NOT_STARTED = errors.NotEnoughStarted.message.removeprefix("etcdserver: ")
+UNHEALTHY = errors.UnhealthyCluster.message.removeprefix("etcdserver: ")
 
 
 @pytest.mark.parametrize(
@@ -216,7 +216,7 @@ def test_the_last_voter_stays_whatever_is_asked():
     remove = ConfigChange(kind=ConfigChange.REMOVE, member_id=only.member.member_id)
     only.member.propose_config_change("remove", remove.SerializeToString(), cluster.now_ms)
     cluster.pump()
-    assert only.answers.error("remove").message == errors.NOT_ENOUGH_STARTED.message
+    assert only.answers.error("remove").message == errors.NotEnoughStarted.message
     assert len(only.member.cluster.members()) == 1
 
 

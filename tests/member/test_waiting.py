@@ -306,7 +306,7 @@ def test_reads_expire_wherever_they_wait(reads):
     for now_ms, count in ((99, 0), (100, 1), (110, 2), (119, 2), (120, 3)):
         reads.expire(now_ms, replies)
         assert len(replies) == count
-    assert {type(reply.error) for reply in replies} == {errors.TIMED_OUT}
+    assert {type(reply.error) for reply in replies} == {errors.TimedOut}
     reads.applied(50, replies)
     assert len(replies) == 3
 

@@ -9,7 +9,7 @@ from miniraft.raft.message import AppendEntries, AppendEntriesReply, RequestVote
 from miniraft.raft.observation import LeaderElected
 
 
-class Violation(AssertionError):  # noqa: N818 (it says what happened)
+class Violation(AssertionError):
     """A property of figure 3, or a promise about the disk or about reads, was broken."""
 
 

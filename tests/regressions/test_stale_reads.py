@@ -77,7 +77,7 @@ def test_late_heartbeat_replies_do_not_confirm_later_reads_20418(count):
     while any("after" not in node.answers.replies for node in paused):
         cluster.tick()
     for node in paused:
-        assert node.answers.error("after") in (None, errors.LEADER_CHANGED)
+        assert node.answers.error("after") in (None, errors.LeaderReplaced)
 
 
 @pytest.mark.parametrize("read_first", [True, False])

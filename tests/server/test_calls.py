@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import grpc
 import pytest
 
-from miniraft.errors import NOT_LEADER, Code
+from miniraft.errors import Code, NotLeader
 from miniraft.http.http2 import Http2Settings
 from miniraft.server import connections
 from miniraft.server.calls import Call, CallError, ServedCall, connect
@@ -48,7 +48,7 @@ class Application:
         raise CallError(Code.FAILED_PRECONDITION, TEXT, ((b"kind", b"wrong"),))
 
     async def refuse_plainly(self, call):
-        raise NOT_LEADER
+        raise NotLeader
 
     async def fail(self, call):
         raise KeyError("a mistake")
@@ -115,7 +115,7 @@ def test_what_is_wrong_is_told_to_the_caller(caplog):
             error = refused.value
             assert (error.code, error.message) == (Code.FAILED_PRECONDITION, TEXT)
             assert (b"kind", b"wrong") in error.metadata
-            with pytest.raises(CallError, match=NOT_LEADER.message):
+            with pytest.raises(CallError, match=NotLeader.message):
                 await connection.ask("/t.T/refuse_plainly", b"", 5000)
             with pytest.raises(CallError, match="its log has the details") as failed:
                 await connection.ask("/t.T/fail", b"", 5000)

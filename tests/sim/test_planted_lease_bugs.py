@@ -1,6 +1,6 @@
 """What goes wrong with leases is noticed: planted here, it is found within a few seeds."""
 
-from miniraft.errors import LEASE_NOT_FOUND
+from miniraft.errors import LeaseNotFound
 from miniraft.member.apply import StateMachine
 from miniraft.member.commands import RequestKind
 from miniraft.member.lease_deadlines import LeaseDeadlines, TimedLease
@@ -80,7 +80,7 @@ def test_keys_that_go_one_by_one(monkeypatch):
     def revoke(state, request):
         lease = state.keyspace.leases.find(request.ID)
         if lease is None:
-            raise LEASE_NOT_FOUND
+            raise LeaseNotFound
         result = delete_keys(state.keyspace, ())
         for key in sorted(lease.keys):
             result = delete_keys(state.keyspace, [key])

@@ -33,7 +33,7 @@ def require_docker():
     require(docker_available(), "Docker with Compose 2", "install Docker Engine and its Compose plugin")
 
 
-class NotAcknowledged(Exception):  # noqa: N818 (a fact about the request, not a fault)
+class NotAcknowledged(Exception):
     """A request got no good answer: what it wrote may or may not be there."""
 
 

@@ -14,7 +14,7 @@ import errno
 SECTOR = 512
 
 
-class PowerLost(Exception):  # noqa: N818
+class PowerLost(Exception):
     """The power went inside a call."""
 
 

@@ -12,7 +12,7 @@ from random import Random
 from types import SimpleNamespace
 
 from miniraft.api.operations import COMMANDS
-from miniraft.errors import NOT_LEADER
+from miniraft.errors import NotLeader
 from miniraft.member.alarms import alarm_request
 from miniraft.member.apply import Applied, StateMachine
 from miniraft.member.auth.authorization import Authorization
@@ -297,7 +297,7 @@ class MemoryService(Service):
             self.transferred_to.append(target)
             return resolved(None)
         future = Future()
-        future.fail(NOT_LEADER())
+        future.fail(NotLeader())
         return future
 
     def has_space_for(self, cost_bytes):

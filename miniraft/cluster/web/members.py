@@ -31,7 +31,7 @@ ANSWER_TIMEOUT_SECONDS = 5.0  # as etcdctl's --command-timeout
 DIAL_TIMEOUT_SECONDS = 0.5  # while there are other members to try
 
 
-class NotSent(Exception):  # noqa: N818 (what happened to the request)
+class NotSent(Exception):
     """The member did not accept the connection, so it certainly did not receive the request."""
 
 

@@ -16,7 +16,7 @@ MAX_VALUE_BYTES = 64 << 10
 MAX_TEXT = 2000  # characters of an answer
 
 
-class BadRequest(Exception):  # noqa: N818 (named like the HTTP status)
+class BadRequest(Exception):
     """An invalid request. The message says what is wrong and what to send."""
 
 

@@ -68,7 +68,7 @@ class ErrorCode(IntEnum):
     HTTP_1_1_REQUIRED = 13
 
 
-class _Fault(Exception):  # noqa: N818 (an error of the other end, not of this program)
+class _Fault(Exception):
     def __init__(self, code: ErrorCode, text: str) -> None:
         super().__init__(text)
         self.code = code

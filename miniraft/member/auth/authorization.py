@@ -10,11 +10,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.errors import (
-    AUTH_NOT_ENABLED,
-    AUTH_REVISION_OLD,
-    PERMISSION_DENIED,
-    USER_NAME_EMPTY,
-    USER_NOT_FOUND,
+    AuthNotEnabled,
+    AuthRevisionOld,
+    PermissionDenied,
+    UserNameEmpty,
+    UserNotFound,
 )
 from miniraft.member.auth.simple_tokens import SimpleTokens
 from miniraft.member.auth.users import AuthStore, Caller
@@ -60,24 +60,24 @@ class Authorization:
 
     # Checks of users --------------------------------------------------------------------------
     def check_user(self, caller: Caller) -> None:
-        """Allows any authenticated user. Raises USER_NAME_EMPTY."""
+        """Allows any authenticated user. Raises UserNameEmpty."""
         if self.enabled and not caller.auth_revision:
-            raise USER_NAME_EMPTY
+            raise UserNameEmpty
 
     def check_root(self, caller: Caller) -> None:
-        """Allows only users with the role root. Raises USER_NAME_EMPTY, USER_NOT_FOUND, PERMISSION_DENIED.
+        """Allows only users with the role root. Raises UserNameEmpty, UserNotFound, PermissionDenied.
 
         As in etcd, the caller's auth revision may be outdated, because the current role is checked.
         """
         if not self.enabled:
             return
         if not caller.username:
-            raise USER_NAME_EMPTY
+            raise UserNameEmpty
         permissions = self.users.permissions(caller.username)
         if permissions is None:
-            raise USER_NOT_FOUND
+            raise UserNotFound
         if not permissions.is_root:
-            raise PERMISSION_DENIED
+            raise PermissionDenied
 
     def check_user_shown(self, caller: Caller, user_name: str) -> None:
         """Allows users to view themselves, and root to view all. Raises what `check_root` does."""
@@ -91,16 +91,16 @@ class Authorization:
             self.check_root(caller)
 
     # Checks of keys ---------------------------------------------------------------------------
-    # Each raises USER_NAME_EMPTY, AUTH_REVISION_OLD, PERMISSION_DENIED.
+    # Each raises UserNameEmpty, AuthRevisionOld, PermissionDenied.
     def check_read(self, caller: Caller, key: bytes, range_end: bytes = b"") -> None:
         """Requires read permission for every key of the range."""
         if self.enabled and not self._permissions(caller).may_read(key, range_end):
-            raise PERMISSION_DENIED
+            raise PermissionDenied
 
     def check_write(self, caller: Caller, key: bytes, range_end: bytes = b"") -> None:
         """Requires write permission for every key of the range."""
         if self.enabled and not self._permissions(caller).may_write(key, range_end):
-            raise PERMISSION_DENIED
+            raise PermissionDenied
 
     def check_put(self, caller: Caller, request: PutRequest) -> None:
         """Requires write permission for the key and, if the put attaches it to a lease, for all keys of that
@@ -157,12 +157,12 @@ class Authorization:
 
     def _permissions(self, caller: Caller) -> UserPermissions:
         if not caller.auth_revision:
-            raise USER_NAME_EMPTY
+            raise UserNameEmpty
         if caller.auth_revision < self.users.revision:
-            raise AUTH_REVISION_OLD
+            raise AuthRevisionOld
         permissions = self.users.permissions(caller.username)
         if permissions is None:
-            raise PERMISSION_DENIED
+            raise PermissionDenied
         return permissions
 
     # Changes ----------------------------------------------------------------------------------
@@ -191,10 +191,10 @@ class Authorization:
     def create_token(self, letters: str, index: int, caller: Caller) -> str:
         """Creates a token for a user whose password has been checked; `index` is that of the log entry.
 
-        Raises AUTH_NOT_ENABLED, or AUTH_REVISION_OLD if users or roles have changed since the check.
+        Raises AuthNotEnabled, or AuthRevisionOld if users or roles have changed since the check.
         """
         if not self.enabled:
-            raise AUTH_NOT_ENABLED
+            raise AuthNotEnabled
         if caller.auth_revision != self.users.revision:
-            raise AUTH_REVISION_OLD
+            raise AuthRevisionOld
         return self.tokens.create(letters, index, caller.username)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import string
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.errors import AUTH_FAILED, INVALID_AUTH_TOKEN, PASSWORD_TOO_LONG, TOO_MANY_REQUESTS
+from miniraft.errors import AuthFailed, InvalidAuthToken, PasswordTooLong, TooManyRequests
 from miniraft.member.auth.simple_tokens import TOKEN_LETTERS, index_of
 from miniraft.member.auth.users import Caller
 
@@ -52,7 +52,7 @@ class Credentials:
 
     # Tokens -----------------------------------------------------------------------------------
     async def identify(self, token: bytes) -> Caller:
-        """Returns the user of a token; a simple token's expiry is extended. Raises INVALID_AUTH_TOKEN."""
+        """Returns the user of a token; a simple token's expiry is extended. Raises InvalidAuthToken."""
         text = token.decode("ascii", "replace")
         if self._jwt is not None:
             return self._jwt.verify(text, self._host.unix_seconds())
@@ -62,7 +62,7 @@ class Credentials:
             await self._wait_for_index(text)
             username = authorization.tokens.use(text)
             if username is None:
-                raise INVALID_AUTH_TOKEN
+                raise InvalidAuthToken
         return Caller(username, authorization.users.revision)
 
     async def _wait_for_index(self, token: str) -> None:
@@ -77,10 +77,10 @@ class Credentials:
     def signed_token(self, caller: Caller) -> str | None:
         """Returns a new signed token, or None if simple tokens are used, which are created at apply.
 
-        Raises VERIFY_ONLY_KEY, and AUTH_FAILED if tokens are disabled.
+        Raises VerifyOnlyKey, and AuthFailed if tokens are disabled.
         """
         if not self._settings.issues_tokens:
-            raise AUTH_FAILED
+            raise AuthFailed
         return None if self._jwt is None else self._jwt.sign(caller, self._host.unix_seconds())
 
     def token_letters(self) -> str:
@@ -89,19 +89,19 @@ class Credentials:
 
     # Passwords --------------------------------------------------------------------------------
     async def hash_password(self, password: str) -> bytes:
-        """Returns a bcrypt hash. Raises PASSWORD_TOO_LONG, TOO_MANY_REQUESTS."""
+        """Returns a bcrypt hash. Raises PasswordTooLong, TooManyRequests."""
         raw = password.encode()
         if len(raw) > _MAX_PASSWORD_BYTES:
-            raise PASSWORD_TOO_LONG
+            raise PasswordTooLong
         return await self._in_thread(_hash, raw, self._settings.bcrypt_cost)
 
     async def is_password(self, password: str, password_hash: bytes) -> bool:
-        """Whether a password matches a hash. Raises TOO_MANY_REQUESTS."""
+        """Whether a password matches a hash. Raises TooManyRequests."""
         return await self._in_thread(_matches, password.encode(), password_hash)
 
     async def _in_thread(self, function: Callable[..., Result], *arguments: Any) -> Result:
         if self._waiting >= _MAX_WAITING:
-            raise TOO_MANY_REQUESTS
+            raise TooManyRequests
         self._waiting += 1
         try:
             return await self._host.in_thread(function, *arguments)

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import load_pem_private_key, load_pem_public_key
 from cryptography.x509 import load_pem_x509_certificate
 
-from miniraft.errors import INVALID_AUTH_TOKEN, VERIFY_ONLY_KEY
+from miniraft.errors import InvalidAuthToken, VerifyOnlyKey
 from miniraft.member.auth.users import Caller
 
 if TYPE_CHECKING:
@@ -58,9 +58,9 @@ class JwtTokens:
         self._decode_cached = lru_cache(maxsize=_MAX_CACHED)(self._decode)
 
     def sign(self, caller: Caller, now_seconds: float) -> str:
-        """Returns a new token. Raises VERIFY_ONLY_KEY if there is no private key."""
+        """Returns a new token. Raises VerifyOnlyKey if there is no private key."""
         if self._sign_key is None:
-            raise VERIFY_ONLY_KEY
+            raise VerifyOnlyKey
         claims = {
             "username": caller.username,
             "revision": caller.auth_revision,
@@ -69,27 +69,27 @@ class JwtTokens:
         return jwt.encode(claims, self._sign_key, algorithm=self._method)
 
     def verify(self, token: str, now_seconds: float) -> Caller:
-        """Returns the user of a token. Raises INVALID_AUTH_TOKEN."""
+        """Returns the user of a token. Raises InvalidAuthToken."""
         caller, expires_seconds = self._decode_cached(token)
         if expires_seconds is not None and now_seconds >= expires_seconds:
-            raise INVALID_AUTH_TOKEN
+            raise InvalidAuthToken
         return caller
 
     def _decode(self, token: str) -> tuple[Caller, float | None]:
         if len(token) > _MAX_TOKEN_LENGTH:
-            raise INVALID_AUTH_TOKEN
+            raise InvalidAuthToken
         # `verify` checks the expiry against the time that it is given, not against the library's clock.
         unchecked = ("verify_exp", "verify_nbf", "verify_iat", "verify_aud", "verify_iss")
         options: Any = dict.fromkeys(unchecked, False)
         try:
             claims = jwt.decode(token, self._verify_key, algorithms=[self._method], options=options)
         except jwt.PyJWTError:
-            raise INVALID_AUTH_TOKEN from None
+            raise InvalidAuthToken from None
         username, revision, expires = (claims.get(name) for name in ("username", "revision", "exp"))
         if not isinstance(username, str) or not _is_number(revision):
-            raise INVALID_AUTH_TOKEN
+            raise InvalidAuthToken
         if expires is not None and not _is_number(expires):
-            raise INVALID_AUTH_TOKEN
+            raise InvalidAuthToken
         return Caller(username, max(int(revision), 0)), expires
 
 

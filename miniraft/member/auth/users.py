@@ -10,20 +10,20 @@ from copy import deepcopy
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.errors import (
-    INVALID_AUTH_MANAGEMENT,
-    PERMISSION_NOT_GIVEN,
-    PERMISSION_NOT_GRANTED,
-    ROLE_EXISTS,
-    ROLE_NAME_EMPTY,
-    ROLE_NOT_FOUND,
-    ROLE_NOT_GRANTED,
-    ROOT_ROLE_NOT_GRANTED,
-    ROOT_USER_MISSING,
-    USER_EXISTS,
-    USER_NAME_EMPTY,
-    USER_NOT_FOUND,
     Code,
     EtcdError,
+    InvalidAuthManagement,
+    PermissionNotGiven,
+    PermissionNotGranted,
+    RoleExists,
+    RoleNameEmpty,
+    RoleNotFound,
+    RoleNotGranted,
+    RootRoleNotGranted,
+    RootUserMissing,
+    UserExists,
+    UserNameEmpty,
+    UserNotFound,
 )
 from miniraft.member.auth.permissions import ROOT, UserPermissions
 from miniraft.member.position import NUMBER, load_number
@@ -89,10 +89,10 @@ class AuthStore:
         return self._users.get(name)
 
     def existing_user(self, name: str) -> User:
-        """Returns the user. The caller must not modify it. Raises USER_NOT_FOUND."""
+        """Returns the user. The caller must not modify it. Raises UserNotFound."""
         user = self._users.get(name)
         if user is None:
-            raise USER_NOT_FOUND
+            raise UserNotFound
         return user
 
     def users(self) -> list[str]:
@@ -104,7 +104,7 @@ class AuthStore:
         return sorted(self._roles, key=str.encode)
 
     def role_permissions(self, name: str) -> Sequence[Permission]:
-        """Returns a role's permissions; `root` has all. Raises ROLE_NOT_FOUND."""
+        """Returns a role's permissions; `root` has all. Raises RoleNotFound."""
         role = self._existing_role(name)
         if name == ROOT:
             return [Permission(permType=Permission.READWRITE, key=b"", range_end=OPEN_END)]
@@ -122,14 +122,14 @@ class AuthStore:
 
     # On and off -------------------------------------------------------------------------------
     def enable(self) -> None:
-        """Enables authentication. Idempotent. Raises ROOT_USER_MISSING, ROOT_ROLE_NOT_GRANTED."""
+        """Enables authentication. Idempotent. Raises RootUserMissing, RootRoleNotGranted."""
         if self.enabled:
             return
         root = self._users.get(ROOT)
         if root is None:
-            raise ROOT_USER_MISSING
+            raise RootUserMissing
         if ROOT not in root.roles:
-            raise ROOT_ROLE_NOT_GRANTED
+            raise RootRoleNotGranted
         self._store.put(Bucket.AUTH, _ENABLED_KEY, _ON)
         self.enabled = True
 
@@ -143,11 +143,11 @@ class AuthStore:
 
     # Users ------------------------------------------------------------------------------------
     def add_user(self, name: str, password_hash: bytes, *, no_password: bool) -> None:
-        """Adds a user without roles. Raises USER_NAME_EMPTY, USER_EXISTS."""
+        """Adds a user without roles. Raises UserNameEmpty, UserExists."""
         if not name:
-            raise USER_NAME_EMPTY
+            raise UserNameEmpty
         if name in self._users:
-            raise USER_EXISTS
+            raise UserExists
         _check_length("user", name)
         user = User(name=name.encode(), password=password_hash)
         user.options.no_password = no_password
@@ -155,16 +155,16 @@ class AuthStore:
         self._next_revision()
 
     def delete_user(self, name: str) -> None:
-        """Deletes a user. Raises USER_NOT_FOUND; INVALID_AUTH_MANAGEMENT for root if authentication is on."""
+        """Deletes a user. Raises UserNotFound; InvalidAuthManagement for root if authentication is on."""
         if self.enabled and name == ROOT:
-            raise INVALID_AUTH_MANAGEMENT
+            raise InvalidAuthManagement
         self.existing_user(name)
         del self._users[name]
         self._store.delete(Bucket.AUTH_USERS, name.encode())
         self._next_revision()
 
     def change_password(self, name: str, password_hash: bytes) -> None:
-        """Replaces a password; has no effect for users created without one. Raises USER_NOT_FOUND."""
+        """Replaces a password; has no effect for users created without one. Raises UserNotFound."""
         user = deepcopy(self.existing_user(name))
         if not user.options.no_password:
             user.password = password_hash
@@ -172,7 +172,7 @@ class AuthStore:
         self._next_revision()
 
     def grant_role(self, user_name: str, role_name: str) -> None:
-        """Grants a role to a user. Idempotent. Raises USER_NOT_FOUND, ROLE_NOT_FOUND.
+        """Grants a role to a user. Idempotent. Raises UserNotFound, RoleNotFound.
 
         The role `root` can be granted even if it has not been created.
         """
@@ -187,24 +187,24 @@ class AuthStore:
     def revoke_role(self, user_name: str, role_name: str) -> None:
         """Revokes a role from a user.
 
-        Raises USER_NOT_FOUND, ROLE_NOT_GRANTED; INVALID_AUTH_MANAGEMENT for the role root of the user root
+        Raises UserNotFound, RoleNotGranted; InvalidAuthManagement for the role root of the user root
         if authentication is on.
         """
         if self.enabled and user_name == ROOT and role_name == ROOT:
-            raise INVALID_AUTH_MANAGEMENT
+            raise InvalidAuthManagement
         user = self.existing_user(user_name)
         if role_name not in user.roles:
-            raise ROLE_NOT_GRANTED
+            raise RoleNotGranted
         self._set_roles(user_name, [name for name in user.roles if name != role_name])
         self._next_revision()
 
     # Roles ------------------------------------------------------------------------------------
     def add_role(self, name: str) -> None:
-        """Adds a role without permissions. Raises ROLE_NAME_EMPTY, ROLE_EXISTS."""
+        """Adds a role without permissions. Raises RoleNameEmpty, RoleExists."""
         if not name:
-            raise ROLE_NAME_EMPTY
+            raise RoleNameEmpty
         if name in self._roles:
-            raise ROLE_EXISTS
+            raise RoleExists
         _check_length("role", name)
         self._put_role(name, Role(name=name.encode()))
         self._next_revision()
@@ -212,10 +212,10 @@ class AuthStore:
     def delete_role(self, name: str) -> None:
         """Deletes a role and revokes it from all users.
 
-        Raises ROLE_NOT_FOUND; INVALID_AUTH_MANAGEMENT for `root` if authentication is on.
+        Raises RoleNotFound; InvalidAuthManagement for `root` if authentication is on.
         """
         if self.enabled and name == ROOT:
-            raise INVALID_AUTH_MANAGEMENT
+            raise InvalidAuthManagement
         self._existing_role(name)
         del self._roles[name]
         self._store.delete(Bucket.AUTH_ROLES, name.encode())
@@ -227,13 +227,13 @@ class AuthStore:
     def grant_permission(self, role_name: str, permission: Permission | None) -> None:
         """Grants a permission to a role, replacing any previous permission for the same range.
 
-        Raises PERMISSION_NOT_GIVEN, INVALID_AUTH_MANAGEMENT for an empty range, ROLE_NOT_FOUND.
+        Raises PermissionNotGiven, InvalidAuthManagement for an empty range, RoleNotFound.
         """
         if permission is None:
-            raise PERMISSION_NOT_GIVEN
+            raise PermissionNotGiven
         end = upper_bound(permission.key, permission.range_end)
         if not permission.key or (end is not None and end <= permission.key):
-            raise INVALID_AUTH_MANAGEMENT
+            raise InvalidAuthManagement
         role = deepcopy(self._existing_role(role_name))
         for granted in role.keyPermission:
             if (granted.key, granted.range_end) == (permission.key, permission.range_end):
@@ -246,13 +246,13 @@ class AuthStore:
         self._next_revision()
 
     def revoke_permission(self, role_name: str, key: bytes, range_end: bytes) -> None:
-        """Revokes the permission for exactly this range. Raises ROLE_NOT_FOUND, PERMISSION_NOT_GRANTED."""
+        """Revokes the permission for exactly this range. Raises RoleNotFound, PermissionNotGranted."""
         role = self._existing_role(role_name)
         kept = [
             granted for granted in role.keyPermission if (granted.key, granted.range_end) != (key, range_end)
         ]
         if len(kept) == len(role.keyPermission):
-            raise PERMISSION_NOT_GRANTED
+            raise PermissionNotGranted
         self._put_role(role_name, Role(name=role.name, keyPermission=kept))
         self._next_revision()
 
@@ -260,7 +260,7 @@ class AuthStore:
     def _existing_role(self, name: str) -> Role:
         role = self._roles.get(name)
         if role is None:
-            raise ROLE_NOT_FOUND
+            raise RoleNotFound
         return role
 
     def _set_roles(self, user_name: str, role_names: Iterable[str]) -> None:

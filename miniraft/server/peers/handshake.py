@@ -51,7 +51,7 @@ class RefusalKind(StrEnum):
 TRANSIENT = frozenset({RefusalKind.UNKNOWN_MEMBER, RefusalKind.UNCONFIRMED, RefusalKind.NOT_READY})
 
 
-class Refused(CallError):  # noqa: N818 (the call was refused)
+class Refused(CallError):
     """One of the two members refused the call."""
 
     def __init__(self, kind: RefusalKind, text: str) -> None:

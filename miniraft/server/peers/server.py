@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, TypeVar, cast
 from google.protobuf.message import DecodeError
 
 from miniraft.errors import Code, EtcdError
-from miniraft.http.grpc import UnknownMethod, is_grpc
+from miniraft.http.grpc import UnknownMethodCall, is_grpc
 from miniraft.http.http2 import Http2Exchange
 from miniraft.member.host import ASK_LEASES, CHECK_LEARNER, HASH_KEYSPACE, SEND_KEYSPACE
 from miniraft.pb import peer_pb2
@@ -96,7 +96,7 @@ class PeerServer(Application):
             return exchange
         serve = self._methods.get(head.path)
         if serve is None:
-            return UnknownMethod(connection, stream_id, head)
+            return UnknownMethodCall(connection, stream_id, head)
         return ServedCall(connection, stream_id, head, serve)
 
     def open_exchange(self, exchange: Exchange) -> None:

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from miniraft.errors import COMPACTED, FUTURE_REVISION, LEASE_NOT_FOUND, EtcdError
+from miniraft.errors import Compacted, EtcdError, FutureRevision, LeaseNotFound
 from miniraft.storage.keyspace.encoding import is_tombstone, key_of, main_of, revision_key
 from miniraft.storage.keyspace.hashes import HashWork
 from miniraft.storage.keyspace.pairs import Pairs
@@ -128,7 +128,7 @@ class Keyspace:
         return RangeResult(revision, (pair,), False, 1)
 
     def range(self, request: RangeRequest) -> RangeResult:
-        """Reads a range. Revisions of 0 or less mean the current one. Raises COMPACTED, FUTURE_REVISION."""
+        """Reads a range. Revisions of 0 or less mean the current one. Raises Compacted, FutureRevision."""
         return self.get(request.key) if is_get(request) else run(with_pairs(self._range(request)))
 
     def range_in_steps(self, request: RangeRequest) -> Steps[RangeResult]:
@@ -139,13 +139,13 @@ class Keyspace:
         revision, current = request.revision, self.revision
         if revision > current or 0 < revision < self.compact_revision:
             self.counters.ranges += 1  # as in etcd, failed reads count as well
-            raise FUTURE_REVISION if revision > current else COMPACTED
+            raise FutureRevision if revision > current else Compacted
         return (yield from self._pairs.range(request, revision if revision > 0 else current, current))
 
     def read_only_txn(self, request: TxnRequest) -> TxnResult:
         """Runs a transaction whose branches contain only ranges.
 
-        Raises COMPACTED, FUTURE_REVISION. Raises ValueError for any other transaction.
+        Raises Compacted, FutureRevision. Raises ValueError for any other transaction.
         """
         return run(self._new_transaction().read(request))
 
@@ -192,14 +192,14 @@ class Keyspace:
 
     # Writing ----------------------------------------------------------------------------------
     def put(self, request: PutRequest) -> PutResult:
-        """Writes one key. Raises LEASE_NOT_FOUND, KEY_NOT_FOUND (ignore_value, ignore_lease)."""
+        """Writes one key. Raises LeaseNotFound, KeyNotFound (ignore_value, ignore_lease)."""
         if self._is_writing:
             raise RuntimeError(_ANOTHER_WRITE)
         if request.prev_kv or request.ignore_value or request.ignore_lease:
             return self._put_with_previous(request)
         lease = request.lease
         if lease and not self.leases.exists(lease):
-            raise LEASE_NOT_FOUND
+            raise LeaseNotFound
         key, revision = request.key, self.revision + 1
         pair = self._pairs.put(key, request.value, lease, revision, 0)
         self.revision = revision
@@ -300,13 +300,13 @@ class Keyspace:
     def compact(self, request: CompactionRequest) -> CompactionResult:
         """Records a compaction. Reads of earlier revisions fail from now on; `compact_step` removes the data.
 
-        Raises COMPACTED, FUTURE_REVISION.
+        Raises Compacted, FutureRevision.
         """
         revision = request.revision
         if revision <= self.compact_revision:
-            raise COMPACTED
+            raise Compacted
         if revision > self.revision:
-            raise FUTURE_REVISION
+            raise FutureRevision
         if not self.is_compacting:
             # As in etcd, there is no hash if another compaction is in progress: it may have removed revisions
             # that the hash must include.
@@ -356,7 +356,7 @@ class Keyspace:
     def hash_kv(self, revision: int) -> RevisionHash:
         """Returns the same hash as etcd's HashKV. A `revision` of 0 means the current one.
 
-        Raises COMPACTED, FUTURE_REVISION.
+        Raises Compacted, FutureRevision.
         """
         work = self.begin_hash(revision)
         while work.step(STEP_KEYS):
@@ -364,12 +364,12 @@ class Keyspace:
         return work.result
 
     def begin_hash(self, revision: int) -> HashWork:
-        """Like `hash_kv`, but returns the work to do in steps. Raises COMPACTED, FUTURE_REVISION."""
+        """Like `hash_kv`, but returns the work to do in steps. Raises Compacted, FutureRevision."""
         known = self.compaction_hashes.get(revision)
         if known is not None:
             return HashWork.done(known)
         if 0 < revision < self.compact_revision:
-            raise COMPACTED
+            raise Compacted
         if revision > self.revision:
-            raise FUTURE_REVISION
+            raise FutureRevision
         return HashWork(self._pairs, revision or self.revision, self.compact_revision)

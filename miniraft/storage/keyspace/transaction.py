@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from miniraft.errors import COMPACTED, FUTURE_REVISION, KEY_NOT_FOUND, LEASE_NOT_FOUND
+from miniraft.errors import Compacted, FutureRevision, KeyNotFound, LeaseNotFound
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.storage.keyspace.conditions import (
     choose_branch,
@@ -70,7 +70,7 @@ class Transaction:
     def read(self, request: TxnRequest) -> Steps[TxnResult]:
         """Like `run`, for a transaction whose branches contain only ranges.
 
-        Raises COMPACTED, FUTURE_REVISION. Raises ValueError for any other transaction.
+        Raises Compacted, FutureRevision. Raises ValueError for any other transaction.
         """
         for operation in request.success[:] + request.failure[:]:
             if not operation.HasField("request_range"):
@@ -119,25 +119,25 @@ class Transaction:
                 self._check(request)
 
     def check_lease(self, request: PutRequest) -> None:
-        """Raises LEASE_NOT_FOUND."""
+        """Raises LeaseNotFound."""
         if request.lease and not self._pairs.leases.exists(request.lease):
-            raise LEASE_NOT_FOUND
+            raise LeaseNotFound
 
     def check_previous(self, request: PutRequest) -> bool:
-        """Returns whether the put keeps the previous value or lease. Raises KEY_NOT_FOUND."""
+        """Returns whether the put keeps the previous value or lease. Raises KeyNotFound."""
         if not (request.ignore_value or request.ignore_lease):
             return False
         if self._pairs.index.find(request.key, self.revision - 1) is None:
             self._pairs.counters.ranges += 1
-            raise KEY_NOT_FOUND
+            raise KeyNotFound
         return True
 
     def _check_revision(self, revision: int) -> None:
         """Unlike in a single range request, a negative revision counts as compacted."""
         if revision > self.revision - 1:
-            raise FUTURE_REVISION
+            raise FutureRevision
         if revision and revision < self._compact_revision:
-            raise COMPACTED
+            raise Compacted
 
     # Operations -------------------------------------------------------------------------------
     def _run_branch(

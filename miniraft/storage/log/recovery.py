@@ -87,7 +87,7 @@ class Case(Enum):
     UNKNOWN_RECORD = "unknown record"
 
 
-class LogRefused(WalError):  # noqa: N818 (names the condition)
+class LogRefused(WalError):
     """The log has damage that no crash can cause, so acknowledged data may be missing."""
 
     def __init__(self, case: Case, name: str, offset: int, reason: str, metadata: WalMetadata | None) -> None:

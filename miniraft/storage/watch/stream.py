@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
-from miniraft.errors import COMPACTED
+from miniraft.errors import Compacted
 from miniraft.pb.rpc_pb2 import WatchCreateRequest
 from miniraft.storage.keyspace.key_ranges import FIRST_KEY, upper_bound
 
@@ -288,7 +288,7 @@ class WatchStream:
     # Watches ----------------------------------------------------------------------------------
     def _reason_to_refuse(self, request: WatchCreateRequest) -> str:
         if request.start_revision < 0:
-            return COMPACTED.message
+            return Compacted.message
         key, end = bounds_of(request)
         if end is not None and end <= key:
             return _EMPTY_RANGE

@@ -37,9 +37,9 @@ def add_root(auth):
 
 def test_it_is_off_at_first_and_needs_root_to_be_switched_on(auth):
     assert (auth.enabled, auth.revision) == (False, 1)
-    refused(errors.ROOT_USER_MISSING, auth.enable)
+    refused(errors.RootUserMissing, auth.enable)
     auth.add_user("root", b"", no_password=True)
-    refused(errors.ROOT_ROLE_NOT_GRANTED, auth.enable)
+    refused(errors.RootRoleNotGranted, auth.enable)
     auth.grant_role("root", "root")  # the role itself need not exist
     revision = auth.revision
     auth.enable()
@@ -77,27 +77,27 @@ def test_what_is_refused_changes_nothing(auth, store):
     auth.add_role("r")
     auth.enable()
     before, revision = dict(store.scan(Bucket.AUTH_USERS)), auth.revision
-    refused(errors.USER_NAME_EMPTY, auth.add_user, "", b"", no_password=False)
-    refused(errors.USER_EXISTS, auth.add_user, "root", b"", no_password=False)
-    refused(errors.USER_NOT_FOUND, auth.delete_user, "u")
-    refused(errors.USER_NOT_FOUND, auth.change_password, "u", b"")
-    refused(errors.USER_NOT_FOUND, auth.grant_role, "u", "nothing")
-    refused(errors.ROLE_NOT_FOUND, auth.grant_role, "root", "nothing")
-    refused(errors.USER_NOT_FOUND, auth.revoke_role, "u", "r")
-    refused(errors.ROLE_NOT_GRANTED, auth.revoke_role, "root", "r")
-    refused(errors.ROLE_NAME_EMPTY, auth.add_role, "")
-    refused(errors.ROLE_EXISTS, auth.add_role, "r")
-    refused(errors.ROLE_NOT_FOUND, auth.delete_role, "nothing")
-    refused(errors.ROLE_NOT_FOUND, auth.role_permissions, "nothing")
-    refused(errors.PERMISSION_NOT_GIVEN, auth.grant_permission, "nothing", None)
+    refused(errors.UserNameEmpty, auth.add_user, "", b"", no_password=False)
+    refused(errors.UserExists, auth.add_user, "root", b"", no_password=False)
+    refused(errors.UserNotFound, auth.delete_user, "u")
+    refused(errors.UserNotFound, auth.change_password, "u", b"")
+    refused(errors.UserNotFound, auth.grant_role, "u", "nothing")
+    refused(errors.RoleNotFound, auth.grant_role, "root", "nothing")
+    refused(errors.UserNotFound, auth.revoke_role, "u", "r")
+    refused(errors.RoleNotGranted, auth.revoke_role, "root", "r")
+    refused(errors.RoleNameEmpty, auth.add_role, "")
+    refused(errors.RoleExists, auth.add_role, "r")
+    refused(errors.RoleNotFound, auth.delete_role, "nothing")
+    refused(errors.RoleNotFound, auth.role_permissions, "nothing")
+    refused(errors.PermissionNotGiven, auth.grant_permission, "nothing", None)
     for key, end in ((b"", b""), (b"b", b"a"), (b"b", b"b")):
         broken = Permission(permType=READ, key=key, range_end=end)
-        refused(errors.INVALID_AUTH_MANAGEMENT, auth.grant_permission, "r", broken)
-    refused(errors.ROLE_NOT_FOUND, auth.grant_permission, "nothing", Permission(key=b"a"))
-    refused(errors.PERMISSION_NOT_GRANTED, auth.revoke_permission, "r", b"a", b"")
-    refused(errors.INVALID_AUTH_MANAGEMENT, auth.delete_user, "root")
-    refused(errors.INVALID_AUTH_MANAGEMENT, auth.revoke_role, "root", "root")
-    refused(errors.INVALID_AUTH_MANAGEMENT, auth.delete_role, "root")
+        refused(errors.InvalidAuthManagement, auth.grant_permission, "r", broken)
+    refused(errors.RoleNotFound, auth.grant_permission, "nothing", Permission(key=b"a"))
+    refused(errors.PermissionNotGranted, auth.revoke_permission, "r", b"a", b"")
+    refused(errors.InvalidAuthManagement, auth.delete_user, "root")
+    refused(errors.InvalidAuthManagement, auth.revoke_role, "root", "root")
+    refused(errors.InvalidAuthManagement, auth.delete_role, "root")
     assert (dict(store.scan(Bucket.AUTH_USERS)), auth.revision) == (before, revision)
 
 
@@ -136,7 +136,7 @@ def test_a_permission_on_the_same_range_is_replaced_and_keys_ascend(auth):
 
 
 def test_the_role_root_shows_everything_once_it_exists(auth):
-    refused(errors.ROLE_NOT_FOUND, auth.role_permissions, "root")
+    refused(errors.RoleNotFound, auth.role_permissions, "root")
     auth.add_role("root")
     (everything,) = auth.role_permissions("root")
     assert (everything.permType, everything.key, everything.range_end) == (READWRITE, b"", b"\0")

@@ -1,6 +1,6 @@
 """The keyspace as simply as it can be written: a list of all writes, replayed for every read."""
 
-from miniraft.errors import COMPACTED, FUTURE_REVISION, KEY_NOT_FOUND, LEASE_NOT_FOUND
+from miniraft.errors import Compacted, FutureRevision, KeyNotFound, LeaseNotFound
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.kv_pb2 import KeyValue
 
@@ -20,9 +20,9 @@ class NaiveKeyspace:
                 return self.range(request, self.revision)
             case rpc.CompactionRequest:
                 if request.revision <= self.compact_revision:
-                    raise COMPACTED
+                    raise Compacted
                 if request.revision > self.revision:
-                    raise FUTURE_REVISION
+                    raise FutureRevision
                 self.compact_revision = request.revision
                 return rpc.CompactionResponse(header=rpc.ResponseHeader(revision=self.revision))
             case rpc.TxnRequest:
@@ -31,7 +31,7 @@ class NaiveKeyspace:
                 return self.write(self.run, request, iter(paths))
             case rpc.PutRequest:
                 if request.lease and request.lease not in self.leases:
-                    raise LEASE_NOT_FOUND
+                    raise LeaseNotFound
                 self.check_key(request)
                 return self.write(self.put, request)
             case rpc.DeleteRangeRequest:
@@ -71,9 +71,9 @@ class NaiveKeyspace:
     def range(self, request, current):
         revision = request.revision if request.revision > 0 else current
         if revision > current:
-            raise FUTURE_REVISION
+            raise FutureRevision
         if revision < self.compact_revision:
-            raise COMPACTED
+            raise Compacted
         pairs = self.select(self.state(revision), request)
         response = rpc.RangeResponse(header=rpc.ResponseHeader(revision=current), count=len(pairs))
         if request.count_only:
@@ -160,20 +160,20 @@ class NaiveKeyspace:
 
     def check_key(self, request):
         if (request.ignore_value or request.ignore_lease) and request.key not in self.state(self.revision):
-            raise KEY_NOT_FOUND
+            raise KeyNotFound
 
     def check(self, txn, paths):
         for operation in txn.success if next(paths) else txn.failure:
             if operation.HasField("request_put"):
                 self.check_key(operation.request_put)
                 if operation.request_put.lease and operation.request_put.lease not in self.leases:
-                    raise LEASE_NOT_FOUND
+                    raise LeaseNotFound
             elif operation.HasField("request_range"):
                 revision = operation.request_range.revision
                 if revision > self.revision:
-                    raise FUTURE_REVISION
+                    raise FutureRevision
                 if revision != 0 and revision < self.compact_revision:
-                    raise COMPACTED
+                    raise Compacted
             elif operation.HasField("request_txn"):
                 self.check(operation.request_txn, paths)
 
