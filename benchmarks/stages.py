@@ -155,24 +155,21 @@ class Trio:
         end = self.times.end
         effects = one.member.drain()
         end(f"{who}: Raft and the state machine")
-        for handle, result, error in effects.replies:
-            if error is None:
-                handle.resolve(result)
-            else:
-                handle.fail(error.with_traceback(None))
+        for reply in effects.replies:
+            reply.deliver()
         if effects.replies:
             end("leader: responses")
         if effects.persist is not None:
             if effects.persist.entries:
                 encode_record(RecordKind.ENTRIES, encode_entries(effects.persist.entries), 0, 0, 0)
             end(f"{who}: log record")
-            one.member.persisted(effects.persist.sequence)
+            effects.messages += one.member.persisted(effects.persist.sequence)
         self._send(one, effects, who)
-        return bool(effects.persist or effects.messages or effects.replies or effects.messages_after_persist)
+        return bool(effects.persist or effects.messages or effects.replies)
 
     def _send(self, one: Member, effects: Effects, who: str) -> None:
         pieces: dict[int, list[bytes]] = {}
-        for message in (*effects.messages, *effects.messages_after_persist):
+        for message in effects.messages:
             one.encoder.append(pieces.setdefault(message.receiver, []), message)
         batches = {receiver: b"".join(batch) for receiver, batch in pieces.items()}
         self.times.end(f"{who}: messages out")

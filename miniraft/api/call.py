@@ -121,7 +121,7 @@ class Call:
         try:
             return await proposed
         except Cancelled:
-            service.member.writes.withdraw(proposed)
+            service.member.requests.writes.withdraw(proposed)
             raise
         except NoSpace:
             if not service.member.alarms.has(NOSPACE):

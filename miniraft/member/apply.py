@@ -43,7 +43,7 @@ class Applied(NamedTuple):
     """The outcome of one request."""
 
     request_id: int
-    result: Any
+    result: object  # of the type that its kind declares; None if there is an error
     error: EtcdError | None
     command: str = ""  # the command's name; empty for a membership change
 

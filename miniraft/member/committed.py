@@ -13,12 +13,13 @@ from miniraft.raft.state import ConfigChangeKind, SnapshotMetadata
 from miniraft.storage.steps import PAUSE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
     from miniraft.member.apply import StateMachine
     from miniraft.member.compaction import LogCompaction
     from miniraft.member.config import MemberConfig
     from miniraft.member.figures import ApplyFigures
+    from miniraft.member.requests import Requests
     from miniraft.raft.entry import Entry
     from miniraft.raft.raft import Raft
     from miniraft.storage.steps import Steps
@@ -40,21 +41,11 @@ class CommittedEntries:
         machine: StateMachine,
         position: SnapshotMetadata,
         figures: ApplyFigures,
-        *,
-        on_applied: Callable[[Applied], None],
-        on_puts: Callable[[Sequence[int]], None],
-        on_term: Callable[[int], None],
+        requests: Requests,
     ) -> None:
-        """`position`: the store's position.
-
-        `on_applied` is called with the outcome of each request, except for plain puts: for these, `on_puts`
-        is called with the request ids that `StateMachine.apply_puts` returned. `on_term` is called with each
-        new term once everything before its first entry has been applied.
-        """
+        """`position`: the store's position. The outcome of each entry is reported to `requests`."""
         self.index, self.term, self.config = position
-        self._on_applied = on_applied
-        self._on_puts = on_puts
-        self._on_term = on_term
+        self._requests = requests
         self._raft = raft
         self._machine = machine
         self._figures = figures
@@ -113,7 +104,7 @@ class CommittedEntries:
         """Applies a batch of entries. The position is recorded once at its end, and also before an entry that
         takes several steps, so that reads need not wait for that entry."""
         machine, normal, figures = self._machine, EntryKind.NORMAL, self._figures
-        on_applied, term = self._on_applied, self.term
+        requests, term = self._requests, self.term
         machine.begin_batch()
         figures.begin()
         position = 0
@@ -122,11 +113,11 @@ class CommittedEntries:
             if entry.term != term:
                 term = entry.term
                 self._log_compactor.applied(entry.index, term, self.config)
-                self._on_term(term)
+                requests.writes.term_applied(term)
             if puts := machine.apply_puts(entries, position):
                 position += len(puts)
                 figures.applied("Put", None, len(puts))
-                self._on_puts(puts)
+                requests.writes.puts_applied(puts, machine.keyspace.revision)
                 continue
             position += 1
             if entry.kind != normal:
@@ -138,7 +129,7 @@ class CommittedEntries:
                         self._applied_up_to(entries[position - 2])
                     applied = yield from applied
                 figures.applied(applied.command, applied.error)
-                on_applied(applied)
+                requests.applied(applied)
         self._applied_up_to(entries[-1])
 
     def _applied_up_to(self, entry: Entry) -> None:
@@ -159,4 +150,4 @@ class CommittedEntries:
             self.config = config
             store_config(self._machine.store, config)
             self._log_compactor.applied(entry.index, entry.term, config)
-        self._on_applied(applied)
+        self._requests.applied(applied)

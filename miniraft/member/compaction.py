@@ -1,25 +1,21 @@
 """Compaction of the keyspace's history and of the log.
 
 If auto-compaction is on, the leader decides when the keyspace is compacted (`AutoCompaction`). Every member
-then drops the compacted revisions in small steps, with other work in between (`CompactionWork`). Each
-member also removes log entries that its store has durably committed (`LogCompactor`).
+then drops the compacted revisions in small steps (`Member.continue_compaction`). Each member also removes log
+entries that its store has durably committed (`LogCompactor`).
 """
 
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.member.effects import CompactionFinished, Effects, Reply
 from miniraft.raft.state import SnapshotMetadata
 
 if TYPE_CHECKING:
     from miniraft.member.config import MemberConfig
-    from miniraft.member.figures import CompactionFigures
     from miniraft.raft.log import RaftLog
     from miniraft.raft.state import ConfigState
-    from miniraft.storage.keyspace.keyspace import Keyspace
-    from miniraft.storage.keyspace.results import CompactionResult
 
 
 _HOUR_MS = 3_600_000
@@ -115,41 +111,6 @@ def auto_compaction(period_ms: int, kept_revisions: int) -> AutoCompaction:
     if period_ms:
         return PeriodicCompaction(period_ms)
     return RevisionCompaction(kept_revisions) if kept_revisions else AutoCompaction()
-
-
-class CompactionWork:
-    """The progress of the current compaction, and the `physical` requests that wait for its end."""
-
-    __slots__ = ("_figures", "_waiting", "unfinished")
-
-    def __init__(self, figures: CompactionFigures) -> None:
-        self._figures = figures
-        # Set by `Member` when a compaction is recorded. Also true after a start or a snapshot, when the store
-        # may contain an interrupted compaction; the first step finds out.
-        self.unfinished = True
-        self._waiting: list[tuple[Any, CompactionResult]] = []
-
-    def wait(self, handle: Any, result: CompactionResult) -> None:
-        """Delays the answer to `handle` until the compaction is finished."""
-        self._waiting.append((handle, result))
-
-    def step(self, keyspace: Keyspace, limit: int, effects: Effects) -> None:
-        """Drops up to `limit` revisions."""
-        self.unfinished = keyspace.is_compacting
-        if self.unfinished:
-            self.unfinished = self._figures.time(keyspace.compact_step, limit)
-            if self.unfinished:
-                return
-            revision = keyspace.compact_revision
-            effects.notes.append(CompactionFinished(revision, keyspace.compaction_hashes.get(revision)))
-        effects.replies.extend(Reply(handle, result, None) for handle, result in self._waiting)
-        self._waiting = []
-
-    def take_all(self) -> list[Any]:
-        """Removes all waiting requests and returns their handles."""
-        handles = [handle for handle, _ in self._waiting]
-        self._waiting = []
-        return handles
 
 
 class LogCompaction(NamedTuple):

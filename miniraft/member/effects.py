@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from miniraft.raft.observation import Observation
     from miniraft.raft.state import HardState, SnapshotMetadata
     from miniraft.storage.keyspace.hashes import RevisionHash
+    from miniraft.tasks import Future, Result
 
 
 class Persist(NamedTuple):
@@ -50,23 +51,45 @@ def merge(persists: Sequence[Persist]) -> Persist:
     return Persist(last.sequence, hard_state, entries)
 
 
-class Reply(NamedTuple):
-    """The answer to a request; `handle` is the one that the driver passed in with it."""
+@dataclass(slots=True)
+class Reply:
+    """The outcome of a request, not yet passed to its future."""
 
-    handle: Any
-    result: Any  # depends on the request's kind (see RequestKind); None if there is an error
+    future: Future[Any]  # `Replies.resolve` has checked that the result is of its type
+    result: object
     error: EtcdError | None
+
+    def deliver(self) -> None:
+        """Resolves or fails the future, which runs the code that waits for it."""
+        if self.error is None:
+            self.future.resolve(self.result)
+        else:
+            self.future.fail(self.error.with_traceback(None))
+
+
+class Replies(list[Reply]):
+    """Collects replies until the end of a drain.
+
+    The member never resolves a future itself: the waiting code would run at once, and could call the member
+    while that is halfway through an event.
+    """
+
+    def resolve(self, future: Future[Result], result: Result) -> None:
+        """Adds a result."""
+        self.append(Reply(future, result, None))
+
+    def fail(self, future: Future[Result], error: EtcdError) -> None:
+        """Adds an error."""
+        self.append(Reply(future, None, error))
 
 
 @dataclass(slots=True)
 class Effects:
     """What the driver has to do after a `Member.drain()`.
 
-    - `messages`: send these now.
+    - `messages`: send these now. Those that have to wait for the log are returned by `Member.persisted`.
     - `persist`: write this to the log; see `Persist`.
-    - `messages_after_persist`: send these once `persist_sequence` is durable, which it already is
-      if it does not exceed the last sequence reported by `Member.persisted`.
-    - `replies`: pass these on to the waiting clients.
+    - `replies`: deliver these.
     - `observations`: log these; they report what Raft has done.
     - `install_snapshot`: replace log and keyspace by this snapshot from the leader, whose data the
       transport has already stored durably in a separate file. Write and sync the snapshot record,
@@ -84,10 +107,8 @@ class Effects:
     """
 
     persist: Persist | None = None
-    persist_sequence: int = 0
     messages: list[Message] = field(default_factory=list)
-    messages_after_persist: list[Message] = field(default_factory=list)
-    replies: list[Reply] = field(default_factory=list)
+    replies: Sequence[Reply] = ()
     observations: list[Observation] = field(default_factory=list)
     notes: list[Note] = field(default_factory=list)
     install_snapshot: SnapshotMetadata | None = None

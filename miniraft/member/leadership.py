@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.errors import (
     BadLeaderTransferee,
@@ -12,18 +12,19 @@ from miniraft.errors import (
     TimedOutLeaderFailure,
     TransferTimedOut,
 )
-from miniraft.member.effects import Reply
 from miniraft.raft.quorum import majority
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from miniraft.errors import EtcdError
+    from miniraft.member.effects import Replies
     from miniraft.raft.raft import Raft
+    from miniraft.tasks import Future
 
 
 class _Transfer(NamedTuple):
-    handle: Any
+    future: Future[None]
     target: int
     deadline_ms: int
 
@@ -31,48 +32,46 @@ class _Transfer(NamedTuple):
 class LeadershipTransfers:
     """The leadership transfers that clients of this member are waiting for."""
 
-    __slots__ = ("_timeout_ms", "_transfers")
-
-    def __init__(self, timeout_ms: int) -> None:
+    def __init__(self, timeout_ms: int, replies: Replies) -> None:
         self._timeout_ms = timeout_ms
+        self._replies = replies
         self._transfers: list[_Transfer] = []
 
-    def start(self, handle: Any, target: int, raft: Raft, now_ms: int) -> Reply | None:
-        """Starts a transfer, or returns the reply if none is needed or possible (checked in etcd's order)."""
+    def start(self, future: Future[None], target: int, raft: Raft, now_ms: int) -> None:
+        """Starts a transfer, or replies at once if none is needed or possible (checked in etcd's order)."""
         if raft.leader != raft.member_id:
-            return Reply(handle, None, NotLeader())
-        if target not in raft.config.voters:
-            return Reply(handle, None, BadLeaderTransferee())
-        if target == raft.member_id:
-            return Reply(handle, None, None)
-        raft.transfer_leadership(target)
-        self._transfers.append(_Transfer(handle, target, now_ms + self._timeout_ms))
-        return None
+            self._replies.fail(future, NotLeader())
+        elif target not in raft.config.voters:
+            self._replies.fail(future, BadLeaderTransferee())
+        elif target == raft.member_id:
+            self._replies.resolve(future, None)
+        else:
+            raft.transfer_leadership(target)
+            self._transfers.append(_Transfer(future, target, now_ms + self._timeout_ms))
 
-    def leader_changed(self, leader: int, replies: list[Reply]) -> None:
+    def leader_changed(self, leader: int) -> None:
         """Completes the transfers whose target is the new leader."""
-        self._end(lambda transfer: transfer.target == leader, None, replies)
+        for future in self._take(lambda transfer: transfer.target == leader):
+            self._replies.resolve(future, None)
 
-    def target_gone(self, member_id: int, replies: list[Reply]) -> None:
+    def target_gone(self, member_id: int) -> None:
         """Fails the transfers to a member that has stopped."""
-        self._end(lambda transfer: transfer.target == member_id, TransferTimedOut(), replies)
+        for future in self._take(lambda transfer: transfer.target == member_id):
+            self._replies.fail(future, TransferTimedOut())
 
-    def expire(self, now_ms: int, replies: list[Reply]) -> None:
+    def expire(self, now_ms: int) -> None:
         """Fails the transfers that have timed out."""
-        self._end(lambda transfer: transfer.deadline_ms <= now_ms, TransferTimedOut(), replies)
+        for future in self._take(lambda transfer: transfer.deadline_ms <= now_ms):
+            self._replies.fail(future, TransferTimedOut())
 
-    def _end(
-        self, is_over: Callable[[_Transfer], bool], error: EtcdError | None, replies: list[Reply]
-    ) -> None:
-        if self._transfers:
-            replies.extend(Reply(t.handle, None, error) for t in self._transfers if is_over(t))
-            self._transfers = [t for t in self._transfers if not is_over(t)]
+    def take_all(self) -> list[Future[None]]:
+        """Removes all transfers and returns their futures."""
+        return self._take(lambda _transfer: True)
 
-    def take_all(self) -> list[Any]:
-        """Removes all transfers and returns their handles."""
-        handles = [transfer.handle for transfer in self._transfers]
-        self._transfers = []
-        return handles
+    def _take(self, is_over: Callable[[_Transfer], bool]) -> list[Future[None]]:
+        over = [transfer.future for transfer in self._transfers if is_over(transfer)]
+        self._transfers = [transfer for transfer in self._transfers if not is_over(transfer)]
+        return over
 
 
 class Connectivity:

@@ -53,7 +53,7 @@ class MembershipChanges:
         self._member = service.member
         self._host = service.host
         self._is_strict = is_strict
-        self._member.writes.check_change = self.check
+        self._member.requests.writes.check_change = self.check
 
     async def add(
         self, peer_urls: tuple[str, ...], *, is_learner: bool
@@ -129,7 +129,7 @@ class MembershipChanges:
     # Learners in sync -------------------------------------------------------------------------
     async def _check_learner_with_leader(self, member_id: int) -> None:
         """Raises EtcdError unless the leader confirms that the learner is in sync. Retries on no answer."""
-        until_ms = self._host.now_ms() + self._member.request_timeout_ms
+        until_ms = self._host.now_ms() + self._member.requests.timeout_ms
         while True:
             try:
                 await self._ask_leader(member_id)

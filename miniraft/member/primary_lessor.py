@@ -23,25 +23,29 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass, field
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from miniraft.errors import LeaseNotFound, NotPrimaryLessor, TimedOut
 from miniraft.histogram import Histogram, exponential
 from miniraft.member.commands import RequestKind
-from miniraft.member.effects import Reply
 from miniraft.member.lease_deadlines import LeaseDeadlines, LeaseTimes
 from miniraft.member.reads import ReadRequests
 from miniraft.pb.rpc_pb2 import LeaseCheckpointRequest, LeaseRevokeRequest
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Iterable, Sequence
 
     from miniraft.errors import EtcdError
     from miniraft.member.config import MemberConfig
+    from miniraft.member.effects import Replies
     from miniraft.member.lease_deadlines import TimedLease
+    from miniraft.member.writes import WriteRequests
     from miniraft.raft.raft import Raft
     from miniraft.raft.read_index import ReadState
     from miniraft.storage.leases import Lease, Lessor
+    from miniraft.tasks import Future
+
+    LeaseAnswers = Sequence[LeaseTimes | None]  # one for each lease of a question; None: it does not exist
 
 
 _PASS_INTERVAL_MS = 500
@@ -56,21 +60,15 @@ _TTL_SECONDS = exponential(1.0, 2, 24)
 AWAITS_ENTRY: Final = LeaseTimes(0, 0, ())
 
 
-class ProposeInTerm(Protocol):
-    """See `WriteRequests.add_own`."""
-
-    def __call__(self, kind: int, request: bytes, term: int, /) -> int:
-        """Proposes a request that has no effect in another term; returns its id."""
-
-
 @dataclass(slots=True, eq=False)
 class LeaseQuestion:
     """A request to renew leases or to return their remaining time, answered with a single Reply.
 
-    The reply is delayed until `awaited_entries` more log entries have been applied.
+    The reply is delayed until `awaited_entries` more log entries have been applied. The renewal of an expired
+    lease, for instance, is answered only once the lease has been revoked.
     """
 
-    handle: Any
+    future: Future[LeaseAnswers]
     lease_ids: Sequence[int]
     deadline_ms: int
     renew: bool
@@ -79,19 +77,6 @@ class LeaseQuestion:
     answers: list[LeaseTimes | None] = field(init=False)
     awaited_entries: int = field(default=0, init=False)
     is_over: bool = field(default=False, init=False)
-
-    def entry_applied(self, replies: list[Reply]) -> None:
-        """Reports that one of the awaited entries has been applied; replies after the last one."""
-        self.awaited_entries -= 1
-        if not self.awaited_entries and not self.is_over:
-            self.is_over = True
-            replies.append(Reply(self.handle, self.answers, None))
-
-    def fail(self, error: EtcdError, replies: list[Reply]) -> None:
-        """Replies with an error, unless the question has been answered already."""
-        if not self.is_over:
-            self.is_over = True
-            replies.append(Reply(self.handle, None, error))
 
 
 class _Renewal(NamedTuple):
@@ -108,16 +93,19 @@ class PrimaryLessor:
     of it; every question gets exactly one reply.
     """
 
-    def __init__(self, config: MemberConfig, next_id: Callable[[], int], propose: ProposeInTerm) -> None:
+    def __init__(self, config: MemberConfig, writes: WriteRequests, replies: Replies) -> None:
         self.counters = LeaseCounters()
         self._extension_ms = config.election_timeout_ms
         self._timeout_ms = config.request_timeout_ms
         self._makes_checkpoints = config.lease_checkpoints
-        self._propose = propose
+        self._propose = writes.add_own
+        self._replies = replies
         self._clock = LeaseClock(config.election_timeout_ms)
         self._asked: list[LeaseQuestion] = []  # since the last drain
-        # Questions waiting for a majority to confirm the leader. Each handle is the list from one drain.
-        self._questions = ReadRequests(next_id, config.request_timeout_ms, config.read_retry_ms)
+        # Questions waiting for a majority to confirm the leader. Each waiter is the list from one drain.
+        self._questions: ReadRequests[list[LeaseQuestion]] = ReadRequests(
+            writes.next_id, config.request_timeout_ms, config.read_retry_ms
+        )
         self._term = 0
         self._deadlines = LeaseDeadlines((), 0, 0)
         self._next_pass_ms = 0
@@ -138,13 +126,9 @@ class PrimaryLessor:
         return self._deadlines.in_order() if self._term else None
 
     # Questions --------------------------------------------------------------------------------
-    def ask(self, handle: Any, lease_ids: Sequence[int], now_ms: int, **what: bool) -> None:
-        """Adds a question; `what` are the flags of LeaseQuestion.
-
-        Answered with a LeaseTimes for each lease, None for one that does not exist.
-        Errors: NotPrimaryLessor (this member is no longer the leader), LeaderReplaced, TimedOut.
-        """
-        self._asked.append(LeaseQuestion(handle, lease_ids, now_ms + self._timeout_ms, **what))
+    def ask(self, future: Future[LeaseAnswers], lease_ids: Sequence[int], now_ms: int, **what: bool) -> None:
+        """Adds a question; `what` are the flags of LeaseQuestion."""
+        self._asked.append(LeaseQuestion(future, lease_ids, now_ms + self._timeout_ms, **what))
 
     def ask_raft(self, raft: Raft, now_ms: int) -> None:
         """If there are questions, has Raft confirm that this member is still the leader."""
@@ -158,31 +142,26 @@ class PrimaryLessor:
         """Handles Raft's confirmations."""
         self._questions.answered(states, now_ms)
 
-    def answer(self, applied: int, now_ms: int, replies: list[Reply]) -> None:
+    def answer(self, applied: int, now_ms: int) -> None:
         """Answers the confirmed questions whose read index is at or below the applied index."""
-        confirmed: list[Reply] = []
-        self._questions.applied(applied, confirmed)
+        confirmed = self._questions.take_applied(applied)
         if not confirmed:
             return
         if not self._term:
-            for reply in confirmed:
-                _fail(reply.handle, NotPrimaryLessor(), replies)
+            self._fail(chain(*confirmed), NotPrimaryLessor())
             return
         clock_ms = self._clock.read(now_ms)
-        for reply in confirmed:
-            for question in reply.handle:
-                self._answer(question, clock_ms, replies)
+        for question in chain(*confirmed):
+            self._answer(question, clock_ms)
         self._log_renewals()
 
-    def _answer(self, question: LeaseQuestion, clock_ms: int, replies: list[Reply]) -> None:
+    def _answer(self, question: LeaseQuestion, clock_ms: int) -> None:
         if question.renew:
             question.answers = [self._renew(question, lease_id, clock_ms) for lease_id in question.lease_ids]
         else:
             found = map(self._deadlines.find, question.lease_ids)
             question.answers = [_times(timed, clock_ms, question.with_keys) for timed in found]
-        if not question.awaited_entries:
-            question.is_over = True
-            replies.append(Reply(question.handle, question.answers, None))
+        self._reply_if_complete(question)
 
     def _renew(self, question: LeaseQuestion, lease_id: int, clock_ms: int) -> LeaseTimes | None:
         timed = self._deadlines.find(lease_id)
@@ -209,12 +188,12 @@ class PrimaryLessor:
             self._logged_renewals[self._propose(RequestKind.LEASE_CHECKPOINT, request, self._term)] = renewals
 
     # Leading ----------------------------------------------------------------------------------
-    def follow(self, leading_term: int, lessor: Lessor, now_ms: int, replies: list[Reply]) -> None:
+    def follow(self, leading_term: int, lessor: Lessor, now_ms: int) -> None:
         """Starts or stops tracking time. `leading_term`: the term that this member leads, otherwise 0."""
         if leading_term == self._term:
             return
         if self._term:
-            self._demote(replies)
+            self._demote()
         if leading_term:
             self._term = leading_term
             clock_ms = self._clock.read(now_ms)
@@ -223,22 +202,22 @@ class PrimaryLessor:
                 lessor, clock_ms, self._extension_ms, checkpoints=self._makes_checkpoints
             )
 
-    def leader_lost(self, replies: list[Reply]) -> None:
+    def leader_lost(self) -> None:
         """Fails all questions, because this member is not the leader."""
-        _fail(self._take_unconfirmed(), NotPrimaryLessor(), replies)
+        self._fail(self._take_unconfirmed(), NotPrimaryLessor())
         if self._term:
-            self._demote(replies)
+            self._demote()
 
-    def _demote(self, replies: list[Reply]) -> None:
+    def _demote(self) -> None:
         self._term = 0
         self._deadlines = LeaseDeadlines((), 0, 0)
         self._restarted.clear()
         self._expired.clear()
         self._revoking.clear()
-        _fail(self._take_waiting(), NotPrimaryLessor(), replies)
+        self._fail(self._take_waiting(), NotPrimaryLessor())
 
     # Applied entries --------------------------------------------------------------------------
-    def changed(self, leases: Iterable[Lease], lessor: Lessor, now_ms: int, replies: list[Reply]) -> None:
+    def changed(self, leases: Iterable[Lease], lessor: Lessor, now_ms: int) -> None:
         """Handles leases that have just been granted or revoked."""
         clock_ms = self._clock.read(now_ms)
         for lease in leases:
@@ -250,9 +229,9 @@ class PrimaryLessor:
                 self.counters.revoked += 1
                 self._deadlines.revoked(lease)
                 for question in self._until_revoked.pop(lease.id, ()):
-                    question.entry_applied(replies)
+                    self._entry_applied(question)
 
-    def applied(self, request_id: int, error: EtcdError | None, now_ms: int, replies: list[Reply]) -> None:
+    def applied(self, request_id: int, error: EtcdError | None, now_ms: int) -> None:
         """Handles the outcome of one of the member's own proposals."""
         expired = self._revoking.pop(request_id, None)
         if expired is not None:
@@ -262,17 +241,17 @@ class PrimaryLessor:
                 self._deadlines.try_again(expired, self._clock.read(now_ms) + self._timeout_ms)
         for question, timed in self._logged_renewals.pop(request_id, ()):
             if error is not None:
-                question.fail(error, replies)
+                self._fail([question], error)
                 continue
             if timed.checkpoint_in_log < request_id:
                 timed.checkpoint_in_log = 0
-            question.entry_applied(replies)
+            self._entry_applied(question)
 
     # Time -------------------------------------------------------------------------------------
-    def tick(self, now_ms: int, replies: list[Reply]) -> None:
+    def tick(self, now_ms: int) -> None:
         """Fails questions that have timed out; every half second, collects the expired leases."""
         if self._questions or self._until_revoked or self._logged_renewals:
-            self._expire(now_ms, replies)
+            self._expire(now_ms)
         if not self._term:
             return
         clock_ms = self._clock.read(now_ms)
@@ -308,19 +287,32 @@ class PrimaryLessor:
                 timed.checkpoint_in_log = number
 
     # Waiting ----------------------------------------------------------------------------------
-    def _expire(self, now_ms: int, replies: list[Reply]) -> None:
-        overdue: list[Reply] = []
-        self._questions.expire(now_ms, overdue)
-        _fail(chain.from_iterable(reply.handle for reply in overdue), TimedOut(), replies)
-        _fail((one for one in self._waiting() if one.deadline_ms <= now_ms), TimedOut(), replies)
+    def _entry_applied(self, question: LeaseQuestion) -> None:
+        question.awaited_entries -= 1
+        self._reply_if_complete(question)
+
+    def _reply_if_complete(self, question: LeaseQuestion) -> None:
+        if not question.awaited_entries and not question.is_over:
+            question.is_over = True
+            self._replies.resolve(question.future, question.answers)
+
+    def _fail(self, questions: Iterable[LeaseQuestion], error: EtcdError) -> None:
+        for question in questions:
+            if not question.is_over:
+                question.is_over = True
+                self._replies.fail(question.future, error)
+
+    def _expire(self, now_ms: int) -> None:
+        self._fail(chain(*self._questions.take_expired(now_ms)), TimedOut())
+        self._fail((one for one in self._waiting() if one.deadline_ms <= now_ms), TimedOut())
         for lease_id, questions in list(self._until_revoked.items()):
             self._until_revoked[lease_id] = [question for question in questions if not question.is_over]
             if not self._until_revoked[lease_id]:
                 del self._until_revoked[lease_id]
 
-    def take_all(self) -> list[Any]:
-        """Removes all questions and returns their handles."""
-        return [question.handle for question in (*self._take_unconfirmed(), *self._take_waiting())]
+    def take_all(self) -> list[Future[LeaseAnswers]]:
+        """Removes all questions and returns their futures."""
+        return [question.future for question in (*self._take_unconfirmed(), *self._take_waiting())]
 
     def _take_unconfirmed(self) -> list[LeaseQuestion]:
         asked, self._asked = self._asked, []
@@ -351,11 +343,6 @@ def _checkpoint_request(checkpoints: Iterable[tuple[int, int]]) -> bytes:
     for lease_id, seconds in checkpoints:
         request.checkpoints.add(ID=lease_id, remaining_TTL=seconds)
     return request.SerializeToString()
-
-
-def _fail(questions: Iterable[LeaseQuestion], error: EtcdError, replies: list[Reply]) -> None:
-    for question in questions:
-        question.fail(error, replies)
 
 
 class LeaseClock:

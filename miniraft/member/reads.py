@@ -8,10 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from itertools import takewhile
-from typing import TYPE_CHECKING, Any, NamedTuple
-
-from miniraft.errors import TimedOut
-from miniraft.member.effects import Reply
+from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -20,21 +17,22 @@ if TYPE_CHECKING:
     from miniraft.raft.raft import Raft
     from miniraft.raft.read_index import ReadState
 
+Waiter = TypeVar("Waiter")
 
 _RETRY_AFTER_FAILURE_MS = 50
 
 
-class _Read(NamedTuple):
-    handle: Any
+class _Read(NamedTuple, Generic[Waiter]):
+    waiter: Waiter
     deadline_ms: int
 
 
-class _ConfirmedRound(NamedTuple):
+class _ConfirmedRound(NamedTuple, Generic[Waiter]):
     read_index: int
-    reads: list[_Read]
+    reads: list[_Read[Waiter]]
 
 
-class ReadRequests:
+class ReadRequests(Generic[Waiter]):
     """Reads waiting for the next round, reads in the current round, and confirmed reads waiting for apply.
 
     Since requests and responses can be lost, an unanswered round is retried with a new context. A response
@@ -71,20 +69,20 @@ class ReadRequests:
         self._slow_until_ms = 0
         self._timeout_ms = timeout_ms
         self._retry_ms = retry_ms
-        self._waiting: list[_Read] = []
-        self._round: list[_Read] = []
+        self._waiting: list[_Read[Waiter]] = []
+        self._round: list[_Read[Waiter]] = []
         self._first_context = 0  # of the current round
         self._last_context = 0
         self._asked_leader = 0  # the leader that the current round was sent to, 0: not sent
         self._retry_at_ms = 0
-        self._confirmed: deque[_ConfirmedRound] = deque()
+        self._confirmed: deque[_ConfirmedRound[Waiter]] = deque()
 
     def __bool__(self) -> bool:
         return bool(self._waiting or self._round)
 
-    def add(self, handle: Any, now_ms: int) -> None:
-        """Adds a read to the next round."""
-        self._waiting.append(_Read(handle, now_ms + self._timeout_ms))
+    def add(self, waiter: Waiter, now_ms: int) -> None:
+        """Adds a read to the next round. Its `waiter` is returned by exactly one `take_` method."""
+        self._waiting.append(_Read(waiter, now_ms + self._timeout_ms))
 
     def ask(self, raft: Raft, now_ms: int) -> None:
         """Starts a round if none is in progress, or retries one that is overdue."""
@@ -116,11 +114,12 @@ class ReadRequests:
             self._confirmed.append(_ConfirmedRound(index, self._round))
             self._end_round()
 
-    def applied(self, applied: int, replies: list[Reply]) -> None:
-        """Answers the confirmed reads whose read index is at or below the applied index."""
-        confirmed = self._confirmed
+    def take_applied(self, applied: int) -> list[Waiter]:
+        """Removes the confirmed reads whose read index is at or below the applied index."""
+        confirmed, servable = self._confirmed, []
         while confirmed and confirmed[0].read_index <= applied:
-            replies.extend(Reply(read.handle, None, None) for read in confirmed.popleft().reads)
+            servable += [read.waiter for read in confirmed.popleft().reads]
+        return servable
 
     def leader_changed(self, leader: int) -> None:
         """Makes the current round retry at once if there is a new leader. `leader` 0: none is known."""
@@ -129,42 +128,43 @@ class ReadRequests:
             if self._figures is not None:
                 self._figures.read_rounds_failed += 1
 
-    def expire(self, now_ms: int, replies: list[Reply]) -> None:
-        """Fails the reads that have timed out."""
-        before = len(replies)
-        self._waiting = _split_expired(self._waiting, now_ms, replies)
-        self._round = _split_expired(self._round, now_ms, replies)
+    def take_expired(self, now_ms: int) -> list[Waiter]:
+        """Removes the reads that have timed out."""
+        expired: list[Waiter] = []
+        self._waiting = _split_expired(self._waiting, now_ms, expired)
+        self._round = _split_expired(self._round, now_ms, expired)
         if not self._round:
             self._end_round()
-        if len(replies) > before and now_ms >= self._slow_until_ms:
+        if expired and now_ms >= self._slow_until_ms:
             # If reads are still timing out after another timeout, another slow round is counted, as in etcd.
             self._slow_until_ms = now_ms + self._timeout_ms
             if self._figures is not None:
                 self._figures.read_rounds_slow += 1
         if self._confirmed and self._confirmed[0].reads[0].deadline_ms <= now_ms:
             kept = [
-                _ConfirmedRound(index, _split_expired(reads, now_ms, replies))
+                _ConfirmedRound(index, _split_expired(reads, now_ms, expired))
                 for index, reads in self._confirmed
             ]
             self._confirmed = deque(confirmed for confirmed in kept if confirmed.reads)
+        return expired
 
-    def take_all(self) -> list[Any]:
-        """Removes all reads and returns their handles."""
+    def take_all(self) -> list[Waiter]:
+        """Removes all reads."""
         reads = [*self._waiting, *self._round]
         for _, confirmed in self._confirmed:
             reads.extend(confirmed)
         self._waiting = []
         self._confirmed.clear()
         self._end_round()
-        return [read.handle for read in reads]
+        return [read.waiter for read in reads]
 
     def _end_round(self) -> None:
         self._round = []
         self._asked_leader = 0
 
 
-def _split_expired(reads: list[_Read], now_ms: int, replies: list[Reply]) -> list[_Read]:
-    """Fails the reads that have timed out and returns the rest. `reads` are in order of their deadlines."""
-    expired = [*takewhile(lambda read: read.deadline_ms <= now_ms, reads)]
-    replies.extend(Reply(read.handle, None, TimedOut()) for read in expired)
-    return reads[len(expired) :]
+def _split_expired(reads: list[_Read[Waiter]], now_ms: int, expired: list[Waiter]) -> list[_Read[Waiter]]:
+    """Moves the reads that have timed out to `expired` and returns the rest. `reads` are oldest first."""
+    overdue = [read.waiter for read in takewhile(lambda read: read.deadline_ms <= now_ms, reads)]
+    expired += overdue
+    return reads[len(overdue) :]

@@ -7,7 +7,7 @@ requests that only the leader can answer, authentication, and comparing data bet
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeVar, TypeVarTuple
 
 from miniraft.errors import (
     EtcdError,
@@ -31,15 +31,17 @@ from miniraft.tasks import Future, Turns
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
-    from miniraft.member.commands import Kind
+    from miniraft.member.commands import Kind, Request
     from miniraft.member.host import Host
     from miniraft.member.member import Member
     from miniraft.member.membership import MemberInfo
+    from miniraft.member.primary_lessor import LeaseAnswers
     from miniraft.storage.keyspace.keyspace import Keyspace
     from miniraft.storage.keyspace.results import LeaseGrantResult
     from miniraft.storage.steps import Steps
 
 Result = TypeVar("Result")
+Arguments = TypeVarTuple("Arguments")
 
 _PEER_TIMEOUT_MS = 5000
 _LEADER_RETRY_MS = 50  # as in etcd
@@ -97,23 +99,25 @@ class Service:
         return quota_bytes < 0 or self.member.store.size_bytes() + cost_bytes < quota_bytes
 
     # Requests ---------------------------------------------------------------------------------
-    def propose(self, kind: Kind[Any, Result], request: bytes, header: bytes = b"") -> Future[Result]:
+    def propose(self, kind: Kind[Request, Result], request: bytes, header: bytes = b"") -> Future[Result]:
         """Replicates a request; resolves once this member has applied it. Fails with the errors of
-        `Member.propose`."""
-        return self._ask(self.member.propose, kind, request, header)
+        `Requests.propose`."""
+        return self._ask(self.member.requests.propose, kind, request, header)
 
     def propose_config_change(self, change: bytes) -> Future[Sequence[MemberInfo]]:
         """Replicates a membership change (serialized ConfigChange); resolves to the members."""
-        return self._ask(self.member.propose_config_change, change)
+        return self._ask(self.member.requests.propose_config_change, change)
 
     def read_index(self) -> Future[None]:
         """Resolves once the local keyspace is recent enough for a linearizable read that starts now."""
-        return self._ask(self.member.read_index)
+        return self._ask(self.member.requests.read_index)
 
-    def _ask(self, ask: Callable[..., None], *arguments: Any, **options: bool) -> Future[Any]:
-        """Passes a request to the member; returns a future for its reply."""
-        future: Future[Any] = Future()
-        ask(future, *arguments, self.host.now_ms(), **options)
+    def _ask(
+        self, ask: Callable[[Future[Result], *Arguments, int], None], *arguments: *Arguments
+    ) -> Future[Result]:
+        """Calls a method of `Requests` with a new future and the time; returns the future."""
+        future: Future[Result] = Future()
+        ask(future, *arguments, self.host.now_ms())
         self.host.wake()
         return future
 
@@ -140,7 +144,7 @@ class Service:
 
     def transfer_leadership(self, target: int) -> Future[None]:
         """Transfers leadership to `target`; resolves once it is the leader."""
-        return self._ask(self.member.transfer_leadership, target)
+        return self._ask(self.member.requests.transfer_leadership, target)
 
     def hand_over(self) -> Future[None]:
         """Transfers leadership before this member stops, which saves the cluster an election timeout.
@@ -167,17 +171,17 @@ class Service:
 
         Fails as `propose` does.
         """
-        return self._ask(self.member.grant_lease, lease_id, ttl_seconds, header)
+        return self._ask(self.member.requests.grant_lease, lease_id, ttl_seconds, header)
 
     # Leases, whose time is kept by the leader -------------------------------------------------
-    def renew_leases(self, lease_ids: Sequence[int]) -> Awaitable[Sequence[LeaseTimes | None]]:
+    def renew_leases(self, lease_ids: Sequence[int]) -> Awaitable[LeaseAnswers]:
         """Renews leases through the leader; returns None for each one that does not exist.
 
         If a lease has expired, waits until it is revoked. Raises NoLeader, TimedOut, ServerStopped.
         """
         return self._ask_until_answered(lease_ids, renew=True)
 
-    async def renew_leases_at_once(self, lease_ids: Sequence[int]) -> Sequence[LeaseTimes | None]:
+    async def renew_leases_at_once(self, lease_ids: Sequence[int]) -> LeaseAnswers:
         """Like `renew_leases`, but returns AWAITS_ENTRY for a renewal that has to wait for a log entry.
 
         Does not retry: raises EtcdError or PeerUnreachableError where `renew_leases` would try again.
@@ -192,10 +196,8 @@ class Service:
         (times,) = await self._ask_until_answered((lease_id,), renew=False, with_keys=with_keys)
         return times
 
-    async def _ask_until_answered(
-        self, lease_ids: Sequence[int], **what: bool
-    ) -> Sequence[LeaseTimes | None]:
-        deadline_ms = self.host.now_ms() + self.member.request_timeout_ms
+    async def _ask_until_answered(self, lease_ids: Sequence[int], **what: bool) -> LeaseAnswers:
+        deadline_ms = self.host.now_ms() + self.member.requests.timeout_ms
         while True:
             has_leader = self.member.raft.leader != 0
             try:
@@ -206,7 +208,7 @@ class Service:
                 raise TimedOut if has_leader else NoLeader
             await self.host.sleep(_LEADER_RETRY_MS)
 
-    async def _ask_leader(self, lease_ids: Sequence[int], **what: bool) -> Sequence[LeaseTimes | None]:
+    async def _ask_leader(self, lease_ids: Sequence[int], **what: bool) -> LeaseAnswers:
         """Sends a question to the leader once. `what` are the flags of `primary_lessor.LeaseQuestion`."""
         leader = self.member.raft.leader
         if leader == self.member.member_id:
@@ -220,8 +222,8 @@ class Service:
             raise error_from(answer.error_code, answer.error)
         return [_read_times(lease) for lease in answer.leases]
 
-    def _ask_here(self, lease_ids: Sequence[int], **what: bool) -> Future[Sequence[LeaseTimes | None]]:
-        return self._ask(self.member.ask_about_leases, lease_ids, **what)
+    def _ask_here(self, lease_ids: Sequence[int], **what: bool) -> Future[LeaseAnswers]:
+        return self._ask(partial(self.member.requests.ask_about_leases, **what), lease_ids)
 
     async def _answer_about_leases(self, encoded: bytes) -> bytes:
         """Answers a peer's LeaseQuestion. It is not forwarded: a follower answers NotPrimaryLessor."""

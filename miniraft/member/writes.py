@@ -12,7 +12,6 @@ from miniraft.errors import (
     TooManyRequests,
 )
 from miniraft.member.commands import RequestKind
-from miniraft.member.effects import Reply
 from miniraft.member.proposals import ProposalBuffer, encode_proposal
 from miniraft.pb.log_pb2 import ConfigChange, ProposalHeader
 from miniraft.storage.keyspace.results import PutResult
@@ -20,36 +19,46 @@ from miniraft.storage.keyspace.results import PutResult
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from miniraft.member.commands import Kind, Request, Result
     from miniraft.member.config import MemberConfig
+    from miniraft.member.effects import Replies
     from miniraft.member.figures import MemberFigures
     from miniraft.member.leadership import Connectivity
+    from miniraft.member.membership import MemberInfo
     from miniraft.raft.proposals import Refused
     from miniraft.raft.raft import Raft
+    from miniraft.tasks import Future
 
 
 _MAX_ID = (1 << 64) - 1
-NO_HANDLE: Any = object()  # returned by `WriteRequests.take` for a request that no client is waiting for
 
 
 class WriteRequests:
-    """The writes of clients, and the member's own proposals, which have no handle and get no reply.
+    """The writes of clients, and the member's own proposals, which have no future and get no reply.
 
     A client's write ends when its entry is applied here, when it times out, when its client disconnects, or
-    when the member stops. Whichever comes first removes the handle, so that no write is answered twice.
+    when the member stops. Whichever comes first removes the future, so that no write is answered twice.
 
     Request ids increase from a first one that the driver chooses such that no id is ever reused by any
     member, even after a restart. An id in the log therefore identifies one request of one member.
     """
 
     def __init__(
-        self, config: MemberConfig, first_request_id: int, connectivity: Connectivity, figures: MemberFigures
+        self,
+        config: MemberConfig,
+        first_request_id: int,
+        connectivity: Connectivity,
+        figures: MemberFigures,
+        replies: Replies,
     ) -> None:
         self._config = config
         self._connectivity = connectivity
         self._figures = figures
+        self._replies = replies
         self._next_id = first_request_id & _MAX_ID or 1
-        self._waiting: dict[int, tuple[Any, int]] = {}  # request id -> (handle, start time), oldest first
-        self._withdrawn: set[Any] = set()  # handles
+        # By request id, oldest first: the future, whose type depends on the kind, and the start time
+        self._waiting: dict[int, tuple[Future[Any], int]] = {}
+        self._withdrawn: set[Future[Any]] = set()
         self._buffer = ProposalBuffer(self._waiting.__contains__)
         # Called with each membership change just before it is proposed to Raft. The change may have waited
         # for a leader or for another change and no longer be safe. An EtcdError raised here is the reply.
@@ -66,9 +75,15 @@ class WriteRequests:
 
     # Admission --------------------------------------------------------------------------------
     def add(
-        self, handle: Any, kind: int, request: bytes, header: bytes, now_ms: int, unapplied: int
-    ) -> EtcdError | None:
-        """Queues a client's request, or returns the error with which it is refused.
+        self,
+        future: Future[Result],
+        kind: Kind[Request, Result],
+        request: bytes,
+        header: bytes,
+        now_ms: int,
+        unapplied: int,
+    ) -> None:
+        """Queues a client's request, or refuses it.
 
         `unapplied`: the number of committed entries that are not applied yet.
         """
@@ -77,12 +92,13 @@ class WriteRequests:
             refusal = self._backlog_refusal(kind, unapplied)
         if refusal is None:
             request_id = self.next_id()
-            self._waiting[request_id] = (handle, now_ms)
+            self._waiting[request_id] = (future, now_ms)
             self._buffer.add(request_id, encode_proposal(request_id, kind, request, header))
-        return refusal
+        else:
+            self._replies.fail(future, refusal)
 
-    def add_change(self, handle: Any, change: bytes, now_ms: int) -> EtcdError | None:
-        """Queues a membership change (serialized ConfigChange), or returns why it is refused.
+    def add_change(self, future: Future[Sequence[MemberInfo]], change: bytes, now_ms: int) -> None:
+        """Queues a membership change (serialized ConfigChange), or refuses it.
 
         As in etcd, it is accepted with any number of unapplied entries: it may be what ends the overload.
         """
@@ -90,16 +106,17 @@ class WriteRequests:
         if refusal is None:
             message = ConfigChange.FromString(change)
             message.request_id = self.next_id()
-            self._waiting[message.request_id] = (handle, now_ms)
+            self._waiting[message.request_id] = (future, now_ms)
             self._buffer.add_change(message.request_id, message.SerializeToString())
-        return refusal
+        else:
+            self._replies.fail(future, refusal)
 
-    def withdraw(self, handle: Any) -> None:
+    def withdraw(self, future: Future[Result]) -> None:
         """Cancels a request whose client has disconnected or given up.
 
         It gets no reply, and is not proposed if Raft has not accepted it yet.
         """
-        self._withdrawn.add(handle)
+        self._withdrawn.add(future)
 
     def add_own(self, kind: int, request: bytes, term: int = 0) -> int:
         """Queues a proposal of the member itself; returns its request id.
@@ -124,20 +141,20 @@ class WriteRequests:
         return TooManyRequests()
 
     # Proposing to Raft ------------------------------------------------------------------------
-    def offer(self, raft: Raft, replies: list[Reply]) -> None:
+    def offer(self, raft: Raft) -> None:
         """Proposes the queued requests to Raft, if there is a leader."""
         if self._buffer and raft.leader:
             self._forget_withdrawn()
             for request_id, change in self._buffer.due_changes:
-                self._check_change(request_id, change, replies)
+                self._check_change(request_id, change)
             self._buffer.offer(raft)
 
-    def _check_change(self, request_id: int, change: bytes, replies: list[Reply]) -> None:
+    def _check_change(self, request_id: int, change: bytes) -> None:
         try:
             self.check_change(ConfigChange.FromString(change))
         except EtcdError as refusal:
             self._buffer.discard(request_id)
-            replies.append(Reply(self.take(request_id), None, refusal))
+            self._fail(request_id, refusal)
 
     def refused(self, refused: Sequence[Refused]) -> None:
         """Queues proposals again that the leader has refused."""
@@ -148,40 +165,40 @@ class WriteRequests:
         self._buffer.resume()
 
     # Completion -------------------------------------------------------------------------------
-    def take(self, request_id: int) -> Any:
-        """Removes a request that is complete; returns its handle, or NO_HANDLE."""
+    def take(self, request_id: int) -> Future[Any] | None:
+        """Removes a request that is complete; returns its future, or None if no client is waiting for it."""
         waiting = self._waiting.pop(request_id, None)
         if waiting is None:
-            return NO_HANDLE
+            return None
         self._buffer.answered(request_id)
         return waiting[0]
 
-    def puts_applied(self, request_ids: Sequence[int], revision: int, replies: list[Reply]) -> None:
+    def puts_applied(self, request_ids: Sequence[int], revision: int) -> None:
         """Answers puts that were applied at consecutive revisions, the last one at `revision`."""
         if self._waiting:
             for put_revision, request_id in enumerate(request_ids, revision - len(request_ids) + 1):
-                handle = self.take(request_id)
-                if handle is not NO_HANDLE:
-                    replies.append(Reply(handle, PutResult(put_revision, None), None))
+                future = self.take(request_id)
+                if future is not None:
+                    self._replies.resolve(future, PutResult(put_revision, None))
 
-    def term_applied(self, term: int, replies: list[Reply]) -> None:
+    def term_applied(self, term: int) -> None:
         """Called when the first entry of a term is applied: retries the proposals lost with earlier leaders.
 
         Those that may already have been applied cannot be retried and fail.
         """
         for request_id in self._buffer.term_applied(term):
             self._figures.proposals_failed += 1
-            replies.append(Reply(self.take(request_id), None, TimedOutLeaderFailure()))
+            self._fail(request_id, TimedOutLeaderFailure())
 
-    def snapshot_installed(self, term: int, replies: list[Reply]) -> None:
+    def snapshot_installed(self, term: int) -> None:
         """Called when a snapshot whose last entry is of `term` was installed.
 
         It may contain entries of pending requests, whose results this member cannot know.
         """
         self._buffer.snapshot_installed()
-        self.term_applied(term, replies)
+        self.term_applied(term)
 
-    def tick(self, raft: Raft, now_ms: int, replies: list[Reply]) -> None:
+    def tick(self, raft: Raft, now_ms: int) -> None:
         """Fails requests that have timed out, and retries those that may not have reached the leader."""
         self._forget_withdrawn()
         self._buffer.resume()
@@ -194,24 +211,29 @@ class WriteRequests:
                 error: EtcdError = DeadlineExceeded()  # no leader has accepted it
             else:
                 error = self._connectivity.timeout_error(started_ms, raft)
-            replies.append(Reply(self.take(request_id), None, error))
+            self._fail(request_id, error)
         if self._buffer.awaits_entries:
             raft.check_forwarded()
+
+    def _fail(self, request_id: int, error: EtcdError) -> None:
+        future = self.take(request_id)
+        if future is not None:
+            self._replies.fail(future, error)
 
     def _forget_withdrawn(self) -> None:
         if self._withdrawn:
             waiting = self._waiting
-            for request_id in [one for one, (handle, _) in waiting.items() if handle in self._withdrawn]:
+            for request_id in [one for one, (future, _) in waiting.items() if future in self._withdrawn]:
                 del waiting[request_id]
                 self._buffer.discard(request_id)
             self._withdrawn.clear()
 
-    def take_all(self) -> list[Any]:
-        """Drops all requests, proposed or not, and returns their handles."""
+    def take_all(self) -> list[Future[Any]]:
+        """Drops all requests, proposed or not, and returns their futures."""
         self._buffer.clear()
-        handles = [handle for handle, _ in self._waiting.values()]
+        futures = [future for future, _ in self._waiting.values()]
         self._waiting.clear()
-        return handles
+        return futures
 
 
 def _accept_change(change: ConfigChange) -> None:

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections import deque
 from concurrent.futures import ThreadPoolExecutor
 from random import SystemRandom
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -67,8 +66,7 @@ class Node(Host, PeerEvents):
     Everything runs on one event loop. `stopped` is resolved with the reason when the member cannot continue,
     because of a disk failure, its removal or a violated invariant; the process must end then.
 
-    Invariants: what a message promises is durable before the message is sent; a client is answered once;
-    nothing is written to the log after it failed.
+    Invariant: after a failure, nothing is sent or written.
     """
 
     transport: PeerTransport  # set by `start`
@@ -92,8 +90,6 @@ class Node(Host, PeerEvents):
         self.delays = Delays(member.figures.applies)
         self._failed = False
         self._flush_scheduled = False
-        self._durable_sequence = 0
-        self._waiting_for_disk: deque[tuple[int, list[Message]]] = deque()
         self._postponed: list[Persist] | None = None  # a list while a snapshot is being installed
         self._narrator = Narrator(member.member_id, config.heartbeat_interval_ms, self.service.name_of)
         self._log_writer = LogWriter(
@@ -162,7 +158,6 @@ class Node(Host, PeerEvents):
             return
         self._failed = True
         log.event("error", "the member stops", reason=reason, member_id=f"{self.member.member_id:x}")
-        self._waiting_for_disk.clear()
         self._committer.freeze()
         if self._ticker is not None:
             self._ticker.stop()
@@ -328,7 +323,7 @@ class Node(Host, PeerEvents):
         if effects.persist is None and effects.replies:
             # There is nothing to replicate, so clients are answered before followers learn of the commit.
             _reply(effects.replies)
-            effects.replies = []
+            effects.replies = ()
         if effects.observations:
             # Before the messages are sent, so that no other member logs the consequences first.
             self._log_observations(effects.observations)
@@ -336,8 +331,6 @@ class Node(Host, PeerEvents):
             self._send(effects.messages)
         if effects.persist is not None:
             self._persist(effects.persist)  # after `_send`, so that the followers write concurrently
-        if effects.messages_after_persist:
-            self._send_once_durable(effects.persist_sequence, effects.messages_after_persist)
         if effects.replies:
             _reply(effects.replies)
         if effects.notes or effects.compacted_snapshot or effects.membership_changed:
@@ -367,12 +360,6 @@ class Node(Host, PeerEvents):
             self._log_writer.submit(persist)
         else:
             self._postponed.append(persist)
-
-    def _send_once_durable(self, sequence: int, messages: list[Message]) -> None:
-        if sequence <= self._durable_sequence:
-            self._send(messages)
-        else:
-            self._waiting_for_disk.append((sequence, messages))
 
     def _send(self, messages: list[Message]) -> None:
         for message in messages:
@@ -435,18 +422,15 @@ class Node(Host, PeerEvents):
                     return
                 versions.add(version)
         try:
-            self.member.set_common_version(lowest_version(versions))
+            self.member.housekeeping.common_version = lowest_version(versions)
         except ValueError as error:
             log.event("warn", "a member reports an invalid version", error=str(error))
 
     def _on_durable(self, sequence: int) -> None:
         if self._failed:
             return
-        self._durable_sequence = sequence
-        self.member.persisted(sequence)
-        waiting = self._waiting_for_disk
-        while waiting and waiting[0][0] <= sequence:
-            self._send(waiting.popleft()[1])
+        if messages := self.member.persisted(sequence):
+            self._send(messages)
         self._drain_and_carry_out()
 
     def _on_log_failure(self, error: Exception) -> None:
@@ -477,11 +461,8 @@ class Node(Host, PeerEvents):
 
 def _reply(replies: Sequence[Reply]) -> None:
     """Resolves the futures of pending requests. An exception in one must not prevent the other replies."""
-    for future, result, error in replies:
+    for reply in replies:
         try:
-            if error is None:
-                future.resolve(result)
-            else:
-                future.fail(error.with_traceback(None))
+            reply.deliver()
         except Exception as bug:  # noqa: BLE001 (logged)
             log.event("error", "answering a request failed", error=repr(bug))

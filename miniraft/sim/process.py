@@ -6,7 +6,6 @@ simulated too: it is the member's `Host`. What is planned in it is void once it 
 
 from __future__ import annotations
 
-from collections import deque
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
@@ -74,8 +73,6 @@ class Process(Host):
         self._is_over = False
         self._missed: list[Callable[[], None]] = []  # while paused
         self._is_drain_planned = False
-        self._unsent: deque[tuple[int, list[Message]]] = deque()  # until (sequence) is durable
-        self._durable = 0  # sequence
         self._narrator = Narrator(server.member_id, TICK_MS, world.names.__getitem__)
 
     # Its course -------------------------------------------------------------------------------
@@ -85,7 +82,7 @@ class Process(Host):
         self.connections = Connections(self, self._server, self._world)
         credentials = CredentialSettings(bcrypt_cost=_BCRYPT_COST)
         service = Service(member, self, ServiceSettings(credentials, self._server.is_strict))
-        member.writes.check_change = self._check_change
+        member.requests.writes.check_change = self._check_change
         self.api = Context(service, OPERATIONS, _PROGRESS_INTERVAL_MS)
         member.watches.on_replay_due = self._plan_replay
         member.watches.max_messages = self.random.choice(_MOST_WATCH_MESSAGES)
@@ -216,35 +213,22 @@ class Process(Host):
         if effects.stop_reason:
             server.dismiss(effects.stop_reason)
             return
-        if effects.messages_after_persist:
-            self._unsent.append((effects.persist_sequence, effects.messages_after_persist))
-            self._send_durable()
         server.persistence.take(effects)
         if effects.is_unfinished:
             self.wake()
 
     def _reply(self, effects: Effects) -> None:
-        for future, result, error in effects.replies:
-            if future.is_done:
-                raise Violation(f"{self._server.name} answers twice: {error or result}")
-            if error is None:
-                future.resolve(result)
-            else:
-                future.fail(error.with_traceback(None))
-
-    def _send_durable(self) -> None:
-        """Sends what waited for the log."""
-        while self._unsent and self._unsent[0][0] <= self._durable:
-            self.connections.send(self._unsent.popleft()[1])
+        for reply in effects.replies:
+            if reply.future.is_done:
+                raise Violation(f"{self._server.name} answers twice: {reply.error or reply.result}")
+            reply.deliver()
 
     # What has become durable ------------------------------------------------------------------
     def log_durable(self, sequence: int) -> None:
         """All Persists up to `sequence` are in the log."""
-        self._durable = sequence
         for observer in self._world.observers:
             observer.persisted(self._server, sequence)
-        self.member.persisted(sequence)
-        self._send_durable()
+        self.connections.send(self.member.persisted(sequence))
         self.wake()
 
     def store_committed(self, applied_index: int) -> None:

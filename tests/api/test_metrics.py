@@ -153,7 +153,7 @@ def test_what_others_count(api):
     figures.applies.applied("Put", None)
     figures.applies.applied("Put", EmptyKey())
     figures.applies.applied("Compaction", Compacted())
-    api.service.member.lease_counters.granted_ttl_seconds.observe(60)
+    api.service.member.requests.lessor.counters.granted_ttl_seconds.observe(60)
     peer.round_trip_seconds.observe(0.001)
     metrics.peers = lambda: {0x2A: peer}
     _, samples = scrape(api)

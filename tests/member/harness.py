@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import deque
 from random import Random
 
 from miniraft.api.operations import COMMANDS
@@ -27,15 +26,15 @@ def put(key: bytes, value: bytes = b"v") -> bytes:
 
 
 class Answers:
-    """Hands out handles and keeps what each was answered."""
+    """The replies of a member. They are never delivered, so tests use names in place of futures."""
 
     def __init__(self):
         self.replies = {}
 
     def take(self, replies):
         for reply in replies:
-            assert reply.handle not in self.replies, f"{reply.handle} was answered twice"
-            self.replies[reply.handle] = reply
+            assert reply.future not in self.replies, f"{reply.future} was answered twice"
+            self.replies[reply.future] = reply
 
     def result(self, handle):
         reply = self.replies[handle]
@@ -61,8 +60,7 @@ class Node:
         seed_store(self.store, first)
         self.answers = Answers()
         self.hold_log = False
-        self.held = deque()  # (sequence, messages)
-        self.written = self.persisted = 0  # sequences
+        self.written = 0  # the sequence of the last Persist
         self.effects = []
         self.stopped = ""
         self.config = make_config(first, name, **settings)
@@ -72,7 +70,7 @@ class Node:
         self.member = restore_member(self.config, log, self.store, Random(number), number << 48, 0)
 
     def put(self, handle, key=b"k", value=b"v", now_ms=0):
-        self.member.propose(handle, RequestKind.PUT, put(key, value), b"", now_ms)
+        self.member.requests.propose(handle, RequestKind.PUT, put(key, value), b"", now_ms)
 
     def commit_store(self):
         commit = self.store.begin_commit()
@@ -124,27 +122,19 @@ class Wired:
         node.answers.take(effects.replies)
         node.stopped = node.stopped or effects.stop_reason
         self.send(node, effects.messages)
-        if effects.messages_after_persist:
-            node.held.append((effects.persist_sequence, effects.messages_after_persist))
         if effects.install_snapshot is not None:
             node.member.snapshot_installed(effects.install_snapshot, Keyspace(node.store), node.store)
         sequence = effects.persist.sequence if effects.persist is not None else 0
         if sequence:
             node.written = sequence
         if sequence and not node.hold_log:
-            node.persisted = sequence
-            node.member.persisted(sequence)
-        released = 0
-        while node.held and node.held[0][0] <= node.persisted and not node.hold_log:
-            released += 1
-            self.send(node, node.held.popleft()[1])
-        return bool(sequence or effects.messages or effects.replies or released or effects.is_unfinished)
+            self.send(node, node.member.persisted(sequence))
+        return bool(sequence or effects.messages or effects.replies or effects.is_unfinished)
 
     def release(self, node):
         """Everything that was held becomes durable."""
         node.hold_log = False
-        node.persisted = node.written
-        node.member.persisted(node.written)
+        self.send(node, node.member.persisted(node.written))
         self.pump()
 
     def send(self, node, messages):

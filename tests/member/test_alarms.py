@@ -105,7 +105,7 @@ class Proposing:
     def __call__(self, kind, raw):
         """Returns the error, or None."""
         self.count += 1
-        self.node.member.propose(self.count, kind, raw, b"", self.cluster.now_ms)
+        self.node.member.requests.propose(self.count, kind, raw, b"", self.cluster.now_ms)
         self.cluster.pump()
         return self.node.answers.error(self.count)
 
@@ -186,10 +186,10 @@ def test_alarms_reach_every_member_and_survive_a_snapshot():
     late = cluster.nodes[2]
     cluster.down.add(late)
     raised = request(AlarmRequest.ACTIVATE, 7).SerializeToString()
-    leader.member.propose("alarm", RequestKind.ALARM, raised, b"", cluster.now_ms)
+    leader.member.requests.propose("alarm", RequestKind.ALARM, raised, b"", cluster.now_ms)
     cluster.pump()
     for number in range(20):
-        leader.member.propose(number, RequestKind.DELETE_RANGE, DELETE, b"", cluster.now_ms)
+        leader.member.requests.propose(number, RequestKind.DELETE_RANGE, DELETE, b"", cluster.now_ms)
         cluster.pump()
         leader.commit_store()
     cluster.down.clear()
@@ -204,7 +204,7 @@ def test_a_change_of_members_is_noted_with_before_and_after():
     cluster = Wired(3)
     leader = cluster.elect()
     change = ConfigChange(kind=ConfigChange.ADD_VOTER, member_id=77, peer_urls=["http://n4:2380"])
-    leader.member.propose_config_change("add", change.SerializeToString(), cluster.now_ms)
+    leader.member.requests.propose_config_change("add", change.SerializeToString(), cluster.now_ms)
     cluster.pump()
     (note,) = [
         note for effects in leader.effects for note in effects.notes if isinstance(note, MembersChanged)

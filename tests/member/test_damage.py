@@ -26,7 +26,7 @@ def damaged_follower(*values):
 def test_an_entry_that_needs_a_damaged_value_ends_the_member_and_no_other():
     cluster, leader, follower = damaged_follower(b"1")
     request = PutRequest(key=b"a", value=b"2", prev_kv=True).SerializeToString()
-    follower.member.propose("asked", RequestKind.PUT, request, b"", cluster.now_ms)
+    follower.member.requests.propose("asked", RequestKind.PUT, request, b"", cluster.now_ms)
     cluster.pump()
     assert "is damaged" in follower.stopped
     assert follower.answers.error("asked").message == ServerStopped.message
@@ -38,7 +38,7 @@ def test_an_entry_that_needs_a_damaged_value_ends_the_member_and_no_other():
 def test_a_compaction_that_meets_damage_ends_the_member():
     cluster, leader, follower = damaged_follower(b"1", b"2")
     request = CompactionRequest(revision=3).SerializeToString()
-    leader.member.propose("compact", RequestKind.COMPACT, request, b"", cluster.now_ms)
+    leader.member.requests.propose("compact", RequestKind.COMPACT, request, b"", cluster.now_ms)
     cluster.pump()
     cluster.tick(2)
     assert "is damaged" in follower.stopped

@@ -117,7 +117,7 @@ def test_the_others_leave_and_the_end_of_the_log_stays():
     assert key_count(member) == 4, "the entries from 13 to 16 were applied"
     assert member.cluster.is_removed(2)
     assert member.cluster.is_removed(3)
-    member.propose("write", RequestKind.PUT, put(b"alone"), b"", 0)
+    member.requests.propose("write", RequestKind.PUT, put(b"alone"), b"", 0)
     assert [reply.error for reply in drain(member)] == [None]
 
 

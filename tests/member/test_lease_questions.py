@@ -19,11 +19,11 @@ class Network(VirtualHost):
         self.answers = {}  # by lease: what the leader's member says in turn
         self.wanted = []  # what it was asked for
         self.leader, self.follower = self._service(LEADER), self._service(FOLLOWER)
-        self.leader.member.ask_about_leases = self._answer
+        self.leader.member.requests.ask_about_leases = self._answer
 
     def _service(self, member_id):
         member = MemoryMember(None, COMMANDS)
-        member.member_id, member.raft.leader, member.request_timeout_ms = member_id, LEADER, 7000
+        member.member_id, member.raft.leader, member.requests.timeout_ms = member_id, LEADER, 7000
         return Service(member, self)
 
     def call_peer(self, member_id, method, question, timeout_ms):

@@ -34,7 +34,7 @@ def ticks(milliseconds):
 def grant(cluster, lease_id, ttl, node=None):
     node = node or cluster.nodes[0]
     handle = f"grant {lease_id} {cluster.now_ms} {len(node.answers.replies)}"
-    node.member.grant_lease(handle, lease_id, ttl, b"", cluster.now_ms)
+    node.member.requests.grant_lease(handle, lease_id, ttl, b"", cluster.now_ms)
     cluster.pump()
     return node.answers.result(handle)
 
@@ -46,7 +46,7 @@ def put(cluster, key, lease, node=None):
 
 def propose(cluster, node, kind, request, header=b""):
     handle = f"{kind} {len(node.answers.replies)} {cluster.now_ms}"
-    node.member.propose(handle, kind, request, header, cluster.now_ms)
+    node.member.requests.propose(handle, kind, request, header, cluster.now_ms)
     cluster.pump()
     return handle
 
@@ -54,7 +54,7 @@ def propose(cluster, node, kind, request, header=b""):
 def renew(cluster, lease_id, node=None):
     node = node or cluster.nodes[0]
     handle = f"renewal {lease_id} {cluster.now_ms} {len(node.answers.replies)}"
-    node.member.ask_about_leases(handle, (lease_id,), cluster.now_ms, renew=True)
+    node.member.requests.ask_about_leases(handle, (lease_id,), cluster.now_ms, renew=True)
     cluster.pump()
     return handle
 
@@ -68,7 +68,7 @@ def answered(node, handle):
 def time_left(cluster, lease_id, node=None):
     node = node or cluster.nodes[0]
     handle = f"time of {lease_id} {cluster.now_ms} {len(node.answers.replies)}"
-    node.member.ask_about_leases(handle, (lease_id,), cluster.now_ms, renew=False, with_keys=True)
+    node.member.requests.ask_about_leases(handle, (lease_id,), cluster.now_ms, renew=False, with_keys=True)
     cluster.pump()
     return answered(node, handle)
 
@@ -137,9 +137,9 @@ def test_a_lease_ends_after_its_time_and_all_its_keys_go_in_one_revision(cluster
     for node in cluster.nodes:
         assert keys(node) == [b"other"]
         assert node.member.keyspace.revision == before + 1
-    counters = cluster.nodes[0].member.lease_counters
+    counters = cluster.nodes[0].member.requests.lessor.counters
     assert (counters.granted_ttl_seconds.count, counters.revoked, counters.expired) == (1, 1, 1)
-    assert cluster.nodes[1].member.lease_counters.expired == 0
+    assert cluster.nodes[1].member.requests.lessor.counters.expired == 0
 
 
 def test_a_renewed_lease_lives_on(cluster):
@@ -189,11 +189,11 @@ def test_leases_asked_about_together_are_answered_together_once_all_is_certain(c
     cluster.tick(ticks(2000) + 1)
     grant(cluster, 3, 30)
     leader = cluster.nodes[0]
-    leader.member.ask_about_leases("at once", (1, 2, 3, 4), cluster.now_ms, renew=True, at_once=True)
+    leader.member.requests.ask_about_leases("at once", (1, 2, 3, 4), cluster.now_ms, renew=True, at_once=True)
     cluster.pump()
     assert leader.answers.result("at once") == [AWAITS_ENTRY, AWAITS_ENTRY, LeaseTimes(30, 30, ()), None]
     assert cluster.nodes[1].member.keyspace.leases.find(1).seconds_left < 30
-    leader.member.ask_about_leases("all", (1, 2, 3, 4, 2), cluster.now_ms, renew=True)
+    leader.member.requests.ask_about_leases("all", (1, 2, 3, 4, 2), cluster.now_ms, renew=True)
     cluster.pump()
     assert "all" not in leader.answers.replies  # the second is still to be revoked
     assert cluster.nodes[1].member.keyspace.leases.find(1).seconds_left == 60
@@ -210,7 +210,7 @@ def test_a_question_that_waits_for_several_entries_fails_once(cluster, end):
     cluster.tick(ticks(2000) + 1)
     leader = cluster.nodes[0]
     cluster.lose = lambda message: type(message) is AppendEntries and bool(message.entries)
-    leader.member.ask_about_leases("both", (1, 2, 2), cluster.now_ms, renew=True)
+    leader.member.requests.ask_about_leases("both", (1, 2, 2), cluster.now_ms, renew=True)
     cluster.pump()
     assert "both" not in leader.answers.replies
     if end == "timeout":
@@ -255,7 +255,7 @@ def test_the_list_is_ordered_by_what_is_left(cluster):
 def test_many_ends_at_once_do_not_hold_up_a_write(cluster):
     leader = cluster.nodes[0]
     for number in range(1, 2001):
-        leader.member.grant_lease(("grant", number), number, 2, b"", cluster.now_ms)
+        leader.member.requests.grant_lease(("grant", number), number, 2, b"", cluster.now_ms)
     cluster.pump()
     cluster.tick(ticks(2000))
     worst = 0
@@ -280,7 +280,7 @@ def test_what_is_granted_between_two_ticks_of_the_leader_does_not_end_early(clus
     for lease_id in range(1, 7):
         cluster.tick()
         granted_ms[lease_id] = cluster.now_ms + TICK_MS - 1
-        follower.member.grant_lease(lease_id, lease_id, 3, b"", granted_ms[lease_id])
+        follower.member.requests.grant_lease(lease_id, lease_id, 3, b"", granted_ms[lease_id])
         cluster.pump()
     while granted_ms:
         cluster.tick()
@@ -300,7 +300,9 @@ def change_leader(cluster, new):
             return
         if any(node.member.raft.role == "leader" for node in others):
             leader = next(node for node in others if node.member.raft.role == "leader")
-            leader.member.transfer_leadership(f"to {cluster.now_ms}", new.member.member_id, cluster.now_ms)
+            leader.member.requests.transfer_leadership(
+                f"to {cluster.now_ms}", new.member.member_id, cluster.now_ms
+            )
             cluster.pump()
     raise AssertionError("no new leader")
 
@@ -324,7 +326,9 @@ def test_a_chain_of_leaders_does_not_keep_a_lease_alive():
     leader = cluster.nodes[0]
     for new in (cluster.nodes[1], cluster.nodes[2], cluster.nodes[1], cluster.nodes[2]):
         cluster.tick(ticks(3000))
-        leader.member.transfer_leadership(f"to {cluster.now_ms}", new.member.member_id, cluster.now_ms)
+        leader.member.requests.transfer_leadership(
+            f"to {cluster.now_ms}", new.member.member_id, cluster.now_ms
+        )
         cluster.tick(2)
         leader = new
         assert leader.member.raft.role == "leader"
@@ -460,7 +464,7 @@ def test_stopping_answers_who_waits(cluster):
     cluster.tick(ticks(2000) + 1)
     leader = cluster.nodes[0]
     late = renew(cluster, 7)
-    leader.member.ask_about_leases("unconfirmed", (7,), cluster.now_ms, renew=True)
+    leader.member.requests.ask_about_leases("unconfirmed", (7,), cluster.now_ms, renew=True)
     leader.member.stop()
     leader.answers.take(leader.member.drain().replies)
     assert {leader.answers.error(handle).message for handle in (late, "unconfirmed")} == {

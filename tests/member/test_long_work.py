@@ -21,11 +21,11 @@ def filled(lease=0):
     leader = cluster.elect()
     if lease:
         grant = LeaseGrantRequest(ID=lease, TTL=60)
-        leader.member.propose("grant", RequestKind.LEASE_GRANT, grant.SerializeToString(), b"", 0)
+        leader.member.requests.propose("grant", RequestKind.LEASE_GRANT, grant.SerializeToString(), b"", 0)
         cluster.pump()
     for number in range(KEYS):
         put = PutRequest(key=b"k%05d" % number, value=b"v", lease=lease)
-        leader.member.propose(number, RequestKind.PUT, put.SerializeToString(), b"", 0)
+        leader.member.requests.propose(number, RequestKind.PUT, put.SerializeToString(), b"", 0)
     cluster.pump()
     cluster.tick()
     for node in cluster.nodes:
@@ -39,7 +39,7 @@ def count(node):
 
 def begin(cluster, leader, kind, request):
     """Proposes a request, and stops when the leader has begun to apply it."""
-    leader.member.propose("long", kind, request.SerializeToString(), b"", cluster.now_ms)
+    leader.member.requests.propose("long", kind, request.SerializeToString(), b"", cluster.now_ms)
     for _ in range(10):
         cluster.step(leader)
         if leader.effects[-1].is_unfinished:

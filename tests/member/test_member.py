@@ -190,15 +190,15 @@ def test_revocations_may_come_where_other_requests_are_too_many(prefers):
     assert leader.member.raft.committed - leader.member.raft.applied == 3
 
     leader.put("put")
-    leader.member.propose("revoke", RequestKind.LEASE_REVOKE, revoke, b"", cluster.now_ms)
+    leader.member.requests.propose("revoke", RequestKind.LEASE_REVOKE, revoke, b"", cluster.now_ms)
     cluster.pump()
     assert leader.answers.error("put") == errors.TooManyRequests
     assert ("revoke" in leader.answers.replies) is not prefers
     change = ConfigChange(kind=ConfigChange.UPDATE, member_id=77).SerializeToString()
-    leader.member.propose_config_change("change", change, cluster.now_ms)
+    leader.member.requests.propose_config_change("change", change, cluster.now_ms)
     cluster.pump()
     assert "change" not in leader.answers.replies
-    leader.member.propose("too late", RequestKind.LEASE_REVOKE, revoke, b"", cluster.now_ms)
+    leader.member.requests.propose("too late", RequestKind.LEASE_REVOKE, revoke, b"", cluster.now_ms)
     cluster.pump()
     assert leader.answers.error("too late") == errors.TooManyRequests, "twice as much is the limit"
 
@@ -240,7 +240,7 @@ def test_a_put_that_raft_drops_during_a_transfer_is_offered_again():
     cluster = Wired(3)
     leader, target = cluster.elect(), cluster.nodes[1]
     cluster.lose = lambda message: type(message) is TimeoutNow
-    leader.member.transfer_leadership("move", target.member.member_id, cluster.now_ms)
+    leader.member.requests.transfer_leadership("move", target.member.member_id, cluster.now_ms)
     with pytest.raises(ProposalDropped):
         leader.member.raft.propose([b""])
     leader.put("a", now_ms=cluster.now_ms)
@@ -254,8 +254,8 @@ def test_errors_of_apply_are_answers():
     cluster = Wired(1)
     node = cluster.nodes[0]
     request = PutRequest(key=b"missing", ignore_value=True).SerializeToString()
-    node.member.propose("a", RequestKind.PUT, request, b"", 0)
-    node.member.propose("b", RequestKind.TXN, TxnRequest().SerializeToString(), b"", 0)
+    node.member.requests.propose("a", RequestKind.PUT, request, b"", 0)
+    node.member.requests.propose("b", RequestKind.TXN, TxnRequest().SerializeToString(), b"", 0)
     cluster.pump()
     assert node.answers.error("a").message == errors.KeyNotFound.message
     assert node.answers.result("b").succeeded
@@ -274,7 +274,7 @@ def test_linearizable_read_sees_what_was_acknowledged_elsewhere(number):
         cluster.pump()
         assert leader.answers.result("a").revision == 2
         assert reader.member.keyspace.revision == 1
-    reader.member.read_index("read", cluster.now_ms)
+    reader.member.requests.read_index("read", cluster.now_ms)
     cluster.pump()
     assert "read" not in reader.answers.replies
     cluster.lose = lambda message: False
@@ -290,7 +290,7 @@ def test_many_reads_share_one_round():
     asked = []
     cluster.lose = lambda message: type(message) is ReadIndex and bool(asked.append(message))
     for number in range(50):
-        follower.member.read_index(number, cluster.now_ms)
+        follower.member.requests.read_index(number, cluster.now_ms)
     cluster.pump()
     assert len(asked) == 1
     assert all(follower.answers.error(number) is None for number in range(50))
@@ -301,7 +301,7 @@ def test_read_whose_question_is_lost_is_asked_again():
     cluster.elect()
     follower = cluster.nodes[1]
     cluster.lose = lambda message: type(message) is ReadIndex
-    follower.member.read_index("a", cluster.now_ms)
+    follower.member.requests.read_index("a", cluster.now_ms)
     cluster.pump()
     cluster.lose = lambda message: False
     cluster.tick(4)
@@ -314,7 +314,7 @@ def test_read_without_leader_times_out():
     cluster = Wired(3)
     cluster.down.update(cluster.nodes)
     node = cluster.nodes[0]
-    node.member.read_index("a", 0)
+    node.member.requests.read_index("a", 0)
     cluster.tick(TICKS_TO_TIMEOUT)
     assert node.answers.error("a") == errors.TimedOut
 
@@ -322,7 +322,7 @@ def test_read_without_leader_times_out():
 def test_read_that_waited_for_an_election_is_served_by_the_new_leader():
     cluster = Wired(3)
     node = cluster.nodes[1]
-    node.member.read_index("a", 0)
+    node.member.requests.read_index("a", 0)
     cluster.pump()
     cluster.elect()
     assert node.answers.result("a") is None
@@ -333,7 +333,7 @@ def test_read_asked_of_a_leader_that_is_replaced_is_asked_of_the_next():
     leader = cluster.elect()
     other = cluster.nodes[1]
     cluster.lose = lambda message: type(message) is ReadIndex
-    other.member.read_index("a", cluster.now_ms)
+    other.member.requests.read_index("a", cluster.now_ms)
     cluster.pump()
     cluster.down.add(leader)
     for _ in range(60):
@@ -349,7 +349,7 @@ def test_read_asked_of_a_leader_that_is_replaced_is_asked_of_the_next():
 def test_leadership_moves_and_the_request_is_answered():
     cluster = Wired(3)
     leader, target = cluster.elect(), cluster.nodes[2]
-    leader.member.transfer_leadership("move", target.member.member_id, cluster.now_ms)
+    leader.member.requests.transfer_leadership("move", target.member.member_id, cluster.now_ms)
     cluster.pump()
     assert target.member.raft.role == "leader"
     assert leader.answers.result("move") is None
@@ -359,9 +359,9 @@ def test_leadership_transfer_refusals():
     cluster = Wired(3)
     leader = cluster.elect()
     own = leader.member.member_id
-    cluster.nodes[1].member.transfer_leadership("not here", own, 0)
-    leader.member.transfer_leadership("unknown", 12345, 0)
-    leader.member.transfer_leadership("itself", own, 0)
+    cluster.nodes[1].member.requests.transfer_leadership("not here", own, 0)
+    leader.member.requests.transfer_leadership("unknown", 12345, 0)
+    leader.member.requests.transfer_leadership("itself", own, 0)
     cluster.pump()
     assert cluster.nodes[1].answers.error("not here") == errors.NotLeader
     assert leader.answers.error("unknown") == errors.BadLeaderTransferee
@@ -372,7 +372,7 @@ def test_leadership_transfer_times_out():
     cluster = Wired(3)
     leader = cluster.elect()
     cluster.lose = lambda message: type(message) is TimeoutNow
-    leader.member.transfer_leadership("move", cluster.nodes[1].member.member_id, cluster.now_ms)
+    leader.member.requests.transfer_leadership("move", cluster.nodes[1].member.member_id, cluster.now_ms)
     cluster.tick(TICKS_TO_TIMEOUT)
     assert leader.answers.error("move") == errors.TransferTimedOut
 
@@ -382,7 +382,7 @@ def test_a_transfer_to_a_member_that_has_ended_is_over_at_once():
     leader = cluster.elect()
     cluster.lose = lambda message: type(message) is TimeoutNow
     target = cluster.nodes[1].member.member_id
-    leader.member.transfer_leadership("move", target, cluster.now_ms)
+    leader.member.requests.transfer_leadership("move", target, cluster.now_ms)
     cluster.pump()
     leader.member.report_disconnected(target)
     leader.put("a", now_ms=cluster.now_ms)
@@ -407,7 +407,9 @@ def add_learner(cluster, leader, member_id=77):
     change = ConfigChange(
         kind=ConfigChange.ADD_LEARNER, member_id=member_id, peer_urls=[f"http://x{member_id}:2380"]
     )
-    leader.member.propose_config_change(f"add {member_id}", change.SerializeToString(), cluster.now_ms)
+    leader.member.requests.propose_config_change(
+        f"add {member_id}", change.SerializeToString(), cluster.now_ms
+    )
     cluster.pump()
     return f"add {member_id}"
 
@@ -431,7 +433,7 @@ def test_refused_membership_change_does_not_block_the_next():
     assert leader.answers.error(refused).message == errors.TooManyLearners.message
     assert 78 not in leader.member.raft.config.learners
     remove = ConfigChange(kind=ConfigChange.REMOVE, member_id=77).SerializeToString()
-    leader.member.propose_config_change("remove", remove, cluster.now_ms)
+    leader.member.requests.propose_config_change("remove", remove, cluster.now_ms)
     cluster.pump()
     assert leader.answers.error("remove") is None
     assert leader.member.raft.config.learners == ()
@@ -443,7 +445,7 @@ def test_removed_member_stops_after_the_others_know(number):
     leader = cluster.elect()
     gone = cluster.nodes[number]
     change = ConfigChange(kind=ConfigChange.REMOVE, member_id=gone.member.member_id)
-    leader.member.propose_config_change("remove", change.SerializeToString(), cluster.now_ms)
+    leader.member.requests.propose_config_change("remove", change.SerializeToString(), cluster.now_ms)
     cluster.pump()
     assert leader.answers.error("remove") is None
     assert not gone.stopped
@@ -463,7 +465,7 @@ def test_a_removed_member_that_is_started_again_stops_by_itself():
     leader = cluster.elect()
     gone = next(node for node in cluster.nodes if node is not leader)
     change = ConfigChange(kind=ConfigChange.REMOVE, member_id=gone.member.member_id)
-    leader.member.propose_config_change("remove", change.SerializeToString(), cluster.now_ms)
+    leader.member.requests.propose_config_change("remove", change.SerializeToString(), cluster.now_ms)
     cluster.pump()
     position = gone.member.applied_snapshot
     log = RecoveredLog(
@@ -490,7 +492,7 @@ def test_physical_compaction_is_answered_when_it_is_done():
     cluster.pump()
     for handle, physical in (("recorded", False), ("done", True)):
         request = CompactionRequest(revision=2000 + physical, physical=physical).SerializeToString()
-        node.member.propose(handle, RequestKind.COMPACT, request, b"", 0)
+        node.member.requests.propose(handle, RequestKind.COMPACT, request, b"", 0)
         cluster.step(node)
         cluster.step(node)
         if handle == "recorded":
@@ -544,14 +546,14 @@ def test_stop_answers_everything_once():
     leader.hold_log = True
     cluster.down.update(cluster.nodes[1:])
     leader.put("write", now_ms=cluster.now_ms)
-    leader.member.read_index("read", cluster.now_ms)
-    leader.member.transfer_leadership("move", cluster.nodes[1].member.member_id, cluster.now_ms)
+    leader.member.requests.read_index("read", cluster.now_ms)
+    leader.member.requests.transfer_leadership("move", cluster.nodes[1].member.member_id, cluster.now_ms)
     cluster.pump()
     leader.put("buffered", now_ms=cluster.now_ms)
     leader.member.stop()
     leader.put("late")
-    leader.member.read_index("late read", 0)
-    leader.member.transfer_leadership("late move", 1, 0)
+    leader.member.requests.read_index("late read", 0)
+    leader.member.requests.transfer_leadership("late move", 1, 0)
     cluster.pump()
     handles = ("write", "read", "move", "buffered", "late", "late read", "late move")
     assert {leader.answers.error(handle) for handle in handles} == {errors.ServerStopped}
@@ -608,7 +610,7 @@ def test_entries_of_a_stopped_member_stay_unapplied():
 def test_bytes_of_a_put_reach_the_keyspace():
     cluster = Wired(1)
     node = cluster.nodes[0]
-    node.member.propose("a", RequestKind.PUT, put(b"k", b"some value"), b"", 0)
+    node.member.requests.propose("a", RequestKind.PUT, put(b"k", b"some value"), b"", 0)
     cluster.pump()
     assert b"some value" in value_of(node)
 

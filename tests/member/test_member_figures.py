@@ -110,10 +110,10 @@ def test_a_round_without_an_answer_is_slow_once(reads, figures):
         reads.add(started, started)
         reads.ask(RaftEar(), started)
     for now_ms in range(90, 130, 5):
-        reads.expire(now_ms, [])
+        reads.take_expired(now_ms)
     assert figures.read_rounds_slow == 1, "however many reads there were in it"
     reads.add("later", 130)
-    reads.expire(231, [])
+    reads.take_expired(231)
     assert figures.read_rounds_slow == 2
 
 
@@ -121,9 +121,7 @@ def test_a_read_that_waits_for_apply_is_no_slow_round(reads, figures):
     reads.add("a", 0)
     reads.ask(RaftEar(), 0)
     reads.answered([ReadState(1, 50)], 0)
-    replies = []
-    reads.expire(100, replies)
-    assert len(replies) == 1
+    assert reads.take_expired(100) == ["a"]
     assert figures.read_rounds_slow == 0
 
 
@@ -139,7 +137,7 @@ def test_reads_of_a_member_are_counted():
     cluster = Wired(3)
     leader = cluster.elect()
     cluster.down = set(cluster.nodes[1:])
-    leader.member.read_index("lost", cluster.now_ms)
+    leader.member.requests.read_index("lost", cluster.now_ms)
     cluster.pump()
     cluster.tick(leader.config.request_timeout_ms // 100 + 1, [leader])
     assert leader.answers.error("lost") == errors.TimedOut
@@ -174,7 +172,7 @@ def test_the_end_of_a_compaction_is_told_with_its_hash():
     keyspace = leader.member.keyspace
     expected = keyspace.hash_kv(8)[0]
     request = CompactionRequest(revision=8).SerializeToString()
-    leader.member.propose("compact", RequestKind.COMPACT, request, b"", cluster.now_ms)
+    leader.member.requests.propose("compact", RequestKind.COMPACT, request, b"", cluster.now_ms)
     cluster.pump()
     cluster.tick(3)
     told = [note for effects in leader.effects for note in effects.notes]

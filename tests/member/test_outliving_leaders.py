@@ -64,7 +64,7 @@ def test_what_its_client_has_given_up_is_not_given_to_the_next(cluster):
     follower.put("without a leader", key=b"without a leader", now_ms=cluster.now_ms)
     cluster.pump()
     for handle in ("lost with the leader", "without a leader"):
-        follower.member.writes.withdraw(handle)
+        follower.member.requests.writes.withdraw(handle)
     replace(cluster, leader, successor)
     assert set(follower.answers.replies) == {"kept"}
     assert [len(versions(successor, key)) for key in (b"lost with the leader", b"without a leader")] == [0, 0]
@@ -145,7 +145,7 @@ def test_a_message_that_arrives_terms_later_counts_for_nothing(cluster):
     assert follower.answers.error("a") is None
     cluster.down.clear()
     cluster.tick(3)
-    successor.member.transfer_leadership("back", leader.member.member_id, cluster.now_ms)
+    successor.member.requests.transfer_leadership("back", leader.member.member_id, cluster.now_ms)
     cluster.pump()
     assert leader.member.raft.role == "leader"
     late[0].previous = 0  # as if it had been the first in its term: nothing else would tell that it is late
@@ -174,7 +174,7 @@ def test_a_write_waits_out_a_handover(cluster):
     target.hold_log = True  # so that it takes a while
     leader.put("before", key=b"other", now_ms=cluster.now_ms)
     cluster.pump()
-    leader.member.transfer_leadership("move", target.member.member_id, cluster.now_ms)
+    leader.member.requests.transfer_leadership("move", target.member.member_id, cluster.now_ms)
     follower.put("a", now_ms=cluster.now_ms)
     cluster.tick(2)
     assert "a" not in follower.answers.replies
@@ -199,7 +199,7 @@ def test_what_a_snapshot_may_hold_ends_soon_and_is_not_proposed_again(is_committ
     cluster.lose = lambda message: own_id in (message.receiver, message.sender)
     for node in (leader, successor):
         node.member.raft.leader_gone = True
-    leader.member.transfer_leadership("move", successor.member.member_id, cluster.now_ms)
+    leader.member.requests.transfer_leadership("move", successor.member.member_id, cluster.now_ms)
     cluster.pump()
     for number in range(10):
         successor.put(number, key=b"other", now_ms=cluster.now_ms)
@@ -230,7 +230,7 @@ def test_what_waits_for_an_answer_is_bounded():
 def test_a_read_is_asked_of_the_next_leader(cluster):
     leader, reader, successor = cluster.nodes
     cluster.lose = lambda message: type(message) is ReadIndex
-    reader.member.read_index("read", cluster.now_ms)
+    reader.member.requests.read_index("read", cluster.now_ms)
     cluster.pump()
     cluster.lose = lambda message: False
     replace(cluster, leader, successor)

@@ -46,7 +46,7 @@ def test_puts_that_come_together_are_answered_as_one_by_one(watched):
     if watched:
         leader.member.keyspace.on_changes = lambda *change: told.append(change)
     for handle, (kind, request) in enumerate(requests()):
-        leader.member.propose(handle, kind, request.SerializeToString(), b"", 0)
+        leader.member.requests.propose(handle, kind, request.SerializeToString(), b"", 0)
     cluster.pump()
     keyspace, expected_told = new_keyspace(), []
     expected = [*one_by_one(keyspace, expected_told)]

@@ -186,7 +186,7 @@ def test_a_change_that_the_leader_dropped_is_proposed_again():
     follower = cluster.nodes[1]
     cluster.lose = lambda message: type(message) is ForwardProposals
     add = ConfigChange(kind=ConfigChange.ADD_VOTER, member_id=77, peer_urls=["http://n4:2380"])
-    follower.member.propose_config_change("add", add.SerializeToString(), cluster.now_ms)
+    follower.member.requests.propose_config_change("add", add.SerializeToString(), cluster.now_ms)
     cluster.pump()
     assert "add" not in follower.answers.replies
     cluster.lose = lambda message: False
@@ -202,7 +202,7 @@ def test_a_change_that_was_taken_twice_is_answered_once_and_done_once():
     # The leader has it, and nobody hears of that for a while.
     cluster.lose = lambda message: type(message) in TELLS_COMMIT
     add = ConfigChange(kind=ConfigChange.ADD_VOTER, member_id=77, peer_urls=["http://n4:2380"])
-    follower.member.propose_config_change("add", add.SerializeToString(), cluster.now_ms)
+    follower.member.requests.propose_config_change("add", add.SerializeToString(), cluster.now_ms)
     cluster.tick(7)
     cluster.lose = lambda message: False
     cluster.tick(20)
@@ -214,7 +214,7 @@ def test_the_last_voter_stays_whatever_is_asked():
     cluster = Wired(1)
     only = cluster.elect()
     remove = ConfigChange(kind=ConfigChange.REMOVE, member_id=only.member.member_id)
-    only.member.propose_config_change("remove", remove.SerializeToString(), cluster.now_ms)
+    only.member.requests.propose_config_change("remove", remove.SerializeToString(), cluster.now_ms)
     cluster.pump()
     assert only.answers.error("remove").message == errors.NotEnoughStarted.message
     assert len(only.member.cluster.members()) == 1
@@ -226,7 +226,7 @@ def test_of_two_the_one_that_stays_is_elected_although_it_missed_the_removal():
     leader = cluster.elect()
     other = cluster.nodes[1]
     remove = ConfigChange(kind=ConfigChange.REMOVE, member_id=leader.member.member_id)
-    leader.member.propose_config_change("remove", remove.SerializeToString(), cluster.now_ms)
+    leader.member.requests.propose_config_change("remove", remove.SerializeToString(), cluster.now_ms)
     index = leader.member.raft.committed + 1
     cluster.lose = lambda message: type(message) in TELLS_COMMIT and message.commit >= index
     cluster.pump()

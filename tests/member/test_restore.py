@@ -107,7 +107,7 @@ def test_a_member_that_joins_gets_everything_by_a_snapshot():
     leader.put("before", value=b"old")
     cluster.pump()
     change = ConfigChange(kind=ConfigChange.ADD_LEARNER, member_id=77, peer_urls=["http://new:2380"])
-    leader.member.propose_config_change("add", change.SerializeToString(), cluster.now_ms)
+    leader.member.requests.propose_config_change("add", change.SerializeToString(), cluster.now_ms)
     cluster.pump()
     leader.commit_store()
     joiner = join(cluster, leader)
@@ -131,7 +131,9 @@ def test_a_learner_stays_that_was_removed_and_added_before_21610():
         (ConfigChange.ADD_LEARNER, 77),
     ):
         change = ConfigChange(kind=kind, member_id=member_id, peer_urls=["http://new:2380"])
-        leader.member.propose_config_change(f"{kind} {member_id}", change.SerializeToString(), cluster.now_ms)
+        leader.member.requests.propose_config_change(
+            f"{kind} {member_id}", change.SerializeToString(), cluster.now_ms
+        )
         cluster.pump()
     leader.commit_store()
     joiner = join(cluster, leader)

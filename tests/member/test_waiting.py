@@ -2,15 +2,15 @@
 
 import pytest
 
-from miniraft import errors
 from miniraft.member.commands import RequestKind
 from miniraft.member.compaction import LogCompactor
 from miniraft.member.config import MemberConfig
+from miniraft.member.effects import Replies
 from miniraft.member.figures import MemberFigures
 from miniraft.member.leadership import Connectivity
 from miniraft.member.proposals import ProposalBuffer
 from miniraft.member.reads import ReadRequests
-from miniraft.member.writes import NO_HANDLE, WriteRequests
+from miniraft.member.writes import WriteRequests
 from miniraft.raft.entry import Entry
 from miniraft.raft.log import RaftLog
 from miniraft.raft.proposals import Refused
@@ -53,17 +53,17 @@ TIMEOUT_MS = 10
 def writes(first_id=1):
     config = MemberConfig(1, RaftConfig(1, election_ticks=2), tick_ms=1, commit_time_ms=TIMEOUT_MS - 4)
     assert config.request_timeout_ms == TIMEOUT_MS
-    return WriteRequests(config, first_id, Connectivity(TIMEOUT_MS), MemberFigures())
+    return WriteRequests(config, first_id, Connectivity(TIMEOUT_MS), MemberFigures(), Replies())
 
 
-def add(requests, handle, now_ms):
-    assert requests.add(handle, RequestKind.PUT, b"", b"", now_ms, 0) is None
+def add(requests, future, now_ms):
+    requests.add(future, RequestKind.PUT, b"", b"", now_ms, 0)
+    assert not requests._replies
 
 
 def expired(requests, now_ms):
-    replies = []
-    requests.tick(RaftEar(), now_ms, replies)
-    return [reply.handle for reply in replies]
+    requests.tick(RaftEar(), now_ms)
+    return [reply.future for reply in requests._replies]
 
 
 def test_everybody_is_taken_out_once():
@@ -71,9 +71,9 @@ def test_everybody_is_taken_out_once():
     add(requests, "a", 0)
     add(requests, "b", 5)
     assert requests.take(100) == "a"
-    assert requests.take(100) is NO_HANDLE
+    assert requests.take(100) is None
     assert expired(requests, 15) == ["b"]
-    assert requests.take(101) is NO_HANDLE
+    assert requests.take(101) is None
     assert len(requests) == 0
 
 
@@ -88,12 +88,6 @@ def test_ids_go_on_behind_the_largest():
     requests = writes((1 << 64) - 1)
     assert [requests.next_id(), requests.next_id()] == [(1 << 64) - 1, 1]
     assert writes(0).next_id() == 1
-
-
-def test_a_handle_may_be_anything():
-    requests = writes()
-    add(requests, None, 0)
-    assert requests.take(1) is None
 
 
 # Buffer ------------------------------------------------------------------------------------
@@ -238,39 +232,31 @@ def reads():
     return ReadRequests(contexts.__next__, timeout_ms=100, retry_ms=20)
 
 
-def handles(replies):
-    return [(reply.handle, reply.error) for reply in replies]
-
-
 def test_a_read_does_not_join_a_round_that_began_before_it(reads):
-    raft, replies = RaftEar(), []
+    raft = RaftEar()
     reads.add("a", 0)
     reads.ask(raft, 0)
     reads.add("b", 1)
     reads.ask(raft, 1)
     assert raft.asked == [1]
     reads.answered([ReadState(1, 5)], 2)
-    reads.applied(5, replies)
-    assert handles(replies) == [("a", None)]
+    assert reads.take_applied(5) == ["a"]
     reads.ask(raft, 2)
     reads.answered([ReadState(2, 5)], 3)
-    reads.applied(5, replies)
-    assert handles(replies) == [("a", None), ("b", None)]
+    assert reads.take_applied(5) == ["b"]
 
 
 def test_a_confirmed_read_waits_until_the_index_is_applied(reads):
-    raft, replies = RaftEar(), []
+    raft = RaftEar()
     reads.add("a", 0)
     reads.ask(raft, 0)
     reads.answered([ReadState(1, 5)], 0)
-    reads.applied(4, replies)
-    assert replies == []
-    reads.applied(5, replies)
-    assert handles(replies) == [("a", None)]
+    assert reads.take_applied(4) == []
+    assert reads.take_applied(5) == ["a"]
 
 
 def test_any_answer_to_a_repeated_question_will_do_and_none_from_before(reads):
-    raft, replies = RaftEar(), []
+    raft = RaftEar()
     reads.add("a", 0)
     reads.ask(raft, 0)
     reads.ask(raft, 19)
@@ -280,8 +266,7 @@ def test_any_answer_to_a_repeated_question_will_do_and_none_from_before(reads):
     reads.add("b", 22)
     reads.ask(raft, 22)
     reads.answered([ReadState(2, 5)], 23)  # late, and asked before b came
-    reads.applied(9, replies)
-    assert handles(replies) == [("a", None)]
+    assert reads.take_applied(9) == ["a"]
 
 
 def test_a_failed_round_is_asked_again_after_a_moment(reads):
@@ -296,23 +281,20 @@ def test_a_failed_round_is_asked_again_after_a_moment(reads):
 
 
 def test_reads_expire_wherever_they_wait(reads):
-    raft, replies = RaftEar(), []
+    raft = RaftEar()
     reads.add("confirmed", 0)
     reads.ask(raft, 0)
     reads.answered([ReadState(1, 50)], 0)
     reads.add("asked", 10)
     reads.ask(raft, 10)
     reads.add("waiting", 20)
-    for now_ms, count in ((99, 0), (100, 1), (110, 2), (119, 2), (120, 3)):
-        reads.expire(now_ms, replies)
-        assert len(replies) == count
-    assert {type(reply.error) for reply in replies} == {errors.TimedOut}
-    reads.applied(50, replies)
-    assert len(replies) == 3
+    expired = [reads.take_expired(now_ms) for now_ms in (99, 100, 110, 119, 120)]
+    assert expired == [[], ["confirmed"], ["asked"], [], ["waiting"]]
+    assert reads.take_applied(50) == []
 
 
 def test_only_another_leader_is_asked_at_once(reads):
-    raft, replies = RaftEar(), []
+    raft = RaftEar()
     reads.add("a", 0)
     reads.ask(raft, 0)
     for leader in (0, 1):
@@ -323,8 +305,7 @@ def test_only_another_leader_is_asked_at_once(reads):
     reads.ask(raft, 0)
     assert raft.asked == [1, 2]
     reads.answered([ReadState(2, 5)], 0)
-    reads.applied(5, replies)
-    assert handles(replies) == [("a", None)]
+    assert reads.take_applied(5) == ["a"]
 
 
 # Log cuts ----------------------------------------------------------------------------------

@@ -48,7 +48,7 @@ def test_late_heartbeat_replies_do_not_confirm_later_reads_20418(count):
     old, reader = cluster.elect(), cluster.nodes[1]
     network = Network(cluster)
     for node_asked in (old, reader):
-        node_asked.member.read_index(f"before {node_asked.name}", cluster.now_ms)
+        node_asked.member.requests.read_index(f"before {node_asked.name}", cluster.now_ms)
         cluster.pump()
         assert node_asked.answers.error(f"before {node_asked.name}") is None
     late = network.take(HeartbeatReply, ReadIndex)
@@ -64,7 +64,7 @@ def test_late_heartbeat_replies_do_not_confirm_later_reads_20418(count):
     ids = {node.member.member_id for node in paused}
     network.lost = lambda message: not {message.sender, message.receiver} <= ids
     for node in paused:
-        node.member.read_index("after", cluster.now_ms)
+        node.member.requests.read_index("after", cluster.now_ms)
     cluster.pump()
     for message in late * 2:
         if message.receiver == old.member.member_id:
@@ -87,7 +87,7 @@ def test_a_replaced_leaders_reply_does_not_serve_a_later_read_21375(read_first):
     network = Network(cluster)
     network.lost = lambda message: type(message) is ReadIndexReply
     for follower in followers:
-        follower.member.read_index("before", cluster.now_ms)
+        follower.member.requests.read_index("before", cluster.now_ms)
     cluster.pump()
     answers = {message.receiver: message for message in network.take(ReadIndexReply)}
 
@@ -102,11 +102,11 @@ def test_a_replaced_leaders_reply_does_not_serve_a_later_read_21375(read_first):
     # The next read asks the new leader, whose reply is delayed.
     network.lost = lambda message: type(message) is ReadIndexReply
     if read_first:
-        reader.member.read_index("after", cluster.now_ms)
+        reader.member.requests.read_index("after", cluster.now_ms)
         cluster.pump()
     reader.member.receive([late])
     if not read_first:
-        reader.member.read_index("after", cluster.now_ms)
+        reader.member.requests.read_index("after", cluster.now_ms)
     cluster.pump()
     assert "after" not in reader.answers.replies
 

@@ -47,7 +47,7 @@ def test_any_member_answers_for_the_leader(tmp_path):
                 assert (renewed.granted_ttl_seconds, unknown) == (30, None)
             renewals = await asked(two.service.renew_leases([7] * 500))
             assert [renewal.granted_ttl_seconds for renewal in renewals] == [30] * 500
-            assert cluster.servers[leader].node.member.lease_counters.renewed == 506
+            assert cluster.servers[leader].node.member.requests.lessor.counters.renewed == 506
 
     run(test())
 

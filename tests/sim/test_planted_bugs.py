@@ -4,7 +4,8 @@ from dataclasses import replace
 
 from miniraft.member import committed, member
 from miniraft.member.proposals import ProposalBuffer
-from miniraft.member.writes import NO_HANDLE, WriteRequests
+from miniraft.member.requests import Requests
+from miniraft.member.writes import WriteRequests
 from miniraft.raft import election, following, proposals, raft, read_index, replication
 from miniraft.raft import ready as making_ready
 from miniraft.raft.message import ForwardProposals, RejectReason
@@ -54,6 +55,12 @@ def test_acknowledging_before_it_is_durable(monkeypatch):
         raft.messages, raft.messages_after_persist = [], []
 
     monkeypatch.setattr(making_ready, "_take_messages", take_messages)
+    first_violation("counts as committed")
+
+
+def test_member_that_does_not_hold_messages_for_the_log(monkeypatch):
+    always_durable = property(lambda self: self._persist_sequence, lambda self, sequence: None)
+    monkeypatch.setattr(member.Member, "_durable_sequence", always_durable, raising=False)
     first_violation("counts as committed")
 
 
@@ -170,13 +177,13 @@ def test_taking_a_message_with_proposals_twice(monkeypatch):
 
 
 def test_proposing_again_before_an_entry_of_the_term_is_applied(monkeypatch):
-    leader_changed = member.Member._leader_changed
+    leader_changed = Requests.leader_changed
 
     def propose_again(self, leader):
-        self.writes.term_applied(self.raft.term, self._effects.replies)
+        self.writes.term_applied(self._raft.term)
         leader_changed(self, leader)
 
-    monkeypatch.setattr(member.Member, "_leader_changed", propose_again)
+    monkeypatch.setattr(Requests, "leader_changed", propose_again)
     first_violation("is in the log twice", TROUBLED_LEADERS)
 
 
@@ -195,14 +202,14 @@ def test_not_proposing_again_what_was_lost_with_a_leader(monkeypatch):
 
 def test_answering_twice(monkeypatch):
     monkeypatch.setattr(
-        WriteRequests, "take", lambda self, request_id: self._waiting.get(request_id, (NO_HANDLE,))[0]
+        WriteRequests, "take", lambda self, request_id: self._waiting.get(request_id, (None,))[0]
     )
     first_violation("answers twice")
 
 
 def test_never_answering(monkeypatch):
-    monkeypatch.setattr(WriteRequests, "take", lambda self, request_id: NO_HANDLE)
-    monkeypatch.setattr(WriteRequests, "tick", lambda self, raft, now_ms, replies: self._buffer.resume())
+    monkeypatch.setattr(WriteRequests, "take", lambda self, request_id: None)
+    monkeypatch.setattr(WriteRequests, "tick", lambda self, raft, now_ms: self._buffer.resume())
     first_violation("liveness")
 
 

@@ -36,11 +36,11 @@ def test_a_renewal_that_leaves_an_old_checkpoint_in_force(monkeypatch):
 
 
 def test_renewing_without_asking_whether_it_still_leads(monkeypatch):
-    def answer(self, applied, now_ms, replies):
+    def answer(self, applied, now_ms):
         """As if every question was confirmed as soon as it comes."""
         if self._term:
             for question in self._take_unconfirmed():
-                self._answer(question, self._clock.read(now_ms), replies)
+                self._answer(question, self._clock.read(now_ms))
             self._log_renewals()
 
     monkeypatch.setattr(PrimaryLessor, "answer", answer)

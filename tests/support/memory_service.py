@@ -152,7 +152,6 @@ class MemoryMember:
         self.member_id = MEMBER_ID
         self.limits = limits or Limits()
         self.figures = MemberFigures(time.perf_counter)
-        self.lease_counters = LeaseCounters()
         store = MemoryStore()
         self.store = store
         self.authorization = Authorization(store, token_ttl_ms=300_000)
@@ -172,7 +171,10 @@ class MemoryMember:
         self.applied_index = 10
         self.pending = 0
         self.withdrawn = []  # proposals
-        self.writes = SimpleNamespace(withdraw=self.withdrawn.append, check_change=None)
+        self.requests = SimpleNamespace(
+            writes=SimpleNamespace(withdraw=self.withdrawn.append, check_change=None),
+            lessor=SimpleNamespace(counters=LeaseCounters()),
+        )
         self.infos = [
             MemberInfo(MEMBER_ID, "one", ("http://127.0.0.1:2380",), ("http://127.0.0.1:2379",), False)
         ]

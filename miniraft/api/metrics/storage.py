@@ -131,7 +131,7 @@ def _watches(member: Member) -> Iterable[Metric]:
 
 
 def _leases(member: Member) -> Iterable[Metric]:
-    leases = member.lease_counters
+    leases = member.requests.lessor.counters
     yield counter("etcd_debugging_lease_granted_total", "Leases granted.", leases.granted_ttl_seconds.count)
     yield counter("etcd_debugging_lease_revoked_total", "Leases revoked.", leases.revoked)
     yield counter("etcd_debugging_lease_renewed_total", "Renewals, seen by the leader.", leases.renewed)

@@ -1,0 +1,213 @@
+"""The requests that a member has accepted and not answered yet.
+
+Each kind waits in a part of its own: `writes` until their entries are applied, `reads` for a read index,
+questions about leases at the `primary_lessor`, transfers of `leadership` for the new leader. This module
+admits requests, and passes on to the parts what Raft and the state machine have done.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.errors import NotPrimaryLessor, ServerStopped, TimedOut, TooManyRequests
+from miniraft.member.commands import Request, RequestKind, Result
+from miniraft.member.effects import Replies
+from miniraft.member.leadership import Connectivity, LeadershipTransfers
+from miniraft.member.primary_lessor import PrimaryLessor
+from miniraft.member.reads import ReadRequests
+from miniraft.member.writes import WriteRequests
+from miniraft.pb.rpc_pb2 import LeaseGrantRequest
+from miniraft.storage.keyspace.results import CompactionResult
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from miniraft.member.apply import Applied, StateMachine
+    from miniraft.member.commands import Kind
+    from miniraft.member.config import MemberConfig
+    from miniraft.member.figures import MemberFigures
+    from miniraft.member.membership import MemberInfo
+    from miniraft.member.primary_lessor import LeaseAnswers
+    from miniraft.raft.raft import Raft
+    from miniraft.raft.read_index import ReadState
+    from miniraft.storage.keyspace.results import LeaseGrantResult
+    from miniraft.tasks import Future
+
+_MAX_LEASE_ID = (1 << 63) - 1  # of generated ids, which are positive; clients may choose negative ones
+
+
+class Requests:
+    """Every request comes with a future, and gets exactly one reply for it, even if the member stops.
+
+    Any request may fail with ServerStopped. `now_ms` is a monotonic time.
+
+    Invariants: a write is answered only after it has been applied here; nothing is pending after `stop`.
+    """
+
+    def __init__(
+        self, config: MemberConfig, raft: Raft, machine: StateMachine, first_id: int, figures: MemberFigures
+    ) -> None:
+        """`first_id` must be above every request id that this member has used before."""
+        self.replies = Replies()
+        self.timeout_ms = config.request_timeout_ms
+        self.now_ms = 0  # of the last request or tick
+        self._config = config
+        self._raft = raft
+        self._machine = machine
+        self._is_stopped = False
+
+        self._connectivity = Connectivity(config.election_timeout_ms)
+        self.writes = WriteRequests(config, first_id, self._connectivity, figures, self.replies)
+        self.lessor = PrimaryLessor(config, self.writes, self.replies)
+        self.transfers = LeadershipTransfers(self.timeout_ms, self.replies)
+        self._reads: ReadRequests[Future[None]] = ReadRequests(
+            self.writes.next_id, self.timeout_ms, config.read_retry_ms, figures
+        )
+        # Physical compactions: applied, but answered only once their revisions have been dropped
+        self._compactions: list[tuple[Future[CompactionResult], CompactionResult]] = []
+
+    # From clients -----------------------------------------------------------------------------
+    def propose(
+        self, future: Future[Result], kind: Kind[Request, Result], request: bytes, header: bytes, now_ms: int
+    ) -> None:
+        """Replicates a write. While there is no leader, it waits for one until the timeout.
+
+        Errors: RequestTooLarge, TooManyRequests, TimedOut and its variants, DeadlineExceeded if no leader
+        accepted it in time, and what its command raises.
+        """
+        if not self._admit(future, now_ms):
+            return
+        if self._machine.store.pending_bytes() > self._config.limits.max_unstored_bytes:
+            self.replies.fail(future, TooManyRequests())  # the disk cannot keep up
+        else:
+            log = self._raft.log
+            self.writes.add(future, kind, request, header, now_ms, log.committed - log.applied)
+
+    def propose_config_change(self, future: Future[Sequence[MemberInfo]], change: bytes, now_ms: int) -> None:
+        """Replicates a membership change (serialized ConfigChange); the result is the new list of members.
+
+        Errors: those of `propose` and of `WriteRequests.check_change`.
+        """
+        if self._admit(future, now_ms):
+            self.writes.add_change(future, change, now_ms)
+
+    def read_index(self, future: Future[None], now_ms: int) -> None:
+        """Answered once the local keyspace is recent enough for a linearizable read. Errors: TimedOut."""
+        if self._admit(future, now_ms):
+            self._reads.add(future, now_ms)
+
+    def grant_lease(
+        self, future: Future[LeaseGrantResult], lease_id: int, ttl_seconds: int, header: bytes, now_ms: int
+    ) -> None:
+        """Replicates the grant of a lease; if `lease_id` is 0, an id is chosen. Errors: as for `propose`."""
+        # The minimum is enforced here, because apply must not depend on a member's own settings.
+        ttl_seconds = max(ttl_seconds, self._config.min_lease_ttl_seconds)
+        while not lease_id:
+            lease_id = self.writes.next_id() & _MAX_LEASE_ID
+        request = LeaseGrantRequest(TTL=ttl_seconds, ID=lease_id).SerializeToString()
+        self.propose(future, RequestKind.LEASE_GRANT, request, header, now_ms)
+
+    def ask_about_leases(
+        self, future: Future[LeaseAnswers], lease_ids: Sequence[int], now_ms: int, /, **what: bool
+    ) -> None:
+        """Renews leases or returns their remaining time; `what` are the flags of `LeaseQuestion`.
+
+        Errors: NotPrimaryLessor (this member is not the leader), LeaderReplaced, TimedOut.
+        """
+        if not self._admit(future, now_ms):
+            return
+        if self._raft.leader == self._raft.member_id:
+            self.lessor.ask(future, lease_ids, now_ms, **what)
+        else:
+            self.replies.fail(future, NotPrimaryLessor())
+
+    def transfer_leadership(self, future: Future[None], target: int, now_ms: int) -> None:
+        """Answered once `target` is the leader. Errors: NotLeader, BadLeaderTransferee, TransferTimedOut."""
+        if self._admit(future, now_ms):
+            self.transfers.start(future, target, self._raft, now_ms)
+
+    def _admit(self, future: Future[Result], now_ms: int) -> bool:
+        self.now_ms = now_ms
+        if self._is_stopped:
+            self.replies.fail(future, ServerStopped())
+        return not self._is_stopped
+
+    # To and from Raft -------------------------------------------------------------------------
+    def offer(self) -> None:
+        """Passes queued proposals, reads and lease questions to Raft."""
+        self.writes.offer(self._raft)
+        self._reads.ask(self._raft, self.now_ms)
+        self.lessor.ask_raft(self._raft, self.now_ms)
+
+    def confirmed(self, states: Sequence[ReadState]) -> None:
+        """Handles Raft's responses to read index rounds."""
+        self._reads.answered(states, self.now_ms)
+        self.lessor.confirmed(states, self.now_ms)
+
+    def leader_changed(self, leader: int) -> None:
+        """Retries or answers the requests that depend on who leads. `leader` 0: none is known."""
+        if leader:
+            self._connectivity.leader_found(self.now_ms)
+        self.writes.leader_changed()
+        self._reads.leader_changed(leader)
+        self.transfers.leader_changed(leader)
+        if leader != self._raft.member_id:
+            self.lessor.leader_lost()
+
+    def messages_lost(self, member_id: int) -> None:
+        """Records that messages to a peer were lost, to explain later timeouts."""
+        self._connectivity.messages_lost(member_id, self.now_ms)
+
+    # From the state machine -------------------------------------------------------------------
+    def applied(self, applied: Applied) -> None:
+        """Answers the request of an applied entry, if this member received it."""
+        request_id, result, error, _ = applied
+        future = self.writes.take(request_id)
+        if future is None:
+            if self.lessor.awaits_entries:
+                self.lessor.applied(request_id, error, self.now_ms)
+        elif error is not None:
+            self.replies.fail(future, error)
+        elif type(result) is CompactionResult and result.is_physical:
+            self._compactions.append((future, result))
+        else:
+            self.replies.resolve(future, result)
+
+    def applied_up_to(self, index: int, term: int) -> None:
+        """Answers the reads and lease questions that waited for entries up to this one."""
+        raft, lessor = self._raft, self.lessor
+        for future in self._reads.take_applied(index):
+            self.replies.resolve(future, None)
+        leads = raft.leader == raft.member_id and raft.term == term
+        lessor.follow(term if leads else 0, self._machine.keyspace.leases, self.now_ms)
+        if leads:
+            lessor.answer(index, self.now_ms)
+            lessor.revoke_expired()
+
+    def compaction_finished(self) -> None:
+        """Answers the physical compactions."""
+        for future, result in self._compactions:
+            self.replies.resolve(future, result)
+        self._compactions.clear()
+
+    # Timeouts and stopping --------------------------------------------------------------------
+    def tick(self, now_ms: int) -> None:
+        """Fails the requests that have timed out, and lets leases expire."""
+        self.now_ms = now_ms
+        self.writes.tick(self._raft, now_ms)
+        for future in self._reads.take_expired(now_ms):
+            self.replies.fail(future, TimedOut())
+        self.transfers.expire(now_ms)
+        self.lessor.tick(now_ms)
+
+    def stop(self) -> None:
+        """Fails all pending requests, and all later ones, with ServerStopped."""
+        self._is_stopped = True
+        pending = self.writes.take_all()
+        pending += self._reads.take_all()
+        pending += self.transfers.take_all()
+        pending += (future for future, _ in self._compactions)
+        pending += self.lessor.take_all()
+        self._compactions.clear()
+        for future in pending:
+            self.replies.fail(future, ServerStopped())
