@@ -12,18 +12,64 @@ from miniraft.member.alarms import CORRUPT, NOSPACE, alarm_name
 from miniraft.member.effects import AlarmChanged, CompactionDue, CompactionFinished, MembersChanged
 from miniraft.member.identity import format_id
 from miniraft.member.membership import voters_of
+from miniraft.raft.narration import Narrator
 from miniraft.raft.quorum import majority
 from miniraft.raft.state import ConfigChangeKind
+from miniraft.server import log
 from miniraft.server.log import Event
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from miniraft.member.effects import Note
+    from miniraft.member.figures import StorageFigures
     from miniraft.member.membership import MemberInfo
+    from miniraft.member.service import Service
+    from miniraft.raft.observation import Observation
 
 _QUOTA_STEPS = (90, 80)  # percent
 _HYSTERESIS = 5  # percent below a step before it is reported again
+
+
+class Reporter:
+    """Logs and counts what one member has done."""
+
+    def __init__(self, service: Service, tick_ms: int, figures: StorageFigures) -> None:
+        self.narrator = Narrator(service.member.member_id, tick_ms, service.name_of)
+        self._service = service
+        self._figures = figures
+        self._quota_watch = QuotaWatch(service.member.limits.effective_quota_bytes)
+
+    def observations(self, observations: Sequence[Observation]) -> None:
+        """Logs what Raft has done."""
+        service = self._service
+        now_ms, own_name = service.host.now_ms(), service.name_of(service.member.member_id)
+        for observation in observations:
+            level, message, fields = self.narrator.describe(observation, now_ms)
+            log.event(level, message, logger="raft", member=own_name, **fields)
+
+    def note(self, note: Note) -> None:
+        """Logs and counts a change of the cluster."""
+        service = self._service
+        if isinstance(note, CompactionFinished):
+            self._figures.compacted_at_unix_seconds = int(service.host.unix_seconds())
+        elif isinstance(note, MembersChanged) and note.kind == ConfigChangeKind.PROMOTE:
+            service.member.figures.learner_promotions += service.leads
+        event = describe_note(note, service.name_of, service.revision)
+        log.event(event.level, event.message, logger="cluster", **event.fields)
+
+    def check_quota(self) -> None:
+        """Warns if the store has come closer to its quota."""
+        store, revision = self._service.member.store, self._service.revision
+        if warning := self._quota_watch.check(store.size_bytes(), store.size_in_use_bytes(), revision):
+            log.event(warning.level, warning.message, **warning.fields)
+
+
+# The disk -------------------------------------------------------------------------------------
+def log_purged(removed: list[str]) -> None:
+    """Logs the names of the segments that were removed from the write-ahead log."""
+    if removed:
+        log.event("info", "removed unneeded log files", files=removed)
 
 
 def disk_failure(what: str, error: Exception) -> str:

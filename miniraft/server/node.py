@@ -18,13 +18,9 @@ from random import SystemRandom
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from miniraft.errors import ServerStopped
-from miniraft.member.effects import CompactionFinished, MembersChanged
 from miniraft.member.host import SEND_KEYSPACE, Host
 from miniraft.member.service import Service
-from miniraft.pb import peer_pb2
-from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.message import InstallSnapshot
-from miniraft.raft.narration import Narrator
 from miniraft.server import assembly, log, narration
 from miniraft.server.bridge import Background, resolve_with, run
 from miniraft.server.delays import Delays
@@ -34,7 +30,7 @@ from miniraft.server.storage.lmdb_store import LmdbStore
 from miniraft.server.storage.log_writer import LogWriter
 from miniraft.server.storage.snapshots import SnapshotExchange
 from miniraft.server.storage.store_committer import StoreCommitter
-from miniraft.server.timers import Ticker, WatchReplayer
+from miniraft.server.timers import CompactionPacer, Ticker, WatchReplayer
 from miniraft.storage.store import StoreDamaged
 from miniraft.tasks import Future
 from miniraft.version import SERVER_VERSION, lowest_version
@@ -43,11 +39,10 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
     from pathlib import Path
 
-    from miniraft.member.effects import Effects, Note, Persist, Reply
+    from miniraft.member.effects import Effects, Reply
     from miniraft.member.figures import StorageFigures
     from miniraft.member.member import Member
     from miniraft.raft.message import Message
-    from miniraft.raft.observation import Observation
     from miniraft.raft.state import SnapshotMetadata
     from miniraft.server.config.settings import ServerConfig
     from miniraft.server.peers.transport import PeerTransport
@@ -90,15 +85,14 @@ class Node(Host, PeerEvents):
         self.delays = Delays(member.figures.applies)
         self._failed = False
         self._flush_scheduled = False
-        self._postponed: list[Persist] | None = None  # a list while a snapshot is being installed
-        self._narrator = Narrator(member.member_id, config.heartbeat_interval_ms, self.service.name_of)
+        self._reporter = narration.Reporter(self.service, config.heartbeat_interval_ms, figures)
         self._log_writer = LogWriter(
             wal,
             self._on_durable,
             self._on_log_failure,
             keep_segments=config.max_wals,
             figures=self.storage_figures,
-            observe_sync_s=self.delays.sync_took,
+            on_synced=self.delays.sync_took,
         )
         if not isinstance(member.store, LmdbStore):
             raise TypeError("a server keeps its keyspace in a file: its member needs an LmdbStore")
@@ -110,21 +104,29 @@ class Node(Host, PeerEvents):
             assembly.commit_policy(config),
             self.storage_figures,
         )
-        self._snapshots = SnapshotExchange(self, folder, self._committer, config.unsafe_no_fsync)
+        self._snapshots = SnapshotExchange(
+            member,
+            folder,
+            self._committer,
+            self._log_writer,
+            figures,
+            unsafe_no_fsync=config.unsafe_no_fsync,
+            drain=self._drain_and_carry_out,
+            fail=self.fail,
+        )
         self._maintenance = Maintenance(member, self._committer, folder, self.storage_figures)
         self._questions = Background()  # pending requests to other members
         self._threads = ThreadPoolExecutor(_WORKER_THREADS, thread_name_prefix="passwords")
         self._replayer = WatchReplayer(self._loop, member.watches)
-        self._quota_watch = narration.QuotaWatch(member.limits.effective_quota_bytes)
-        self._compaction_timer: asyncio.TimerHandle | None = None
+        self._compactor = CompactionPacer(self._loop, member, config, self.wake)
         self._ticks = 0
         self._ticker: Ticker | None = None
 
     # Life cycle ----------------------------------------------------------------------------
     def start(self, transport: PeerTransport) -> None:
         """Starts the ticks and the communication with the peers."""
-        self.transport = transport
-        self._update_peers()
+        self.transport = self._snapshots.transport = transport
+        self.transport.set_members(self.member.cluster.members())
         tick_ms = self._config.heartbeat_interval_ms
         self._ticker = Ticker(
             self._loop,
@@ -168,8 +170,7 @@ class Node(Host, PeerEvents):
     def _end_member(self) -> None:
         self._failed = True  # from now on, effects other than replies are dropped
         self._replayer.stop()
-        if self._compaction_timer is not None:
-            self._compaction_timer.cancel()
+        self._compactor.stop()
         self.member.stop()
         _reply(self.member.drain().replies)
 
@@ -227,31 +228,6 @@ class Node(Host, PeerEvents):
     def open_snapshot(self) -> ClientSnapshot:
         return self._maintenance.open_snapshot()
 
-    def describe(self) -> peer_pb2.DescribeReply:
-        """Returns the answer to the peer API's Describe."""
-        member = self.member
-        own = member.cluster.member(member.member_id)
-        reply = peer_pb2.DescribeReply(
-            bootstrapped=member.applied_snapshot.index > 0,
-            cluster_id=member.cluster_id,
-            member_id=member.member_id,
-            member_name=own.name if own is not None else "",
-            server_version=SERVER_VERSION,
-            cluster_version=member.cluster.version,
-            leader_id=member.raft.leader,
-            term=member.raft.term,
-        )
-        for known in member.cluster.members():
-            reply.members.add(
-                id=known.id,
-                name=known.name,
-                peer_urls=known.peer_urls,
-                client_urls=known.client_urls,
-                is_learner=known.is_learner,
-                incarnation=known.incarnation,
-            )
-        return reply
-
     # PeerEvents ----------------------------------------------------------------------------
     def trusts(self, member_id: int) -> bool:
         is_lost = self.service.ticks_without_leader >= self._config.election_ticks
@@ -274,7 +250,7 @@ class Node(Host, PeerEvents):
 
     def on_disconnected(self, member_id: int) -> None:
         if member_id == self.member.raft.leader:
-            self._narrator.leader_disconnected(self.now_ms())
+            self._reporter.narrator.leader_disconnected(self.now_ms())
         self.member.report_disconnected(member_id)
         self.wake()
 
@@ -289,48 +265,31 @@ class Node(Host, PeerEvents):
         if not self.member.is_leaving:
             self.fail(f"member {self.service.name_of(member_id)} reports: {text}")
 
-    # For the snapshot exchange -------------------------------------------------------------
-    def offer_snapshot(self, message: Message) -> SnapshotMetadata | None:
-        """Passes a received snapshot to the member; returns its metadata if the member will install it."""
-        self.member.receive((message,))
-        effects = self._drain_and_carry_out()
-        return None if effects is None else effects.install_snapshot
-
-    def write_snapshot_record(self, metadata: SnapshotMetadata, done: Callable[[], None]) -> None:
-        """Appends a snapshot record to the log; calls `done` when it is durable."""
-        self._log_writer.submit_snapshot(metadata, lambda _removed: done())
-
-    def install_ended(self) -> None:
-        """Called when a snapshot has been installed: writes the entries postponed meanwhile."""
-        postponed, self._postponed = self._postponed or [], None
-        for persist in postponed:
-            self._log_writer.submit(persist)
-        self.wake()
-
     # Effects -------------------------------------------------------------------------------
     def _flush(self) -> None:
         self._flush_scheduled = False
         self._drain_and_carry_out()
 
-    def _drain_and_carry_out(self) -> Effects | None:
+    def _drain_and_carry_out(self) -> None:
         effects = self.member.drain()
+        if effects.install_snapshot is not None and not self._failed:
+            self._snapshots.install(effects.install_snapshot)  # may fail
         if self._failed:
             _reply(effects.replies)
-            return None
-        if effects.install_snapshot is not None:
-            self._postponed = []
-            self._snapshots.install(effects.install_snapshot)
+            return
         if effects.persist is None and effects.replies:
             # There is nothing to replicate, so clients are answered before followers learn of the commit.
             _reply(effects.replies)
             effects.replies = ()
         if effects.observations:
             # Before the messages are sent, so that no other member logs the consequences first.
-            self._log_observations(effects.observations)
+            self._reporter.observations(effects.observations)
         if effects.messages:
             self._send(effects.messages)
-        if effects.persist is not None:
-            self._persist(effects.persist)  # after `_send`, so that the followers write concurrently
+        if effects.persist is not None and not self._snapshots.postpone(effects.persist):
+            self._log_writer.submit(
+                effects.persist
+            )  # after `_send`, so that the followers write concurrently
         if effects.replies:
             _reply(effects.replies)
         if effects.notes or effects.compacted_snapshot or effects.membership_changed:
@@ -343,23 +302,14 @@ class Node(Host, PeerEvents):
             # Apply further entries immediately while the disk is writing.
             proceed = self.wake if effects.persist is None else self._drain_and_carry_out
             proceed()
-        return effects
 
     def _carry_out_rare_effects(self, effects: Effects) -> None:
         for note in effects.notes:
-            self._update_figures(note)
-            event = narration.describe_note(note, self.service.name_of, self.service.revision)
-            log.event(event.level, event.message, logger="cluster", **event.fields)
+            self._reporter.note(note)
         if effects.compacted_snapshot is not None:
-            self._log_writer.submit_snapshot(effects.compacted_snapshot, self._on_log_purged)
+            self._log_writer.submit_snapshot(effects.compacted_snapshot, narration.log_purged)
         if effects.membership_changed:
-            self._update_peers()
-
-    def _persist(self, persist: Persist) -> None:
-        if self._postponed is None:
-            self._log_writer.submit(persist)
-        else:
-            self._postponed.append(persist)
+            self.transport.set_members(self.member.cluster.members())
 
     def _send(self, messages: list[Message]) -> None:
         for message in messages:
@@ -368,21 +318,6 @@ class Node(Host, PeerEvents):
                 messages = [m for m in messages if not isinstance(m, InstallSnapshot)]
                 break
         self.transport.send(messages)
-
-    def _log_observations(self, observations: list[Observation]) -> None:
-        now_ms, own_name = self.now_ms(), self.service.name_of(self.member.member_id)
-        for observation in observations:
-            level, message, fields = self._narrator.describe(observation, now_ms)
-            log.event(level, message, logger="raft", member=own_name, **fields)
-
-    def _update_figures(self, note: Note) -> None:
-        if isinstance(note, CompactionFinished):
-            self.storage_figures.compacted_at_unix_seconds = int(time.time())
-        elif isinstance(note, MembersChanged) and note.kind == ConfigChange.PROMOTE:
-            self.member.figures.learner_promotions += self.service.leads
-
-    def _update_peers(self) -> None:
-        self.transport.set_members(self.member.cluster.members())
 
     # Clock and disk ------------------------------------------------------------------------
     def _on_tick(self) -> None:
@@ -394,22 +329,9 @@ class Node(Host, PeerEvents):
         self._ticks += 1
         if self._ticks % _TICKS_BETWEEN_VERSIONS == 0 and leads:
             self._negotiate_version()
-        if self._compaction_timer is None and member.compaction_unfinished:
-            self._continue_compaction()
+        self._compactor.resume()
         self.service.tick(self._config.election_ticks)
         self.wake()
-
-    def _continue_compaction(self) -> None:
-        """Deletes the next batch of compacted revisions, then pauses for other work."""
-        self._compaction_timer = None
-        if self._failed:
-            return
-        self.member.continue_compaction(self._config.compaction_batch_limit)
-        self.wake()
-        if self.member.compaction_unfinished:
-            self._compaction_timer = self._loop.call_later(
-                self._config.compaction_sleep_interval_seconds, self._continue_compaction
-            )
 
     def _negotiate_version(self) -> None:
         """Proposes the cluster version that all members support, once the versions of all are known."""
@@ -436,20 +358,11 @@ class Node(Host, PeerEvents):
     def _on_log_failure(self, error: Exception) -> None:
         self.fail(narration.disk_failure("log", error))
 
-    def _on_log_purged(self, removed: list[str]) -> None:
-        if removed:
-            log.event("info", "removed unneeded log files", files=removed)
-
     def _on_store_committed(self, committed: SnapshotMetadata) -> None:
         if self._failed:
             return
         self.member.store_committed(committed.index)
-        store = self.member.store
-        warning = self._quota_watch.check(
-            store.size_bytes(), store.size_in_use_bytes(), self.service.revision
-        )
-        if warning is not None:
-            log.event("warn", warning.message, **warning.fields)
+        self._reporter.check_quota()
         self.wake()
 
     def _on_store_failure(self, error: OSError) -> None:

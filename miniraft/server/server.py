@@ -189,9 +189,31 @@ class RunningServer:
         return server
 
     def _describe(self) -> peer_pb2.DescribeReply:
-        if self._has_node:
-            return self.node.describe()
-        return peer_pb2.DescribeReply(member_name=self._config.name, server_version=SERVER_VERSION)
+        """Returns the answer to the peer API's Describe."""
+        if not self._has_node:
+            return peer_pb2.DescribeReply(member_name=self._config.name, server_version=SERVER_VERSION)
+        member = self.node.member
+        own = member.cluster.member(member.member_id)
+        reply = peer_pb2.DescribeReply(
+            bootstrapped=member.applied_snapshot.index > 0,
+            cluster_id=member.cluster_id,
+            member_id=member.member_id,
+            member_name=own.name if own is not None else "",
+            server_version=SERVER_VERSION,
+            cluster_version=member.cluster.version,
+            leader_id=member.raft.leader,
+            term=member.raft.term,
+        )
+        for known in member.cluster.members():
+            reply.members.add(
+                id=known.id,
+                name=known.name,
+                peer_urls=known.peer_urls,
+                client_urls=known.client_urls,
+                is_learner=known.is_learner,
+                incarnation=known.incarnation,
+            )
+        return reply
 
     async def _load_member(
         self, folder: DataFolder, peer_server: PeerServer

@@ -1,4 +1,4 @@
-"""A member's periodic work on the event loop: ticks, and the replay of history for slow watchers."""
+"""A member's periodic work on the event loop: ticks, history for slow watchers, and compactions."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
 
+    from miniraft.member.member import Member
+    from miniraft.server.config.settings import ServerConfig
     from miniraft.storage.watch.hub import WatchHub
 
 
@@ -84,3 +86,33 @@ class WatchReplayer:
         self._is_scheduled = self._hub.replay_step()
         if self._is_scheduled:
             self._loop.call_later(time.perf_counter() - began, self._step)
+
+
+class CompactionPacer:
+    """Drops compacted revisions in batches, with a pause for other work after each one."""
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, member: Member, config: ServerConfig, wake: Callable[[], None]
+    ) -> None:
+        self._loop = loop
+        self._member = member
+        self._config = config
+        self._wake = wake
+        self._timer: asyncio.TimerHandle | None = None
+
+    def resume(self) -> None:
+        """Starts to work on an unfinished compaction, unless the next batch is already scheduled."""
+        if self._timer is None and self._member.compaction_unfinished:
+            self._step()
+
+    def stop(self) -> None:
+        """Cancels the next batch."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _step(self) -> None:
+        self._timer = None
+        self._member.continue_compaction(self._config.compaction_batch_limit)
+        self._wake()
+        if self._member.compaction_unfinished:
+            self._timer = self._loop.call_later(self._config.compaction_sleep_interval_seconds, self._step)

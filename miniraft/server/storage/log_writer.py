@@ -51,7 +51,8 @@ class LogWriter:
     """Writes a log. All methods must be called on the event loop; only `stop` waits.
 
     `on_durable` is called with the last durable sequence number. `on_failure` is called once, with the
-    error that made the log unusable (OSError or WalError); nothing is written after that.
+    error that made the log unusable (OSError or WalError); nothing is written after that. `on_synced` is
+    called with the duration of each sync, in seconds.
 
     Invariants: Persists and snapshots are written in the order of submission, one group or snapshot at
     a time; `_is_busy` is set while one is being written or is about to be.
@@ -65,7 +66,7 @@ class LogWriter:
         *,
         keep_segments: int = 5,
         figures: StorageFigures | None = None,
-        observe_sync_s: Callable[[float], None] | None = None,
+        on_synced: Callable[[float], None] | None = None,
     ) -> None:
         self._log = log
         self._loop = asyncio.get_running_loop()
@@ -73,7 +74,7 @@ class LogWriter:
         self._on_failure = on_failure
         self._keep_segments = keep_segments
         self._figures = figures or StorageFigures()
-        self._observe_sync_s = observe_sync_s
+        self._on_synced = on_synced
         self._waiting: deque[Persist | _SnapshotJob] = deque()
         self._is_busy = False
         self._has_failed = False
@@ -138,8 +139,8 @@ class LogWriter:
         figures.log_written_bytes = self._log.bytes_written
         figures.log_sync_seconds.observe(written.sync_seconds)
         self._disk_is_slow = written.sync_seconds > _SLOW_SYNC_SECONDS
-        if self._observe_sync_s is not None:
-            self._observe_sync_s(written.sync_seconds)
+        if self._on_synced is not None:
+            self._on_synced(written.sync_seconds)
 
     def _fail(self, error: Exception) -> None:
         self._has_failed = True

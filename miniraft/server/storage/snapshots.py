@@ -22,23 +22,43 @@ from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.store import StoreDamaged
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import Callable, Coroutine
     from pathlib import Path
     from typing import Any
 
+    from miniraft.member.effects import Persist
+    from miniraft.member.figures import StorageFigures
+    from miniraft.member.member import Member
     from miniraft.raft.state import SnapshotMetadata
-    from miniraft.server.node import Node
+    from miniraft.server.peers.transport import PeerTransport
     from miniraft.server.storage.data_dir import DataFolder
+    from miniraft.server.storage.log_writer import LogWriter
     from miniraft.server.storage.store_committer import StoreCommitter
 
 
 class SnapshotExchange:
-    """Sends and installs snapshots for one node."""
+    """Sends and installs snapshots for one member."""
+
+    transport: PeerTransport  # set when the member starts
 
     def __init__(
-        self, node: Node, folder: DataFolder, committer: StoreCommitter, unsafe_no_fsync: bool
+        self,
+        member: Member,
+        folder: DataFolder,
+        committer: StoreCommitter,
+        log_writer: LogWriter,
+        figures: StorageFigures,
+        *,
+        unsafe_no_fsync: bool,
+        drain: Callable[[], None],
+        fail: Callable[[str], None],
     ) -> None:
-        self._node = node
+        """`drain` carries out the member's effects; `fail` stops it for a reason."""
+        self._member = member
+        self._log_writer = log_writer
+        self._figures = figures
+        self._drain = drain
+        self._fail = fail
         self._folder = folder
         self._committer = committer
         self._unsafe_no_fsync = unsafe_no_fsync
@@ -46,6 +66,7 @@ class SnapshotExchange:
         self._requesters: set[int] = set()  # members that asked for the keyspace and are being sent it
         self._offered: Path | None = None
         self._installing = False
+        self._postponed: list[Persist] = []  # until the installation has ended
         self._waiting: tuple[InstallSnapshot, Path] | None = None  # received during an installation
 
     # Out -----------------------------------------------------------------------------------
@@ -56,7 +77,7 @@ class SnapshotExchange:
 
     async def _send(self, message: InstallSnapshot) -> None:
         if not await self._copy_and_send(message):
-            self._node.on_snapshot_sent(message.receiver, False)
+            self.transport.events.on_snapshot_sent(message.receiver, False)
 
     async def _copy_and_send(self, message: InstallSnapshot) -> asyncio.Task[bool] | None:
         """Starts to send a copy of the store; returns the running transfer, or None if there is no copy."""
@@ -70,7 +91,7 @@ class SnapshotExchange:
             await asyncio.to_thread(path.unlink, missing_ok=True)
             return None
         # The copy holds the last commit, which may be newer than the snapshot Raft asked for.
-        return self._node.transport.send_snapshot(replace(message, snapshot=copied), path)
+        return self.transport.send_snapshot(replace(message, snapshot=copied), path)
 
     async def answer(self, encoded: bytes) -> bytes:
         """Sends this member's keyspace to a member that asked for it because its own is damaged.
@@ -79,7 +100,7 @@ class SnapshotExchange:
         member is valid.
         """
         requester = peer_pb2.KeyspaceQuestion.FromString(encoded).member_id
-        raft = self._node.member.raft
+        raft = self._member.raft
         message = InstallSnapshot(raft.member_id, requester, raft.term, NOTHING)
         if requester in self._requesters:
             return peer_pb2.KeyspaceAnswer(error="a copy is already being sent").SerializeToString()
@@ -103,35 +124,42 @@ class SnapshotExchange:
             self._waiting = (message, path)
             return
         self._offered = path
-        wanted = self._node.offer_snapshot(message)
+        self._member.receive((message,))
+        self._drain()  # calls `install` if the member wants the snapshot
         self._offered = None
-        if wanted is None:
+        if not self._installing:
             self._remove(path)
 
     def install(self, metadata: SnapshotMetadata) -> None:
         """Starts to replace log and store with the snapshot just offered."""
         path = self._offered
         if path is None:
-            self._node.fail(f"the data of the snapshot at entry {metadata.index} is missing")
+            self._fail(f"the data of the snapshot at entry {metadata.index} is missing")
             return
-        self._installing = self._node.storage_figures.is_installing_snapshot = True
+        self._installing = self._figures.is_installing_snapshot = True
         log.event("info", "installing a snapshot from the leader", index=metadata.index, term=metadata.term)
         self._start(self._install(path, metadata))
 
+    def postpone(self, persist: Persist) -> bool:
+        """Keeps a log record until the current installation has ended; returns False if there is none."""
+        if self._installing:
+            self._postponed.append(persist)
+        return self._installing
+
     async def _install(self, path: Path, metadata: SnapshotMetadata) -> None:
         loop = asyncio.get_running_loop()
-        member, folder = self._node.member, self._folder
+        member, folder = self._member, self._folder
         try:
             received = await asyncio.to_thread(folder.keep_received, path, metadata)
             recorded = loop.create_future()
-            self._node.write_snapshot_record(metadata, lambda: recorded.set_result(None))
+            self._log_writer.submit_snapshot(metadata, lambda _removed: recorded.set_result(None))
             await recorded
             # The old store continues to serve reads while the new one is loaded, which can take long.
             store, keyspace = await asyncio.to_thread(self._open, received)
         except (OSError, ValueError) as error:
             if isinstance(error, StoreDamaged):
                 self._committer.store.failure = error  # the log already begins after the old store's position
-            self._node.fail(f"cannot install the snapshot from the leader: {error}")
+            self._fail(f"cannot install the snapshot from the leader: {error}")
             return
         try:
             await self._committer.pause()
@@ -140,15 +168,18 @@ class SnapshotExchange:
             member.snapshot_installed(metadata, keyspace, store)
         except (OSError, ValueError) as error:
             store.close()
-            self._node.fail(f"cannot install the snapshot from the leader: {error}")
+            self._fail(f"cannot install the snapshot from the leader: {error}")
             return
         old_store.close()
         self._committer.resume(store, metadata)
-        self._installing = self._node.storage_figures.is_installing_snapshot = False
+        self._installing = self._figures.is_installing_snapshot = False
         log.event(
             "info", "installed the snapshot from the leader", index=metadata.index, revision=keyspace.revision
         )
-        self._node.install_ended()
+        postponed, self._postponed = self._postponed, []
+        for persist in postponed:
+            self._log_writer.submit(persist)
+        self._drain()
         waiting, self._waiting = self._waiting, None
         if waiting is not None:
             self.received(*waiting)
@@ -176,7 +207,7 @@ class SnapshotExchange:
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._node.fail(f"handling a snapshot failed: {type(error).__name__}: {error}")
+            self._fail(f"handling a snapshot failed: {type(error).__name__}: {error}")
 
     def _remove(self, path: Path) -> None:
         self._start(asyncio.to_thread(path.unlink, missing_ok=True))

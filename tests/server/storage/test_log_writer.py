@@ -189,7 +189,7 @@ def test_stop_writes_what_was_submitted_and_closes_the_log():
 def test_figures_for_metrics():
     async def scenario():
         seconds, figures = [], StorageFigures()
-        run = Run(observe_sync_s=seconds.append, figures=figures)
+        run = Run(on_synced=seconds.append, figures=figures)
         run.log.gate.release(1000)
         run.writer.submit(persist(1, entries(1, 1, data=b"x" * 1000)))
         await run.until(lambda: run.durable == [1])
