@@ -1,13 +1,12 @@
-"""etcdctl-py: its table of commands, and the call object that each command gets."""
+"""etcdctl-py: its table of commands, the call object that each command gets, and running a command line."""
 
 from __future__ import annotations
 
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from etcdctl_py import command
-from etcdctl_py.command import Call, Group
-from etcdctl_py.failure import CommandError
+from etcdctl_py.command import Call, Group, find, unknown_command
+from etcdctl_py.failure import CommandError, ExitCode, SilentExit
 from etcdctl_py.options import GLOBAL_FLAGS, gather
 from etcdctl_py.output import Output
 
@@ -97,6 +96,37 @@ class Invocation(Call):
             self.console.error_line(f"Note: ignored: {' '.join(self.arguments[used:])}")
 
 
-def run(arguments: list[str], console: Console) -> int:
-    """Runs one command line and returns its exit code. Raises only KeyboardInterrupt."""
-    return command.run(ROOT, Invocation, arguments, console)
+def run(arguments: list[str], console: Console, root: Group = ROOT, kind: type[Call] = Invocation) -> int:
+    """Runs one command line and returns its exit code. Raises only KeyboardInterrupt.
+
+    Another program, such as etcdutl-py, passes its own `root` and the `kind` of Call that its commands get.
+    """
+    try:
+        if arguments[:1] == ["__complete"]:
+            from etcdctl_py.commands.help import complete
+
+            complete(root, arguments[1:], console)
+        else:
+            _dispatch(root, kind, arguments, console)
+    except CommandError as error:
+        for line in error.lines():
+            console.error_line(line)
+        return error.code
+    except SilentExit as stop:
+        return stop.code
+    return ExitCode.SUCCESS
+
+
+def _dispatch(root: Group, kind: type[Call], arguments: list[str], console: Console) -> None:
+    context, rest = find(root, arguments)
+    given, words, before_dash = context.read_flags(rest)
+    is_group = isinstance(context.command, Group)
+    if is_group and words and before_dash is None and not given.get("help"):
+        raise unknown_command(context, words[0])
+    if is_group or given.get("help"):
+        from etcdctl_py.commands.help import help_lines
+
+        for line in help_lines(context):
+            console.line(line)
+        return
+    kind(context, given, words, before_dash, console).run()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, NoReturn, TypeVar
 
 from etcdctl_py.failure import CommandError, ExitCode, bad_arguments, server_error
@@ -11,6 +12,7 @@ from miniraft.client import Client, EtcdError, OutcomeUnknownError, UnavailableE
 from miniraft.client.endpoints import address
 from miniraft.client.sockets import SocketGrpc
 from miniraft.client.transport import ConnectionFailure
+from miniraft.errors import Code
 
 if TYPE_CHECKING:
     import ssl
@@ -22,6 +24,7 @@ if TYPE_CHECKING:
     from etcdctl_py.options import Options
     from miniraft.client.certificates import TlsFiles
     from miniraft.client.connection import Answer
+    from miniraft.client.diagnosis import Cause
     from miniraft.client.rpcs import Rpc
     from miniraft.client.transport import Transport
 
@@ -69,14 +72,12 @@ class Cluster:
             self._explain(error)
 
     def _explain(self, error: EtcdError) -> NoReturn:
-        timed_out = error.code.name == "DEADLINE_EXCEEDED"
+        timed_out = error.code is Code.DEADLINE_EXCEEDED
         unanswered = isinstance(error, UnavailableError | OutcomeUnknownError) and (
             timed_out or isinstance(error.__context__, ConnectionFailure)
         )
         if unanswered and not self.in_this_thread:
-            from etcdctl_py.explain import explain
-
-            found = explain(self._urls, self._options, timed_out=timed_out)
+            found = _diagnose(self._urls, self._options, timed_out=timed_out)
             if isinstance(error, OutcomeUnknownError):
                 found.notes += ("The write was sent and may still be applied. Check before you repeat it.",)
             raise found from None
@@ -146,8 +147,6 @@ def tls_files(options: Options) -> TlsFiles[ssl.SSLContext]:
 
     Raises CommandError (exit 128) for files that are missing or invalid.
     """
-    from functools import partial
-
     from miniraft.client.certificates import TlsFiles, make_context
 
     files = (options["cacert"], options["cert"], options["key"])
@@ -160,6 +159,52 @@ def tls_files(options: Options) -> TlsFiles[ssl.SSLContext]:
     except OSError as error:
         problem = (error.strerror or str(error)).lower()
         raise bad_arguments(f"open {error.filename}: {problem}") from None
+
+
+class UnreachableError(CommandError):
+    """No endpoint served a request. `causes` has the cause at each endpoint."""
+
+    def __init__(self, causes: dict[str, Cause]) -> None:
+        notes: list[str] = []
+        for written, cause in causes.items():
+            notes += [f"{written}: {cause.summary}", f"  {cause.advice}"]
+        if len(causes) == 1:
+            ((written, cause),) = causes.items()
+            message = f"{written}: {cause.summary}"
+            notes = [cause.advice]
+        else:
+            message = f"none of the {len(causes)} endpoints could serve the request"
+        super().__init__(message, notes=tuple(notes))
+        self.causes = causes
+
+    @property
+    def summary(self) -> str:
+        """The cause without the endpoint, for commands that name the endpoint themselves."""
+        return next(iter(self.causes.values())).summary if len(self.causes) == 1 else self.message
+
+
+def _diagnose(urls: dict[str, str], options: Options, *, timed_out: bool) -> UnreachableError:
+    """Probes every endpoint and returns the error with the causes.
+
+    `urls` maps each endpoint as the user wrote it to its URL. `timed_out`: the request failed by its timeout,
+    not by an error.
+    """
+    from miniraft.client.diagnosis import HEALTHY, Cause, find_cause
+
+    probe = partial(
+        find_cause,
+        files=(options["cacert"], options["cert"], options["key"]),
+        verify=not options["insecure-skip-tls-verify"],
+        timed_out=timed_out,
+    )
+    causes = dict(zip(urls, in_parallel(probe, urls.values()), strict=True))
+    if timed_out:
+        slow = Cause(
+            "no answer in time, although the member reports that it is healthy",
+            "Give it more time with --command-timeout, or try another member with --endpoints.",
+        )
+        causes = {written: slow if cause is HEALTHY else cause for written, cause in causes.items()}
+    return UnreachableError(causes)
 
 
 def in_parallel(work: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:

@@ -8,7 +8,7 @@
         (name,) = call.take(1, "greet needs a name")
         call.console.line(f"{call.flags['with']}, {name}!")
 
-    run(ROOT, Call, ["greet", "--with=Hi", "Ann"], console)
+    cli.run(["greet", "--with=Hi", "Ann"], console, ROOT, Call)
 
 Flags may come anywhere, and sub-commands may be shortened as long as they are unambiguous.
 """
@@ -18,7 +18,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
-from etcdctl_py.failure import CommandError, ExitCode, SilentExit, bad_arguments
+from etcdctl_py.failure import CommandError, bad_arguments
 from etcdctl_py.flags import HELP, Flag, FlagError, FlagSet
 
 if TYPE_CHECKING:
@@ -200,39 +200,3 @@ class Call:
         if len(self.arguments) != count:
             raise bad_arguments(complaint, *notes)
         return self.arguments
-
-
-def run(root: Group, kind: type[Call], arguments: list[str], console: Console) -> int:
-    """Runs one command line of a program and returns its exit code. Raises only KeyboardInterrupt.
-
-    The command gets a Call of the class `kind`.
-    """
-    try:
-        if arguments[:1] == ["__complete"]:
-            from etcdctl_py.commands.help import complete
-
-            complete(root, arguments[1:], console)
-        else:
-            _dispatch(root, kind, arguments, console)
-    except CommandError as error:
-        for line in error.lines():
-            console.error_line(line)
-        return error.code
-    except SilentExit as stop:
-        return stop.code
-    return ExitCode.SUCCESS
-
-
-def _dispatch(root: Group, kind: type[Call], arguments: list[str], console: Console) -> None:
-    context, rest = find(root, arguments)
-    given, words, before_dash = context.read_flags(rest)
-    is_group = isinstance(context.command, Group)
-    if is_group and words and before_dash is None and not given.get("help"):
-        raise unknown_command(context, words[0])
-    if is_group or given.get("help"):
-        from etcdctl_py.commands.help import help_lines
-
-        for line in help_lines(context):
-            console.line(line)
-        return
-    kind(context, given, words, before_dash, console).run()

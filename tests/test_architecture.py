@@ -37,6 +37,10 @@ def sources(package):
     return [path for path in sorted((MINIRAFT / package).rglob("*.py")) if not path.name.endswith("_pb2.py")]
 
 
+def all_sources():
+    return [*sources(""), *sorted((ROOT / "etcdctl_py").rglob("*.py"))]
+
+
 def module_of(path):
     parts = path.relative_to(ROOT).with_suffix("").parts
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
@@ -45,7 +49,7 @@ def module_of(path):
 class Source(NamedTuple):
     """The facts that the tests need about a file; parsed once."""
 
-    imports: list  # (module, line, only for type checking, at the top level)
+    imports: list  # (module, line, only for type checking)
     io_calls: list  # (line, built-in function)
     asserts: list  # lines
 
@@ -60,11 +64,10 @@ def read(path):
         if isinstance(node, ast.If) and ast.unparse(node.test) in ("TYPE_CHECKING", "typing.TYPE_CHECKING")
         for inner in ast.walk(node)
     }
-    top = set(map(id, tree.body))
     source = Source([], [], [])
     for node in nodes:
         if isinstance(node, ast.Import | ast.ImportFrom):
-            place = (node.lineno, id(node) in for_types, id(node) in top)
+            place = (node.lineno, id(node) in for_types)
             source.imports.extend((module, *place) for module in modules(node, path))
         elif isinstance(node, ast.Assert):
             source.asserts.append(node.lineno)
@@ -122,11 +125,10 @@ def test_the_command_line_client_does_not_import_the_server():
 
 
 def test_there_are_no_import_cycles():
-    """Without import cycles, a reader can read the imports of a file first."""
-    files = {module_of(path): path for path in MINIRAFT.rglob("*.py") if not path.name.endswith("_pb2.py")}
+    """Imports inside functions count too. Only for type checking may a part name the class that owns it."""
     needs = {
-        name: [module for module, _, for_types, at_top in read(path).imports if at_top and not for_types]
-        for name, path in files.items()
+        module_of(path): [module for module, _, for_types in read(path).imports if not for_types]
+        for path in all_sources()
     }
     done, visiting = set(), []
 
@@ -147,7 +149,7 @@ def test_there_are_no_import_cycles():
 def test_packages_without_io_import_nothing_that_does_io(package):
     found = []
     for path in sources(package):
-        for module, line, for_types, _ in read(path).imports:
+        for module, line, for_types in read(path).imports:
             if module.split(".")[0] in IO_MODULES and not for_types:
                 found.append(f"{path.relative_to(ROOT)}:{line} imports {module}")
         for line, name in read(path).io_calls:
@@ -160,6 +162,11 @@ def test_checks_survive_optimisation(package):
     """`python -O` removes `assert`, so invariants must raise."""
     found = [f"{path.relative_to(ROOT)}:{line}" for path in sources(package) for line in read(path).asserts]
     assert found == []
+
+
+def test_no_file_has_more_than_600_lines():
+    files = [*all_sources(), *(ROOT / "tests").rglob("*.py")]
+    assert [str(path.relative_to(ROOT)) for path in files if path.read_text().count("\n") > 600] == []
 
 
 def test_a_wrong_import_is_detected(tmp_path, monkeypatch):

@@ -17,8 +17,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.client.certificates import make_context
-from miniraft.client.endpoints import host_and_port, uses_tls
-from miniraft.client.sockets import connect
+from miniraft.client.endpoints import connect, host_and_port, uses_tls
 
 if TYPE_CHECKING:
     from miniraft.client.certificates import Files

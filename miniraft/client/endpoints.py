@@ -1,11 +1,12 @@
-"""The members' endpoints: how they are written, and which one is in use.
+"""The members' endpoints: how they are written, how to connect to one, and which one is in use.
 
 An endpoint is a URL with a port, such as `https://etcd-0:2379`, or `unix:///path` (`unixs` with TLS).
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import socket
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -37,6 +38,33 @@ def host_and_port(endpoint: str) -> tuple[str, int]:
     """Returns the host and port of an endpoint such as `http://[::1]:2379`."""
     host, _, port = endpoint.partition("://")[2].rpartition(":")
     return host.strip("[]"), int(port)
+
+
+def connect(endpoint: str, timeout: float) -> socket.socket:
+    """Returns a socket that is connected to a member, without TLS.
+
+    Raises OSError. If a name has several addresses, a refused connection is reported before other errors: in
+    a container without IPv6, localhost still has the address ::1, which is unreachable.
+    """
+    if endpoint.startswith("unix"):
+        connection = socket.socket(socket.AF_UNIX)
+        try:
+            connection.settimeout(timeout)
+            connection.connect(endpoint.partition("://")[2])
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+    host, port = host_and_port(endpoint)
+    # A str would be encoded as an internationalized name, with a codec that is slow to import.
+    name: Any = host.encode() if host.isascii() else host
+    try:
+        connection = socket.create_connection((name, port), timeout, all_errors=True)
+    except ExceptionGroup as errors:
+        refusals = errors.subgroup(ConnectionRefusedError)
+        raise (refusals or errors).exceptions[-1] from None
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return connection
 
 
 class Endpoints:

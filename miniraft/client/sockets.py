@@ -13,10 +13,10 @@ import socket
 import threading
 from collections import deque
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 from weakref import WeakSet
 
-from miniraft.client.endpoints import host_and_port
+from miniraft.client.endpoints import connect, host_and_port
 from miniraft.client.threads import clock
 from miniraft.client.transport import (
     CONNECT_TIMEOUT_S,
@@ -405,33 +405,6 @@ class _Link:
                         socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
                 else:
                     self._socket.close()
-
-
-def connect(endpoint: str, timeout: float) -> socket.socket:
-    """Returns a socket that is connected to a member, without TLS.
-
-    Raises OSError. If a name has several addresses, a refused connection is reported before other errors: in
-    a container without IPv6, localhost still has the address ::1, which is unreachable.
-    """
-    if endpoint.startswith("unix"):
-        connection = socket.socket(socket.AF_UNIX)
-        try:
-            connection.settimeout(timeout)
-            connection.connect(endpoint.partition("://")[2])
-        except BaseException:
-            connection.close()
-            raise
-        return connection
-    host, port = host_and_port(endpoint)
-    # A str would be encoded as an internationalized name, with a codec that is slow to import.
-    name: Any = host.encode() if host.isascii() else host
-    try:
-        connection = socket.create_connection((name, port), timeout, all_errors=True)
-    except ExceptionGroup as errors:
-        refusals = errors.subgroup(ConnectionRefusedError)
-        raise (refusals or errors).exceptions[-1] from None
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return connection
 
 
 def _secure(

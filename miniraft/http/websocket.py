@@ -25,8 +25,8 @@ from wsproto.frame_protocol import CloseReason
 from wsproto.utilities import RemoteProtocolError
 
 from miniraft.http.exchange import RequestHead
-from miniraft.http.http1 import Http1Exchange
 from miniraft.http.http1_request import BadRequest
+from miniraft.http.http1_response import Http1Exchange
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -42,7 +42,7 @@ from miniraft.member.restore import needs_received_snapshot
 from miniraft.raft.quorum import majority
 from miniraft.raft.state import NO_MEMBER, HardState
 from miniraft.server import log
-from miniraft.server.discovery import with_discovered_members
+from miniraft.server.discovery import DiscoveryError
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.storage.disk import RealDisk
 from miniraft.server.storage.lmdb_store import LmdbStore
@@ -102,7 +102,7 @@ async def bootstrap(config: ServerConfig, folder: DataFolder, tls: TlsOptions) -
         opened.callback(store.close)
         _check_store_has_log(folder, store)
         opened.callback(folder.discard)
-        config = await with_discovered_members(config)
+        config = await _with_discovered_members(config)
         make = _join_cluster if config.initial_cluster_state == "existing" else _form_cluster
         started = await make(config, disk, store, tls)
         opened.pop_all()
@@ -432,3 +432,35 @@ def write_new_cluster(wal: WriteAheadLog, plan: NewCluster) -> None:
         wal.sync()
         wal.append(plan.hard_state._replace(commit=change.index), ())
         wal.sync()
+
+
+async def _with_discovered_members(config: ServerConfig) -> ServerConfig:
+    """Returns the configuration with the members found by the discovery flags, if any are set.
+
+    With a discovery service, waits until all members have registered. Raises BootstrapError.
+    """
+    try:
+        if config.discovery_srv:
+            from miniraft.server.discovery.srv import find_members
+
+            found = await find_members(
+                config.discovery_srv,
+                config.discovery_srv_name,
+                config.name,
+                config.initial_advertise_peer_urls,
+            )
+            entries = [f"{name}={url}" for name, urls in found.items() for url in urls]
+            for entry in entries:
+                log.event("info", "got bootstrap from DNS for etcd-server", node=entry)
+            return replace(config, initial_cluster=",".join(entries))
+        if config.discovery_endpoints:
+            from miniraft.server.discovery.service import join_cluster
+
+            token = config.discovery_token
+            log.event("info", "Bootstrapping cluster using v3 discovery.", discovery_token=token)
+            members = await join_cluster(config)
+            log.event("info", "discovery joined cluster successfully", cluster=members)
+            return replace(config, initial_cluster=members, initial_cluster_token=token)
+    except DiscoveryError as error:
+        raise BootstrapError(f"discovery failed: {error}") from error
+    return config

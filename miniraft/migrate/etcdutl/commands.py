@@ -8,7 +8,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from etcdctl_py import command
+from etcdctl_py import cli
 from etcdctl_py.command import Call, Group
 from etcdctl_py.commands.help import completion, show_help, version
 from etcdctl_py.commands.snapshot import RESTORE_FLAGS
@@ -100,7 +100,7 @@ def _in_words(error: OSError) -> str:
 
 def run(arguments: list[str], console: Console) -> int:
     """Runs one command line and returns its exit code; nothing is raised but KeyboardInterrupt."""
-    return command.run(ROOT, Invocation, arguments, console)
+    return cli.run(arguments, console, ROOT, Invocation)
 
 
 # What they print ------------------------------------------------------------------------------
