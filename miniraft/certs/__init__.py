@@ -1,17 +1,17 @@
-"""Makes the certificates of a cluster: two authorities, members, clients. Stands alone.
+"""Creates the certificates for a cluster: two certificate authorities, members and clients.
 
     miniraft-certs --out certs/out --member n1=10.0.0.1,n1.example --member n2=10.0.0.2
 
-In the folder:
+The output folder contains:
 
-    ca.crt peer-ca.crt            who signs for clients and servers, and who signs for peers
-    ca.key peer-ca.key            their keys; needed only to make further certificates
-    NAME-server.crt/.key          a member towards clients
-    NAME-peer.crt/.key            a member towards members
-    client.crt/.key               a client, here the user root; further ones are client-NAME.crt
+    ca.crt peer-ca.crt            the authorities for client traffic and for peer traffic
+    ca.key peer-ca.key            their keys; needed only to sign more certificates
+    NAME-server.crt/.key          a member, for connections from clients
+    NAME-peer.crt/.key            a member, for connections to and from peers
+    client.crt/.key               a client, here the user root; additional clients are client-NAME.crt
 
-Two authorities, because whoever may read a key must not thereby be able to speak Raft: with one
-CA every client certificate would open the peer port.
+There are two authorities because, with only one, every client certificate would also give access to the peer
+port, and so allow clients to send Raft messages.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ if TYPE_CHECKING:
 
 
 class CertificateError(Exception):
-    """Nothing was changed for the file it names. The message says what to do."""
+    """A failure whose message says how to fix it. The file that it names was not changed."""
 
 
 def member_flags(folder: Path, name: str) -> dict[str, Path | None]:
-    """The TLS flags of a member; None stands for a bare one."""
+    """Returns the TLS flags of a member. None means that the flag takes no value."""
     return {
         "cert-file": folder / f"{name}-server.crt",
         "key-file": folder / f"{name}-server.key",
@@ -41,7 +41,7 @@ def member_flags(folder: Path, name: str) -> dict[str, Path | None]:
 
 
 class ClientFiles(NamedTuple):
-    """What a client shows and trusts, by the names that `miniraft.client` and etcdctl have for it."""
+    """A client's TLS files, named like the options of `miniraft.client` and etcdctl."""
 
     cacert: Path
     cert: Path
@@ -49,11 +49,11 @@ class ClientFiles(NamedTuple):
 
 
 def client_certificate(folder: Path, client: str = "client", authority: str = "ca") -> ClientFiles:
-    """The files of a client's certificate."""
+    """Returns the paths of a client's TLS files."""
     return ClientFiles(folder / f"{authority}.crt", folder / f"{client}.crt", folder / f"{client}.key")
 
 
 def client_environment(folder: Path, client: str = "client") -> dict[str, str]:
-    """The variables that give etcdctl a client's certificate."""
+    """Returns the environment variables that make etcdctl use a client's certificate."""
     files = client_certificate(folder, client)._asdict()
     return {f"ETCDCTL_{name.upper()}": str(file) for name, file in files.items()}

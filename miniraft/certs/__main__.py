@@ -25,69 +25,70 @@ DEFAULT_FOLDER = "certs/out"
 
 
 def parse_owner(text: str) -> Owner:
-    """Reads `uid:gid`. Raises CertificateError."""
+    """Parses `uid:gid`. Raises CertificateError."""
     uid, colon, gid = text.partition(":")
     if not (colon and uid.isascii() and uid.isdigit() and gid.isascii() and gid.isdigit()):
-        raise CertificateError(f"--owner {text!r}: write two numbers, as in --owner 1000:1000")
+        raise CertificateError(f"--owner {text!r}: expected two numbers, as in --owner 1000:1000")
     return Owner(int(uid), int(gid))
 
 
 def summary(folder: Path, outcomes: list[Outcome]) -> Iterator[str]:
-    """One line a certificate, and one for them all."""
+    """Yields one line per certificate, then the totals."""
     for outcome in outcomes:
         until = outcome.not_valid_after.strftime("%Y-%m-%d")
         yield f"{outcome.action:8} {folder / outcome.file}  (until {until})"
-    made = sum(outcome.action != "kept" for outcome in outcomes)
-    yield f"{made} made, {len(outcomes) - made} kept in {folder}" if made else f"nothing to do in {folder}"
+    created = sum(outcome.action != "kept" for outcome in outcomes)
+    kept = len(outcomes) - created
+    yield f"{created} created, {kept} kept in {folder}" if created else f"nothing to do in {folder}"
 
 
 def instructions(folder: Path, request: Request) -> Iterator[str]:
-    """What to type next: the flags of each member and the variables of etcdctl."""
-    place = folder.absolute()
+    """Yields the flags for each member and the environment variables for etcdctl."""
+    absolute = folder.absolute()
     for member in request.members:
         yield ""
-        yield f"Flags of {member.name}:"
-        for flag, file in member_flags(place, member.name).items():
+        yield f"Flags for {member.name}:"
+        for flag, file in member_flags(absolute, member.name).items():
             yield f"  --{flag}" + (f"={shlex.quote(str(file))}" if file else "")
     for client in client_files(request):
         yield ""
         yield f"etcdctl as {request.client_name if client == 'client' else client.removeprefix('client-')}:"
-        for name, value in client_environment(place, client).items():
+        for name, value in client_environment(absolute, client).items():
             yield f"  export {name}={shlex.quote(value)}"
 
 
 @click.group(invoke_without_command=True, context_settings={"help_option_names": ["-h", "--help"]})
-@click.option("--out", default=DEFAULT_FOLDER, show_default=True, help="Folder to fill.")
+@click.option("--out", default=DEFAULT_FOLDER, show_default=True, help="Output folder.")
 @click.option(
     "--member",
     "members",
     multiple=True,
     metavar="NAME=HOST,HOST",
-    help="A member and where others reach it; again for each. Its own name, localhost, "
+    help="A member and the hosts at which it is reached; can be repeated. Its name, localhost, "
     "127.0.0.1 and ::1 are always added. Default: one member called default.",
 )
 @click.option(
-    "--client-cn", default="root", show_default=True, help="Common name, that is user, of client.crt."
+    "--client-cn", default="root", show_default=True, help="Common name (the etcd user) of client.crt."
 )
-@click.option("--client", "clients", multiple=True, metavar="NAME", help="A further client: client-NAME.crt.")
-@click.option("--days", default=365, show_default=True, help="Days that certificates are valid.")
-@click.option("--ca-days", default=3650, show_default=True, help="Days that the two authorities are valid.")
-@click.option("--owner", metavar="UID:GID", help="Give the files to this user and group (needs root).")
+@click.option("--client", "clients", multiple=True, metavar="NAME", help="Also create client-NAME.crt.")
+@click.option("--days", default=365, show_default=True, help="Validity of the certificates, in days.")
+@click.option("--ca-days", default=3650, show_default=True, help="Validity of the two authorities, in days.")
+@click.option("--owner", metavar="UID:GID", help="Make this user and group own the files (requires root).")
 @click.option(
     "--renew",
     is_flag=True,
     help="Replace certificates that expire within 30 days, lack a host "
-    "or bear another name; keys and authorities stay.",
+    "or have a different common name. Keys and authorities are kept.",
 )
 @click.option(
     "--new-key",
     "new_keys",
     multiple=True,
     metavar="NAME",
-    help="Replace key and certificate of this member, of `client`, or of client-NAME, as after a leak; "
-    "again for each. Until the old certificate expires it stays good: revoke it, or rotate the authority.",
+    help="Replace the key and certificate of a member, `client` or client-NAME, for example after a leak; "
+    "can be repeated. The old certificate stays valid until it expires: revoke it, or rotate the authority.",
 )
-@click.option("--quiet", is_flag=True, help="Print nothing but what went wrong.")
+@click.option("--quiet", is_flag=True, help="Print only errors.")
 @click.pass_context
 def command(
     context: click.Context,
@@ -102,14 +103,14 @@ def command(
     new_keys: tuple[str, ...],
     quiet: bool,
 ) -> None:
-    """Make the certificates of a cluster: only what is missing, never over existing files."""
+    """Create the missing certificates for a cluster. Existing files are kept by default."""
     if context.invoked_subcommand is not None:
         return
     folder = Path(out)
     request = Request(
         members=tuple(map(parse_member, members)) or (Member("default", ()),),
         client_name=client_cn,
-        further_clients=clients,
+        extra_clients=clients,
         days=days,
         authority_days=ca_days,
         renew=renew,
@@ -123,7 +124,7 @@ def command(
 @command.command()
 @click.argument("file")
 def show(file: str) -> None:
-    """Say in words what a certificate or key is."""
+    """Describe a certificate or key."""
     click.echo(explain(Path(file)), nl=False)
 
 

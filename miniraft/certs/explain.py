@@ -1,4 +1,4 @@
-"""Says in words what a certificate, or a key, is."""
+"""Describes a certificate or key for `miniraft-certs show`."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def explain(path: Path) -> str:
         certificates = x509.load_pem_x509_certificates(content)
     except ValueError:
         raise CertificateError(
-            f"{path} holds no certificate in PEM form (it would begin with BEGIN CERTIFICATE)"
+            f"{path} contains no certificate in PEM format (expected BEGIN CERTIFICATE)"
         ) from None
     blocks = ["\n".join(_lines(certificate)) for certificate in certificates]
     return f"{path}\n" + "\n\n".join(blocks) + "\n"
@@ -58,23 +58,23 @@ def _explain_key(path: Path, content: bytes) -> str:
     except TypeError:
         return f"{path}\n  a private key, encrypted with a passphrase\n"
     except (ValueError, UnsupportedAlgorithm):
-        raise CertificateError(f"{path} holds a private key that cannot be read") from None
+        raise CertificateError(f"{path} contains a private key that cannot be read") from None
     mode = path.stat().st_mode & 0o777
     readers = "only its owner may read it" if not mode & 0o077 else f"mode {mode:o}: others may read it!"
-    return f"{path}\n  a private key: {_key_words(key.public_key())}; {readers}\n"
+    return f"{path}\n  a private key: {_describe_key(key.public_key())}; {readers}\n"
 
 
 def _lines(certificate: x509.Certificate) -> Iterator[str]:
-    yield f"  who        {certificate.subject.rfc4514_string() or 'nobody (no subject)'}"
-    own = certificate.subject == certificate.issuer
-    yield f"  signed by  {'itself' if own else certificate.issuer.rfc4514_string()}"
+    yield f"  subject    {certificate.subject.rfc4514_string() or 'none'}"
+    is_self_signed = certificate.subject == certificate.issuer
+    yield f"  signed by  {'itself' if is_self_signed else certificate.issuer.rfc4514_string()}"
     yield f"  kind       {_kind(certificate)}"
     names = CertificateNames(certificate)
     hosts = [*names.dns_names, *names.ip_addresses]
-    yield f"  speaks for {', '.join(hosts) or 'no host (no subject alternative names)'}"
-    yield f"  may        {', '.join(_permissions(certificate)) or 'anything (no usages named)'}"
+    yield f"  hosts      {', '.join(hosts) or 'none (no subject alternative names)'}"
+    yield f"  may        {', '.join(_permissions(certificate)) or 'do anything (no key usages are set)'}"
     yield f"  valid      {_validity(certificate)}"
-    yield f"  key        {_key_words(certificate.public_key())}"
+    yield f"  key        {_describe_key(certificate.public_key())}"
     yield f"  serial     {certificate.serial_number:x}"
     yield f"  sha256     {certificate.fingerprint(hashes.SHA256()).hex()}"
 
@@ -84,13 +84,13 @@ def _kind(certificate: x509.Certificate) -> str:
         constraints = certificate.extensions.get_extension_for_class(x509.BasicConstraints).value
     except x509.ExtensionNotFound:
         return "a certificate"
-    return "an authority: it signs others" if constraints.ca else "an end of a connection: it signs no others"
+    return "a certificate authority" if constraints.ca else "a leaf certificate: it cannot sign others"
 
 
 def _permissions(certificate: x509.Certificate) -> Iterator[str]:
     with suppress(x509.ExtensionNotFound):
         usage = certificate.extensions.get_extension_for_class(x509.KeyUsage).value
-        yield from (words for name, words in _KEY_USAGES.items() if getattr(usage, name))
+        yield from (description for name, description in _KEY_USAGES.items() if getattr(usage, name))
     with suppress(x509.ExtensionNotFound):
         extended = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
         yield from (_USAGES.get(usage, usage.dotted_string) for usage in extended)
@@ -107,7 +107,7 @@ def _validity(certificate: x509.Certificate) -> str:
     return f"{span}: {(last - now).days} more days"
 
 
-def _key_words(key: object) -> str:
+def _describe_key(key: object) -> str:
     if isinstance(key, ec.EllipticCurvePublicKey):
         return f"elliptic curve {key.curve.name}"
     if isinstance(key, rsa.RSAPublicKey):

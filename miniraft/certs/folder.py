@@ -1,8 +1,7 @@
-"""The folder of certificates: private, written whole or not at all, never overwritten.
+"""The private folder of certificates. Files are written atomically and overwritten only on request.
 
-A file appears under its name only when it is complete and on the disk. Two runs at once take
-turns. A key is written before its certificate, so a run that was cut short leaves at worst a
-key, which the next run uses.
+A file gets its final name only once it is complete and synced. A lock serializes concurrent runs. A key is
+written before its certificate, so an interrupted run leaves at most a key, which the next run uses.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ MAX_FILE_BYTES = 1 << 20
 
 
 class Owner(NamedTuple):
-    """Whom the files belong to; needs root when it is somebody else."""
+    """The owner of the files. Setting it to another user requires root."""
 
     uid: int
     gid: int
@@ -51,11 +50,11 @@ class Folder:
 
     @contextlib.contextmanager
     def locked(self) -> Iterator[None]:
-        """Makes the folder when it is missing and keeps other runs out of it."""
+        """Creates the folder if it is missing, and locks it against other runs."""
         try:
-            with contextlib.suppress(FileExistsError):  # perhaps made by another run just now
+            with contextlib.suppress(FileExistsError):  # a concurrent run may have just created it
                 self.path.mkdir(mode=FOLDER_MODE, parents=True)
-                self.give()
+                self.set_owner()
             handle = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
         except OSError as error:
             raise CertificateError(
@@ -68,7 +67,7 @@ class Folder:
             os.close(handle)
 
     def exists(self, name: str) -> bool:
-        """Whether a file is there."""
+        """Whether the folder contains this file."""
         return os.path.lexists(self.path / name)
 
     def certificate(self, name: str) -> x509.Certificate:
@@ -77,7 +76,7 @@ class Folder:
             return x509.load_pem_x509_certificate(self._read(name))
         except ValueError:
             raise CertificateError(
-                f"{self.path / name} holds no certificate; move it away to have it made anew"
+                f"{self.path / name} contains no certificate; move it away to have it recreated"
             ) from None
 
     def key(self, name: str) -> ec.EllipticCurvePrivateKey:
@@ -86,26 +85,26 @@ class Folder:
             key = load_pem_private_key(self._read(name), None)
         except (ValueError, TypeError, UnsupportedAlgorithm):
             raise CertificateError(
-                f"{self.path / name} holds no readable private key; move it away to have it made anew"
+                f"{self.path / name} contains no readable private key; move it away to have it recreated"
             ) from None
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise CertificateError(
-                f"{self.path / name} is not an elliptic-curve key and so was not made here; "
+                f"{self.path / name} is not an elliptic-curve key, so miniraft did not create it; "
                 "choose another folder with --out"
             )
         return key
 
     def write_key(self, name: str, key: ec.EllipticCurvePrivateKey, *, replace: bool = False) -> None:
-        """Writes a new key; an existing file is an error unless it is to be replaced."""
+        """Writes a key. An existing file is an error unless `replace` is set."""
         content = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
         self.write(name, content, KEY_MODE, replace=replace)
 
     def write_certificate(self, name: str, certificate: x509.Certificate, *, replace: bool = False) -> None:
-        """Writes a certificate; an existing file is an error unless it is to be renewed."""
+        """Writes a certificate. An existing file is an error unless `replace` is set."""
         self.write(name, certificate.public_bytes(Encoding.PEM), CERTIFICATE_MODE, replace=replace)
 
-    def give(self, name: str = "") -> None:
-        """Hands a file, or the folder itself, to the owner asked for."""
+    def set_owner(self, name: str = "") -> None:
+        """Sets the owner of a file, or of the folder itself, if an owner was requested."""
         if self.owner is None:
             return
         path = self.path / name
@@ -113,7 +112,7 @@ class Folder:
             os.chown(path, *self.owner, follow_symlinks=False)
         except OSError as error:
             raise CertificateError(
-                f"cannot give {path} to {self.owner.uid}:{self.owner.gid}: {error.strerror}; "
+                f"cannot change the owner of {path} to {self.owner.uid}:{self.owner.gid}: {error.strerror}; "
                 "run as root or leave out --owner"
             ) from None
 
@@ -128,14 +127,14 @@ class Folder:
         return content
 
     def write(self, name: str, content: bytes, mode: int, *, replace: bool = False) -> None:
-        """Writes a file of any content; an existing one is an error unless it is to be replaced."""
+        """Writes a file atomically. An existing file is an error unless `replace` is set."""
         final = self.path / name
         temporary = self.path / f".{name}.{secrets.token_hex(8)}"
         try:
             handle = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, mode)
             try:
                 with os.fdopen(handle, "wb") as file:
-                    os.fchmod(handle, mode)  # whatever the umask
+                    os.fchmod(handle, mode)  # regardless of the umask
                     file.write(content)
                     file.flush()
                     os.fsync(handle)

@@ -1,6 +1,6 @@
-"""Host names and addresses: reading them, and who a certificate speaks for.
+"""Parses host names and IP addresses, and matches them against certificates.
 
-`cryptography` is imported where it is needed: members read this module at every start.
+`cryptography` is imported lazily, because members import this module at every start.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ MAX_DNS_NAME_LENGTH = 253
 
 
 def general_name(host: str) -> x509.GeneralName:
-    """A host as it stands in a certificate. Raises CertificateError when it is no host."""
+    """Converts a host to a subject alternative name. Raises CertificateError if it is invalid."""
     from cryptography import x509
 
     try:
@@ -32,7 +32,7 @@ def general_name(host: str) -> x509.GeneralName:
         pass
     if len(host) > MAX_DNS_NAME_LENGTH or not _DNS_NAME.fullmatch(host):
         raise CertificateError(
-            f"{host!r} is neither an IP address nor a host name; write --member n1=10.0.0.1,n1.example"
+            f"{host!r} is neither an IP address nor a host name; example: --member n1=10.0.0.1,n1.example"
         )
     return x509.DNSName(host)
 
@@ -47,7 +47,7 @@ class CertificateNames:
         from cryptography.x509.oid import NameOID
 
         common_names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
-        self.common_name = str(common_names[-1].value) if common_names else ""  # of several the last
+        self.common_name = str(common_names[-1].value) if common_names else ""  # the last one counts
         self.issuer = certificate.issuer.rfc4514_string()
         self.dns_names: list[str] = []
         self.ip_addresses: list[str] = []
@@ -74,7 +74,7 @@ class CertificateNames:
 
 
 def dns_name_matches(pattern: str, host: str) -> bool:
-    """Whether a DNS name of a certificate stands for `host`; `*.` stands for one label."""
+    """Whether a DNS name in a certificate matches `host`. `*.` matches exactly one label."""
     pattern, host = pattern.lower().rstrip("."), host.lower().rstrip(".")
     if pattern.startswith("*."):
         first, _, rest = host.partition(".")
@@ -83,6 +83,6 @@ def dns_name_matches(pattern: str, host: str) -> bool:
 
 
 def missing_hosts(certificate: x509.Certificate, hosts: Iterable[str]) -> list[str]:
-    """The hosts a certificate does not speak for."""
+    """Returns the hosts for which a certificate is not valid."""
     names = CertificateNames(certificate)
     return [host for host in hosts if not names.covers(host)]

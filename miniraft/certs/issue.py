@@ -1,8 +1,8 @@
-"""Makes keys and certificates in memory: ECDSA on P-256, X.509 version 3.
+"""Creates keys and certificates in memory: ECDSA on P-256, X.509 version 3.
 
-Usages follow what TLS asks of each. A server certificate may also be used as a client, since
-etcd's JSON gateway dials its own gRPC port with it and the same files should serve etcd; a
-peer is server and client by nature; a client is only that.
+A server certificate also allows client authentication, so that the same files work with etcd, whose JSON
+gateway uses it to connect to its own gRPC port. A peer is both a server and a client. A client certificate
+allows only client authentication.
 """
 
 from __future__ import annotations
@@ -28,19 +28,19 @@ CLIENT_USAGES = (ExtendedKeyUsageOID.CLIENT_AUTH,)
 
 
 class Issuer(NamedTuple):
-    """An authority that can sign."""
+    """A certificate authority and its private key."""
 
     certificate: x509.Certificate
     key: ec.EllipticCurvePrivateKey
 
 
 def new_key() -> ec.EllipticCurvePrivateKey:
-    """A fresh private key."""
+    """Generates a private key."""
     return ec.generate_private_key(ec.SECP256R1())
 
 
 def make_authority(common_name: str, key: ec.EllipticCurvePrivateKey, days: int) -> x509.Certificate:
-    """A self-signed authority that signs leaf certificates and nothing below them."""
+    """Returns a self-signed authority that can sign only leaf certificates."""
     name = _name(common_name)
     identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     return (
@@ -60,9 +60,10 @@ def make_leaf(
     issuer: Issuer | None,
     days: int,
 ) -> x509.Certificate:
-    """A certificate for a member or a client, signed by `issuer` and never outliving it; None: by itself.
+    """Returns a certificate for a member or a client that expires no later than its issuer.
 
-    One signed by itself names an organization, as etcd's do: a common name would be a user's.
+    Without an issuer it is self-signed. Its subject is then an organization, as in etcd, because a common
+    name would be treated as a user name.
     """
     name = _name(common_name)
     if issuer is None:
