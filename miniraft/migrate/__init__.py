@@ -1,1 +1,1 @@
-"""Between miniraft and etcd: etcd's database file, snapshots in and out, `etcdutl-py`."""
+"""Migration between etcd and miniraft: etcd's database file, snapshot import and export, `etcdutl-py`."""

@@ -1,1 +1,1 @@
-"""bbolt's file format: a writer and a reader. Pure: bytes in and out, no file is opened here."""
+"""A reader and a writer for bbolt's file format. They work on bytes and open no files."""

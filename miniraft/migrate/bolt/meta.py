@@ -1,7 +1,7 @@
-"""The meta pages of a bbolt file, where its reading begins: pages 0 and 1.
+"""The meta pages of a bbolt file: pages 0 and 1.
 
-They say where the tree of buckets begins and how long the file is. Each transaction ends by writing one of
-them, in turn: of those that are whole the one with the higher number counts.
+They contain the number of the root page and the page count. Transactions write to the two pages alternately.
+The current one is the valid page with the higher transaction number.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ META_PAGES = 2
 
 _MAGIC = 0xED0CDAED
 _FORMAT_VERSION = 2
-_PAGE_SIZES = [1 << exponent for exponent in range(9, 17)]  # that of the machine which made the file
+_PAGE_SIZES = [1 << exponent for exponent in range(9, 17)]  # depends on the machine that wrote the file
 
 # magic, version, page bytes, flags, root page and sequence, freelist page, page count, transaction, checksum
 _BODY = struct.Struct("<IIIIQQQQQQ")
@@ -32,7 +32,7 @@ _MASK = (1 << 64) - 1
 
 
 class Meta(NamedTuple):
-    """What a meta page says."""
+    """The fields of a meta page."""
 
     page_bytes: int
     root_page: int
@@ -42,14 +42,14 @@ class Meta(NamedTuple):
 
 
 def encode_meta(meta: Meta) -> bytes:
-    """Returns the page, whose number follows from the transaction."""
+    """Encodes a meta page. Its page number is derived from the transaction number."""
     body = _BODY.pack(
         _MAGIC,
         _FORMAT_VERSION,
         meta.page_bytes,
-        0,  # flags: none are known
+        0,  # flags: none are defined
         meta.root_page,
-        0,  # the root's sequence number, which nobody uses
+        0,  # the root's sequence number: unused
         meta.freelist_page,
         meta.page_count,
         meta.transaction,
@@ -60,14 +60,14 @@ def encode_meta(meta: Meta) -> bytes:
 
 
 def read_meta(data: bytes | mmap, name: str) -> Meta:
-    """Returns what counts, checked against the length of the file. Raises BoltError."""
+    """Returns the current meta page, checked against the length of the file. Raises BoltError."""
     found: list[Meta] = []
     reason = ""
     try:
         found.append(_decode(data, 0))
     except ValueError as error:
         reason = str(error)
-    # The second page begins where the first one ends; if that does not say where, any size may be right.
+    # The offset of the second page is the page size. If the first page is invalid, try every size.
     for page_bytes in [found[0].page_bytes] if found else _PAGE_SIZES:
         with suppress(ValueError):
             second = _decode(data, page_bytes)
@@ -78,26 +78,26 @@ def read_meta(data: bytes | mmap, name: str) -> Meta:
         raise BoltError(name, f"no valid meta page: {reason}")
     meta = max(found, key=lambda one: one.transaction)
     if meta.page_bytes not in _PAGE_SIZES:
-        raise BoltError(name, f"a page size of {meta.page_bytes} bytes")
+        raise BoltError(name, f"unsupported page size of {meta.page_bytes} bytes")
     needed = meta.page_count * meta.page_bytes
     if len(data) < needed:
         raise BoltError(
             name,
-            f"it was cut off: {meta.page_count} pages of {meta.page_bytes} bytes are {needed}, "
-            f"there are {len(data)}",
+            f"truncated: {meta.page_count} pages of {meta.page_bytes} bytes need {needed} bytes, "
+            f"but the file has {len(data)}",
         )
     return meta
 
 
 def _decode(file: bytes | mmap, offset: int) -> Meta:
-    """Returns what stands there. Raises ValueError saying why it is no meta page."""
+    """Decodes the meta page at `offset`. Raises ValueError with the reason if it is invalid."""
     data = file[offset : offset + HEADER.size + _BODY.size]
     if len(data) < HEADER.size + _BODY.size:
         raise ValueError("the file is too short")
     body = data[HEADER.size :]
     magic, version, page_bytes, _, root, _, freelist, count, transaction, found = _BODY.unpack(body)
     if magic != _MAGIC:
-        raise ValueError("this is no bbolt file")
+        raise ValueError("not a bbolt file")
     if version != _FORMAT_VERSION:
         raise ValueError(f"the format has version {version}, this program reads version {_FORMAT_VERSION}")
     if found != checksum(body[:_CHECKED_BYTES]):

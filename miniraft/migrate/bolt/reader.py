@@ -1,9 +1,8 @@
-"""Reads a bbolt file, and believes nothing of it before it is checked.
+"""Reads a bbolt file, treating it as untrusted input.
 
-A walk through the file reads no page twice: a tree that leads to a page again, as a cycle
-does, is refused. So is whatever points out of its page or the file, or stands out of order. A
-damaged or malicious file costs time and memory in proportion to its length, and ends in a
-BoltError.
+A walk visits each page once. It rejects a second reference to a page (such as a cycle), offsets outside the
+page or the file, and keys that are out of order. A damaged or malicious file therefore raises BoltError after
+using time and memory proportional to its length.
 """
 
 from __future__ import annotations
@@ -36,21 +35,21 @@ if TYPE_CHECKING:
 _RUN_BYTES = 64 << 10
 
 
-class PageUse:
-    """Which pages a walk has come by."""
+class VisitedPages:
+    """The pages that a walk has visited."""
 
     def __init__(self, page_count: int) -> None:
         self._seen = bytearray(page_count)
 
-    def take(self, number: int, span: int) -> bool:
-        """Notes a page with its overflow; returns whether it is come by for the first time."""
+    def visit(self, number: int, span: int) -> bool:
+        """Marks a page and its overflow pages as visited. Returns False if any of them already was."""
         if any(self._seen[number : number + span]):
             return False
         self._seen[number : number + span] = b"\1" * span
         return True
 
-    def first_unused(self) -> int:
-        """Returns the first page nobody came by, or -1."""
+    def first_unvisited(self) -> int:
+        """Returns the first page that was not visited, or -1."""
         return self._seen.find(0)
 
 
@@ -62,27 +61,27 @@ class Database:
         self._name = name
         self._meta = read_meta(data, name)
         self._pages = PageReader(data, name, self._meta)
-        self._buckets = dict(self._read_buckets(self._page_use()))
+        self._buckets = dict(self._read_buckets(self._start_walk()))
 
     def size_bytes(self) -> int:
-        """Returns the size of the database: that of the file, without what may stand after it."""
+        """Returns the size of the database, excluding any trailing data in the file."""
         return self._meta.page_count * self._meta.page_bytes
 
-    def runs(self, bucket: bytes, use: PageUse | None = None) -> Iterator[Run]:
-        """Yields the pairs of a bucket in key order: in runs, the keys and the values of some pages.
+    def runs(self, bucket: bytes, visited: VisitedPages | None = None) -> Iterator[Run]:
+        """Yields the pairs of a bucket in key order, in runs of one or more pages.
 
-        Nothing for a bucket that is not there. With `use`, pages that another walk has come by already are
-        refused. Raises BoltError.
+        Yields nothing if the bucket does not exist. Pages that are already in `visited` are rejected. Raises
+        BoltError.
         """
         value = self._buckets.get(bucket)
         if value is None:
             return
         if len(value) < BUCKET_HEADER.size:
-            raise self._bucket_error(bucket, f"is described in {len(value)} bytes")
+            raise self._bucket_error(bucket, f"has a header of only {len(value)} bytes")
         root_page, _ = BUCKET_HEADER.unpack_from(value)
         leaves: Iterator[Leaf]
         if root_page:
-            leaves = self._walk(root_page, use or self._page_use())
+            leaves = self._walk(root_page, visited or self._start_walk())
         else:
             leaves = iter((self._inline_leaf(bucket, value[BUCKET_HEADER.size :]),))
         keys: list[bytes] = []
@@ -90,7 +89,7 @@ class Database:
         run_bytes = 0
         for leaf in leaves:
             if leaf.flags & LEAF_IS_BUCKET:
-                raise self._bucket_error(bucket, "holds another bucket, which no bucket of etcd's does")
+                raise self._bucket_error(bucket, "contains a nested bucket, which etcd never creates")
             keys += leaf.keys
             values += leaf.values
             run_bytes += sum(map(len, leaf.values)) + LEAF_ELEMENT.size * len(leaf.keys)
@@ -100,50 +99,50 @@ class Database:
         yield keys, values
 
     def walk(self) -> Iterator[tuple[bytes, Iterator[Run]]]:
-        """Yields all buckets with their runs, each to be read to its end before the next is asked for.
+        """Yields each bucket with its runs, which must be consumed before the next bucket.
 
-        At the end every page has turned out to be either in use, once, or free. Raises BoltError.
+        Finally checks that every page is either used exactly once or free. Raises BoltError.
         """
-        use = self._page_use()
+        visited = self._start_walk()
         for bucket in self._buckets:
-            yield bucket, self.runs(bucket, use)
-        self._check_use(use)
+            yield bucket, self.runs(bucket, visited)
+        self._check_free_pages(visited)
 
-    # Inner ----------------------------------------------------------------------------------
-    def _page_use(self) -> PageUse:
-        use = PageUse(self._meta.page_count)
-        use.take(0, META_PAGES)
-        return use
+    # Internals ------------------------------------------------------------------------------
+    def _start_walk(self) -> VisitedPages:
+        visited = VisitedPages(self._meta.page_count)
+        visited.visit(0, META_PAGES)
+        return visited
 
-    def _check_use(self, use: PageUse) -> None:
-        """After a walk through all buckets: checks that every other page is free, and only those."""
-        for _ in self._read_buckets(use):
+    def _check_free_pages(self, visited: VisitedPages) -> None:
+        """Checks, after a walk through all buckets, that exactly the unvisited pages are free."""
+        for _ in self._read_buckets(visited):
             pass
         if self._meta.freelist_page == NO_FREELIST:
             return
-        page = self._read(self._meta.freelist_page, use, FREELIST)
+        page = self._read(self._meta.freelist_page, visited, FREELIST)
         for number in self._pages.free_pages(page):
             if not META_PAGES <= number < self._meta.page_count:
-                raise self._pages.error(page.number, f"it has page {number}, which does not exist, as free")
-            if not use.take(number, 1):
-                raise self._pages.error(number, "it is in use, and yet listed as free (or listed twice)")
-        lost = use.first_unused()
-        if lost >= 0:
-            raise self._pages.error(lost, "it is neither in use nor free")
+                raise self._pages.error(page.number, f"the freelist contains invalid page number {number}")
+            if not visited.visit(number, 1):
+                raise self._pages.error(number, "it is in use but listed as free (or listed twice)")
+        leaked = visited.first_unvisited()
+        if leaked >= 0:
+            raise self._pages.error(leaked, "it is neither in use nor free")
 
-    def _read_buckets(self, use: PageUse) -> Iterator[tuple[bytes, bytes]]:
-        for leaf in self._walk(self._meta.root_page, use):
+    def _read_buckets(self, visited: VisitedPages) -> Iterator[tuple[bytes, bytes]]:
+        for leaf in self._walk(self._meta.root_page, visited):
             if leaf.keys and not leaf.flags & LEAF_IS_BUCKET:
                 raise BoltError(self._name, "its root bucket holds something other than buckets")
             yield from zip(leaf.keys, leaf.values, strict=True)
 
-    def _walk(self, root: int, use: PageUse) -> Iterator[Leaf]:
+    def _walk(self, root: int, visited: VisitedPages) -> Iterator[Leaf]:
         """Yields the leaves of a tree, left to right."""
-        # Page number, and the bounds of the keys it may hold: from the first, up to the second.
-        waiting: list[tuple[int, bytes, bytes | None]] = [(root, b"", None)]
-        while waiting:
-            number, low, high = waiting.pop()
-            page = self._read(number, use, BRANCH, LEAF)
+        # (page number, inclusive lower bound of its keys, exclusive upper bound)
+        stack: list[tuple[int, bytes, bytes | None]] = [(root, b"", None)]
+        while stack:
+            number, low, high = stack.pop()
+            page = self._read(number, visited, BRANCH, LEAF)
             if page.kind == LEAF:
                 leaf = self._pages.leaf(page)
                 self._check_bounds(number, leaf.keys, low, high)
@@ -152,17 +151,15 @@ class Database:
             branch = self._pages.branch(page)
             self._check_bounds(number, branch.keys, low, high)
             bounds = [*branch.keys[1:], high]
-            waiting.extend(reversed(list(zip(branch.pages, branch.keys, bounds, strict=True))))
+            stack.extend(reversed(list(zip(branch.pages, branch.keys, bounds, strict=True))))
 
-    def _read(self, number: int, use: PageUse, *kinds: int) -> Page:
+    def _read(self, number: int, visited: VisitedPages, *kinds: int) -> Page:
         page = self._pages.read(number)
-        if not use.take(number, page.span):
+        if not visited.visit(number, page.span):
             raise self._pages.error(number, "it is used twice")
         if page.kind not in kinds:
             wanted = " or ".join(KIND_NAMES[kind] for kind in kinds)
-            raise self._pages.error(
-                number, f"it is a {KIND_NAMES[page.kind]} page in place of a {wanted} page"
-            )
+            raise self._pages.error(number, f"expected a {wanted} page, found a {KIND_NAMES[page.kind]} page")
         return page
 
     def _check_bounds(self, number: int, keys: list[bytes], low: bytes, high: bytes | None) -> None:
@@ -174,7 +171,7 @@ class Database:
             raise self._bucket_error(bucket, f"has an inline page of {len(data)} bytes")
         _, kind, count, overflow = HEADER.unpack_from(data)
         if kind != LEAF or overflow:
-            raise self._bucket_error(bucket, "has an inline page that is no leaf page")
+            raise self._bucket_error(bucket, "has an inline page that is not a leaf page")
         return self._pages.leaf(Page(self._meta.root_page, kind, count, 1, data))
 
     def _bucket_error(self, bucket: bytes, reason: str) -> BoltError:

@@ -1,1 +1,1 @@
-"""`etcdutl-py`: works on files - snapshots and data directories - without a server."""
+"""`etcdutl-py`: works on snapshots and data directories, without a server."""

@@ -1,4 +1,4 @@
-"""The commands of `etcdutl-py`. What takes long to load is imported by the command that needs it."""
+"""The commands of `etcdutl-py`. Slow imports are inside the commands that need them."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ if TYPE_CHECKING:
     from miniraft.migrate.snapshot.contents import Contents
     from miniraft.migrate.snapshot.restore import Restored, RestoreRequest
 
-_LEAST_VERSION = (3, 5)
+_MIN_VERSION = (3, 5)
 _DATA_DIR = string("data-dir", "required: the data directory of a member that is not running")
 
-SNAPSHOT = Group("snapshot", "look into snapshots, make them of a stopped member, restore them")
+SNAPSHOT = Group("snapshot", "inspect and restore snapshots, or export one from a stopped member")
 ROOT = Group(
     "etcdutl-py",
     "works on files, without a server",
@@ -44,15 +44,15 @@ ROOT = Group(
 
 
 class Invocation(Call):
-    """A call, and what becomes of the errors of those who read and write files."""
+    """A call that converts errors from reading and writing files to CommandError."""
 
     @cached_property
     def output(self) -> Output:
         """Standard output in the format of --write-out. Raises CommandError (exit 4) for an unknown one."""
         return Output(self.console, self.flags[WRITE_OUT.long], hexadecimal=False)
 
-    def check_given(self, *names: str) -> None:
-        """Raises CommandError for a flag that has to be given and was not."""
+    def require_flags(self, *names: str) -> None:
+        """Raises CommandError if one of these required flags is missing."""
         missing = [f'"{name}"' for name in names if name not in self.given]
         if missing:
             raise CommandError(f"required flag(s) {', '.join(missing)} not set")
@@ -78,20 +78,20 @@ class Invocation(Call):
             notes = (f"{error.remedy}.",) if error.remedy else ()
             raise CommandError(error.message, notes=notes) from error
         except BoltError as error:
-            remedy = "The file is no snapshot, or it is damaged: take the original, or save another one."
+            remedy = "The file is damaged or not a snapshot: use the original, or save a new one."
             raise CommandError(f"invalid database: {error}", notes=(remedy,)) from error
         except ConfigError as error:
             raise CommandError(error.message, notes=(error.fix,) if error.fix else ()) from error
         except (DataFolderError, StoreDamaged, WalError) as error:
             raise CommandError(str(error)) from error
         except OSError as error:
-            raise CommandError(_in_words(error)) from error
+            raise CommandError(_describe_error(error)) from error
         except EtcdError as error:
             raise CommandError(error.message) from error
 
 
-def _in_words(error: OSError) -> str:
-    """Says what etcdutl says for a file that is not there, and much the same otherwise."""
+def _describe_error(error: OSError) -> str:
+    """Returns etcdutl's message for a missing file, and a similar one for other errors."""
     if isinstance(error, FileNotFoundError):
         return f"stat {error.filename}: no such file or directory"
     reason = (error.strerror or str(error)).lower()
@@ -99,36 +99,36 @@ def _in_words(error: OSError) -> str:
 
 
 def run(arguments: list[str], console: Console) -> int:
-    """Runs one command line and returns its exit code; nothing is raised but KeyboardInterrupt."""
+    """Runs one command line and returns its exit code. Raises only KeyboardInterrupt."""
     return cli.run(arguments, console, ROOT, Invocation)
 
 
-# What they print ------------------------------------------------------------------------------
-class Figure(NamedTuple):
-    """One figure, with its name in each form of --write-out."""
+# Output ---------------------------------------------------------------------------------------
+class Column(NamedTuple):
+    """One output value, with its name in each format of --write-out."""
 
     heading: str
     field: str
     json_name: str
     value: int | str
-    text: str = ""  # for simple and table, when it is not the value
+    text: str = ""  # if set, replaces the value in the formats simple and table
 
 
-def _view(call: Invocation) -> Callable[[Sequence[Figure]], None]:
-    """Returns what shows a row of figures as etcdutl 3.5 draws it."""
+def _row_printer(call: Invocation) -> Callable[[Sequence[Column]], None]:
+    """Returns a function that prints one row in the format of etcdutl 3.5."""
 
-    def row(figures: Sequence[Figure]) -> list[list[str]]:
-        return [[figure.text or str(figure.value) for figure in figures]]
+    def row(columns: Sequence[Column]) -> list[list[str]]:
+        return [[column.text or str(column.value) for column in columns]]
 
-    def show_fields(output: Output, figures: Sequence[Figure]) -> None:
-        for figure in figures:
-            output.plain_field(figure.field, figure.value)
+    def show_fields(output: Output, columns: Sequence[Column]) -> None:
+        for column in columns:
+            output.plain_field(column.field, column.value)
 
     return call.output.formatter(
-        lambda output, figures: output.rows(row(figures)),
+        lambda output, columns: output.rows(row(columns)),
         show_fields,
-        lambda output, figures: output.table([figure.heading for figure in figures], row(figures)),
-        lambda output, figures: output.json({figure.json_name: figure.value for figure in figures}),
+        lambda output, columns: output.table([column.heading for column in columns], row(columns)),
+        lambda output, columns: output.json({column.json_name: column.value for column in columns}),
         unsupported,
     )
 
@@ -136,42 +136,42 @@ def _view(call: Invocation) -> Callable[[Sequence[Figure]], None]:
 # Snapshots ------------------------------------------------------------------------------------
 @SNAPSHOT.command("status <filename>")
 def status(call: Invocation) -> None:
-    """Show hash, revision, count of keys and size of a snapshot (or a data directory's database)."""
+    """Show the hash, revision, key count and size of a snapshot (or a data directory's database)."""
     from miniraft.migrate.snapshot.contents import open_contents
-    from miniraft.migrate.snapshot.figures import snapshot_status
+    from miniraft.migrate.snapshot.status import snapshot_status
 
-    show = _view(call)
+    show = _row_printer(call)
     with open_contents(call.take_file()) as contents, Progress(call.console, "reading") as progress:
-        if contents.has_hash:  # etcdutl does not look at it, but who asks wants to know
+        if contents.has_hash:  # etcdutl skips this check, but users run `status` to verify a backup
             contents.verify_hash(progress)
         status = snapshot_status(contents, progress)
     size = status.total_size_bytes
-    figures = [
-        Figure("hash", "Hash", "hash", status.hash, f"{status.hash:x}"),
-        Figure("revision", "Revision", "revision", status.revision),
-        Figure("total keys", "Keys", "totalKey", status.total_keys),
-        Figure("total size", "Size", "totalSize", size, humanize_bytes(size)),
+    columns = [
+        Column("hash", "Hash", "hash", status.hash, f"{status.hash:x}"),
+        Column("revision", "Revision", "revision", status.revision),
+        Column("total keys", "Keys", "totalKey", status.total_keys),
+        Column("total size", "Size", "totalSize", size, humanize_bytes(size)),
     ]
-    if status.storage_version:  # etcdutl shows it from 3.6 on, and such files have it from then on
-        figures.append(Figure("version", "Version", "version", status.storage_version))
-    show(figures)
+    if status.storage_version:  # present in files of etcd 3.6 and later, whose etcdutl shows it too
+        columns.append(Column("version", "Version", "version", status.storage_version))
+    show(columns)
 
 
 @ROOT.command("hashkv <filename>", unsigned("rev", "the last revision to hash (0: the latest)"))
 def hashkv(call: Invocation) -> None:
     """Hash the keyspace in a snapshot (or a data directory's database), as `endpoint hashkv` does online."""
     from miniraft.migrate.snapshot.contents import open_contents
-    from miniraft.migrate.snapshot.figures import hash_kv
+    from miniraft.migrate.snapshot.status import hash_kv
 
-    show = _view(call)
+    show = _row_printer(call)
     with open_contents(call.take_file()) as contents:
         hashed = hash_kv(contents, call.flags["rev"])
-    figures = [
-        Figure("hash", "Hash", "hash", hashed.hash),
-        Figure("hash revision", "Hash revision", "hashRevision", hashed.revision),
-        Figure("compact revision", "Compact revision", "compactRevision", hashed.compact_revision),
+    columns = [
+        Column("hash", "Hash", "hash", hashed.hash),
+        Column("hash revision", "Hash revision", "hashRevision", hashed.revision),
+        Column("compact revision", "Compact revision", "compactRevision", hashed.compact_revision),
     ]
-    show(figures)
+    show(columns)
 
 
 @SNAPSHOT.command("export <data-dir> <filename>")
@@ -183,11 +183,11 @@ def export(call: Invocation) -> None:
     source, target = map(Path, call.take(2, "snapshot export requires exactly two arguments"))
     with open_contents(source) as contents, Progress(call.console, "exporting") as progress:
         size_bytes = write_snapshot(contents, target, progress)
-        late = _entries_not_applied(source, contents)
-    if late:
+        unapplied = _entries_not_applied(source, contents)
+    if unapplied:
         call.console.error_line(
-            f"The log of {source} has {late} entries more than its store. If they were acknowledged, they "
-            "are missing from the snapshot: start the member and stop it, then export again."
+            f"The log of {source} has {unapplied} more entries than its store. If they were acknowledged, "
+            "they are missing from the snapshot: start the member and stop it, then export again."
         )
     call.console.error_line(
         f"Wrote {target} ({size_bytes} bytes). Restore it with `etcdutl-py snapshot restore {target}`, or "
@@ -196,7 +196,7 @@ def export(call: Invocation) -> None:
 
 
 def _entries_not_applied(folder: Path, contents: Contents) -> int:
-    """Returns how many entries the log holds that the store does not have yet: after a crash."""
+    """Returns the number of log entries that are not in the store yet, as can happen after a crash."""
     from miniraft.member.position import APPLIED_INDEX_KEY
     from miniraft.migrate.snapshot.contents import value_of
     from miniraft.server.storage.disk import RealDisk
@@ -209,14 +209,14 @@ def _entries_not_applied(folder: Path, contents: Contents) -> int:
     try:
         entries = read_log(RealDisk(log)).recovered.entries
     except WalError:
-        return 0  # nothing that a member could start with
+        return 0  # a member could not start with this log either
     applied = int.from_bytes(value_of(contents, b"meta", APPLIED_INDEX_KEY) or b"", "big")
     return max(0, entries[-1].index - applied) if entries else 0
 
 
 @SNAPSHOT.command("restore <filename> --data-dir {output dir} [options]", *RESTORE_FLAGS)
 def restore(call: Invocation) -> None:
-    """Make the data directory of a member of a new cluster from a snapshot."""
+    """Restore a snapshot into the data directory of a member of a new cluster."""
     from miniraft.migrate.snapshot.restore import RestoreRequest, restore_snapshot
 
     snapshot, flags = call.take_file(), call.flags
@@ -253,17 +253,17 @@ def _report(request: RestoreRequest, restored: Restored) -> list[str]:
         f"Restored {request.snapshot} into {request.data_dir}: revision {restored.revision}, "
         f"member {format_id(first.member_id)} of cluster {format_id(first.cluster_id)}."
     ]
-    lines += [f"Left out bucket {name!r}, which no store has." for name in restored.ignored_buckets]
+    lines += [f"Skipped unknown bucket {name!r}." for name in restored.ignored_buckets]
     if restored.alarm_count:
-        lines.append("The snapshot carries alarms; once the cluster runs: etcdctl-py alarm disarm")
+        lines.append("The snapshot contains alarms. Once the cluster is running: etcdctl-py alarm disarm")
     if len(first.members) > 1:
         others = ", ".join(member.name for member in first.members if member.id != first.member_id)
         lines.append(f"Restore the same snapshot for {others} too, with the same --initial-cluster.")
     urls = request.initial_advertise_peer_urls
     if "https:" in urls:
-        # Which certificates the member has is not known here, and without them it would not start.
+        # A complete command would need the member's certificates, which are unknown here.
         start = f"--name={request.name} --data-dir={request.data_dir}"
-        return [*lines, f"Start the member with the flags that it had, certificates and all, and {start}"]
+        return [*lines, f"Start the member with its previous flags, including those for TLS, and {start}"]
     command = [
         "miniraft",
         f"--name={request.name}",
@@ -280,17 +280,15 @@ def _report(request: RestoreRequest, restored: Restored) -> list[str]:
 # Data directories -----------------------------------------------------------------------------
 @ROOT.command("defrag --data-dir {dir}", _DATA_DIR)
 def defrag(call: Invocation) -> None:
-    """Give back unused space in the store of a stopped member."""
+    """Release unused space in the store of a stopped member."""
     from miniraft.server.storage.data_dir import DataFolderError
 
-    call.check_given("data-dir")
+    call.require_flags("data-dir")
     root = Path(call.flags["data-dir"])
     try:
         before_bytes, after_bytes = _defragment(root)
     except (OSError, DataFolderError) as error:
-        reason = str(error)
-        if isinstance(error, FileNotFoundError):
-            reason = f"stat {error.filename}: no such file or directory"
+        reason = _describe_error(error) if isinstance(error, FileNotFoundError) else str(error)
         raise CommandError(f"Failed to defragment etcd data[{root}] ({reason})") from error
     call.console.error_line(
         f"Defragmented {root}: {humanize_bytes(before_bytes)}, now {humanize_bytes(after_bytes)}."
@@ -298,7 +296,7 @@ def defrag(call: Invocation) -> None:
 
 
 def _defragment(root: Path) -> tuple[int, int]:
-    """Puts a copy without unused pages in the store's place, in one step; returns both sizes."""
+    """Atomically replaces the store with a copy without free pages. Returns the old and new size."""
     from miniraft.migrate.snapshot.contents import is_own_data_folder
     from miniraft.server.storage.data_dir import DataFolder, DataFolderError
     from miniraft.server.storage.lmdb_store import LmdbStore
@@ -306,7 +304,7 @@ def _defragment(root: Path) -> tuple[int, int]:
     database = root / "member" / "snap" / "db"
     before_bytes = database.stat().st_size
     if not is_own_data_folder(root):
-        raise DataFolderError("its database is etcd's own: use etcdutl of etcd")
+        raise DataFolderError("the database was written by etcd: use etcd's etcdutl")
     folder = DataFolder(root)
     try:
         copy = folder.next_outgoing_file()
@@ -324,33 +322,31 @@ def _defragment(root: Path) -> tuple[int, int]:
 @ROOT.command(
     "migrate --data-dir {dir} --target-version {X.Y}",
     _DATA_DIR,
-    string("target-version", "required: such as 3.6"),
+    string("target-version", "required: for example 3.6"),
     switch("force", "accepted for compatibility, without effect"),
 )
 def migrate(call: Invocation) -> None:
-    """Say what to do to go to another version of etcd.
+    """Explain how to move to another version of etcd.
 
-    There is nothing to change in our own data directories.
+    miniraft's own data directories need no migration.
     """
     from miniraft.migrate.snapshot.contents import is_own_data_folder
 
-    call.check_given("data-dir", "target-version")
+    call.require_flags("data-dir", "target-version")
     target = call.flags["target-version"]
     match = re.fullmatch(r"(\d{1,4})\.(\d{1,4})", target)
     if match is None:
         raise bad_arguments(f'wrong target version format, expected "X.Y", got "{target}"')
-    if (int(match[1]), int(match[2])) < _LEAST_VERSION:
+    if (int(match[1]), int(match[2])) < _MIN_VERSION:
         raise bad_arguments(f'target version "{target}" not supported. Minimal "3.5"')
     root = Path(call.flags["data-dir"])
     (root / "member" / "snap" / "db").stat()
     if not is_own_data_folder(root):
         raise CommandError(
-            f"{root} is the data directory of an etcd: its form is changed by etcdutl of etcd",
-            notes=(
-                "To bring it over here: `etcdutl-py snapshot restore DIR/member/snap/db --skip-hash-check`.",
-            ),
+            f"{root} is an etcd data directory: migrate it with etcd's etcdutl",
+            notes=("For miniraft: `etcdutl-py snapshot restore DIR/member/snap/db --skip-hash-check`.",),
         )
     call.console.error_line(
-        f"Nothing to do: the store of {root} has one form, whatever version of etcd's interface it serves. "
-        f"For an etcd {target}: `etcdutl-py snapshot export {root} FILE`, then `etcdutl snapshot restore`."
+        f"Nothing to do: the store of {root} has the same format for every version of etcd's API. "
+        f"For etcd {target}: `etcdutl-py snapshot export {root} FILE`, then `etcdutl snapshot restore`."
     )

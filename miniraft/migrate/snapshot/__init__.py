@@ -1,1 +1,1 @@
-"""Snapshots in etcd's form: a bbolt file with a SHA-256 hash after it. Out of our store and into it."""
+"""Import and export of snapshots in etcd's format: a bbolt file followed by its SHA-256 hash."""

@@ -1,10 +1,9 @@
-"""Files that hold a keyspace, and what is in them: buckets of sorted pairs, whatever the kind of file.
+"""Reads a database file as buckets of sorted pairs, independently of its format.
 
-`open_contents` opens whatever a user names: a snapshot or etcd's database, which are bbolt files, or the
-store of a member of ours that nobody writes to, which is an LMDB file.
+`open_contents` opens a snapshot or etcd's database (bbolt), or the store of a stopped miniraft member (LMDB).
 
-A client of a running member waits for `export.py` to start. So what takes long to import, and is not needed
-for that, is imported where it is used.
+A client that requests a snapshot has to wait for `export.py` to start, so slow imports that the export does
+not need are inside functions.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ if TYPE_CHECKING:
 
     from miniraft.migrate.bolt.pages import Run
 
-# Told now and then how many bytes have been worked through, of how many (an estimate).
+# Called periodically with the bytes processed so far and the estimated total.
 Progress = Callable[[int, int], None]
 
 MAX_REVISION = (1 << 63) - 1
@@ -39,14 +38,14 @@ MAX_REVISION = (1 << 63) - 1
 BUCKETS = {name: bucket for bucket, name in BUCKET_NAMES.items()}
 _MAGIC_OFFSET = 16  # in both formats
 _LMDB_MAGIC = 0xBEEFC0DE.to_bytes(4, "little")
-_ENTRY_BYTES = 10  # what LMDB takes for a pair beside key and value
+_ENTRY_BYTES = 10  # LMDB's overhead per pair
 _HASH_BYTES = hashlib.sha256().digest_size
-_HASH_ALIGNMENT = 512  # a page size is a multiple of it, so what is beyond must be a hash
+_HASH_ALIGNMENT = 512  # page sizes are multiples of this, so a remainder must be the hash
 _STEP_BYTES = 1 << 20
 
 
 class SnapshotError(Exception):
-    """How work on a snapshot fails: what is wrong and, if there is a `remedy`, what to do."""
+    """A snapshot operation failed. `remedy`, if set, says how to fix the problem."""
 
     def __init__(self, message: str, remedy: str = "") -> None:
         super().__init__(message)
@@ -58,31 +57,31 @@ class Contents(Protocol):
     """A file with a keyspace, open for reading. Errors are SnapshotError, BoltError, OSError."""
 
     path: Path
-    has_hash: bool  # whether one stands after the database, to judge by the length of the file
+    has_hash: bool  # whether a hash follows the database, judging by the length of the file
 
     def size_bytes(self) -> int:
-        """Returns the size of the database, without a hash that may stand after it."""
+        """Returns the size of the database, excluding a trailing hash."""
 
     def page_count(self) -> int:
-        """Returns how many pages are enough for a bbolt file with the same pairs."""
+        """Returns an upper bound for the pages of a bbolt file with the same pairs."""
 
     def runs(self, bucket: bytes) -> Iterator[Run]:
-        """Yields a bucket's pairs in key order; nothing for a bucket that is not there."""
+        """Yields a bucket's pairs in key order, or nothing if the bucket does not exist."""
 
     def walk(self) -> Iterator[tuple[bytes, Iterator[Run]]]:
         """Yields all buckets in the order of their names.
 
-        Each one's runs are to be read to their end before the next bucket is asked for. When
-        all has been read, the structure of the whole file has been checked.
+        A bucket's runs must be consumed before the next bucket. A complete walk checks the structure of the
+        whole file.
         """
 
     def walk_packed(self) -> Iterator[tuple[bytes, Iterator[Packed]]]:
-        """Does the same for who writes a bbolt file."""
+        """Like `walk`, but yields the pairs in the form that the bbolt writer takes."""
 
     def verify_hash(self, progress: Progress) -> None:
-        """Compares the file with the hash after it.
+        """Verifies the file against its trailing hash.
 
-        Raises SnapshotError when it does not match, or there is none.
+        Raises SnapshotError if the hash is missing or does not match.
         """
 
     def close(self) -> None:
@@ -90,32 +89,34 @@ class Contents(Protocol):
 
 
 def no_progress(_done: int, _total: int) -> None:
-    """Tells nobody."""
+    """A progress callback that does nothing."""
 
 
 def value_of(contents: Contents, bucket: bytes, key: bytes) -> bytes | None:
-    """Returns one value, or None; reads the bucket up to there."""
+    """Returns the value of a key, or None. Scans the bucket up to that key."""
     for keys, values in contents.runs(bucket):
         if key in keys:
             return values[keys.index(key)]
     return None
 
 
-def check_revisions(path: Path, places: list[bytes]) -> None:
-    """Checks that ascending keys of the bucket `key` are revisions. Raises SnapshotError."""
+def check_revisions(path: Path, stored_keys: list[bytes]) -> None:
+    """Checks that these sorted keys of the bucket `key` are valid revisions. Raises SnapshotError."""
     from miniraft.storage.keyspace.encoding import main_of, revision_key, tombstone_key
 
     lengths = (len(revision_key(0)), len(tombstone_key(0, 0)))
-    for place in places:
-        if len(place) not in lengths:
-            raise SnapshotError(f"{path}: {place[:32]!r} in bucket key is no revision")
-    if places and main_of(places[-1]) > MAX_REVISION:
-        raise SnapshotError(f"{path}: revision {main_of(places[-1])} in bucket key is over {MAX_REVISION}")
+    for stored_key in stored_keys:
+        if len(stored_key) not in lengths:
+            raise SnapshotError(f"{path}: {stored_key[:32]!r} in bucket key is not a revision")
+    if stored_keys and main_of(stored_keys[-1]) > MAX_REVISION:
+        raise SnapshotError(
+            f"{path}: revision {main_of(stored_keys[-1])} in bucket key exceeds {MAX_REVISION}"
+        )
 
 
 # Opening --------------------------------------------------------------------------------------
 def is_own_data_folder(folder: Path) -> bool:
-    """Whether a member of ours has its data in this folder."""
+    """Whether the folder is a miniraft data directory."""
     from miniraft.server.storage.data_dir import FORMAT
 
     try:
@@ -126,9 +127,9 @@ def is_own_data_folder(folder: Path) -> bool:
 
 @contextmanager
 def open_contents(path: Path) -> Iterator[Contents]:
-    """Opens a file, or the database in a data folder, for reading.
+    """Opens a file, or the database in a data directory, for reading.
 
-    A member's own file is locked meanwhile. Raises SnapshotError, BoltError, OSError.
+    A miniraft data directory is locked while it is open. Raises SnapshotError, BoltError, OSError.
     """
     file = path / "member" / "snap" / "db" if path.is_dir() else path
     with file.open("rb") as opened:
@@ -140,10 +141,10 @@ def open_contents(path: Path) -> Iterator[Contents]:
     folder = file.absolute().parent.parent.parent
     lock = _lock(folder) if file.name == "db" and is_own_data_folder(folder) else None
     try:
-        problems = verify_store(file)  # LMDB trusts its file: a damaged one could end the process
+        problems = verify_store(file)  # LMDB trusts its file: a damaged one could crash the process
         if problems:
             raise SnapshotError(
-                f"{file}: {problems[0]}", "The store is damaged: take another member's, or a snapshot"
+                f"{file}: {problems[0]}", "The store is damaged: use another member's, or a snapshot"
             )
         with closing(StoreContents(file)) as store:
             yield store
@@ -165,14 +166,14 @@ def _lock(folder: Path) -> FolderLock:
 
 # bbolt files ----------------------------------------------------------------------------------
 class BoltContents(Database, Contents):
-    """Of a bbolt file, with or without a hash after it: etcd's and, once exported, ours."""
+    """A bbolt file with or without a trailing hash, written by etcd or exported by miniraft."""
 
     def __init__(self, path: Path) -> None:
         """Raises BoltError, OSError."""
         self.path = path
         with path.open("rb") as file:
             is_empty = not file.read(1)
-            # Read where it is mapped, as etcd does: a call for each of many small pages takes longer.
+            # Mapped, as in etcd: a system call for each small page would be slower.
             self._data = b"" if is_empty else mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
         self.has_hash = len(self._data) % _HASH_ALIGNMENT == _HASH_BYTES
         super().__init__(self._data, str(path))
@@ -188,8 +189,8 @@ class BoltContents(Database, Contents):
         if not self.has_hash:
             raise SnapshotError(
                 "snapshot missing hash but --skip-hash-check=false",
-                "If it was copied out of a data directory it has no hash: add --skip-hash-check. Else it is "
-                "not whole: save it again with `etcdctl-py snapshot save FILE`",
+                "A file copied from a data directory has no hash: add --skip-hash-check. Otherwise it is "
+                "incomplete: save it again with `etcdctl-py snapshot save FILE`",
             )
         end = len(self._data) - _HASH_BYTES
         expected = self._data[end:]
@@ -200,7 +201,7 @@ class BoltContents(Database, Contents):
         if digest.digest() != expected:
             raise SnapshotError(
                 f"expected sha256 {_as_list(expected)}, got {_as_list(digest.digest())}",
-                "The file was damaged or cut off on its way: take the original, or save another one",
+                "The file is damaged or truncated: use the original, or save a new snapshot",
             )
 
     def close(self) -> None:
@@ -214,15 +215,15 @@ def _as_list(digest: bytes) -> str:
 
 # LMDB files -----------------------------------------------------------------------------------
 class StoreContents(Contents):
-    """Of a store of ours: a copy of one, or that of a stopped member.
+    """A miniraft store: a copy, or the file of a stopped member.
 
-    Nothing may write to it meanwhile: there is no lock.
+    This class takes no lock, so the file must not change while it is open.
     """
 
     has_hash = False
 
     def __init__(self, path: Path) -> None:
-        """Raises SnapshotError when it is no store of ours, or was cut off; OSError."""
+        """Raises SnapshotError if the file is truncated or not a miniraft store; OSError."""
         self.path = path
         file_bytes = path.stat().st_size
         try:
@@ -242,11 +243,11 @@ class StoreContents(Contents):
             raise
 
     def size_bytes(self) -> int:
-        """A store of ours has another size than the bbolt file made of it."""
+        """Returns the size of the LMDB database, which differs from that of its export."""
         return self._size_bytes
 
     def page_count(self) -> int:
-        """The pages of the store are known, not how full they are."""
+        """Assumes that all pages are full, since LMDB reports only their number."""
         total = 0
         for database in self._databases.values():
             stat = self._transaction.stat(database)
@@ -259,17 +260,17 @@ class StoreContents(Contents):
             yield keys, [value[:-CHECKSUM_BYTES] for value in stored]
 
     def walk(self) -> Iterator[tuple[bytes, Iterator[Run]]]:
-        """Every value has its checksum."""
+        """Verifies the checksum of every value."""
         for bucket in self._databases:
             yield bucket, self.runs(bucket)
 
     def walk_packed(self) -> Iterator[tuple[bytes, Iterator[Packed]]]:
-        """The checksums stay where they are: cutting them out takes longer."""
+        """Leaves the checksums in as unused bytes, which is faster than removing them."""
         for bucket in self._databases:
             yield bucket, starmap(_as_stored, self._checked(bucket))
 
     def verify_hash(self, progress: Progress) -> None:  # noqa: ARG002 (there is nothing to read)
-        """A store never has one."""
+        """Always raises SnapshotError, because a store has no hash."""
         raise SnapshotError(
             "snapshot missing hash but --skip-hash-check=false",
             "This is a copy of a member's store, which has no hash: add --skip-hash-check",
@@ -302,8 +303,8 @@ def _as_stored(keys: list[bytes], stored: list[bytes], joined: bytes) -> Packed:
 
 def _check_length(path: Path, file_bytes: int, needed_bytes: int) -> None:
     if file_bytes < needed_bytes:  # reading past the end would kill the process
-        raise _not_a_store(path, f"it was cut off: {file_bytes} bytes of {needed_bytes} are there")
+        raise _not_a_store(path, f"truncated: the file has {file_bytes} of {needed_bytes} bytes")
 
 
 def _not_a_store(path: Path, reason: str) -> SnapshotError:
-    return SnapshotError(f"{path}: {reason}", "It is no file of a member's store, or it is damaged")
+    return SnapshotError(f"{path}: {reason}", "The file is damaged or not a member's store")

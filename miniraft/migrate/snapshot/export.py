@@ -1,14 +1,12 @@
-"""Writes a store as an etcd snapshot: a bbolt file, then the SHA-256 hash of it.
+"""Writes a store as an etcd snapshot: a bbolt file, followed by its SHA-256 hash.
 
     python -m miniraft.migrate.snapshot.export STORE NEW_FILE
 
-is how a running member has it done, see server/snapshot_stream.py. The program writes a line now and then:
-how many bytes of the file there are, and will be. First it says -1, and waits for a line to begin.
+is the subprocess that a running member uses (server/snapshot_stream.py). It prints `-1 0` when it is ready
+and waits for a line on stdin. It then periodically prints the bytes written and the total.
 
-The buckets go over as they are: the store keeps them under etcd's names and in etcd's forms
-(`storage/store.py`). A storage version is not written, for there is none in the store: to etcd
-3.5, which has none either, this is its own form, and etcd from 3.6 on takes it for one of 3.5's
-and brings it up to date when it starts.
+Buckets are copied unchanged, because the store uses etcd's names and encodings (`storage/store.py`). No
+storage version is written. That is the native format of etcd 3.5; etcd 3.6 and later upgrade it at startup.
 """
 
 from __future__ import annotations
@@ -37,11 +35,11 @@ _FILE_MODE = 0o600  # a snapshot holds every secret of the store
 def write_snapshot(
     contents: Contents, target: Path, progress: Progress = no_progress, *, for_sending: bool = False
 ) -> int:
-    """Writes the snapshot to a new file, from its first byte to its last; returns its size in bytes.
+    """Writes the snapshot sequentially to a new file and returns its size in bytes.
 
-    `progress` is told how much of the file is there. `for_sending`: it is removed afterwards, so it is not
-    synced, and it has no hash, for whoever sends it can make that on the way.
-    Leaves no file behind when it fails. Raises FileExistsError, OSError, SnapshotError, BoltError.
+    `progress` receives the number of bytes flushed. With `for_sending`, the file is temporary: it is not
+    synced and has no hash, which the sender computes while streaming. On failure the file is removed. Raises
+    FileExistsError, OSError, SnapshotError, BoltError.
     """
     page_count = contents.page_count()
     digest = hashlib.sha256()
@@ -50,18 +48,18 @@ def write_snapshot(
     try:
         with os.fdopen(descriptor, "wb") as file:
             progress(0, size_bytes)
-            done_bytes = told_bytes = 0
+            done_bytes = reported_bytes = 0
 
             def write(data: bytes) -> None:
-                nonlocal done_bytes, told_bytes
+                nonlocal done_bytes, reported_bytes
                 if not for_sending:
                     digest.update(data)
                 file.write(data)
                 done_bytes += len(data)
-                if done_bytes - told_bytes >= _STEP_BYTES:
+                if done_bytes - reported_bytes >= _STEP_BYTES:
                     file.flush()
                     progress(done_bytes, size_bytes)
-                    told_bytes = done_bytes
+                    reported_bytes = done_bytes
 
             write_database(write, contents.walk_packed(), page_count)
             if not for_sending:
@@ -77,22 +75,22 @@ def write_snapshot(
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Runs the module as a program; what goes wrong is one line on stderr."""
+    """Runs the module as a program. An error is printed as one line on stderr."""
     source, target = map(Path, arguments)
-    gc.disable()  # nothing here refers to itself
-    _tell(-1, 0)  # it has loaded what it needs
+    gc.disable()  # the export creates no reference cycles
+    _print_progress(-1, 0)  # ready: all imports are done
     if not sys.stdin.readline():
-        return 1  # nobody is there any more
+        return 1  # the member has closed the pipe
     try:
         with closing(StoreContents(source)) as contents:
-            write_snapshot(contents, target, _tell, for_sending=True)
+            write_snapshot(contents, target, _print_progress, for_sending=True)
     except (OSError, SnapshotError, BoltError, ValueError) as error:
         sys.stderr.write(f"{error}\n")
         return 1
     return 0
 
 
-def _tell(done_bytes: int, total_bytes: int) -> None:
+def _print_progress(done_bytes: int, total_bytes: int) -> None:
     sys.stdout.write(f"{done_bytes} {total_bytes}\n")
     sys.stdout.flush()
 

@@ -1,15 +1,14 @@
-"""`snapshot restore`: from a snapshot to the data directory of one member of a new cluster.
+"""`snapshot restore`: creates the data directory of one member of a new cluster from a snapshot.
 
-Every member of it is restored from the same snapshot with the same --initial-cluster and
-token, as with etcdutl; each then works out the same cluster and member ids.
+As with etcdutl, all members are restored from the same snapshot with the same --initial-cluster and token, so
+they compute the same cluster and member ids.
 
-Where the log begins. etcdutl lets a restored log begin with the new membership at entry 1. Here
-it begins after the entry that the snapshot's data stand for, in term 1. So a member of the same
-cluster that was started empty by mistake, or restored from an older snapshot, does not count as
-equal: it cannot be elected by those with the newer data, and gets theirs.
+etcdutl starts the restored log at index 1, with the new membership. Here the log starts after the snapshot's
+applied index, in term 1. A member that was started empty by mistake, or restored from an older snapshot,
+therefore has a shorter log: the members with newer data do not vote for it, and it receives their data.
 
-Nothing half-made: all is built in a folder `restoring.tmp` within the data directory, which is
-renamed as the last step. What a restore that was killed left there, the next one clears away.
+A restore is atomic. It works in `restoring.tmp` inside the data directory and renames the result as its last
+step. If it is killed, the next restore removes the leftovers.
 """
 
 from __future__ import annotations
@@ -57,8 +56,8 @@ if TYPE_CHECKING:
     from miniraft.storage.store import Store
 
 _STAGING_NAME = "restoring.tmp"
-# What a cluster has agreed on about itself, the next one agrees on anew.
-_LEFT_OUT = {Bucket.MEMBERS, Bucket.MEMBERS_REMOVED, Bucket.CLUSTER}
+# The new cluster has its own membership and cluster version.
+_SKIPPED_BUCKETS = {Bucket.MEMBERS, Bucket.MEMBERS_REMOVED, Bucket.CLUSTER}
 _KEPT_META = {SCHEDULED_COMPACTION_KEY, FINISHED_COMPACTION_KEY}
 _INDEX_BYTES = 8
 _MAX_INDEX = (1 << 62) - 1
@@ -66,7 +65,7 @@ _MAX_INDEX = (1 << 62) - 1
 
 @dataclass(frozen=True, slots=True)
 class RestoreRequest:
-    """What is restored, and as whose data. The fields are etcdutl's flags."""
+    """The snapshot to restore and the member to create. The fields are etcdutl's flags."""
 
     snapshot: Path
     data_dir: Path
@@ -76,11 +75,11 @@ class RestoreRequest:
     initial_cluster_token: str = "etcd-cluster"  # noqa: S105 (not a secret)
     initial_advertise_peer_urls: str = "http://localhost:2380"
     skip_hash_check: bool = False
-    bump_revision: int = 0  # what there is up to there counts as compacted
+    bump_revision: int = 0  # added to the revision; all earlier revisions are marked as compacted
 
 
 class Restored(NamedTuple):
-    """What has been made."""
+    """The result of a restore."""
 
     first: FirstState
     revision: int  # with the bump
@@ -91,7 +90,7 @@ class Restored(NamedTuple):
 def restore_snapshot(
     request: RestoreRequest, verifying: Progress = no_progress, importing: Progress = no_progress
 ) -> Restored:
-    """Makes the data directory, durably; or changes nothing. Blocks.
+    """Creates and syncs the data directory, or changes nothing on failure. Blocks.
 
     Raises SnapshotError, ConfigError, DataFolderError, WalError, BoltError, OSError.
     """
@@ -106,7 +105,7 @@ def restore_snapshot(
 
 
 def _first_state(request: RestoreRequest) -> FirstState:
-    """Returns who the members are, as at the start of a new cluster."""
+    """Returns the ids and the membership of the new cluster."""
     try:
         own_urls = urls(request.initial_advertise_peer_urls)
     except ValueError as error:
@@ -124,7 +123,7 @@ def _first_state(request: RestoreRequest) -> FirstState:
 def _build(
     request: RestoreRequest, contents: Contents, first: FirstState, target: _Target, progress: Progress
 ) -> Restored:
-    store = LmdbStore(target.folder.store_file, unsafe_no_fsync=True)  # synced as a whole, below
+    store = LmdbStore(target.folder.store_file, unsafe_no_fsync=True)  # synced once, below
     try:
         imported = _Import(contents, progress)
         store.load(imported.runs())
@@ -145,27 +144,28 @@ def _build(
 
 
 class _Import:
-    """What goes from a snapshot into the store: everything but who the members were."""
+    """Selects the pairs to import: everything except the old cluster's membership."""
 
     def __init__(self, contents: Contents, progress: Progress) -> None:
-        self.revision = 0  # the last one, once all has been read; so with the others
-        self.applied_index = 0  # the log entry that the snapshot stands for; 0 if it does not say
+        # These four are final once `runs` has been consumed.
+        self.revision = 0
+        self.applied_index = 0  # 0 if the snapshot does not record it
         self.alarm_count = 0
         self.ignored_buckets: list[str] = []
         self._contents = contents
         self._progress = progress
 
     def runs(self) -> Iterator[tuple[Bucket, Run]]:
-        """Yields the pairs for the store. Raises SnapshotError for what no store can hold, BoltError."""
+        """Yields the pairs to import. Raises SnapshotError if one cannot be stored; BoltError."""
         total_bytes, done_bytes = self._contents.size_bytes(), 0
         for name, runs in self._contents.walk():
             bucket = BUCKETS.get(name)
             if bucket is None:
                 self.ignored_buckets.append(name.decode(errors="replace"))
-            for keys, values in runs:  # also of those left out: the walk checks the file
+            for keys, values in runs:  # skipped buckets too, so that the walk checks the whole file
                 if bucket is Bucket.META:
                     yield bucket, self._meta(dict(zip(keys, values, strict=True)))
-                elif bucket is not None and bucket not in _LEFT_OUT:
+                elif bucket is not None and bucket not in _SKIPPED_BUCKETS:
                     self._check(bucket, keys)
                     yield bucket, (keys, values)
                 done_bytes += sum(map(len, values))
@@ -183,36 +183,38 @@ class _Import:
         if longest > MAX_KEY_BYTES:
             raise SnapshotError(
                 f"{path}: bucket {BUCKET_NAMES[bucket].decode()} has a key of {longest} bytes",
-                f"A store takes {MAX_KEY_BYTES}: rename that user or role in the cluster it comes from, "
+                f"The limit is {MAX_KEY_BYTES} bytes: rename that user or role in the original cluster, "
                 "and save another snapshot",
             )
 
     def _meta(self, meta: dict[bytes, bytes]) -> Run:
-        """Returns what is kept of the table `meta`, and notes the rest."""
+        """Returns the pairs to keep from the bucket `meta`, and records the applied index."""
         path = self._contents.path
         kept = sorted(_KEPT_META & meta.keys())
         for key in kept:
             if len(meta[key]) != len(revision_key(0)):
-                raise SnapshotError(f"{path}: meta/{key.decode()} is no revision: {meta[key][:32]!r}")
+                raise SnapshotError(f"{path}: meta/{key.decode()} is not a revision: {meta[key][:32]!r}")
         if index := meta.get(APPLIED_INDEX_KEY):
             self.applied_index = int.from_bytes(index, "big")
             if len(index) != _INDEX_BYTES or self.applied_index > _MAX_INDEX:
-                raise SnapshotError(f"{path}: meta/{APPLIED_INDEX_KEY.decode()} is no index: {index[:32]!r}")
+                raise SnapshotError(
+                    f"{path}: meta/{APPLIED_INDEX_KEY.decode()} is not an index: {index[:32]!r}"
+                )
         return kept, [meta[key] for key in kept]
 
 
 def _bump_revision(store: Store, revision: int, amount: int) -> int:
-    """Moves the revision on and marks everything up to there as compacted; returns it.
+    """Advances the revision, marks all earlier ones as compacted, and returns the new revision.
 
-    For clients that have seen later revisions than the snapshot's (Kubernetes' caches): they
-    find theirs compacted, and list anew, rather than wait for it to be passed again.
-    The same as etcdutl writes: an empty pair at the new revision.
+    Clients that have seen revisions newer than the snapshot, such as Kubernetes' caches, then get a
+    compaction error and list again, instead of waiting for their revision to be reached a second time. Like
+    etcdutl, this writes an empty pair at the new revision.
     """
     bumped = revision + amount
     if bumped > MAX_REVISION:
         raise SnapshotError(
             f"revision {revision} cannot be bumped by {amount}: it would exceed {MAX_REVISION}",
-            "Take a smaller --bump-revision; 1000000000 is plenty",
+            "Use a smaller --bump-revision; 1000000000 is plenty",
         )
     store.put(Bucket.KEY, revision_key(bumped), b"")
     store.put(Bucket.META, SCHEDULED_COMPACTION_KEY, revision_key(bumped))
@@ -220,7 +222,7 @@ def _bump_revision(store: Store, revision: int, amount: int) -> int:
 
 
 class _Target:
-    """The data directory in the making. Leaving it without `put_in_place` removes everything."""
+    """The data directory being restored. Exiting without `put_in_place` removes everything."""
 
     def __init__(self, request: RestoreRequest) -> None:
         self._root = request.data_dir
@@ -242,7 +244,7 @@ class _Target:
         return self
 
     def put_in_place(self) -> None:
-        """Gives the data its name, durably."""
+        """Renames the restored data to its final path and syncs the rename."""
         self.folder.release()
         sync_folder(self.folder.snapshots)
         (self._staging / "member").rename(self._root / "member")
@@ -279,5 +281,5 @@ def _check_empty(root: Path, wal: Path | None) -> None:
 def _not_empty(flag: str, folder: Path) -> SnapshotError:
     return SnapshotError(
         f'{flag} "{folder}" not empty or could not be read',
-        f"A restore never writes over data: name another --{flag}, or move that folder away",
+        f"A restore never overwrites data: choose another --{flag}, or move that folder away",
     )

@@ -10,7 +10,7 @@ RUN_PAIRS = 7
 
 
 def runs_of(pairs):
-    """The pairs as the writer takes them."""
+    """Packs the pairs into runs for the writer."""
     keys, values = [key for key, _ in pairs], [value for _, value in pairs]
     return [
         packed((keys[n : n + RUN_PAIRS], values[n : n + RUN_PAIRS])) for n in range(0, len(pairs), RUN_PAIRS)
@@ -18,7 +18,7 @@ def runs_of(pairs):
 
 
 def bolt_file(buckets, leaf_bytes=4000):
-    """The bytes of the file that holds these buckets: {name: pairs}. Few make a tree if leaves are small."""
+    """Returns a bbolt file with the buckets {name: pairs}. Small leaves give a tree even with few pairs."""
     sink = io.BytesIO()
     pairs = [pair for bucket in buckets.values() for pair in bucket]
     content_bytes = sum(len(key) + len(value) + LEAF_ELEMENT.size for key, value in pairs)

@@ -1,4 +1,4 @@
-"""What the writer wrote, the reader reads; and the file's form is bbolt's."""
+"""The reader returns what the writer wrote, and the file has bbolt's format."""
 
 import io
 import struct
@@ -55,8 +55,8 @@ def test_an_empty_file_has_no_buckets():
     assert read(written({})) == {}
 
 
-def test_small_buckets_may_stand_inside_the_root_bucket():
-    """As etcd has them."""
+def test_inline_buckets_are_read():
+    """etcd stores small buckets inside the root bucket."""
     data = written({b"a": {}})
     inner = HEADER.pack(0, LEAF, 1, 0) + LEAF_ELEMENT.pack(0, 16, 1, 1) + b"kv"
     bucket = BUCKET_HEADER.pack(0, 0) + inner
@@ -65,13 +65,13 @@ def test_small_buckets_may_stand_inside_the_root_bucket():
     assert read(data[:-PAGE_BYTES] + root.ljust(PAGE_BYTES, b"\0")) == {b"a": {b"k": b"v"}}
 
 
-def test_more_buckets_than_the_root_page_can_name():
-    with pytest.raises(ValueError, match="200 buckets are more than one page can name"):
+def test_too_many_buckets_for_the_root_page():
+    with pytest.raises(ValueError, match="200 buckets do not fit in the root page"):
         written({b"bucket%03d" % number: {} for number in range(200)})
 
 
 @pytest.mark.parametrize(("key_bytes", "value_bytes"), [(500, 0), (17, 16), (17, 1100), (17, 300_000)])
-def test_the_pages_planned_are_enough_and_hardly_more(key_bytes, value_bytes):
+def test_the_page_estimate_is_a_tight_upper_bound(key_bytes, value_bytes):
     pairs = [
         (b"%0*d" % (key_bytes, n), bytes(value_bytes)) for n in range(5_000_000 // (key_bytes + value_bytes))
     ]
@@ -81,17 +81,17 @@ def test_the_pages_planned_are_enough_and_hardly_more(key_bytes, value_bytes):
     assert read(data) == {b"a": dict(pairs[: len(pairs) // 3]), b"b": dict(pairs), b"c": {}}
 
 
-def test_a_bucket_that_comes_twice():
+def test_a_duplicate_bucket_is_rejected():
     with pytest.raises(ValueError, match="ascending order"):
         write_database(io.BytesIO().write, [(b"key", []), (b"key", [])], 10)
 
 
-def test_more_than_was_planned_for():
+def test_exceeding_the_page_count_is_an_error():
     with pytest.raises(ValueError, match="need more than the 10 pages that were planned"):
         write_database(io.BytesIO().write, [(b"key", [packed(([b"k"], [bytes(50_000)]))])], 10)
 
 
-def test_meta_pages_carry_bbolts_numbers():
+def test_meta_pages_have_bbolts_magic_version_and_checksum():
     data = written({b"key": {b"k": b"v"}})
     for page in (0, 1):
         body = data[page * PAGE_BYTES + 16 :][:64]
@@ -106,7 +106,7 @@ def test_checksum_is_fnv_1a():
 
 
 @pytest.mark.parametrize(
-    ("pairs", "complaint"),
+    ("pairs", "message"),
     [
         ([(b"b", b""), (b"a", b"")], "ascending order"),
         ([(b"a", b""), (b"a", b"")], "ascending order"),
@@ -115,13 +115,13 @@ def test_checksum_is_fnv_1a():
         ([(b"%04d" % n, bytes(100)) for n in range(100)] + [(b"0000", b"")], "ascending order"),
     ],
 )
-def test_writer_refuses_what_the_format_cannot_hold(pairs, complaint):
-    with pytest.raises(ValueError, match=complaint):
+def test_writer_refuses_what_the_format_cannot_hold(pairs, message):
+    with pytest.raises(ValueError, match=message):
         bolt_file({b"key": pairs})
 
 
 @pytest.mark.parametrize("page_bytes", [512, 16384, 65536])
-def test_files_of_other_machines_have_other_page_sizes(monkeypatch, page_bytes):
+def test_other_page_sizes_are_read(monkeypatch, page_bytes):
     for module in ("writer", "pages"):
         monkeypatch.setattr(f"miniraft.migrate.bolt.{module}.PAGE_BYTES", page_bytes)
     pairs = {b"%05d" % number: bytes(30) for number in range(4000)}
@@ -132,15 +132,15 @@ def test_files_of_other_machines_have_other_page_sizes(monkeypatch, page_bytes):
 
 
 def test_writer_holds_little_in_memory():
-    """While it reads pair number n, all but the last pages have been handed to the sink."""
+    """The output never lags far behind the input."""
     sink = io.BytesIO()
-    behind = []
+    buffered_bytes = []
 
     def runs():
         for number in range(40000):
             if number % 5000 == 4999:
-                behind.append(number * 130 - sink.getbuffer().nbytes)
+                buffered_bytes.append(number * 130 - sink.getbuffer().nbytes)
             yield packed(([b"%08d" % number], [bytes(100)]))
 
     write_database(sink.write, [(b"key", runs())], 2000)
-    assert max(behind) < 2 << 20
+    assert max(buffered_bytes) < 2 << 20

@@ -1,4 +1,4 @@
-"""A snapshot of a real etcd with something of everything in it, and what that etcd said of itself."""
+"""A snapshot of a real etcd that contains every kind of data, and that etcd's responses for comparison."""
 
 import contextlib
 import subprocess
@@ -18,7 +18,7 @@ LARGE = bytes(range(256)) * 400  # 100 kB: pages with overflow
 
 
 class Client:
-    """Plain calls of the v3 API."""
+    """A minimal client for the v3 API."""
 
     def __init__(self, channel):
         self.channel = channel
@@ -67,7 +67,7 @@ def client_of(address):
 
 @dataclass
 class Recorded:
-    """A snapshot file, and what its server answered when it was made."""
+    """A snapshot file, and the server's responses at the time it was taken."""
 
     path: Path
     revision: int
@@ -78,7 +78,7 @@ class Recorded:
 
 
 def fill(client):
-    """Puts, deletes, leases, users and roles, a compaction, and something after it."""
+    """Writes keys, a lease, a user and a role, compacts, and writes more. Returns a revision in between."""
     grant = client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=3600, ID=77), pb.LeaseGrantResponse)
     for number in range(300):
         client.put(b"key%03d" % (number % 120), b"value %d" % number, grant.ID if number % 9 == 0 else 0)
@@ -118,26 +118,26 @@ def recorded(tmp_path_factory):
 
 
 def save(address, path):
-    """`etcdctl snapshot save`, the real one."""
+    """Runs the real `etcdctl snapshot save`."""
     command = [str(real_binary("etcdctl")), "--endpoints", address, "snapshot", "save", str(path)]
     subprocess.run(command, check=True, capture_output=True, timeout=PATIENCE_SECONDS)
 
 
-def etcdutl(*words):
+def etcdutl(*arguments):
     """Runs the real etcdutl."""
-    command = [str(real_binary("etcdutl")), *map(str, words)]
+    command = [str(real_binary("etcdutl")), *map(str, arguments)]
     return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
 
 
-def etcdutl_py(*words):
-    """Runs ours, as a program."""
-    command = [sys.executable, "-m", "miniraft.migrate.etcdutl", *map(str, words)]
+def etcdutl_py(*arguments):
+    """Runs etcdutl-py in a subprocess."""
+    command = [sys.executable, "-m", "miniraft.migrate.etcdutl", *map(str, arguments)]
     return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
 
 
 @contextlib.contextmanager
 def serving_miniraft(folder, *flags):
-    """Runs our server on `folder/data`; yields a client of it."""
+    """Runs miniraft on `folder/data` and yields a client."""
     server = running_server(folder, *flags, program=MINIRAFT, name="default")
     with server as address, client_of(address) as client:
         yield client

@@ -1,4 +1,4 @@
-"""A store of ours with something in it, made without a server."""
+"""Builds a populated miniraft store without a server."""
 
 from miniraft.member.bootstrap import new_cluster, seed_store
 from miniraft.member.position import store_position
@@ -14,7 +14,7 @@ APPLIED_INDEX = 4321
 
 
 def filled_store(path, keys=200, value=b"value", applied_index=APPLIED_INDEX):
-    """A store as a member leaves it; it is open."""
+    """Returns an open store with the data that a member would have written."""
     path.parent.mkdir(parents=True, exist_ok=True)
     store = LmdbStore(path, unsafe_no_fsync=True)
     seed_store(store, new_cluster({"old": ("http://old:2380",)}, "old", "token"))
@@ -34,8 +34,8 @@ def filled_store(path, keys=200, value=b"value", applied_index=APPLIED_INDEX):
     return store
 
 
-def snapshot_of_own(folder, **changes):
-    """A snapshot file of such a store."""
+def exported_snapshot(folder, **changes):
+    """Exports a `filled_store` and returns the path of the snapshot."""
     filled_store(folder / "source.db", **changes).close()
     contents = StoreContents(folder / "source.db")
     write_snapshot(contents, folder / "snapshot.db")

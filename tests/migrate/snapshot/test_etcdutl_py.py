@@ -1,4 +1,4 @@
-"""The program's own manners; what it shares with etcdutl is in test_snapshots_and_real_etcd.py."""
+"""Behaviour specific to etcdutl-py. test_snapshots_and_real_etcd.py compares it with etcdutl."""
 
 import io
 import json
@@ -17,24 +17,24 @@ from miniraft.storage.keyspace.encoding import revision_key, tombstone_key
 from miniraft.storage.log.write_ahead_log import open_log
 from miniraft.storage.store import Bucket
 from tests.migrate.bolt.bolt_file import bolt_file
-from tests.migrate.snapshot.own_store import snapshot_of_own
+from tests.migrate.snapshot.own_store import exported_snapshot
 
 
 @pytest.fixture
 def data_dir(tmp_path):
-    snapshot = snapshot_of_own(tmp_path)
+    snapshot = exported_snapshot(tmp_path)
     restore_snapshot(RestoreRequest(snapshot=snapshot, data_dir=tmp_path / "data"))
     return tmp_path / "data"
 
 
-def run(*words):
+def run(*arguments):
     out, err = io.BytesIO(), io.BytesIO()
-    code = commands.run([str(word) for word in words], Console(io.BytesIO(), out, err, {}))
+    code = commands.run([str(word) for word in arguments], Console(io.BytesIO(), out, err, {}))
     return code, out.getvalue().decode(), err.getvalue().decode()
 
 
 def test_restore_says_how_to_start_the_member(tmp_path):
-    snapshot = snapshot_of_own(tmp_path)
+    snapshot = exported_snapshot(tmp_path)
     cluster = "a=http://10.0.0.1:2380,b=http://10.0.0.2:2380"
     flags = ("--name=a", f"--initial-cluster={cluster}", "--initial-advertise-peer-urls=http://10.0.0.1:2380")
     code, out, err = run("snapshot", "restore", snapshot, *flags, "--data-dir", tmp_path / "my data")
@@ -48,14 +48,14 @@ def test_restore_says_how_to_start_the_member(tmp_path):
 
 
 def test_default_data_dir_is_named_after_the_member(tmp_path, monkeypatch):
-    snapshot = snapshot_of_own(tmp_path)
+    snapshot = exported_snapshot(tmp_path)
     monkeypatch.chdir(tmp_path)
     assert run("snapshot", "restore", snapshot)[0] == 0
     assert (tmp_path / "default.etcd" / "member" / "format").exists()
 
 
 def test_status_shows_a_storage_version_and_then_counts_live_keys(tmp_path):
-    """As etcdutl does from 3.6 on, whose files have one."""
+    """Like etcdutl 3.6 and later."""
     pairs = [
         (revision_key(2), KeyValue(key=b"a").SerializeToString()),
         (revision_key(3), KeyValue(key=b"b").SerializeToString()),
@@ -70,8 +70,8 @@ def test_status_shows_a_storage_version_and_then_counts_live_keys(tmp_path):
     assert run("snapshot", "status", tmp_path / "db")[1].endswith(", 5, 1, 25 kB, 3.6.0\n")
 
 
-def test_status_of_nothing(tmp_path, etcd):
-    """Of a store in which nothing was ever written, of a database without a table, and of no database."""
+def test_status_of_empty_databases(tmp_path, etcd):
+    """A store without writes, a database without buckets, and an empty file."""
     fresh, bare, nothing = (tmp_path / name for name in ("fresh", "bare", "nothing"))
     fresh.write_bytes(b"".join(etcd.client.maintenance.snapshot()))
     bare.write_bytes(bolt_file({}))
@@ -86,20 +86,20 @@ def test_status_of_nothing(tmp_path, etcd):
 
 def test_a_running_members_store_is_not_touched(data_dir, tmp_path):
     lock = FolderLock(data_dir)
-    for words in (
+    for arguments in (
         ("snapshot", "status", data_dir),
         ("hashkv", data_dir / "member" / "snap" / "db"),
         ("snapshot", "export", data_dir, tmp_path / "out.db"),
         ("defrag", "--data-dir", data_dir),
     ):
-        code, out, err = run(*words)
+        code, out, err = run(*arguments)
         assert (code, out) == (1, "")
         assert "another process" in err
     lock.release()
     assert run("snapshot", "status", data_dir)[0] == 0
 
 
-def test_export_does_not_write_over_a_file(data_dir, tmp_path):
+def test_export_does_not_overwrite_a_file(data_dir, tmp_path):
     (tmp_path / "out.db").write_text("precious")
     code, _, err = run("snapshot", "export", data_dir, tmp_path / "out.db")
     assert code == 1
@@ -107,8 +107,8 @@ def test_export_does_not_write_over_a_file(data_dir, tmp_path):
     assert (tmp_path / "out.db").read_text() == "precious"
 
 
-def test_export_tells_of_log_entries_that_the_store_has_not(data_dir, tmp_path):
-    assert "entries more" not in run("snapshot", "export", data_dir, tmp_path / "first.db")[2]
+def test_export_warns_about_unapplied_log_entries(data_dir, tmp_path):
+    assert "more entries" not in run("snapshot", "export", data_dir, tmp_path / "first.db")[2]
     wal, recovered = open_log(RealDisk(data_dir / "member" / "wal"))
     first = recovered.snapshot.index + 1
     wal.append(None, [Entry(2, first, 0, b""), Entry(2, first + 1, 0, b"")])
@@ -116,21 +116,21 @@ def test_export_tells_of_log_entries_that_the_store_has_not(data_dir, tmp_path):
     wal.close()
     code, _, err = run("snapshot", "export", data_dir, tmp_path / "second.db")
     assert code == 0
-    assert "has 2 entries more than its store" in err
+    assert "has 2 more entries than its store" in err
 
 
 def test_status_checks_the_hash(tmp_path):
-    snapshot = snapshot_of_own(tmp_path)
+    snapshot = exported_snapshot(tmp_path)
     data = bytearray(snapshot.read_bytes())
-    place = data.index(b"value")
-    data[place] ^= 1  # nothing about the structure is wrong
+    offset = data.index(b"value")
+    data[offset] ^= 1  # the structure stays valid
     snapshot.write_bytes(data)
     code, out, err = run("snapshot", "status", snapshot)
     assert (code, out) == (1, "")
     assert "expected sha256" in err
 
 
-def test_defrag_makes_the_store_smaller_and_keeps_what_is_in_it(data_dir):
+def test_defrag_shrinks_the_store_and_keeps_its_data(data_dir):
     database = data_dir / "member" / "snap" / "db"
     store = LmdbStore(database)
     for number in range(200):
@@ -150,21 +150,21 @@ def test_defrag_makes_the_store_smaller_and_keeps_what_is_in_it(data_dir):
     store.close()
 
 
-def test_defrag_of_nothing_and_of_etcds(tmp_path):
+def test_defrag_rejects_a_missing_database_and_an_etcd_database(tmp_path):
     code, _, err = run("defrag", "--data-dir", tmp_path)
     assert code == 1
     assert f"Error: Failed to defragment etcd data[{tmp_path}] (stat " in err
     (tmp_path / "member" / "snap").mkdir(parents=True)
     (tmp_path / "member" / "snap" / "db").write_bytes(b"")
-    assert "use etcdutl of etcd" in run("defrag", "--data-dir", tmp_path)[2]
+    assert "use etcd's etcdutl" in run("defrag", "--data-dir", tmp_path)[2]
 
 
 def test_migrate_says_what_to_do(data_dir):
     assert run("migrate", "--data-dir", data_dir, "--target-version", "3.6")[0] == 0
-    for version, complaint in (("3.6.1", 'expected "X.Y"'), ("3.4", 'Minimal "3.5"')):
+    for version, message in (("3.6.1", 'expected "X.Y"'), ("3.4", 'Minimal "3.5"')):
         code, _, err = run("migrate", "--data-dir", data_dir, "--target-version", version)
         assert code == 128
-        assert complaint in err
+        assert message in err
 
 
 def test_hashkv_at_a_revision(data_dir):

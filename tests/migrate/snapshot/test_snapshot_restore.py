@@ -1,4 +1,4 @@
-"""Restoring: all or nothing, never over data, and what the members of the new cluster then hold."""
+"""A restore is atomic, never overwrites data, and gives the new cluster the snapshot's contents."""
 
 import asyncio
 import signal
@@ -12,8 +12,8 @@ from miniraft.member.commands import RequestKind
 from miniraft.member.position import load_position
 from miniraft.migrate.bolt.pages import BoltError
 from miniraft.migrate.snapshot.contents import SnapshotError, StoreContents
-from miniraft.migrate.snapshot.figures import snapshot_status
 from miniraft.migrate.snapshot.restore import RestoreRequest, restore_snapshot
+from miniraft.migrate.snapshot.status import snapshot_status
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import AlarmRequest, AlarmType
 from miniraft.server.config.checks import ConfigError
@@ -24,7 +24,7 @@ from miniraft.storage.keyspace.encoding import revision_key
 from miniraft.storage.log.write_ahead_log import open_log
 from miniraft.storage.store import Bucket
 from tests.migrate.bolt.bolt_file import bolt_file
-from tests.migrate.snapshot.own_store import APPLIED_INDEX, filled_store, snapshot_of_own
+from tests.migrate.snapshot.own_store import APPLIED_INDEX, exported_snapshot, filled_store
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import eventually
 from tests.support.servers import TestCluster, asked, get, put
@@ -43,8 +43,8 @@ def write_bolt_file(path, buckets):
     return path
 
 
-def test_log_and_store_begin_where_the_data_stand(tmp_path):
-    restored = restore(snapshot_of_own(tmp_path), tmp_path / "data")
+def test_log_and_store_start_at_the_applied_index_of_the_snapshot(tmp_path):
+    restored = restore(exported_snapshot(tmp_path), tmp_path / "data")
     wal, recovered = open_log(RealDisk(tmp_path / "data" / "member" / "wal"))
     wal.close()
     store = LmdbStore(tmp_path / "data" / "member" / "snap" / "db")
@@ -61,8 +61,8 @@ def test_log_and_store_begin_where_the_data_stand(tmp_path):
     assert names(tmp_path / "data") == ["lock", "member"]
 
 
-def test_never_over_data(tmp_path):
-    snapshot = snapshot_of_own(tmp_path)
+def test_existing_data_is_never_overwritten(tmp_path):
+    snapshot = exported_snapshot(tmp_path)
     (tmp_path / "data").mkdir()
     (tmp_path / "data" / "precious").write_text("x")
     with pytest.raises(SnapshotError, match=r'data-dir ".*data" not empty'):
@@ -75,16 +75,16 @@ def test_never_over_data(tmp_path):
     assert not (tmp_path / "other").exists()
 
 
-def test_into_the_folder_of_a_member_whose_start_came_to_nothing(tmp_path):
+def test_restore_into_a_directory_left_by_a_failed_start(tmp_path):
     folder = DataFolder(tmp_path / "data")
     folder.discard()
     folder.release()
-    restore(snapshot_of_own(tmp_path), tmp_path / "data")
+    restore(exported_snapshot(tmp_path), tmp_path / "data")
     assert names(tmp_path / "data") == ["lock", "member"]
 
 
-def test_twice_is_refused_the_second_time(tmp_path):
-    snapshot = snapshot_of_own(tmp_path)
+def test_a_second_restore_is_refused(tmp_path):
+    snapshot = exported_snapshot(tmp_path)
     restore(snapshot, tmp_path / "data")
     with pytest.raises(SnapshotError, match="not empty"):
         restore(snapshot, tmp_path / "data")
@@ -93,7 +93,7 @@ def test_twice_is_refused_the_second_time(tmp_path):
 @pytest.mark.parametrize("existed", [False, True])
 @pytest.mark.parametrize("wal_outside", [False, True])
 def test_a_failure_leaves_nothing(tmp_path, existed, wal_outside, monkeypatch):
-    snapshot = snapshot_of_own(tmp_path)
+    snapshot = exported_snapshot(tmp_path)
     data = tmp_path / "data"
     if existed:
         data.mkdir()
@@ -114,7 +114,7 @@ def test_a_failure_leaves_nothing(tmp_path, existed, wal_outside, monkeypatch):
 
 
 def test_a_restore_that_was_killed_can_be_repeated(tmp_path):
-    snapshot = snapshot_of_own(tmp_path)
+    snapshot = exported_snapshot(tmp_path)
     data = tmp_path / "data"
     code = (
         "import os, sys; from pathlib import Path; import miniraft.migrate.snapshot.restore as r\n"
@@ -129,21 +129,21 @@ def test_a_restore_that_was_killed_can_be_repeated(tmp_path):
 
 
 def test_damage_is_refused_with_and_without_the_hash(tmp_path):
-    snapshot = snapshot_of_own(tmp_path, keys=2000)
+    snapshot = exported_snapshot(tmp_path, keys=2000)
     data = bytearray(snapshot.read_bytes())
-    data[3 * 4096 + 8] = 0x77  # what kind of page that is
+    data[3 * 4096 + 8] = 0x77  # the page kind
     snapshot.write_bytes(data)
     with pytest.raises(SnapshotError, match="expected sha256"):
         restore(snapshot, tmp_path / "data")
-    with pytest.raises(BoltError, match=r"snapshot\.db: page 3: it is of unknown kind"):
+    with pytest.raises(BoltError, match=r"snapshot\.db: page 3: unknown page kind"):
         restore(snapshot, tmp_path / "data", skip_hash_check=True)
     assert not (tmp_path / "data").exists()
 
 
-def test_cut_off(tmp_path):
-    snapshot = snapshot_of_own(tmp_path)
+def test_a_truncated_snapshot_is_refused(tmp_path):
+    snapshot = exported_snapshot(tmp_path)
     snapshot.write_bytes(snapshot.read_bytes()[: 4096 * 3])
-    with pytest.raises(BoltError, match="cut off"):
+    with pytest.raises(BoltError, match="truncated"):
         restore(snapshot, tmp_path / "data")
     snapshot.write_bytes(b"")
     with pytest.raises(BoltError, match="no valid meta page"):
@@ -151,41 +151,41 @@ def test_cut_off(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("buckets", "complaint"),
+    ("buckets", "message"),
     [
-        ({b"key": [(b"short", b"")]}, "is no revision"),
-        ({b"key": [(revision_key(1 << 63), b"")]}, "is over"),
+        ({b"key": [(b"short", b"")]}, "is not a revision"),
+        ({b"key": [(revision_key(1 << 63), b"")]}, "exceeds"),
         ({b"authUsers": [(b"u" * 600, b"")]}, "authUsers has a key of 600 bytes"),
-        ({b"meta": [(b"consistent_index", b"x")]}, "meta/consistent_index is no index"),
-        ({b"meta": [(b"consistent_index", b"\xff" * 8)]}, "meta/consistent_index is no index"),
-        ({b"meta": [(b"finishedCompactRev", b"x")]}, "meta/finishedCompactRev is no revision"),
+        ({b"meta": [(b"consistent_index", b"x")]}, "meta/consistent_index is not an index"),
+        ({b"meta": [(b"consistent_index", b"\xff" * 8)]}, "meta/consistent_index is not an index"),
+        ({b"meta": [(b"finishedCompactRev", b"x")]}, "meta/finishedCompactRev is not a revision"),
     ],
 )
-def test_what_no_store_can_hold_is_refused(tmp_path, buckets, complaint):
+def test_invalid_contents_are_refused(tmp_path, buckets, message):
     snapshot = write_bolt_file(tmp_path / "snapshot.db", buckets)
-    with pytest.raises(SnapshotError, match=complaint):
+    with pytest.raises(SnapshotError, match=message):
         restore(snapshot, tmp_path / "data", skip_hash_check=True)
     assert not (tmp_path / "data").exists()
 
 
-def test_bump_goes_no_further_than_revisions_go(tmp_path):
-    snapshot = snapshot_of_own(tmp_path)
+def test_a_bump_beyond_the_maximum_revision_is_refused(tmp_path):
+    snapshot = exported_snapshot(tmp_path)
     with pytest.raises(SnapshotError, match="cannot be bumped"):
         restore(snapshot, tmp_path / "data", bump_revision=(1 << 63) - 1)
 
 
-def test_own_name_has_to_be_in_the_cluster(tmp_path):
+def test_the_member_name_must_be_in_the_initial_cluster(tmp_path):
     with pytest.raises(ConfigError, match="couldn't find local name"):
-        restore(snapshot_of_own(tmp_path), tmp_path / "data", name="somebody")
+        restore(exported_snapshot(tmp_path), tmp_path / "data", name="somebody")
 
 
-def test_other_buckets_are_left_out_and_named(tmp_path):
+def test_unknown_buckets_are_skipped_and_reported(tmp_path):
     snapshot = write_bolt_file(tmp_path / "snapshot.db", {b"key": [], b"stranger": [(b"a", b"b")]})
     restored = restore(snapshot, tmp_path / "data", skip_hash_check=True)
     assert restored.ignored_buckets == ["stranger"]
 
 
-def test_a_copied_store_of_ours_restores_too(tmp_path):
+def test_a_copied_miniraft_store_can_be_restored(tmp_path):
     filled_store(tmp_path / "copied.db").close()
     with pytest.raises(SnapshotError, match="missing hash"):
         restore(tmp_path / "copied.db", tmp_path / "data")
@@ -193,17 +193,17 @@ def test_a_copied_store_of_ours_restores_too(tmp_path):
     assert restored.first.snapshot.index == APPLIED_INDEX
 
 
-def test_two_restores_at_once(tmp_path):
+def test_a_concurrent_restore_is_refused(tmp_path):
     (tmp_path / "data").mkdir()
     lock = FolderLock(tmp_path / "data")
     (tmp_path / "data" / "restoring.tmp").mkdir()
     with pytest.raises(BlockingIOError):
-        restore(snapshot_of_own(tmp_path), tmp_path / "data")
+        restore(exported_snapshot(tmp_path), tmp_path / "data")
     lock.release()
 
 
-def test_large_snapshots_go_over_in_commits_of_some_size(tmp_path):
-    snapshot = snapshot_of_own(tmp_path, keys=600, value=bytes(100_000))
+def test_a_large_snapshot_is_imported_in_many_steps(tmp_path):
+    snapshot = exported_snapshot(tmp_path, keys=600, value=bytes(100_000))
     steps = []
     request = RestoreRequest(snapshot=snapshot, data_dir=tmp_path / "data")
     restore_snapshot(request, importing=lambda done, total: steps.append((done, total)))
@@ -231,27 +231,27 @@ def restore_members(cluster, snapshot, names):
 
 
 def check_cluster_of(tmp_path, restored_names):
-    snapshot = snapshot_of_own(tmp_path)
+    snapshot = exported_snapshot(tmp_path)
 
     async def scenario():
         cluster = TestCluster(tmp_path / "cluster")
         restore_members(cluster, snapshot, restored_names)
         async with cluster:
             await cluster.wait_for_leader()
-            # The alarm came along, as with etcd, and refuses writes until it is disarmed.
+            # As in etcd, the alarm is restored too, and blocks writes until it is disarmed.
             disarm = AlarmRequest(action=AlarmRequest.DEACTIVATE, memberID=5, alarm=AlarmType.NOSPACE)
             await asked(
                 cluster.servers["m1"].node.service.propose(RequestKind.ALARM, disarm.SerializeToString())
             )
             await put(cluster.servers["m1"], "new", "1")
 
-            def all_there():
+            def is_replicated():
                 return all(
                     get(server, "new") == "1" and get(server, "key00001") == "value"
                     for server in cluster.servers.values()
                 )
 
-            await eventually(all_there)
+            await eventually(is_replicated)
 
     asyncio.run(scenario())
 
@@ -264,9 +264,9 @@ def test_a_member_started_empty_by_mistake_gets_the_data(tmp_path):
     check_cluster_of(tmp_path, ("m1", "m2"))
 
 
-def test_restored_from_unlike_snapshots_all_end_with_the_newest(tmp_path):
-    newer = snapshot_of_own(tmp_path / "newer", value=b"newer", applied_index=9000)
-    older = snapshot_of_own(tmp_path / "older", value=b"older", applied_index=8000)
+def test_members_restored_from_different_snapshots_converge_on_the_newest(tmp_path):
+    newer = exported_snapshot(tmp_path / "newer", value=b"newer", applied_index=9000)
+    older = exported_snapshot(tmp_path / "older", value=b"older", applied_index=8000)
 
     async def scenario():
         cluster = TestCluster(tmp_path / "cluster")
@@ -280,12 +280,12 @@ def test_restored_from_unlike_snapshots_all_end_with_the_newest(tmp_path):
     asyncio.run(scenario())
 
 
-def test_status_of_a_large_keyspace_takes_little_time(tmp_path):
+def test_restoring_a_large_keyspace_is_fast(tmp_path):
     pairs = [
         (revision_key(number), KeyValue(key=b"k%d" % number, value=bytes(100)).SerializeToString())
         for number in range(1, 50_001)
     ]
     path = write_bolt_file(tmp_path / "db", {b"key": pairs})
-    begun = time.process_time()
+    started = time.process_time()
     restore(path, tmp_path / "data", skip_hash_check=True)
-    assert time.process_time() - begun < 10  # about 0.3 s: a slip into quadratic work would show
+    assert time.process_time() - started < 10  # about 0.3 s; catches quadratic behaviour

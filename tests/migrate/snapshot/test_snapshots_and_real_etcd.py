@@ -1,4 +1,4 @@
-"""Snapshots go both ways: real etcd's into our store, ours into a real etcd."""
+"""Snapshots of the real etcd restore into miniraft, and the other way round."""
 
 import hashlib
 import json
@@ -20,7 +20,7 @@ from tests.migrate.snapshot.conftest import (
 from tests.support.etcdctl import last_error
 from tests.support.real_etcd import running_etcd
 
-FORMS = ("simple", "json", "fields", "table")
+FORMATS = ("simple", "json", "fields", "table")
 
 
 def check_same(client, recorded):
@@ -32,7 +32,7 @@ def check_same(client, recorded):
 
 @pytest.fixture(scope="module")
 def restored(recorded, tmp_path_factory):
-    """Our data directory made of the real snapshot."""
+    """A miniraft data directory, restored from etcd's snapshot."""
     folder = tmp_path_factory.mktemp("restored") / "data"
     result = etcdutl_py("snapshot", "restore", recorded.path, "--data-dir", folder)
     assert result.returncode == 0, result.stderr
@@ -41,14 +41,14 @@ def restored(recorded, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def exported(restored, tmp_path_factory):
-    """A snapshot that we have written."""
+    """A snapshot written by miniraft."""
     path = tmp_path_factory.mktemp("exported") / "snapshot.db"
     result = etcdutl_py("snapshot", "export", restored, path)
     assert result.returncode == 0, result.stderr
     return path
 
 
-def test_reader_finds_in_etcds_file_what_etcd_answers(recorded):
+def test_the_reader_finds_the_data_that_etcd_serves(recorded):
     contents = BoltContents(recorded.path)
     contents.verify_hash(lambda *_: None)
     buckets = {
@@ -63,8 +63,8 @@ def test_reader_finds_in_etcds_file_what_etcd_answers(recorded):
     assert decode_member(buckets[b"members"][0][1]).name == "real"
 
 
-@pytest.mark.parametrize("form", FORMS)
-def test_status_is_etcdutls_to_the_byte(recorded, exported, form):
+@pytest.mark.parametrize("form", FORMATS)
+def test_status_output_is_identical_to_etcdutls(recorded, exported, form):
     for path in (recorded.path, exported):
         theirs = etcdutl("snapshot", "status", path, "-w", form)
         ours = etcdutl_py("snapshot", "status", path, "-w", form)
@@ -77,7 +77,7 @@ def _upstream_table(drawn):
     return drawn.translate(str.maketrans("┌┬┐├┼┤└┴┘─│", "+++++++++-|"))
 
 
-def test_hashkv_of_every_file_is_what_the_server_said(recorded, restored, exported):
+def test_hashkv_of_every_file_matches_the_server(recorded, restored, exported):
     for path in (recorded.path, restored, exported):
         found = json.loads(etcdutl_py("hashkv", path, "-w", "json").stdout)
         assert (found["hash"], found["compactRevision"]) == recorded.hash
@@ -113,46 +113,46 @@ def test_members_get_the_ids_that_etcdutl_gives_them(recorded, restored, tmp_pat
     store.close()
 
 
-def test_our_member_serves_what_a_real_snapshot_held(recorded, restored, tmp_path):
+def test_miniraft_serves_a_restored_etcd_snapshot(recorded, restored, tmp_path):
     shutil.copytree(restored, tmp_path / "data")
     with serving_miniraft(tmp_path) as client:
         check_same(client, recorded)
         assert client.put(b"new", b"1").header.revision == recorded.revision + 1
 
 
-def test_real_etcd_serves_what_our_snapshot_held(recorded, exported, tmp_path):
+def test_etcd_serves_a_restored_miniraft_snapshot(recorded, exported, tmp_path):
     result = etcdutl("snapshot", "restore", exported, "--data-dir", tmp_path / "data")
     assert result.returncode == 0, result.stderr
     with running_etcd(tmp_path) as address, client_of(address) as client:
         check_same(client, recorded)
         assert client.put(b"new", b"1").header.revision == recorded.revision + 1
-        client.delete(b"\0", b"\0")  # it works on our pages: splits, merges, frees them
+        client.delete(b"\0", b"\0")  # makes etcd split, merge and free the exported pages
         client.compact(recorded.revision + 2)
         save(address, tmp_path / "again.db")
     status = etcdutl("snapshot", "status", tmp_path / "again.db", "-w", "json")
     assert json.loads(status.stdout)["revision"] == recorded.revision + 2
 
 
-def test_our_snapshot_ends_with_its_hash(exported):
+def test_an_exported_snapshot_ends_with_its_hash(exported):
     data = exported.read_bytes()
     assert data[-32:] == hashlib.sha256(data[:-32]).digest()
     assert len(data) % 4096 == 32
 
 
 @pytest.mark.parametrize(
-    ("missing_bytes", "complaint"),
+    ("missing_bytes", "message"),
     [(32, "missing hash"), (8192 + 32, "missing hash"), (8192, "expected sha256")],
 )
-def test_our_snapshot_cut_off_is_refused_by_etcdutl(exported, tmp_path, missing_bytes, complaint):
-    """Its first pages, which name all others, are written before the rest."""
+def test_etcdutl_refuses_a_truncated_export(exported, tmp_path, missing_bytes, message):
+    """The meta pages are written first, so they are valid even in an incomplete file."""
     cut = tmp_path / "cut.db"
     cut.write_bytes(exported.read_bytes()[:-missing_bytes])
     result = etcdutl("snapshot", "restore", cut, "--data-dir", tmp_path / "data")
     assert result.returncode == 1
-    assert complaint in last_error(result.stderr)
+    assert message in last_error(result.stderr)
 
 
-def test_bumped_revision_as_etcdutl_does_it(recorded, tmp_path):
+def test_bump_revision_matches_etcdutl(recorded, tmp_path):
     flags = ("--bump-revision", "1000000", "--mark-compacted")
     for run, folder in ((etcdutl, tmp_path / "theirs"), (etcdutl_py, tmp_path / "ours")):
         result = run("snapshot", "restore", recorded.path, "--data-dir", folder / "data", *flags)
@@ -168,7 +168,7 @@ def test_bumped_revision_as_etcdutl_does_it(recorded, tmp_path):
     assert answers[0][1] == recorded.pairs
 
 
-def test_refused_just_as_etcdutl_refuses(recorded, tmp_path):
+def test_hash_errors_match_etcdutl(recorded, tmp_path):
     data = recorded.path.read_bytes()
     (tmp_path / "bare.db").write_bytes(data[:-32])
     (tmp_path / "wrong.db").write_bytes(data[:-1] + bytes([data[-1] ^ 1]))
@@ -184,18 +184,18 @@ def test_refused_just_as_etcdutl_refuses(recorded, tmp_path):
 
 
 def test_database_of_a_real_data_directory(recorded, tmp_path):
-    """Restored with etcdutl, then taken from the data directory as it is: no hash."""
+    """A database copied from etcd's data directory has no hash."""
     theirs = tmp_path / "theirs"
     assert etcdutl("snapshot", "restore", recorded.path, "--data-dir", theirs).returncode == 0
     source = theirs / "member" / "snap" / "db"
     result = etcdutl_py("snapshot", "restore", source, "--data-dir", tmp_path / "ours", "--skip-hash-check")
     assert result.returncode == 0, result.stderr
-    ours, said = (etcdutl_py("hashkv", path, "-w", "json").stdout for path in (tmp_path / "ours", source))
-    assert ours == said
+    ours, original = (etcdutl_py("hashkv", path, "-w", "json").stdout for path in (tmp_path / "ours", source))
+    assert ours == original
 
 
-def test_etcdutl_finds_the_usage_errors_the_same(tmp_path):
-    for words in (
+def test_usage_errors_match_etcdutl(tmp_path):
+    for arguments in (
         ("snapshot", "status"),
         ("snapshot", "status", "/nowhere"),
         ("snapshot", "restore", "x", "--data-dir", tmp_path / "d", "--bump-revision", "5"),
@@ -203,7 +203,7 @@ def test_etcdutl_finds_the_usage_errors_the_same(tmp_path):
         ("nonsense",),
         ("version", "--nonsense"),
     ):
-        results = [etcdutl(*words), etcdutl_py(*words)]
-        assert results[0].returncode == results[1].returncode, words
+        results = [etcdutl(*arguments), etcdutl_py(*arguments)]
+        assert results[0].returncode == results[1].returncode, arguments
         last = [last_error(result.stderr).replace("etcdutl-py", "etcdutl") for result in results]
-        assert last[1] in results[0].stderr, words
+        assert last[1] in results[0].stderr, arguments

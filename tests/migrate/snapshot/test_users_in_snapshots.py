@@ -1,4 +1,4 @@
-"""Users, roles and passwords go with a snapshot: etcd's to us, ours to etcd."""
+"""Snapshots carry users, roles and passwords from etcd to miniraft and back."""
 
 import contextlib
 
@@ -10,7 +10,7 @@ from tests.support.etcdctl import run_real
 from tests.support.real_etcd import running_etcd
 from tests.support.server_under_test import MINIRAFT, running_server
 
-QUICK = ("--bcrypt-cost", "4")
+FAST_BCRYPT = ("--bcrypt-cost", "4")
 SET_UP = [
     ("UserAdd", rpc.AuthUserAddRequest(name="root", password="p")),
     ("UserAdd", rpc.AuthUserAddRequest(name="ann", password="pä")),
@@ -35,26 +35,23 @@ SET_UP = [
 ]
 
 
-@contextlib.contextmanager
 def client_of(address):
-    client = GrpcClient(address)
-    yield client
-    client.close()
+    return contextlib.closing(GrpcClient(address))
 
 
 def set_up_and_save(address, path):
-    """Returns what was seen of users before the snapshot was taken."""
+    """Creates users, saves a snapshot, and returns the `auth_responses` from before the snapshot."""
     with client_of(address) as client:
         for name, request in SET_UP:
             assert not isinstance(client.call(name, request), Failure), name
-        seen = look(client)
+        seen = auth_responses(client)
     saved = run_real("--endpoints", address, "--user", "root:p", "snapshot", "save", str(path))
     assert saved.code == 0, saved.error_text
     return seen
 
 
-def look(client):
-    """Logs in, and returns what two servers with the same users must answer alike."""
+def auth_responses(client):
+    """Logs in and returns responses that must be equal on two servers with the same users."""
     root, ann = client.login("root", "p"), client.login("ann", "pä")
     assert not isinstance(ann, Failure), ann
     return {
@@ -63,15 +60,15 @@ def look(client):
         "own": client.call("Range", rpc.RangeRequest(key=b"a"), ann).count,
         "open end": client.call("Range", rpc.RangeRequest(key=b"z", range_end=b"\0"), ann).count,
         "others": client.call("Range", rpc.RangeRequest(key=b"b"), ann),
-        "nobody": client.call("Range", rpc.RangeRequest(key=b"a")),
+        "anonymous": client.call("Range", rpc.RangeRequest(key=b"a")),
         "silent": client.login("silent", ""),
         "wrong": client.login("ann", "p"),
         "revision": client.call("AuthStatus", rpc.AuthStatusRequest(), root).authRevision,
     }
 
 
-def go_on(client, revision):
-    """Users can be changed, from the revision on at which they were."""
+def check_password_change(client, revision):
+    """Checks that users can still be changed, and that the auth revision continues from `revision`."""
     root = client.login("root", "p")
     change = rpc.AuthUserChangePasswordRequest(name="ann", password="new")
     assert not isinstance(client.call("UserChangePassword", change, root), Failure)
@@ -79,27 +76,27 @@ def go_on(client, revision):
     assert not isinstance(client.login("ann", "new"), Failure)
 
 
-def test_from_etcd_to_us(tmp_path):
+def test_from_etcd_to_miniraft(tmp_path):
     snapshot = tmp_path / "snapshot.db"
-    with running_etcd(tmp_path, *QUICK) as address:
+    with running_etcd(tmp_path, *FAST_BCRYPT) as address:
         before = set_up_and_save(address, snapshot)
     restored = etcdutl_py("snapshot", "restore", snapshot, "--data-dir", tmp_path / "ours" / "data")
     assert restored.returncode == 0, restored.stderr
     with (
-        running_server(tmp_path / "ours", *QUICK, program=MINIRAFT, name="default") as address,
+        running_server(tmp_path / "ours", *FAST_BCRYPT, program=MINIRAFT, name="default") as address,
         client_of(address) as client,
     ):
-        assert look(client) == before
-        go_on(client, before["revision"])
+        assert auth_responses(client) == before
+        check_password_change(client, before["revision"])
 
 
-def test_from_us_to_etcd(tmp_path):
+def test_from_miniraft_to_etcd(tmp_path):
     snapshot = tmp_path / "snapshot.db"
-    with running_server(tmp_path / "ours", *QUICK, program=MINIRAFT) as address:
+    with running_server(tmp_path / "ours", *FAST_BCRYPT, program=MINIRAFT) as address:
         before = set_up_and_save(address, snapshot)
     (tmp_path / "etcd").mkdir()
     restored = etcdutl("snapshot", "restore", snapshot, "--data-dir", tmp_path / "etcd" / "data")
     assert restored.returncode == 0, restored.stderr
-    with running_etcd(tmp_path / "etcd", *QUICK) as address, client_of(address) as client:
-        assert look(client) == before
-        go_on(client, before["revision"])
+    with running_etcd(tmp_path / "etcd", *FAST_BCRYPT) as address, client_of(address) as client:
+        assert auth_responses(client) == before
+        check_password_change(client, before["revision"])

@@ -1,4 +1,4 @@
-"""What is in a snapshot, in figures: `snapshot status` and `hashkv`."""
+"""Computes the results of `snapshot status` and `hashkv`."""
 
 from __future__ import annotations
 
@@ -24,26 +24,25 @@ _STORAGE_VERSION_KEY = b"storageVersion"
 
 
 class SnapshotStatus(NamedTuple):
-    """As etcdutl shows it."""
+    """The values that `etcdutl snapshot status` prints."""
 
     hash: int  # CRC-32C over names, keys and values of all buckets
     revision: int
     total_keys: int  # see `snapshot_status`
     total_size_bytes: int
-    storage_version: str  # empty when etcd before 3.6, or this program, has written the file
+    storage_version: str  # empty in files written by miniraft or by etcd before 3.6
 
 
 def snapshot_status(contents: Contents, progress: Progress = no_progress) -> SnapshotStatus:
-    """Reads the whole file, and checks its structure on the way.
+    """Reads the whole file and checks its structure.
 
-    What is counted as keys depends on the file, as it does on etcdutl's version: all pairs of
-    all buckets (until 3.5), or the keys that are alive (in files with a storage version).
-    Raises SnapshotError, BoltError, OSError.
+    The key count matches that of the corresponding etcdutl: all pairs of all buckets up to 3.5, or only the
+    live keys in files with a storage version. Raises SnapshotError, BoltError, OSError.
     """
     version = (value_of(contents, _META_BUCKET, _STORAGE_VERSION_KEY) or b"").decode(errors="replace")
     checksum = 0
     revision = pair_count = done_bytes = 0
-    alive: set[bytes] = set()
+    live_keys: set[bytes] = set()
     total_bytes = contents.size_bytes()
     for bucket, runs in contents.walk():
         checksum = extend(checksum, bucket)
@@ -55,18 +54,18 @@ def snapshot_status(contents: Contents, progress: Progress = no_progress) -> Sna
                 check_revisions(contents.path, keys)
                 revision = main_of(keys[-1])
                 if version:
-                    _count_alive(alive, keys, values)
+                    _update_live_keys(live_keys, keys, values)
             done_bytes += len(joined)
             progress(min(done_bytes, total_bytes), total_bytes)
-    return SnapshotStatus(checksum, revision, len(alive) if version else pair_count, total_bytes, version)
+    return SnapshotStatus(checksum, revision, len(live_keys) if version else pair_count, total_bytes, version)
 
 
-def _count_alive(alive: set[bytes], places: list[bytes], pairs: list[bytes]) -> None:
-    for place, key in zip(places, keys_of(pairs), strict=True):
-        if is_tombstone(place):
-            alive.discard(key)
+def _update_live_keys(live_keys: set[bytes], stored_keys: list[bytes], pairs: list[bytes]) -> None:
+    for stored_key, key in zip(stored_keys, keys_of(pairs), strict=True):
+        if is_tombstone(stored_key):
+            live_keys.discard(key)
         else:
-            alive.add(key)
+            live_keys.add(key)
 
 
 def hash_kv(contents: Contents, revision: int = 0) -> RevisionHash:
@@ -79,9 +78,9 @@ def hash_kv(contents: Contents, revision: int = 0) -> RevisionHash:
 
 
 class _SnapshotStore(MemoryStore):
-    """A snapshot, as far as a Keyspace needs a store to read itself in and to hash.
+    """Implements just enough of a store for a Keyspace to load and hash a snapshot.
 
-    A Keyspace ends a compaction that was interrupted: what it writes and deletes for that stays in memory.
+    A Keyspace finishes an interrupted compaction when it is loaded. Those changes stay in memory.
     """
 
     def __init__(self, contents: Contents) -> None:
