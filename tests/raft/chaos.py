@@ -1,6 +1,7 @@
-"""A cluster under a seeded storm: messages are dropped, doubled and reordered, writes become
-durable late, members crash and lose what was not, logs are cut, members come and go. Then the
-weather clears, and the cluster has to get on with it.
+"""Runs a cluster under seeded random faults.
+
+Messages are dropped, duplicated and reordered, syncs are delayed, members crash and lose unsynced writes,
+logs are compacted, and the membership changes. Then the faults stop, and the cluster must converge.
 """
 
 from __future__ import annotations
@@ -10,9 +11,9 @@ import random
 from miniraft.member.proposals import ProposalBuffer
 from miniraft.raft.state import ProposalDropped
 from tests.raft.checkers import Checkers, Violation
-from tests.raft.harness import Cluster, WithData
+from tests.raft.harness import Cluster, SnapshotWithData
 
-ACTIONS = {  # how often, relative to each other
+ACTIONS = {  # relative weights
     "deliver": 500,
     "sync": 120,
     "apply": 60,
@@ -20,7 +21,7 @@ ACTIONS = {  # how often, relative to each other
     "propose": 20,
     "read": 15,
     "drop": 6,
-    "double": 4,
+    "duplicate": 4,
     "checkpoint": 8,
     "compact": 8,
     "crash": 3,
@@ -33,29 +34,29 @@ ACTIONS = {  # how often, relative to each other
 }
 
 
-MEMBERSHIPS = (  # voters, learners, and members that run but have to be added
+MEMBERSHIPS = (  # voters, learners, and running members that have not been added yet
     ((1, 2, 3), (4,), (5,)),
     ((1, 2, 3), (4,), (5,)),
     ((1, 2, 3, 4, 5), (), ()),
     ((1,), (2,), (3, 4, 5)),
 )
-FAULTS = ("drop", "double", "crash", "partition", "campaign")
+FAULTS = ("drop", "duplicate", "crash", "partition", "campaign")
 
 
 class Proposer:
-    """Whoever proposes at a member: as patient as a client can be, and there until the member crashes."""
+    """Proposes at one member and retries without a deadline, until that member crashes."""
 
     def __init__(self, host):
         self.host = host
-        self.waiting = set()  # ids, each of which is the payload
+        self.waiting = set()  # proposal ids, which are also the payloads
         self.buffer = ProposalBuffer(self.waiting.__contains__)
         self.term = 0
         host.on_applied = self.applied
         host.on_installed = self.installed
 
     @property
-    def undone(self):
-        """What this member owes: not what a snapshot may hold, of which it cannot know."""
+    def pending(self):
+        """The proposals that must still be applied, except those that a snapshot may already contain."""
         return self.waiting - self.buffer._maybe_applied
 
     def propose(self, number):
@@ -86,7 +87,7 @@ class Proposer:
         self.term_applied(metadata.term)
 
 
-class Storm:
+class ChaosRun:
     """One run, determined by its seed."""
 
     def __init__(self, seed, **settings):
@@ -100,7 +101,7 @@ class Storm:
             "election_ticks": 5,
         }
         voters, learners, joining = self.random.choice(MEMBERSHIPS)
-        self.cluster = Cluster(voters, learners, seed=seed, extra=joining, **(options | settings))
+        self.cluster = Cluster(voters, learners, seed=seed, joining=joining, **(options | settings))
         self.checkers = Checkers()
         self.counter = 0
         self.proposers = {}
@@ -111,12 +112,12 @@ class Storm:
             self.proposers[host.member_id] = Proposer(host)
 
     def run(self, steps=3000):
-        roughness = self.random.choice([1, 2, 5])
-        weights = [weight * (roughness if name in FAULTS else 1) for name, weight in ACTIONS.items()]
+        fault_factor = self.random.choice([1, 2, 5])
+        weights = [weight * (fault_factor if name in FAULTS else 1) for name, weight in ACTIONS.items()]
         for name in self.random.choices(list(ACTIONS), weights, k=steps):
             getattr(self, "do_" + name)()
             self._settle_hosts()
-        self._calm()
+        self._check_liveness()
 
     def _ready(self, host, ready):
         self.checkers.ready(host, ready)
@@ -131,7 +132,7 @@ class Storm:
                 self.checkers.sent(host, message)
             self.cluster.collect(host)
 
-    def _any(self, alive=True):
+    def _random_host(self, alive=True):
         hosts = [host for host in self.cluster.hosts.values() if host.alive is alive]
         return self.random.choice(hosts) if hosts else None
 
@@ -141,7 +142,7 @@ class Storm:
             furthest = len(self.cluster.queue) if self.random.random() < 0.1 else 1
             self.cluster.deliver_one(self.random.randrange(furthest))
 
-    def do_double(self):
+    def do_duplicate(self):
         if self.cluster.queue:
             self.cluster.queue.append(self.random.choice(self.cluster.queue))
 
@@ -151,23 +152,23 @@ class Storm:
             message = self.cluster.queue[at]
             del self.cluster.queue[at]
             sender = self.cluster.hosts[message.sender]
-            if sender.alive and isinstance(message, WithData):
+            if sender.alive and isinstance(message, SnapshotWithData):
                 sender.raft.report_snapshot_sent(message.receiver, False)
             if sender.alive and self.random.random() < 0.3:
                 sender.raft.report_unreachable(message.receiver)
 
     def do_sync(self):
-        host = self._any()
+        host = self._random_host()
         if host:
             host.sync(1)
 
     def do_apply(self):
-        host = self._any()
+        host = self._random_host()
         if host:
             host.apply(self.random.randint(1, 3))
 
     def do_tick(self):
-        host = self._any()
+        host = self._random_host()
         if host:
             self._tick(host)
 
@@ -176,19 +177,19 @@ class Storm:
         self.proposers[host.member_id].tick()
 
     def do_campaign(self):
-        host = self._any()
+        host = self._random_host()
         if host:
             host.raft.campaign()
 
     def do_propose(self):
-        host = self._any()
+        host = self._random_host()
         if host:
             for _ in range(self.random.randint(1, 4)):
                 self.counter += 1
                 self.proposers[host.member_id].propose(self.counter)
 
     def do_change(self):
-        host = self._any()
+        host = self._random_host()
         if host:
             kind = self.random.choice([0, 1, 2, 4])
             try:
@@ -197,35 +198,35 @@ class Storm:
                 return
 
     def do_read(self):
-        host = self._any()
+        host = self._random_host()
         if host:
             self.counter += 1
-            self.checkers.read_asked(self.counter, self.cluster.hosts.values())
+            self.checkers.read_started(self.counter, self.cluster.hosts.values())
             host.raft.read_index(self.counter)
 
     def do_transfer(self):
-        host = self._any()
+        host = self._random_host()
         if host:
             host.raft.transfer_leadership(self.random.randint(1, 5))
 
     def do_checkpoint(self):
-        host = self._any()
+        host = self._random_host()
         if host:
             host.checkpoint()
 
     def do_compact(self):
-        host = self._any()
+        host = self._random_host()
         if host:
             host.compact(keep=self.random.randint(0, 2))
 
     def do_crash(self):
-        host = self._any()
+        host = self._random_host()
         if host:
             host.crash(synced_writes=self.random.randint(0, 2))
             self.proposers[host.member_id] = Proposer(host)
 
     def do_restart(self):
-        host = self._any(alive=False)
+        host = self._random_host(alive=False)
         if host:
             host.start()
 
@@ -236,8 +237,8 @@ class Storm:
         self.cluster.heal()
 
     # Liveness ------------------------------------------------------------------------------
-    def _calm(self):
-        """From now on nothing fails: a leader must emerge, and bring everybody to the same state."""
+    def _check_liveness(self):
+        """Stops all faults. A leader must be elected and bring all members to the same state."""
         cluster = self.cluster
         cluster.heal()
         for host in cluster.hosts.values():
@@ -252,13 +253,13 @@ class Storm:
             self._deliver_all()
             if attempt % 5 == 0 and cluster.leader():
                 try:
-                    cluster[cluster.leader()].propose([f"calm {attempt}".encode()])
+                    cluster[cluster.leader()].propose([f"probe {attempt}".encode()])
                 except ProposalDropped:
                     continue
-            if self._agree():
+            if self._has_converged():
                 return
-        waiting = {member: proposer.undone for member, proposer in self.proposers.items()}
-        raise Violation(f"liveness: no agreement in 200 ticks of calm, proposals wait: {waiting}")
+        waiting = {member: proposer.pending for member, proposer in self.proposers.items()}
+        raise Violation(f"liveness: no agreement after 200 ticks without faults; pending: {waiting}")
 
     def _deliver_all(self):
         self._settle_hosts()
@@ -269,13 +270,15 @@ class Storm:
             self._settle_hosts()
         raise Violation("liveness: the members never stop sending")
 
-    def _agree(self):
+    def _has_converged(self):
         leader = self.cluster.leader()
         if not leader:
             return False
         members = self.cluster[leader].config.members
         stores = [self.cluster.hosts[member].store for member in members]
-        waits = any(self.proposers[member].undone for member in members)
+        has_pending = any(self.proposers[member].pending for member in members)
         return (
-            b"calm" in b"".join(stores[0].data) and all(store == stores[0] for store in stores) and not waits
+            b"probe" in b"".join(stores[0].data)
+            and all(store == stores[0] for store in stores)
+            and not has_pending
         )

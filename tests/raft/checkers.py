@@ -1,6 +1,6 @@
-"""What must hold in every run, judged from outside: from messages, disks and state machines.
+"""Checks Raft's safety properties from outside, by observing messages, disks and state machines.
 
-They know nothing of how Raft is built, and raise Violation.
+The checkers are independent of the implementation. They raise Violation.
 """
 
 from __future__ import annotations
@@ -10,28 +10,28 @@ from miniraft.raft.observation import LeaderElected
 
 
 class Violation(AssertionError):
-    """A property of figure 3, or a promise about the disk or about reads, was broken."""
+    """A property of figure 3, or a guarantee about durability or reads, was violated."""
 
 
 class Checkers:
-    """Attached to every host of a cluster; sees each Ready and each message that leaves."""
+    """Attached to every host of a cluster; sees each Ready and each sent message."""
 
     def __init__(self):
         self.leaders = {}  # term -> member
         self.entries = {}  # (index, term) -> (kind, data, term of the entry before)
-        self.committed = {}  # index -> entry, as handed out for applying by anybody
+        self.committed = {}  # index -> the entry that a member applied there
         self.proposals = {}  # data -> the one index at which it was committed
         self.votes = {}  # (voter, term) -> candidate
-        self.terms = {}  # member -> the highest term it told anybody
-        self.reads = {}  # context -> the least index that the answer may have
+        self.terms = {}  # member -> the highest term that it has sent
+        self.reads = {}  # context -> the lowest acceptable read index
 
     def attach(self, host):
-        """Begins to watch a member."""
+        """Starts observing a member."""
         host.listener = self.ready
         host.disk.listener = self._log_matching
 
-    def read_asked(self, context, hosts):
-        """A read must see whatever anybody knew to be committed when it was asked for."""
+    def read_started(self, context, hosts):
+        """A read must see every entry that any member knew to be committed when the read started."""
         self.reads[context] = max([*self.committed, *(host.raft.committed for host in hosts if host.alive)])
 
     def ready(self, host, ready):
@@ -44,30 +44,30 @@ class Checkers:
                 self._leader_completeness(host, seen.term)
         for context, index in ready.read_states:
             if 0 <= index < self.reads[context]:
-                raise Violation(f"stale read: {index} is told, {self.reads[context]} was committed before")
+                raise Violation(f"stale read: read index {index}, but {self.reads[context]} was committed")
 
     def sent(self, host, message):
         if type(message) is AppendEntries:
             self._log_matching(message.previous_term, message.entries)
         self._vote_once(message)
-        self._term_never_falls(message)
+        self._term_never_decreases(message)
         self._acknowledged_is_on_disk(host, message)
 
-    # Each property -----------------------------------------------------------------------------
+    # Properties --------------------------------------------------------------------------------
     def _election_safety(self, host, term):
         if self.leaders.setdefault(term, host.member_id) != host.member_id:
             raise Violation(f"election safety: {self.leaders[term]} and {host.member_id} lead term {term}")
 
-    def _log_matching(self, before, entries):
-        """On disks and in messages. What was in memory only and is lost never was an entry."""
+    def _log_matching(self, previous_term, entries):
+        """Checks entries on disks and in messages. Entries that never left memory do not count."""
         for entry in entries:
-            what = (entry.kind, entry.data, before)
-            known = self.entries.setdefault((entry.index, entry.term), what)
-            if known != what:
+            content = (entry.kind, entry.data, previous_term)
+            known = self.entries.setdefault((entry.index, entry.term), content)
+            if known != content:
                 raise Violation(
-                    f"log matching: entry {entry.index} of term {entry.term} is {known} and {what}"
+                    f"log matching: entry {entry.index} of term {entry.term} is {known} and {content}"
                 )
-            before = entry.term
+            previous_term = entry.term
 
     def _leader_completeness(self, host, term):
         raft = host.raft
@@ -105,11 +105,13 @@ class Checkers:
         if self.votes.setdefault((message.sender, message.term), vote) != vote:
             raise Violation(f"member {message.sender} votes twice in term {message.term}")
 
-    def _term_never_falls(self, message):
+    def _term_never_decreases(self, message):
         if not (type(message) is RequestVote and message.pre_vote):
             known = self.terms.setdefault(message.sender, message.term)
             if message.term < known:
-                raise Violation(f"the term of member {message.sender} falls from {known} to {message.term}")
+                raise Violation(
+                    f"the term of member {message.sender} decreases from {known} to {message.term}"
+                )
             self.terms[message.sender] = message.term
 
     def _acknowledged_is_on_disk(self, host, message):

@@ -1,5 +1,6 @@
-"""Several Raft members in one process: a disk that loses what was not synced, and a network
-in which nothing moves by itself. Tests say when a message arrives and when a write is durable.
+"""Several Raft members in one process, with a fake disk and a fake network.
+
+Tests decide when a message is delivered and when a write becomes durable. A crash loses unsynced writes.
 """
 
 from __future__ import annotations
@@ -17,19 +18,19 @@ from miniraft.raft.state import ConfigState, HardState, RaftConfig, SnapshotMeta
 
 @dataclass
 class Disk:
-    """What a member finds after a crash, and the writes that are on their way there."""
+    """A member's durable state, and the writes that are not synced yet."""
 
     hard_state: HardState
     snapshot: SnapshotMetadata
     entries: list[Entry] = field(default_factory=list)
-    under_way: deque = field(default_factory=deque)
-    listener: object = None  # called with the term before and the entries of each write
+    unsynced: deque = field(default_factory=deque)
+    listener: object = None  # called for each write with the preceding entry's term and the entries
 
     def submit(self, ready):
-        self.under_way.append(ready)
+        self.unsynced.append(ready)
 
     def sync_one(self):
-        ready = self.under_way.popleft()
+        ready = self.unsynced.popleft()
         if ready.hard_state is not None:
             self.hard_state = ready.hard_state
         if ready.entries:
@@ -44,9 +45,6 @@ class Disk:
             self.entries = self.entries[metadata.index - self.snapshot.index :]
         self.snapshot = metadata
 
-    def compact(self, metadata):
-        self.put_snapshot(metadata)
-
     def _append(self, entries):
         keep = entries[0].index - self.snapshot.index - 1
         if not 0 <= keep <= len(self.entries):
@@ -60,7 +58,7 @@ class Disk:
 
 @dataclass(frozen=True)
 class Store:
-    """The state machine: what was applied, in order. As immutable as a checkpoint has to be."""
+    """The state machine: the applied payloads, in order. Immutable, so it also serves as a checkpoint."""
 
     applied: int
     term: int
@@ -84,11 +82,11 @@ class Host:
         self.settings = RaftConfig(member_id, **settings)
         self.random = random.Random(f"{seed}/{member_id}")
         self.disk = Disk(HardState(term, 0, 0), SnapshotMetadata(0, 0, config), list(logs))
-        self.store = self.stored = Store(0, 0, config)  # `stored`: what of it survives a crash
+        self.store = self.stored = Store(0, 0, config)  # `stored`: the checkpoint that survives a crash
         self.auto_sync = True
         self.auto_apply = True
-        self.sent = []  # messages that left, for the network to fetch
-        self.waiting = deque()  # (sequence, messages) to be sent once that is durable
+        self.sent = []  # outgoing messages, collected by the cluster
+        self.waiting = deque()  # (sequence, messages to send once that write is durable)
         self.unapplied = deque()
         self.snapshots = {}  # data of received snapshots by (index, term)
         self.read_states = []
@@ -117,10 +115,10 @@ class Host:
             self.raft.snapshot_available(self.store.metadata)
 
     def crash(self, synced_writes=0):
-        """Loses everything in memory; `synced_writes` of the writes under way still made it."""
-        for _ in range(min(synced_writes, len(self.disk.under_way))):
+        """Discards all volatile state. The first `synced_writes` pending writes still reach the disk."""
+        for _ in range(min(synced_writes, len(self.disk.unsynced))):
             self.disk.sync_one()
-        self.disk.under_way.clear()
+        self.disk.unsynced.clear()
         self.waiting.clear()
         self.unapplied.clear()
         self.snapshots.clear()
@@ -133,16 +131,16 @@ class Host:
         self.raft.snapshot_available(self.store.metadata)
 
     def compact(self, keep=0):
-        """Cuts the log up to the checkpoint, but for `keep` entries."""
+        """Compacts the log up to the checkpoint, except for `keep` entries."""
         index = min(self.stored.applied, self.raft.applied) - keep
         entries = {entry.index: entry for entry in self.disk.entries}
         if index in entries:
-            self.disk.compact(SnapshotMetadata(index, entries[index].term, self.stored.config))
+            self.disk.put_snapshot(SnapshotMetadata(index, entries[index].term, self.stored.config))
             self.raft.compact(index)
 
     # The loop that a real member runs --------------------------------------------------------
     def run(self):
-        """Takes all that is ready; syncs and applies at once unless told otherwise."""
+        """Handles every Ready. Syncs and applies immediately if `auto_sync` and `auto_apply` are set."""
         while self.alive and (ready := self.raft.ready()):
             if self.listener:
                 self.listener(self, ready)
@@ -162,7 +160,7 @@ class Host:
                 self.apply()
 
     def sync(self, writes=1_000_000):
-        for _ in range(min(writes, len(self.disk.under_way))):
+        for _ in range(min(writes, len(self.disk.unsynced))):
             self.durable_sequence = self.disk.sync_one()
             self.raft.persisted(self.durable_sequence)
         self._release()
@@ -184,7 +182,7 @@ class Host:
                 self.on_applied(entry)
 
     def install(self, metadata):
-        while len(self.disk.under_way) > 1:
+        while len(self.disk.unsynced) > 1:
             self.durable_sequence = self.disk.sync_one()  # earlier writes come first
             self.raft.persisted(self.durable_sequence)
         self.unapplied.clear()
@@ -204,7 +202,7 @@ class Host:
 class Cluster:
     """Hosts and the messages between them, in one queue in the order they were sent."""
 
-    def __init__(self, voters=(1, 2, 3), learners=(), seed=0, logs=None, terms=None, extra=(), **settings):
+    def __init__(self, voters=(1, 2, 3), learners=(), seed=0, logs=None, terms=None, joining=(), **settings):
         self.seed = seed
         self.settings = settings
         self.config = ConfigState(tuple(voters), tuple(learners))
@@ -212,7 +210,7 @@ class Cluster:
         for member_id in (*voters, *learners):
             log, term = (logs or {}).get(member_id, ()), (terms or {}).get(member_id, 0)
             self.hosts[member_id] = Host(member_id, self.config, seed, log, term, **settings)
-        for member_id in extra:
+        for member_id in joining:
             self.join(member_id)
         self.queue = deque()
         self.cuts = set()  # pairs (sender, receiver) whose messages are lost
@@ -222,12 +220,12 @@ class Cluster:
         return self.hosts[member_id].raft
 
     def join(self, member_id):
-        """Starts a member that is to be added: it knows the membership with which the log begins."""
+        """Starts a member that will be added later. It knows the initial configuration."""
         self.hosts[member_id] = Host(member_id, self.config, self.seed, **self.settings)
 
     # Faults --------------------------------------------------------------------------------
     def cut(self, *members, others=None):
-        """Loses all messages between `members` and everybody else (or `others`)."""
+        """Drops all messages between `members` and `others` (default: all other members)."""
         for one in members:
             for other in others if others is not None else set(self.hosts) - set(members):
                 self.cuts |= {(one, other), (other, one)}
@@ -235,7 +233,7 @@ class Cluster:
     def heal(self):
         self.cuts.clear()
 
-    # Moving --------------------------------------------------------------------------------
+    # Delivery and time ---------------------------------------------------------------------
     def run(self):
         """Lets every member handle its events; messages are queued, not delivered."""
         for host in self.hosts.values():
@@ -247,7 +245,7 @@ class Cluster:
         for message in host.sent:
             if type(message) is InstallSnapshot:
                 now = replace(message, snapshot=host.store.metadata)
-                self.queue.append(WithData(now, host.store))
+                self.queue.append(SnapshotWithData(now, host.store))
             else:
                 self.queue.append(message)
         host.sent = []
@@ -256,11 +254,11 @@ class Cluster:
         self.queue.rotate(-position)
         message = self.queue.popleft()
         self.queue.rotate(position)
-        self.hand_over(message)
+        self.deliver(message)
 
-    def hand_over(self, message):
+    def deliver(self, message):
         data = None
-        if isinstance(message, WithData):
+        if isinstance(message, SnapshotWithData):
             message, data = message.message, message.data
         receiver, sender = self.hosts.get(message.receiver), self.hosts.get(message.sender)
         lost = receiver is None or not receiver.alive or (message.sender, message.receiver) in self.cuts
@@ -275,7 +273,7 @@ class Cluster:
         receiver.raft.step(message)
 
     def settle(self):
-        """Delivers until nothing moves; each member handles a whole round of messages at once."""
+        """Delivers messages until none are left. Each member handles a round of messages as one batch."""
         self.run()
         for _ in range(1000):
             if not self.queue:
@@ -316,7 +314,7 @@ class Cluster:
 
 
 @dataclass
-class WithData:
+class SnapshotWithData:
     message: object
     data: Store
 

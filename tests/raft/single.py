@@ -1,4 +1,4 @@
-"""One member alone: events are put in by hand, what comes of it is looked at."""
+"""Helpers for testing a single member: tests pass in messages and inspect its output."""
 
 from __future__ import annotations
 
@@ -19,22 +19,22 @@ from miniraft.raft.raft import Raft
 from miniraft.raft.state import ConfigState, HardState, RaftConfig, SnapshotMetadata
 
 CONFIG = ConfigState((1, 2, 3))
-PLAIN = {"pre_vote": False, "check_quorum": False}  # the paper's Raft, without the thesis' additions
-KINDS = Message.__subclasses__()
-FROM_A_LEADER = (AppendEntries, CommitNotice, Heartbeat, InstallSnapshot)
+BASIC_RAFT = {"pre_vote": False, "check_quorum": False}  # the paper's Raft, without the thesis' additions
+MESSAGE_TYPES = Message.__subclasses__()
+LEADER_MESSAGES = (AppendEntries, CommitNotice, Heartbeat, InstallSnapshot)
 
 
 def member(log=(), term=0, vote=0, commit=0, voters=(1, 2, 3), **settings):
-    """Member 1 as it starts from a disk with these contents."""
+    """Returns member 1, started from a disk with these contents."""
     config = ConfigState(tuple(voters))
     restored = RestoredState(
         HardState(term, vote, commit), SnapshotMetadata(0, 0, config), list(log), 0, config
     )
-    return Raft(RaftConfig(1, **(PLAIN | settings)), restored, random.Random(1))
+    return Raft(RaftConfig(1, **(BASIC_RAFT | settings)), restored, random.Random(1))
 
 
 def drain(raft):
-    """Everything it has to say, all of it being durable at once."""
+    """Handles every Ready, treating writes as immediately durable. Returns the messages to send."""
     messages = []
     while ready := raft.ready():
         if ready.persists:
@@ -45,23 +45,23 @@ def drain(raft):
     return messages
 
 
-def make(kind, sender=2, receiver=1, **said):
-    """A message. What a test does not say is 0, or nothing."""
-    unsaid = {field.name: 0 for field in fields(kind) if field.default is MISSING}
-    if "entries" in unsaid:
-        unsaid["entries"] = ()
-    if "snapshot" in unsaid:
-        unsaid["snapshot"] = SnapshotMetadata(0, 0, CONFIG)
-    return kind(**(unsaid | {"sender": sender, "receiver": receiver} | said))
+def make_message(kind, sender=2, receiver=1, **values):
+    """Returns a message. Required fields that are not given are 0 or empty."""
+    defaults = {field.name: 0 for field in fields(kind) if field.default is MISSING}
+    if "entries" in defaults:
+        defaults["entries"] = ()
+    if "snapshot" in defaults:
+        defaults["snapshot"] = SnapshotMetadata(0, 0, CONFIG)
+    return kind(**(defaults | {"sender": sender, "receiver": receiver} | values))
 
 
-def tell(raft, kind, sender=2, **said):
-    raft.step(make(kind, sender, raft.member_id, **said))
+def receive(raft, kind, sender=2, **values):
+    raft.step(make_message(kind, sender, raft.member_id, **values))
 
 
-def step(raft, kind, sender=2, **said):
-    """Tells it something; returns what it has to say then."""
-    tell(raft, kind, sender, **said)
+def step(raft, kind, sender=2, **values):
+    """Delivers a message and returns the messages that the member sends next."""
+    receive(raft, kind, sender, **values)
     return drain(raft)
 
 
@@ -78,6 +78,6 @@ def ack(raft, sender, index):
     return step(raft, AppendEntriesReply, sender, term=raft.term, match_index=index)
 
 
-def of(kind, messages):
-    """Those messages that are of a kind."""
+def of_type(kind, messages):
+    """Returns the messages of one type."""
     return [message for message in messages if type(message) is kind]

@@ -1,31 +1,31 @@
-"""Scripts: what is done to a cluster, and the story that follows, in one readable text.
+"""Runs test scripts: text files with commands for a cluster and their expected output.
 
 A line that begins with `$` is a command; the lines below it, up to the next command, an empty
-line or a comment, are what it brought about. Commands:
+line or a comment, are its output. Commands:
 
     members 1 2 3 [learners 4] [joining 5] [check-quorum off] [pre-vote off] [max-append-bytes N]
     log M: TERM TERM ...     before the members start: M's log (and its current term, the last)
     start                    after `log` lines
     timeout M                M hears nothing until its election timeout passes
-    tick N [M ...]           N heartbeat intervals pass (for M ...), everything is delivered
-    deliver                  everything is delivered until nothing moves
-    deliver S>R              only what S has sent to R so far is delivered
-    drop [S>R]               what is under way (from S to R) is lost
-    cut M ... / heal         nothing passes between M ... and the others / all links work again
+    tick N [M ...]           N heartbeat intervals pass (for M ...), all messages are delivered
+    deliver                  messages are delivered until none are left
+    deliver S>R              only the messages in flight from S to R are delivered
+    drop [S>R]               the messages in flight (from S to R) are lost
+    cut M ... / heal         partitions M ... from the others / ends all partitions
     propose M a b ...        clients ask M to append
     read M                   a client of M wants a linearizable read
     change M WHAT X          M proposes: add-voter, add-learner, promote, remove
-    transfer M X             M is asked to hand leadership over to X
+    transfer M X             M is asked to transfer leadership to X
     unreachable M X          M's transport has lost messages to X
     disconnected M X         X has closed its connection to M
     crash M / restart M      M loses what is not on its disk / starts from its disk
-    hold-disk M / sync M     M's writes stay under way / those become durable
+    hold-disk M / sync M     M's writes are not synced / its pending writes become durable
     release-disk M           M's writes become durable at once again
-    checkpoint M / compact M M's state machine is made durable / its log is cut behind that
-    quietly COMMAND          without telling
-    status                   what everybody is
-    logs                     the terms of everybody's entries
-    stores                   what everybody has applied
+    checkpoint M / compact M M's state machine is made durable / its log is compacted up to there
+    quietly COMMAND          runs COMMAND without output
+    status                   prints each member's role, term, indexes and configuration
+    logs                     prints the terms of each member's entries; ? marks uncommitted ones
+    stores                   prints the payloads that each member has applied
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from miniraft.raft import message as rpc
 from miniraft.raft import observation
 from miniraft.raft.message import RejectReason
 from miniraft.raft.read_index import FAILED
-from miniraft.raft.state import ConfigChangeKind, ConfigState
+from miniraft.raft.state import ConfigChangeKind, ConfigState, ProposalDropped
 from tests.raft.harness import Cluster, entries_of
 
 CHANGES = {
@@ -47,8 +47,8 @@ CHANGES = {
 }
 
 
-class Story:
-    """Runs a script and returns it with what happened."""
+class ScriptRunner:
+    """Runs a script and returns it with the actual output."""
 
     def __init__(self):
         self.cluster = None
@@ -71,10 +71,10 @@ class Story:
                 written.append(line)
                 skipping = False
             elif not skipping:
-                raise ValueError(f"not a command, a comment or what a command brought about: {line!r}")
+                raise ValueError(f"not a command, a comment or the output of a command: {line!r}")
         return "\n".join(written) + "\n"
 
-    def tell(self, line):
+    def emit(self, line):
         if not self.quiet:
             self.lines.append(line)
 
@@ -87,7 +87,7 @@ class Story:
             return
         getattr(self, "do_" + name.replace("-", "_"))(*words)
         if self.cluster:
-            self.run_members()
+            self.cluster.run()
 
     # Setting up ------------------------------------------------------------------------------
     def do_members(self, *words):
@@ -107,7 +107,6 @@ class Story:
         self.pending = (groups, settings)
         self.logs = {}
         self.cluster = None
-        self.quiet_start = True
 
     def do_log(self, member, *terms):
         self.logs[int(member.rstrip(":"))] = [int(term) for term in terms]
@@ -117,15 +116,18 @@ class Story:
         logs = {member: entries_of(*terms) for member, terms in self.logs.items()}
         terms = {member: terms[-1] for member, terms in self.logs.items()}
         self.cluster = Cluster(
-            groups["voters"], groups["learners"], logs=logs, terms=terms, extra=groups["joining"], **settings
+            groups["voters"],
+            groups["learners"],
+            logs=logs,
+            terms=terms,
+            joining=groups["joining"],
+            **settings,
         )
-        self.cluster.on_deliver = self.tell_message
+        self.cluster.on_deliver = self.emit_message
         for host in self.cluster.hosts.values():
-            host.listener = self.tell_ready
+            host.listener = self.emit_ready
 
     # Time and network ------------------------------------------------------------------------
-    def run_members(self):
-        self.cluster.run()
 
     def do_timeout(self, member):
         raft = self.cluster[int(member)]
@@ -144,16 +146,16 @@ class Story:
             self.cluster.settle()
             return
         sender, receiver = map(int, link.split(">"))
-        for message in self._taken(lambda m: (m.sender, m.receiver) == (sender, receiver)):
-            self.cluster.hand_over(message)
+        for message in self._take_messages(lambda m: (m.sender, m.receiver) == (sender, receiver)):
+            self.cluster.deliver(message)
 
     def do_drop(self, link=None):
         sender, receiver = map(int, link.split(">")) if link else (None, None)
-        lost = self._taken(lambda m: link is None or (m.sender, m.receiver) == (sender, receiver))
+        lost = self._take_messages(lambda m: link is None or (m.sender, m.receiver) == (sender, receiver))
         for message in lost:
-            self.tell(f"lost: {describe(getattr(message, 'message', message))}")
+            self.emit(f"lost: {describe(getattr(message, 'message', message))}")
 
-    def _taken(self, chosen):
+    def _take_messages(self, chosen):
         queue = self.cluster.queue
         taken = [message for message in queue if chosen(message)]
         kept = [message for message in queue if not chosen(message)]
@@ -168,11 +170,11 @@ class Story:
         self.cluster.heal()
 
     # Requests --------------------------------------------------------------------------------
-    def _try(self, member, ask):
+    def _try(self, member, request):
         try:
-            ask()
-        except Exception as error:  # noqa: BLE001 (its text is part of the story)
-            self.tell(f"n{member}: refused: {error}")
+            request()
+        except ProposalDropped as error:
+            self.emit(f"n{member}: refused: {error}")
 
     def do_propose(self, member, *payloads):
         raft = self.cluster[int(member)]
@@ -221,21 +223,21 @@ class Story:
     def do_compact(self, member):
         self.cluster.hosts[int(member)].compact()
 
-    # Looking ---------------------------------------------------------------------------------
+    # Inspection ------------------------------------------------------------------------------
     def do_status(self):
         for member, host in self.cluster.hosts.items():
             if not host.alive:
-                self.tell(f"n{member}: down")
+                self.emit(f"n{member}: down")
                 continue
             raft = host.raft
-            self.tell(
+            self.emit(
                 f"n{member}: {raft.role}, term {raft.term}, leader {name_of(raft.leader)}, "
                 f"log {raft.first_index}..{raft.last_index}, durable {raft.durable}, "
                 f"committed {raft.committed}, applied {raft.applied}, {describe_config(raft.config)}"
             )
             for follower_id, follower in sorted(raft.followers.items()):
                 kind = "learner " if follower_id in raft.config.learners else ""
-                self.tell(
+                self.emit(
                     f"    {kind}n{follower_id}: {follower.state}, match {follower.match}, "
                     f"next {follower.next}, in flight {len(follower._inflight)}"
                 )
@@ -244,28 +246,28 @@ class Story:
         for member, host in self.cluster.hosts.items():
             committed = host.raft.committed
             terms = [f"{term}{'' if at <= committed else '?'}" for at, term in enumerate(host.log_terms(), 1)]
-            self.tell(f"n{member}: {' '.join(terms)}")
+            self.emit(f"n{member}: {' '.join(terms)}")
 
     def do_stores(self):
         for member, host in self.cluster.hosts.items():
-            self.tell(f"n{member}: {b' '.join(host.store.data).decode()}")
+            self.emit(f"n{member}: {b' '.join(host.store.data).decode()}")
 
-    # Telling ---------------------------------------------------------------------------------
-    def tell_message(self, message):
-        self.tell(describe(message))
+    # Output ----------------------------------------------------------------------------------
+    def emit_message(self, message):
+        self.emit(describe(message))
 
-    def tell_ready(self, host, ready):
+    def emit_ready(self, host, ready):
         name = f"n{host.member_id}"
         for seen in ready.observations:
-            self.tell(f"{name}: {describe_observation(seen)}")
+            self.emit(f"{name}: {describe_observation(seen)}")
         for read in ready.read_states:
             outcome = "failed" if read.index < 0 else f"may be served once {read.index} is applied"
-            self.tell(f"{name}: read {read.context} {outcome}")
+            self.emit(f"{name}: read {read.context} {outcome}")
         if ready.snapshot:
-            self.tell(f"{name}: installs snapshot at {position(ready.snapshot.index, ready.snapshot.term)}")
+            self.emit(f"{name}: installs snapshot at {position(ready.snapshot.index, ready.snapshot.term)}")
         if ready.committed:
             entries = ", ".join(describe_entry(entry) for entry in ready.committed)
-            self.tell(f"{name}: applies {entries}")
+            self.emit(f"{name}: applies {entries}")
 
 
 def name_of(member):
@@ -368,4 +370,4 @@ def describe_observation(seen):  # noqa: C901 (one line for each kind)
             return f"transfers leadership to n{target}{because}"
         case observation.TransferAborted(_, target):
             return f"gives up handing over to n{target}"
-    raise ValueError(f"no words for {seen}")
+    raise ValueError(f"cannot describe {seen}")

@@ -1,4 +1,4 @@
-"""Seeded storms over a whole cluster; and each checker shown to catch a bug planted for it."""
+"""Runs whole clusters under seeded random faults, and shows that each checker catches a planted bug."""
 
 from __future__ import annotations
 
@@ -7,29 +7,35 @@ import re
 import pytest
 
 from miniraft.raft import election, following, proposals, raft, read_index, replication
-from miniraft.raft import ready as making_ready
+from miniraft.raft import ready as ready_module
 from miniraft.raft.log import Durability, RaftLog
-from miniraft.raft.message import ForwardProposals, RejectReason
+from miniraft.raft.message import (
+    AppendEntriesReply,
+    ForwardProposals,
+    RejectReason,
+    RequestVote,
+    RequestVoteReply,
+)
 from miniraft.raft.quorum import majority_index
 from miniraft.raft.raft import Raft
 from miniraft.raft.state import ConfigState, InvariantViolation
-from tests.raft.chaos import ACTIONS, Proposer, Storm
+from tests.raft.chaos import ACTIONS, ChaosRun, Proposer
 from tests.raft.checkers import Violation
 
 SEEDS = 60
 
 
 @pytest.mark.parametrize("first", range(0, SEEDS, 10))
-def test_every_property_holds_in_a_storm(first):
+def test_every_property_holds_under_random_faults(first):
     for seed in range(first, first + 10):
         try:
-            Storm(seed).run()
+            ChaosRun(seed).run()
         except (Violation, InvariantViolation) as error:
             raise AssertionError(f"seed {seed}: {error}") from error
 
 
 # Planted bugs --------------------------------------------------------------------------------
-def vote_for_everybody(monkeypatch):
+def grant_every_vote(monkeypatch):
     monkeypatch.setattr(election, "_refusal", lambda raft, message: RejectReason.NONE)
 
 
@@ -38,19 +44,26 @@ def vote_for_any_log(monkeypatch):
 
 
 def vote_before_it_is_durable(monkeypatch):
-    monkeypatch.setattr(making_ready, "_take_messages", take_all_messages)
+    send_before_durable(monkeypatch, RequestVote, RequestVoteReply)
 
 
 def acknowledge_before_it_is_durable(monkeypatch):
-    monkeypatch.setattr(making_ready, "_take_messages", take_all_messages)
+    send_before_durable(monkeypatch, AppendEntriesReply)
 
 
-def take_all_messages(raft, ready):
-    ready.messages = raft.messages + raft.messages_after_persist
-    raft.messages, raft.messages_after_persist = [], []
+def send_before_durable(monkeypatch, *types):
+    take_messages = ready_module._take_messages
+
+    def take_too_early(raft, ready):
+        take_messages(raft, ready)
+        held = ready.messages_after_persist
+        ready.messages = [*ready.messages, *(message for message in held if type(message) in types)]
+        ready.messages_after_persist = [message for message in held if type(message) not in types]
+
+    monkeypatch.setattr(ready_module, "_take_messages", take_too_early)
 
 
-def append_without_looking_at_the_previous_entry(monkeypatch):
+def skip_the_consistency_check(monkeypatch):
     monkeypatch.setattr(following, "_reject_mismatch", accept_blindly)
 
 
@@ -65,11 +78,11 @@ def accept_blindly(raft, message):
     following.acknowledge(raft, last)
 
 
-def commit_what_one_member_has(monkeypatch):
+def commit_without_a_quorum(monkeypatch):
     monkeypatch.setattr(replication, "majority_index", max)
 
 
-def read_without_asking_anybody(monkeypatch):
+def read_without_a_quorum(monkeypatch):
     start_round = read_index.start_round
 
     def answer_at_once(raft):
@@ -78,7 +91,7 @@ def read_without_asking_anybody(monkeypatch):
 
     monkeypatch.setattr(read_index, "_is_confirmed", lambda raft, number: True)
     monkeypatch.setattr(read_index, "start_round", answer_at_once)
-    for action, weight in (("read", 60), ("heal", 0.2), ("tick", 200)):  # leaders that are cut off for long
+    for action, weight in (("read", 60), ("heal", 0.2), ("tick", 200)):  # long partitions
         monkeypatch.setitem(ACTIONS, action, weight)
 
 
@@ -86,8 +99,8 @@ def read_before_the_term_has_a_commit(monkeypatch):
     monkeypatch.setattr(Raft, "has_committed_in_term", lambda self: True)
 
 
-def durable_by_a_late_report(monkeypatch):
-    """The ABA problem: writes under way are not cut back by truncation."""
+def trust_a_stale_sync(monkeypatch):
+    """The ABA problem: truncation does not update the pending writes."""
 
     def truncate(self, last_index):
         self.index = min(self.index, last_index)
@@ -96,20 +109,20 @@ def durable_by_a_late_report(monkeypatch):
     monkeypatch.setattr(Durability, "truncate", truncate)
 
 
-def take_proposals_of_earlier_terms(monkeypatch):
+def accept_proposals_of_earlier_terms(monkeypatch):
     valid = raft._VALID_IN_A_LATER_TERM | {ForwardProposals}
     monkeypatch.setattr(raft, "_VALID_IN_A_LATER_TERM", valid)
-    for action, weight in (("propose", 60), ("transfer", 20), ("campaign", 5)):  # leaders that change often
+    for action, weight in (("propose", 60), ("transfer", 20), ("campaign", 5)):  # frequent leader changes
         monkeypatch.setitem(ACTIONS, action, weight)
 
 
-def take_proposals_that_come_late(monkeypatch):
-    """One that was refused, or had been overtaken, counts after all."""
+def accept_late_proposals(monkeypatch):
+    """The leader accepts a forwarded proposal that it has refused, or that a later one has overtaken."""
     monkeypatch.setattr(proposals.Received, "seen", property(lambda self: 0, lambda self, number: None))
 
 
-def offer_again_when_a_term_begins(monkeypatch):
-    """Not when its first entry is applied."""
+def propose_again_when_a_term_begins(monkeypatch):
+    """Proposes again without waiting until an entry of the new term is applied."""
     offer = Proposer.offer
 
     def offer_too_early(self):
@@ -125,25 +138,25 @@ def replace_all_members_at_once(monkeypatch):
     )
 
 
-def never_stand(monkeypatch):
+def never_campaign(monkeypatch):
     monkeypatch.setattr(election, "may_campaign", lambda raft: False)
 
 
 PLANTED = {
-    vote_for_everybody: "votes twice|lead term|two leaders",
+    grant_every_vote: "votes twice|lead term|two leaders",
     vote_for_any_log: "leader completeness|is committed with term|state machine safety|on this member's disk",
-    vote_before_it_is_durable: "votes twice|falls from|acknowledges|lead term|two leaders",
-    acknowledge_before_it_is_durable: "acknowledges|votes twice|falls from",
-    append_without_looking_at_the_previous_entry: "log matching|state machine safety|is committed with term",
-    commit_what_one_member_has: "leader completeness|state machine safety|is committed with term",
-    read_without_asking_anybody: "stale read",
+    vote_before_it_is_durable: "votes twice|lead term|two leaders",
+    acknowledge_before_it_is_durable: "acknowledges",
+    skip_the_consistency_check: "log matching|state machine safety|is committed with term",
+    commit_without_a_quorum: "leader completeness|state machine safety|is committed with term",
+    read_without_a_quorum: "stale read",
     read_before_the_term_has_a_commit: "stale read",
-    durable_by_a_late_report: "applies .* before it is on its disk",
-    take_proposals_of_earlier_terms: "is committed twice",
-    take_proposals_that_come_late: "is committed twice",
-    offer_again_when_a_term_begins: "is committed twice",
+    trust_a_stale_sync: "applies .* before it is on its disk",
+    accept_proposals_of_earlier_terms: "is committed twice",
+    accept_late_proposals: "is committed twice",
+    propose_again_when_a_term_begins: "is committed twice",
     replace_all_members_at_once: "lead term|two leaders|leader completeness|state machine|is committed with",
-    never_stand: "liveness",
+    never_campaign: "liveness",
 }
 
 
@@ -153,19 +166,14 @@ def test_a_planted_bug_is_caught(plant, monkeypatch):
     found = []
     for seed in range(300):
         try:
-            Storm(seed).run()
+            ChaosRun(seed).run()
         except (Violation, InvariantViolation) as error:
             found.append(str(error))
             if re.search(PLANTED[plant], str(error)):
                 return
-    raise AssertionError(f"of 300 seeds none shows {PLANTED[plant]!r}, but {found}")
+    raise AssertionError(f"none of 300 seeds failed with {PLANTED[plant]!r}; other failures: {found}")
 
 
-def test_agreed_is_the_majoritys():
-    assert [majority_index(values) for values in ([], [5], [5, 3], [1, 9, 4], [1, 2, 3, 4])] == [
-        0,
-        5,
-        3,
-        4,
-        2,
-    ]
+def test_majority_index_is_the_highest_index_that_a_majority_has():
+    matches = ([], [5], [5, 3], [1, 9, 4], [1, 2, 3, 4])
+    assert [majority_index(values) for values in matches] == [0, 5, 3, 4, 2]

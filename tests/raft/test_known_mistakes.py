@@ -1,7 +1,7 @@
-"""Mistakes that other implementations are known for, each made on purpose beside the right way.
+"""Well-known mistakes in Raft implementations, each tested next to the correct behaviour.
 
-The cluster is this one; the mistake is made around it (a disk that forgets, a host that
-answers early) or planted in it.
+The `test_contrast_*` tests make the mistake on purpose, either in the harness (a disk that loses data, a host
+that replies too early) or by patching Raft.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from miniraft.raft.message import (
 from miniraft.raft.quorum import tally
 from miniraft.raft.state import HardState
 from tests.raft.harness import Cluster, entries_of
-from tests.raft.single import PLAIN, drain, member, step, tell
+from tests.raft.single import BASIC_RAFT, drain, member, receive, step
 
 
 def vote_restart_vote(forget):
     """Member 1 votes for 2 in term 1, restarts, and is asked by 3 in term 1."""
-    cluster = Cluster(**PLAIN)
+    cluster = Cluster(**BASIC_RAFT)
     host = cluster.hosts[1]
     answers = []
     for candidate in (2, 3):
-        tell(host.raft, RequestVote, candidate, term=1)
+        receive(host.raft, RequestVote, candidate, term=1)
         host.run()
         answers += [message.granted for message in host.sent]
         host.crash()
@@ -55,7 +55,7 @@ def test_a_vote_counts_once_however_often_it_arrives():
     assert raft.role == "candidate"
 
 
-def test_a_member_that_changes_its_mind_is_counted_by_its_first_answer():
+def test_only_the_first_reply_of_a_voter_counts():
     raft = member()
     raft.campaign()
     drain(raft)
@@ -64,15 +64,15 @@ def test_a_member_that_changes_its_mind_is_counted_by_its_first_answer():
     assert raft.role == "candidate"
 
 
-def test_contrast_a_counter_of_answers_would_have_elected():
-    """What a plain counter sees after one voter's answer came in twice."""
+def test_contrast_counting_replies_instead_of_voters_elects_a_minority():
+    """One voter's reply arrives twice."""
     answers = [1, 2, 2]
     assert len(answers) >= 3
     assert not tally(dict.fromkeys(answers, True), (1, 2, 3, 4, 5)).won
 
 
 def overtaken_append(monkeypatch=None):
-    """A short APPEND arrives again after a longer one; returns the log's end and what is durable."""
+    """A short AppendEntries is delivered again after a longer one. Returns the last index of the log."""
     if monkeypatch:
 
         def store(raft, previous, entries):
@@ -98,8 +98,8 @@ def test_contrast_truncating_after_every_append_loses_acknowledged_entries(monke
 
 
 def acknowledge_crash_elect(early):
-    """Everybody acknowledges an entry, then all members crash at once with their writes under way."""
-    cluster = Cluster(**PLAIN)
+    """Replicates an entry, then crashes all members before they sync. Returns (was applied, survived)."""
+    cluster = Cluster(**BASIC_RAFT)
     cluster.elect(1)
     for host in cluster.hosts.values():
         host.auto_sync = False

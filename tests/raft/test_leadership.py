@@ -1,4 +1,4 @@
-"""Who belongs to the cluster, and how leadership is handed over or given up."""
+"""Membership changes, leadership transfer and stepping down."""
 
 from __future__ import annotations
 
@@ -7,39 +7,39 @@ import pytest
 from miniraft.raft.entry import Entry
 from miniraft.raft.message import AppendEntriesReply, Heartbeat, RejectReason, RequestVoteReply, TimeoutNow
 from miniraft.raft.observation import ElectionStarted
-from miniraft.raft.state import ConfigState, ProposalDropped
+from miniraft.raft.state import ConfigChangeKind, ConfigState, ProposalDropped
 from tests.raft.harness import Cluster, entries_of
-from tests.raft.single import ack, drain, lead, member, of, step, tell
+from tests.raft.single import ack, drain, lead, member, of_type, receive, step
 
 
 # Membership ----------------------------------------------------------------------------------
 @pytest.mark.parametrize(
     ("kind", "target", "expected"),
     [
-        (0, 4, ((1, 2, 4), (3,))),
-        (0, 2, ((1, 2), (3,))),
-        (0, 3, ((1, 2), (3,))),
-        (1, 4, ((1, 2), (3, 4))),
-        (1, 1, ((1, 2), (3,))),
-        (2, 2, ((1,), (3,))),
-        (2, 3, ((1, 2), ())),
-        (2, 9, ((1, 2), (3,))),
-        (3, 2, ((1, 2), (3,))),
-        (4, 3, ((1, 2, 3), ())),
-        (4, 2, ((1, 2), (3,))),
+        (ConfigChangeKind.ADD_VOTER, 4, ((1, 2, 4), (3,))),
+        (ConfigChangeKind.ADD_VOTER, 2, ((1, 2), (3,))),
+        (ConfigChangeKind.ADD_VOTER, 3, ((1, 2), (3,))),
+        (ConfigChangeKind.ADD_LEARNER, 4, ((1, 2), (3, 4))),
+        (ConfigChangeKind.ADD_LEARNER, 1, ((1, 2), (3,))),
+        (ConfigChangeKind.REMOVE, 2, ((1,), (3,))),
+        (ConfigChangeKind.REMOVE, 3, ((1, 2), ())),
+        (ConfigChangeKind.REMOVE, 9, ((1, 2), (3,))),
+        (ConfigChangeKind.UPDATE, 2, ((1, 2), (3,))),
+        (ConfigChangeKind.PROMOTE, 3, ((1, 2, 3), ())),
+        (ConfigChangeKind.PROMOTE, 2, ((1, 2), (3,))),
     ],
 )
-def test_a_change_makes_this_membership(kind, target, expected):
+def test_configuration_after_a_change(kind, target, expected):
     cluster = Cluster((1, 2), (3,))
     assert cluster[1].apply_config_change(kind, target) == ConfigState(*expected)
 
 
-def test_the_last_voter_stays():
+def test_the_last_voter_cannot_be_removed():
     raft = member(voters=(1,))
-    assert raft.apply_config_change(2, 1).voters == (1,)
+    assert raft.apply_config_change(ConfigChangeKind.REMOVE, 1).voters == (1,)
 
 
-def test_removing_a_member_may_commit_what_waited_for_it():
+def test_removing_a_member_can_commit_pending_entries():
     cluster = Cluster((1, 2, 3, 4))
     cluster.elect(1)
     cluster.propose(1, "a")
@@ -48,26 +48,26 @@ def test_removing_a_member_may_commit_what_waited_for_it():
     cluster[1].propose([b"b"])
     cluster.cut(3)
     cluster.run()
-    tell(cluster.hosts[1].raft, AppendEntriesReply, term=1, match_index=4)
-    tell(cluster.hosts[1].raft, AppendEntriesReply, 3, term=1, match_index=3)
+    receive(cluster.hosts[1].raft, AppendEntriesReply, term=1, match_index=4)
+    receive(cluster.hosts[1].raft, AppendEntriesReply, 3, term=1, match_index=3)
     cluster.hosts[1].run()
     assert cluster[1].config.voters == (1, 2, 3)
     assert cluster[1].committed == 4
 
 
-def test_a_removed_follower_counts_no_more():
+def test_a_removed_follower_is_not_part_of_the_quorum():
     cluster = Cluster((1, 2, 3))
     cluster.elect(1)
-    cluster.change(1, 2, 3)
+    cluster.change(1, ConfigChangeKind.REMOVE, 3)
     cluster.cut(2)
     cluster.propose(1, "a")
     assert cluster[1].committed == 2
     assert [view.member_id for view in cluster[1].progress()] == [1, 2]
 
 
-def test_a_vote_of_a_member_that_is_no_voter_does_not_count():
+def test_votes_of_non_voters_do_not_count():
     raft = member(voters=(1, 2, 3))
-    raft.apply_config_change(1, 4)
+    raft.apply_config_change(ConfigChangeKind.ADD_LEARNER, 4)
     raft.campaign()
     for sender in (4, 5):
         step(raft, RequestVoteReply, sender, term=1, campaign_term=1)
@@ -85,7 +85,7 @@ def test_a_transfer_is_for_voters_only():
     assert cluster[1].role == "leader"
 
 
-def test_a_learner_that_is_told_to_stand_goes_on_following():
+def test_a_learner_ignores_timeout_now():
     raft = member(voters=(2, 3))
     step(raft, Heartbeat, 2, term=1)
     step(raft, TimeoutNow, 2, term=1)
@@ -98,17 +98,17 @@ def test_a_transfer_waits_for_the_target_and_drops_proposals_meanwhile():
     raft.propose([b"a"])
     drain(raft)
     raft.transfer_leadership(2)
-    assert not of(TimeoutNow, drain(raft))
+    assert not of_type(TimeoutNow, drain(raft))
     with pytest.raises(ProposalDropped, match="being transferred"):
         raft.propose([b"b"])
     sent = ack(raft, 2, 2)
-    assert [m.receiver for m in of(TimeoutNow, sent)] == [2]
+    assert [m.receiver for m in of_type(TimeoutNow, sent)] == [2]
     for _ in range(10):
         raft.tick()
     raft.propose([b"b"])
 
 
-def test_a_transfer_election_is_not_held_up_by_those_who_hear_the_leader():
+def test_members_that_have_a_leader_still_vote_in_a_transfer():
     cluster = Cluster()
     cluster.elect(1)
     cluster.tick(3)
@@ -117,8 +117,8 @@ def test_a_transfer_election_is_not_held_up_by_those_who_hear_the_leader():
     assert (cluster.leader(), cluster[3].term) == (3, 2)
 
 
-def test_a_candidate_that_learns_of_its_own_removal_stands_no_more():
-    """A refusal tells what is committed: here that the candidate has left, so no vote counts any more."""
+def test_a_candidate_that_learns_of_its_own_removal_steps_down():
+    """The commit index in a refusal commits the removal, so later votes do not count."""
     removal = Entry(1, 2, 1, b"2 1")
     raft = member(log=[*entries_of(1), removal], term=1, voters=(1, 2, 3, 4))
     raft.campaign()
@@ -140,7 +140,7 @@ def test_a_candidate_that_learns_of_its_own_removal_stands_no_more():
     assert raft.role == "follower"
 
 
-def test_a_refusal_tells_a_candidate_nothing_of_another_history():
+def test_a_candidate_ignores_a_commit_index_that_does_not_match_its_log():
     raft = member(log=entries_of(1, 1), term=1)
     raft.campaign()
     drain(raft)
@@ -167,24 +167,24 @@ def test_a_refusal_tells_a_candidate_nothing_of_another_history():
     assert raft.committed == 0
 
 
-@pytest.mark.parametrize(("knows_leader", "left_out"), [(False, 8), (True, 0)])
-def test_the_first_wait_is_shortened_unless_there_is_a_leader(knows_leader, left_out):
+@pytest.mark.parametrize(("knows_leader", "skipped_ticks"), [(False, 8), (True, 0)])
+def test_the_first_timeout_is_shortened_unless_there_is_a_leader(knows_leader, skipped_ticks):
     def waited(*, shortened):
         raft = member(term=1)
         if knows_leader:
             step(raft, Heartbeat, 2, term=1)
         if shortened:
             raft.shorten_first_timeout()
-        while not (started := of(ElectionStarted, raft.observations)):
+        while not (started := of_type(ElectionStarted, raft.observations)):
             raft.tick()
             assert raft.ticks < 100
-        assert started[0].ticks_without_leader == raft.ticks  # what was left out is no silence
+        assert started[0].ticks_without_leader == raft.ticks  # skipped ticks are not counted
         return raft.ticks
 
-    assert waited(shortened=False) - waited(shortened=True) == left_out
+    assert waited(shortened=False) - waited(shortened=True) == skipped_ticks
 
 
-def test_after_a_split_vote_for_a_leader_that_is_gone_it_tries_again_soon_but_once():
+def test_a_split_vote_after_the_leader_disconnected_is_retried_quickly_only_once():
     raft = member(term=1)
     step(raft, Heartbeat, 2, term=1)
     raft.report_disconnected(2)
@@ -201,13 +201,13 @@ def test_after_a_split_vote_for_a_leader_that_is_gone_it_tries_again_soon_but_on
     assert waited[2] >= raft.settings.election_ticks
 
 
-def test_who_has_led_since_does_not_say_that_the_last_leader_closed_its_connection():
+def test_becoming_leader_clears_the_disconnect_of_the_previous_leader():
     raft = member(term=1, check_quorum=True)
     step(raft, Heartbeat, 2, term=1)
     raft.report_disconnected(2)
     lead(raft)
     raft.observations.clear()
-    while not (started := of(ElectionStarted, raft.observations)):  # it hears from nobody, and steps down
+    while not (started := of_type(ElectionStarted, raft.observations)):  # no replies, so it steps down
         raft.tick()
         assert raft.ticks < 100
     assert started[0].reason == "timeout"

@@ -1,4 +1,4 @@
-"""The log against a plain list of entries, and what it refuses."""
+"""Compares RaftLog with a plain list of entries, and tests its invariant checks."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def random_log(generator):
 
 
 @pytest.mark.parametrize("seed", range(200))
-def test_it_behaves_like_a_list(seed):
+def test_the_log_behaves_like_a_list(seed):
     generator = random.Random(seed)
     log, model, (compacted_index, compacted_term) = random_log(generator)
     last = model[-1].index if model else compacted_index
@@ -68,7 +68,7 @@ def test_it_behaves_like_a_list(seed):
         assert log.slice(entry.index, fits) == model[position : position + fits - entry.index + 1]
 
 
-def test_a_slice_is_made_once_but_not_kept_over_a_truncation():
+def test_a_slice_is_cached_until_a_truncation():
     log = RaftLog(0, 0)
     log.append(entries_of(1, 1, 1))
     assert log.slice(1, 3) is log.slice(1, 3)
@@ -94,7 +94,7 @@ def test_entries_that_do_not_follow_are_refused(entries):
         log.append(entries)
 
 
-def test_what_is_not_there_is_not_handed_out_and_not_committed():
+def test_entries_outside_the_log_cannot_be_read_or_committed():
     log = RaftLog(5, 1)
     log.append(entries_of(1, 1, first=6))
     for first, last in ((5, 6), (6, 8)):

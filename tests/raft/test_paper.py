@@ -1,4 +1,4 @@
-"""One test for each claim of the paper, named by where it stands. Figures 7 and 8 are scripts."""
+"""One test for each claim of the Raft paper, named after its section. Figures 7 and 8 are scripts."""
 
 from __future__ import annotations
 
@@ -28,21 +28,33 @@ from miniraft.raft.state import (
     SnapshotMetadata,
 )
 from tests.raft.harness import Cluster, entries_of
-from tests.raft.single import FROM_A_LEADER, KINDS, PLAIN, ack, drain, lead, make, member, of, step, tell
+from tests.raft.single import (
+    BASIC_RAFT,
+    LEADER_MESSAGES,
+    MESSAGE_TYPES,
+    ack,
+    drain,
+    lead,
+    make_message,
+    member,
+    of_type,
+    receive,
+    step,
+)
 
 
 # Figure 2: AppendEntries ---------------------------------------------------------------------
 def test_figure_2_append_1_replies_false_to_a_lower_term():
     raft = member(term=5)
-    [answer] = step(raft, AppendEntries, term=4, entries=entries_of(4))
-    assert answer == AppendEntriesRejection(1, 2, 5, 0, RejectReason.TERM_BEHIND)
+    [reply] = step(raft, AppendEntries, term=4, entries=entries_of(4))
+    assert reply == AppendEntriesRejection(1, 2, 5, 0, RejectReason.TERM_BEHIND)
     assert raft.last_index == 0
 
 
 @pytest.mark.parametrize(("index", "log_term"), [(3, 1), (2, 2)], ids=["missing", "other term"])
 def test_figure_2_append_2_replies_false_without_a_matching_previous_entry(index, log_term):
     raft = member(entries_of(1, 1), term=1)
-    [answer] = step(
+    [reply] = step(
         raft,
         AppendEntries,
         term=2,
@@ -50,38 +62,38 @@ def test_figure_2_append_2_replies_false_without_a_matching_previous_entry(index
         previous_term=log_term,
         entries=entries_of(2, first=index + 1),
     )
-    assert type(answer) is AppendEntriesRejection
-    assert (answer.previous_index, answer.reason) == (index, RejectReason.LOG_MISMATCH)
+    assert type(reply) is AppendEntriesRejection
+    assert (reply.previous_index, reply.reason) == (index, RejectReason.LOG_MISMATCH)
     assert raft.last_index == 2
 
 
 def test_figure_2_append_3_deletes_a_conflicting_entry_and_all_that_follow():
     raft = member(entries_of(1, 1, 1, 1), term=1)
-    [answer] = step(
+    [reply] = step(
         raft, AppendEntries, term=2, previous_index=1, previous_term=1, entries=entries_of(2, first=2)
     )
-    assert answer == AppendEntriesReply(1, 2, raft.term, 2)
+    assert reply == AppendEntriesReply(1, 2, raft.term, 2)
     assert raft.last_index == 2
 
 
-def test_figure_2_append_3_deletes_nothing_that_agrees():
+def test_figure_2_append_3_keeps_matching_entries():
     raft = member(entries_of(1, 1, 1, 1), term=1)
-    [answer] = step(raft, AppendEntries, term=1, previous_index=0, entries=entries_of(1, 1))
-    assert answer == AppendEntriesReply(1, 2, raft.term, 2)
+    [reply] = step(raft, AppendEntries, term=1, previous_index=0, entries=entries_of(1, 1))
+    assert reply == AppendEntriesReply(1, 2, raft.term, 2)
     assert raft.last_index == 4
 
 
-def test_figure_2_append_4_appends_what_is_not_there_yet():
+def test_figure_2_append_4_appends_only_new_entries():
     raft = member(entries_of(1, 1), term=1)
-    [answer] = step(
+    [reply] = step(
         raft, AppendEntries, term=1, previous_index=1, previous_term=1, entries=entries_of(1, 1, 1, first=2)
     )
-    assert answer.match_index == raft.last_index == 4
+    assert reply.match_index == raft.last_index == 4
 
 
 @pytest.mark.parametrize(("commit", "expected"), [(1, 1), (3, 3), (4, 3)])
 def test_figure_2_append_5_commits_up_to_the_leaders_index_or_the_last_new_entry(commit, expected):
-    """The entry behind the last new one may be the old leader's, to be replaced."""
+    """An entry after the last new one may be from an old leader and still be overwritten."""
     raft = member(entries_of(1, 1, 1, 1), term=1)
     step(
         raft,
@@ -103,8 +115,8 @@ def test_figure_2_append_5_never_moves_the_commit_index_back():
 
 # Figure 2: RequestVote -----------------------------------------------------------------------
 def test_figure_2_vote_1_replies_false_to_a_lower_term():
-    [answer] = step(member(term=5), RequestVote, term=4, last_index=9, last_term=4)
-    assert (answer.granted, answer.term, answer.reason) == (False, 5, RejectReason.TERM_BEHIND)
+    [reply] = step(member(term=5), RequestVote, term=4, last_index=9, last_term=4)
+    assert (reply.granted, reply.term, reply.reason) == (False, 5, RejectReason.TERM_BEHIND)
 
 
 def test_figure_2_vote_2_grants_one_vote_in_a_term_first_come_first_served():
@@ -123,15 +135,15 @@ def test_figure_2_vote_2_grants_one_vote_in_a_term_first_come_first_served():
 )
 def test_figure_2_vote_2_and_5_4_1_grants_only_to_a_log_at_least_as_up_to_date(index, log_term, granted):
     raft = member(entries_of(2, 3), term=3)
-    [answer] = step(raft, RequestVote, term=9, last_index=index, last_term=log_term)
-    assert answer.granted is granted
-    assert answer.reason == (RejectReason.NONE if granted else RejectReason.LOG_BEHIND)
+    [reply] = step(raft, RequestVote, term=9, last_index=index, last_term=log_term)
+    assert reply.granted is granted
+    assert reply.reason == (RejectReason.NONE if granted else RejectReason.LOG_BEHIND)
 
 
 # Figure 2: persistent state ------------------------------------------------------------------
-def test_figure_2_state_a_vote_is_durable_before_it_is_told():
+def test_figure_2_state_a_vote_is_durable_before_it_is_sent():
     raft = member()
-    tell(raft, RequestVote, term=3)
+    receive(raft, RequestVote, term=3)
     ready = raft.ready()
     assert ready.hard_state == HardState(3, 2, 0)
     assert ready.persists
@@ -141,14 +153,14 @@ def test_figure_2_state_a_vote_is_durable_before_it_is_told():
 
 def test_figure_2_state_entries_are_durable_before_they_are_acknowledged():
     raft = member(term=1)
-    tell(raft, AppendEntries, term=1, entries=entries_of(1, 1))
+    receive(raft, AppendEntries, term=1, entries=entries_of(1, 1))
     ready = raft.ready()
     assert [entry.index for entry in ready.entries] == [1, 2]
     assert not ready.messages
     assert [message.match_index for message in ready.messages_after_persist] == [2]
 
 
-def test_figure_2_state_a_candidates_term_and_own_vote_are_durable_before_it_asks():
+def test_figure_2_state_a_candidates_term_and_own_vote_are_durable_before_it_requests_votes():
     raft = member()
     raft.campaign()
     ready = raft.ready()
@@ -160,22 +172,22 @@ def test_figure_2_state_a_candidates_term_and_own_vote_are_durable_before_it_ask
 def test_figure_2_state_survives_a_restart():
     raft = member(entries_of(1, 1), term=7, vote=3, commit=1)
     assert (raft.term, raft.last_index, raft.committed) == (7, 2, 1)
-    [answer] = step(raft, RequestVote, 2, term=7, last_index=9, last_term=7)
-    assert answer.reason == RejectReason.ALREADY_VOTED
+    [reply] = step(raft, RequestVote, 2, term=7, last_index=9, last_term=7)
+    assert reply.reason == RejectReason.ALREADY_VOTED
 
 
 # Figure 2: rules for servers -----------------------------------------------------------------
 def test_figure_2_all_1_applies_committed_entries_in_order_and_once():
     raft = member(entries_of(1, 1, 1), term=1)
-    tell(raft, AppendEntries, term=1, previous_index=3, previous_term=1, commit=2)
+    receive(raft, AppendEntries, term=1, previous_index=3, previous_term=1, commit=2)
     ready = raft.ready()
     assert [entry.index for entry in ready.committed] == [1, 2]
-    tell(raft, AppendEntries, term=1, previous_index=3, previous_term=1, commit=3)
+    receive(raft, AppendEntries, term=1, previous_index=3, previous_term=1, commit=3)
     assert [entry.index for entry in raft.ready().committed] == [3]
 
 
 @pytest.mark.parametrize(
-    "kind", [*FROM_A_LEADER, RequestVote, AppendEntriesReply, AppendEntriesRejection, RequestVoteReply]
+    "kind", [*LEADER_MESSAGES, RequestVote, AppendEntriesReply, AppendEntriesRejection, RequestVoteReply]
 )
 def test_figure_2_all_2_a_higher_term_makes_a_follower(kind):
     raft = lead(member())
@@ -205,13 +217,13 @@ def test_figure_2_followers_2_granting_a_vote_restarts_the_timeout_refusing_does
         assert raft.role == role
 
 
-def test_figure_2_candidates_1_increments_the_term_votes_for_itself_and_asks_everybody():
+def test_figure_2_candidates_1_increments_the_term_votes_for_itself_and_requests_votes():
     raft = member(entries_of(1, 2), term=4, voters=(1, 2, 3, 4))
     raft.campaign()
-    asked = drain(raft)
+    requests = drain(raft)
     assert raft.term == 5
-    assert sorted(message.receiver for message in asked) == [2, 3, 4]
-    assert {(message.term, message.last_index, message.last_term) for message in asked} == {(5, 2, 2)}
+    assert sorted(message.receiver for message in requests) == [2, 3, 4]
+    assert {(message.term, message.last_index, message.last_term) for message in requests} == {(5, 2, 2)}
 
 
 def test_figure_2_candidates_2_leads_with_a_majority_each_voter_counted_once():
@@ -233,8 +245,8 @@ def test_figure_2_candidates_2_votes_of_an_earlier_term_do_not_count():
     assert raft.role == "candidate"
 
 
-@pytest.mark.parametrize("kind", FROM_A_LEADER)
-def test_figure_2_candidates_3_gives_way_to_a_leader_of_its_term(kind):
+@pytest.mark.parametrize("kind", LEADER_MESSAGES)
+def test_figure_2_candidates_3_follows_a_leader_of_its_term(kind):
     raft = member()
     raft.campaign()
     step(raft, kind, 3, term=1)
@@ -249,14 +261,14 @@ def test_figure_2_candidates_4_starts_over_after_another_timeout():
     assert (raft.role, raft.term) == ("candidate", 2)
 
 
-def test_figure_2_leaders_1_asserts_itself_at_once_and_with_heartbeats():
+def test_figure_2_leaders_1_sends_appends_at_once_and_then_heartbeats():
     raft = member()
     raft.campaign()
     drain(raft)
     sent = step(raft, RequestVoteReply, 2, term=1, campaign_term=1)
-    assert sorted(message.receiver for message in of(AppendEntries, sent)) == [2, 3]
+    assert sorted(message.receiver for message in of_type(AppendEntries, sent)) == [2, 3]
     raft.tick()
-    assert sorted(message.receiver for message in of(Heartbeat, drain(raft))) == [2, 3]
+    assert sorted(message.receiver for message in of_type(Heartbeat, drain(raft))) == [2, 3]
 
 
 def test_figure_2_leaders_2_answers_only_when_applied():
@@ -275,7 +287,7 @@ def test_figure_2_leaders_3_sends_from_next_index_and_moves_match_index_with_suc
     raft.propose([b"a", b"b"])
     drain(raft)
     sent = ack(raft, 2, 1)
-    assert [(m.receiver, [e.index for e in m.entries]) for m in of(AppendEntries, sent)] == [(2, [2, 3])]
+    assert [(m.receiver, [e.index for e in m.entries]) for m in of_type(AppendEntries, sent)] == [(2, [2, 3])]
     ack(raft, 2, 3)
     assert next(view for view in raft.progress() if view.member_id == 2).match == 3
 
@@ -300,12 +312,12 @@ def test_figure_2_leaders_4_and_5_4_2_counts_only_entries_of_its_own_term():
 # Section 5 -----------------------------------------------------------------------------------
 def test_5_1_the_term_never_decreases():
     raft = member(term=5)
-    for kind in KINDS:
+    for kind in MESSAGE_TYPES:
         step(raft, kind, term=3)
     assert raft.term == 5
 
 
-def test_5_2_timeouts_are_drawn_from_the_interval_anew_for_each_election():
+def test_5_2_each_election_has_a_new_random_timeout():
     raft = member(election_ticks=10)
     drawn = set()
     for _ in range(300):
@@ -346,13 +358,13 @@ def test_5_3_backs_off_by_whole_terms():
     delivered = []
     cluster.on_deliver = delivered.append
     cluster.elect(1)
-    assert len(of(AppendEntriesRejection, delivered)) <= 2
-    assert of(AppendEntriesReply, delivered)
+    assert len(of_type(AppendEntriesRejection, delivered)) <= 2
+    assert of_type(AppendEntriesReply, delivered)
     assert cluster.hosts[1].log_terms() == cluster.hosts[2].log_terms()
 
 
 def test_5_4_1_a_member_without_a_committed_entry_cannot_win():
-    cluster = Cluster(**PLAIN)
+    cluster = Cluster(**BASIC_RAFT)
     cluster.elect(1)
     cluster.cut(3)
     cluster.propose(1, "a")
@@ -397,28 +409,28 @@ def test_5_6_a_heartbeat_interval_is_shorter_than_the_election_timeout():
 def test_6_votes_are_refused_while_a_leader_is_heard_from():
     raft = member(check_quorum=True)
     step(raft, Heartbeat, 2, term=1)
-    [answer] = step(raft, RequestVote, 3, term=5)
-    assert (answer.reason, raft.term) == (RejectReason.LEADER_ALIVE, 1)
+    [reply] = step(raft, RequestVote, 3, term=5)
+    assert (reply.reason, raft.term) == (RejectReason.LEADER_ALIVE, 1)
     for _ in range(10):
         raft.tick()
     step(raft, RequestVote, 3, term=5)
     assert raft.term == 5
 
 
-def test_6_a_removed_member_does_not_disturb():
+def test_6_a_removed_member_does_not_disrupt_the_cluster():
     cluster = Cluster((1, 2, 3))
     cluster.elect(1)
     cluster.change(1, ConfigChangeKind.REMOVE, 3)
     cluster.tick(12, [1, 2])
-    stands = {"last_index": 99, "last_term": 50}
+    log_end = {"last_index": 99, "last_term": 50}
     for message in (
-        make(RequestVote, 3, term=50, **stands),
-        make(RequestVote, 3, term=50, pre_vote=True, **stands),
-        make(AppendEntriesReply, 3, term=50, match_index=99),
-        make(AppendEntriesRejection, 3, term=50, previous_index=99),
-        make(HeartbeatReply, 3, term=50),
-        make(ForwardProposals, 3, term=50, entries=entries_of(50)),
-        make(ReadIndex, 3, term=50),
+        make_message(RequestVote, 3, term=50, **log_end),
+        make_message(RequestVote, 3, term=50, pre_vote=True, **log_end),
+        make_message(AppendEntriesReply, 3, term=50, match_index=99),
+        make_message(AppendEntriesRejection, 3, term=50, previous_index=99),
+        make_message(HeartbeatReply, 3, term=50),
+        make_message(ForwardProposals, 3, term=50, entries=entries_of(50)),
+        make_message(ReadIndex, 3, term=50),
     ):
         cluster[1].step(message)
         cluster.settle()
@@ -442,7 +454,7 @@ def test_thesis_4_1_quorums_of_one_change_and_the_next_overlap():
 def test_thesis_4_1_a_new_leader_waits_for_a_change_that_may_be_in_its_log():
     log = [*entries_of(1), Entry(1, 2, 1, b"0 4")]
     raft = lead(member(log, term=1))
-    tell(raft, AppendEntriesReply, term=2, match_index=3)
+    receive(raft, AppendEntriesReply, term=2, match_index=3)
     assert raft.committed == 3
     with pytest.raises(ProposalDropped, match="another membership change"):
         raft.propose_config_change(b"0 5")
@@ -450,7 +462,7 @@ def test_thesis_4_1_a_new_leader_waits_for_a_change_that_may_be_in_its_log():
     raft.propose_config_change(b"0 5")
 
 
-def test_thesis_4_1_does_not_stand_with_a_committed_change_unapplied():
+def test_thesis_4_1_does_not_campaign_with_a_committed_change_unapplied():
     raft = member([*entries_of(1), Entry(1, 2, 1, b"0 4")], term=1, commit=2)
     raft.campaign()
     assert raft.role == "follower"
@@ -459,7 +471,7 @@ def test_thesis_4_1_does_not_stand_with_a_committed_change_unapplied():
     assert raft.role == "candidate"
 
 
-def test_thesis_4_1_never_stands_two_changes_behind_after_a_restart():
+def test_thesis_4_1_never_campaigns_two_changes_behind_after_a_restart():
     """The commit index on disk lags, but a second change in the log proves that the first is committed."""
     log = [Entry(1, 1, 1, b"0 4"), *entries_of(1, first=2), Entry(1, 3, 1, b"0 5")]
     raft = member(log, term=1)
@@ -480,16 +492,18 @@ def test_thesis_4_2_1_learners_count_in_no_quorum():
     assert cluster[3].role == "follower"
 
 
-def test_thesis_4_2_1_a_learner_that_was_promoted_without_knowing_it_is_asked_and_votes():
-    """Else one failure could stop a cluster of three: the promoted member would wait for word
-    from a leader that cannot be elected without it."""
+def test_thesis_4_2_1_a_learner_that_does_not_know_of_its_promotion_still_votes():
+    """Otherwise one failure could stop a cluster of three.
+
+    The promoted member would wait to hear from a leader that cannot be elected without its vote.
+    """
     cluster = Cluster((1, 2), (3,))
     cluster.elect(1)
     cluster.propose(1, "a")
     cluster.change(1, ConfigChangeKind.PROMOTE, 3)
     cluster.hosts[3].crash()
     cluster.hosts[3].start()  # it has the entry, but does not know that it is committed
-    tell(cluster[3], RequestVote, term=2, last_index=99, last_term=1)
+    receive(cluster[3], RequestVote, term=2, last_index=99, last_term=1)
     cluster.hosts[3].run()
     assert [message.granted for message in cluster.hosts[3].sent] == [True]
 
@@ -502,28 +516,28 @@ def test_thesis_6_2_a_leader_without_a_quorum_steps_down():
     assert (cluster[1].role, cluster[1].leader) == ("follower", 0)
 
 
-def test_thesis_9_6_a_pre_vote_changes_nobodys_term():
+def test_thesis_9_6_a_pre_vote_changes_no_term():
     raft = member(entries_of(1), term=1, pre_vote=True)
     raft.campaign()
-    asked = drain(raft)
-    assert {(type(m), m.pre_vote, m.term) for m in asked} == {(RequestVote, True, 2)}
+    requests = drain(raft)
+    assert {(type(m), m.pre_vote, m.term) for m in requests} == {(RequestVote, True, 2)}
     assert (raft.role, raft.term) == ("pre-candidate", 1)
-    [answer] = step(raft, RequestVote, 2, term=7, last_index=1, last_term=1, pre_vote=True)
-    assert (answer.granted, answer.term, raft.term) == (True, 1, 1)
+    [reply] = step(raft, RequestVote, 2, term=7, last_index=1, last_term=1, pre_vote=True)
+    assert (reply.granted, reply.term, raft.term) == (True, 1, 1)
 
 
 # Section 7 -----------------------------------------------------------------------------------
 def test_7_a_snapshot_that_the_log_already_covers_keeps_what_follows():
     config = ConfigState((1, 2, 3))
     raft = member(entries_of(1, 1, 1, 1), term=1)
-    [answer] = step(raft, InstallSnapshot, term=1, snapshot=SnapshotMetadata(2, 1, config))
-    assert (raft.committed, raft.last_index, answer.match_index) == (2, 4, 2)
+    [reply] = step(raft, InstallSnapshot, term=1, snapshot=SnapshotMetadata(2, 1, config))
+    assert (raft.committed, raft.last_index, reply.match_index) == (2, 4, 2)
 
 
 def test_7_a_snapshot_that_conflicts_discards_the_whole_log():
     config = ConfigState((1, 2, 3, 4))
     raft = member(entries_of(1, 1, 1, 1), term=1)
-    tell(raft, InstallSnapshot, term=3, snapshot=SnapshotMetadata(2, 3, config))
+    receive(raft, InstallSnapshot, term=3, snapshot=SnapshotMetadata(2, 3, config))
     ready = raft.ready()
     assert ready.snapshot == SnapshotMetadata(2, 3, config)
     assert not ready.entries
@@ -536,19 +550,19 @@ def test_7_a_snapshot_that_conflicts_discards_the_whole_log():
 
 def test_7_an_old_snapshot_changes_nothing():
     raft = member(entries_of(1, 1, 1), term=1, commit=3)
-    [answer] = step(raft, InstallSnapshot, term=1, snapshot=SnapshotMetadata(2, 1, ConfigState((1,))))
-    assert (answer.match_index, raft.committed, raft.config.voters) == (3, 3, (1, 2, 3))
+    [reply] = step(raft, InstallSnapshot, term=1, snapshot=SnapshotMetadata(2, 1, ConfigState((1,))))
+    assert (reply.match_index, raft.committed, raft.config.voters) == (3, 3, (1, 2, 3))
 
 
-def test_7_compaction_keeps_the_term_that_the_next_append_names():
+def test_7_compaction_keeps_the_term_of_the_last_compacted_entry():
     raft = member(entries_of(1, 2, 2), term=2, commit=3)
     drain(raft)
     raft.compact(3)
     assert (raft.first_index, raft.last_index) == (4, 3)
-    [answer] = step(
+    [reply] = step(
         raft, AppendEntries, term=2, previous_index=3, previous_term=2, entries=entries_of(2, first=4)
     )
-    assert answer == AppendEntriesReply(1, 2, 2, 4)
+    assert reply == AppendEntriesReply(1, 2, 2, 4)
 
 
 # Section 8 -----------------------------------------------------------------------------------
@@ -559,13 +573,13 @@ def test_8_a_leader_opens_its_term_with_a_no_op():
     assert raft.committed == 2
 
 
-def test_8_no_read_before_an_entry_of_the_own_term_is_committed():
+def test_8_no_read_before_an_entry_of_the_current_term_is_committed():
     raft = lead(member())
     raft.read_index(7)
-    assert not of(Heartbeat, drain(raft))
-    tell(raft, AppendEntriesReply, term=1, match_index=1)
+    assert not of_type(Heartbeat, drain(raft))
+    receive(raft, AppendEntriesReply, term=1, match_index=1)
     ready = raft.ready()
-    assert {message.read_round for message in of(Heartbeat, ready.messages)} == {1}
+    assert {message.read_round for message in of_type(Heartbeat, ready.messages)} == {1}
 
 
 def test_8_a_read_needs_a_majority_that_still_follows():
@@ -575,9 +589,9 @@ def test_8_a_read_needs_a_majority_that_still_follows():
     raft.read_index(7)
     drain(raft)
     for sender, context in ((2, 0), (2, 1), (2, 1)):
-        tell(raft, HeartbeatReply, sender, term=1, read_round=context)
+        receive(raft, HeartbeatReply, sender, term=1, read_round=context)
         assert raft.ready() is None
-    tell(raft, HeartbeatReply, 3, term=1, read_round=1)
+    receive(raft, HeartbeatReply, 3, term=1, read_round=1)
     assert raft.ready().read_states == [(7, 1)]
 
 
@@ -595,8 +609,8 @@ def test_figure_3_election_safety_a_second_leader_of_a_term_is_a_violation():
 def test_figure_3_leader_append_only():
     raft = lead(member(entries_of(1, 1, 1), term=1))
     before = raft.log.slice(1, raft.last_index)
-    for kind in KINDS:
-        if kind not in FROM_A_LEADER:
+    for kind in MESSAGE_TYPES:
+        if kind not in LEADER_MESSAGES:
             step(raft, kind, term=raft.term)
     step(raft, AppendEntriesRejection, term=raft.term, previous_index=1)
     assert raft.log.slice(1, len(before)) == before
@@ -626,7 +640,7 @@ def test_figure_3_leader_completeness_a_committed_entry_is_in_every_later_leader
     assert b"a" in [entry.data for entry in cluster[cluster.leader()].log.slice(1, 2)]
 
 
-def test_figure_3_state_machine_safety_an_entry_against_a_committed_one_is_a_violation():
+def test_figure_3_state_machine_safety_overwriting_a_committed_entry_is_a_violation():
     raft = member(entries_of(1, 1), term=1, commit=2)
     with pytest.raises(InvariantViolation, match="entry 2 is committed with term 1"):
         step(raft, AppendEntries, term=2, previous_index=0, entries=entries_of(1, 2))

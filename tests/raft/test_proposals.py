@@ -1,4 +1,4 @@
-"""Proposals that are passed on to the leader get into its log once, whatever happens on the way."""
+"""Forwarded proposals are appended at most once, even if messages are lost, duplicated or reordered."""
 
 import pytest
 
@@ -9,10 +9,10 @@ from tests.raft.single import ack, drain, lead, member, step
 
 
 def forward(leader, previous, number, *payloads, term=1):
-    """A follower's message arrives; returns the refusals."""
+    """Delivers ForwardProposals from member 2. Returns (number, accepted) of each refusal."""
     entries = [Entry(0, 0, 0, payload) for payload in payloads]
-    said = step(leader, ForwardProposals, 2, term=term, previous=previous, number=number, entries=entries)
-    return [(one.number, one.accepted) for one in said if type(one) is ForwardRefusal]
+    replies = step(leader, ForwardProposals, 2, term=term, previous=previous, number=number, entries=entries)
+    return [(message.number, message.accepted) for message in replies if type(message) is ForwardRefusal]
 
 
 def log_of(raft):
@@ -32,7 +32,7 @@ def follower():
 
 
 # The leader ----------------------------------------------------------------------------------
-def test_messages_are_taken_in_their_order(leader):
+def test_messages_are_accepted_in_order(leader):
     assert forward(leader, 0, 5, b"a") == []
     assert forward(leader, 5, 6, b"b") == []
     assert log_of(leader) == [b"a", b"b"]
@@ -44,16 +44,16 @@ def test_a_repeated_message_counts_once(leader):
     assert log_of(leader) == [b"a"]
 
 
-def test_after_a_loss_nothing_is_taken_until_the_follower_begins_again(leader):
+def test_after_a_loss_messages_are_refused_until_the_follower_resends(leader):
     forward(leader, 0, 5, b"a")
     assert forward(leader, 6, 7, b"c") == [(7, 5)]
-    assert forward(leader, 5, 6, b"b") == [(6, 5)], "it was overtaken, and is as good as lost"
+    assert forward(leader, 5, 6, b"b") == [(6, 5)], "an overtaken message counts as lost"
     assert forward(leader, 7, 8, b"d") == [(8, 5)]
     assert forward(leader, 5, 9, b"b", b"c", b"d") == []
     assert log_of(leader) == [b"a", b"b", b"c", b"d"]
 
 
-def test_a_question_finds_the_loss_of_the_last_message(leader):
+def test_an_empty_message_detects_the_loss_of_the_last_one(leader):
     forward(leader, 0, 5, b"a")
     assert forward(leader, 5, 5) == []
     assert forward(leader, 6, 6) == [(6, 5)]
@@ -61,24 +61,24 @@ def test_a_question_finds_the_loss_of_the_last_message(leader):
     assert log_of(leader) == [b"a"]
 
 
-def test_a_follower_that_was_restarted_is_heard(leader):
+def test_messages_of_a_restarted_follower_are_accepted(leader):
     forward(leader, 0, 5, b"a")
     assert forward(leader, 0, 1000, b"b") == []
     assert log_of(leader) == [b"a", b"b"]
 
 
-def test_without_room_it_refuses(leader):
+def test_messages_are_refused_during_a_leadership_transfer(leader):
     leader.transfer_leadership(3)
     assert forward(leader, 0, 5, b"a") == [(5, 0)]
     assert log_of(leader) == []
 
 
-def test_a_membership_change_is_taken_only_from_who_has_applied_the_last_one(leader):
+def test_a_membership_change_is_accepted_only_if_the_sender_has_applied_the_previous_one(leader):
     def change(previous, number, applied):
         fields = {"previous": previous, "number": number, "applied": applied}
         entries = [Entry(0, 0, EntryKind.CONFIG_CHANGE, b"2 3")]
-        said = step(leader, ForwardProposals, 2, term=1, entries=entries, **fields)
-        return [one.accepted for one in said if type(one) is ForwardRefusal]
+        replies = step(leader, ForwardProposals, 2, term=1, entries=entries, **fields)
+        return [message.accepted for message in replies if type(message) is ForwardRefusal]
 
     ack(leader, 2, 1)
     assert change(0, 5, applied=1) == []
@@ -92,44 +92,43 @@ def test_a_membership_change_is_taken_only_from_who_has_applied_the_last_one(lea
 
 @pytest.mark.parametrize("term", [1, 3])
 def test_proposals_of_another_term_are_dropped(term):
-    leader = member(term=1)
-    leader = lead(leader)
+    leader = lead(member(term=1))
     assert leader.term == 2
     assert forward(leader, 0, 5, b"a", term=term) == []
     assert b"a" not in log_of(leader)
 
 
 # The follower --------------------------------------------------------------------------------
-def test_messages_name_the_one_before(follower):
+def test_each_message_names_the_previous_one(follower):
     numbers = [follower.propose([b"a"]), follower.propose([b"b"])]
     sent = drain(follower)
-    assert [one.number for one in sent] == numbers
-    assert [one.previous for one in sent] == [0, numbers[0]]
+    assert [message.number for message in sent] == numbers
+    assert [message.previous for message in sent] == [0, numbers[0]]
 
 
-def test_a_refusal_concerns_all_that_came_after_and_is_heard_once(follower):
+def test_a_refusal_covers_all_later_messages_and_is_reported_once(follower):
     first, _, third = [follower.propose([b"x"]) for _ in range(3)]
     drain(follower)
     refusal = {"term": 1, "number": third, "accepted": first}
     follower.step(ForwardRefusal(2, 1, **refusal))
     assert follower.ready().refused == [Refused(first, third)]
     again = follower.propose([b"y"])
-    assert [one.previous for one in drain(follower)] == [first]
+    assert [message.previous for message in drain(follower)] == [first]
     follower.step(ForwardRefusal(2, 1, **refusal))
-    assert follower.ready() is None, "it would bring back what is on its way"
+    assert follower.ready() is None, "a duplicate refusal would resend a proposal that is in flight"
     assert again > third
 
 
-def test_a_leader_refuses_nothing_of_earlier_terms(follower):
+def test_a_refusal_does_not_cover_proposals_of_earlier_terms(follower):
     follower.propose([b"a"])
     step(follower, Heartbeat, 3, term=2)
     number = follower.propose([b"b"])
-    assert [one.previous for one in drain(follower)] == [0]
+    assert [message.previous for message in drain(follower)] == [0]
     follower.step(ForwardRefusal(3, 1, 2, number, 0))
     assert follower.ready().refused == [Refused(number - 1, number)]
 
 
-def test_it_asks_whether_the_last_message_was_taken(follower):
+def test_a_follower_checks_whether_its_last_message_was_accepted(follower):
     follower.check_forwarded()
     assert drain(follower) == []
     number = follower.propose([b"a"])

@@ -1,10 +1,10 @@
-"""Read indexes: rounds that are shared, short ways, and reads that come to nothing."""
+"""Read index: shared rounds, the single-voter shortcut, and failed reads."""
 
 from __future__ import annotations
 
 from miniraft.raft.message import Heartbeat, HeartbeatReply, ReadIndex, ReadIndexReply
 from miniraft.raft.read_index import FAILED, ReadState
-from tests.raft.single import ack, drain, lead, member, of, step, tell
+from tests.raft.single import ack, drain, lead, member, of_type, receive, step
 
 
 def test_many_reads_share_a_round():
@@ -14,7 +14,7 @@ def test_many_reads_share_a_round():
     for context in range(1, 50):
         raft.read_index(context)
     assert len(raft.ready().messages) == 1  # as many followers as a majority needs
-    tell(raft, HeartbeatReply, term=1, read_round=1)
+    receive(raft, HeartbeatReply, term=1, read_round=1)
     assert raft.ready().read_states == [(context, 1) for context in range(1, 50)]
 
 
@@ -28,14 +28,14 @@ def test_a_single_voter_reads_at_once():
     assert not ready.messages
 
 
-def test_forwarded_reads_fail_when_the_leader_is_gone_and_never_wait_for_ever():
+def test_forwarded_reads_fail_when_the_leader_is_gone_and_never_wait_forever():
     raft = member(check_quorum=True)
     raft.read_index(1)
     assert raft.ready().read_states == [ReadState(1, -1)]
     step(raft, Heartbeat, 2, term=1)
     raft.read_index(2)
     assert drain(raft) == [ReadIndex(1, 2, 1, 2)]
-    tell(raft, Heartbeat, 3, term=2)
+    receive(raft, Heartbeat, 3, term=2)
     assert raft.ready().read_states == [ReadState(2, -1)]
     raft.read_index(3)
     raft.report_unreachable(3)
@@ -44,7 +44,7 @@ def test_forwarded_reads_fail_when_the_leader_is_gone_and_never_wait_for_ever():
     states = []
     for _ in range(20):
         raft.tick()
-        tell(raft, Heartbeat, 3, term=2)
+        receive(raft, Heartbeat, 3, term=2)
         states += raft.ready().read_states
     assert states == [ReadState(4, -1)]
 
@@ -54,10 +54,10 @@ def test_a_deposed_leader_fails_its_own_and_its_followers_reads():
     ack(raft, 2, 1)
     ack(raft, 3, 1)
     raft.read_index(7)
-    tell(raft, ReadIndex, 3, term=1, context=8)
+    receive(raft, ReadIndex, 3, term=1, context=8)
     raft.ready()
-    tell(raft, Heartbeat, term=2)
+    receive(raft, Heartbeat, term=2)
     ready = raft.ready()
     assert ready.read_states == [ReadState(7, -1)]
-    refused = of(ReadIndexReply, ready.messages_after_persist)
+    refused = of_type(ReadIndexReply, ready.messages_after_persist)
     assert [(m.receiver, m.context, m.index) for m in refused] == [(3, 8, FAILED)]

@@ -6,23 +6,23 @@ import random
 
 import pytest
 
-from miniraft.raft import ready as making_ready
+from miniraft.raft import ready as ready_module
 from miniraft.raft.entry import ENTRY_OVERHEAD_BYTES, Entry
 from miniraft.raft.log import RestoredState
 from miniraft.raft.message import AppendEntries, AppendEntriesReply, Heartbeat, HeartbeatReply
 from miniraft.raft.raft import Raft
 from miniraft.raft.state import ConfigState, HardState, InvariantViolation, RaftConfig, SnapshotMetadata
 from tests.raft.harness import entries_of
-from tests.raft.single import CONFIG, ack, drain, lead, member, step, tell
+from tests.raft.single import CONFIG, ack, drain, lead, member, receive, step
 
 
-# Readys on their way to disk -----------------------------------------------------------------
+# Persistence ---------------------------------------------------------------------------------
 def test_an_empty_ready_is_not_offered():
     raft = member()
     assert raft.ready() is None
 
 
-def test_several_readys_may_be_under_way_and_become_durable_in_order():
+def test_several_readys_may_be_pending_and_become_durable_in_order():
     raft = lead(member())
     sequences = []
     for _ in range(3):
@@ -40,9 +40,9 @@ def test_several_readys_may_be_under_way_and_become_durable_in_order():
 
 def test_a_ready_that_writes_nothing_has_the_sequence_of_the_write_it_waits_for():
     raft = member(term=1)
-    tell(raft, AppendEntries, term=1, entries=entries_of(1))
+    receive(raft, AppendEntries, term=1, entries=entries_of(1))
     written = raft.ready()
-    tell(raft, AppendEntries, term=1, entries=entries_of(1))
+    receive(raft, AppendEntries, term=1, entries=entries_of(1))
     repeated = raft.ready()
     assert not repeated.persists
     assert repeated.messages_after_persist
@@ -54,12 +54,12 @@ def test_a_write_that_was_never_handed_out_cannot_be_durable():
         member().persisted(1)
 
 
-def test_a_late_report_does_not_vouch_for_entries_that_replaced_those_written():
-    """ABA: the same indexes, first of one leader's entries, then of the next one's."""
+def test_a_late_sync_does_not_make_replacement_entries_durable():
+    """The ABA problem: a new leader's entries replace pending entries at the same indexes."""
     raft = member(term=1)
-    tell(raft, AppendEntries, term=1, entries=entries_of(1, 1, 1))
+    receive(raft, AppendEntries, term=1, entries=entries_of(1, 1, 1))
     first = raft.ready()
-    tell(
+    receive(
         raft,
         AppendEntries,
         3,
@@ -79,19 +79,19 @@ def test_a_late_report_does_not_vouch_for_entries_that_replaced_those_written():
     assert [(entry.index, entry.term) for entry in raft.ready().committed] == [(2, 2), (3, 2)]
 
 
-def test_truncation_takes_the_durable_index_back():
+def test_truncation_lowers_the_durable_index():
     raft = member(entries_of(1, 1, 1), term=1)
     assert raft.durable == 3
-    tell(raft, AppendEntries, term=2, previous_index=1, previous_term=1, entries=entries_of(2, first=2))
+    receive(raft, AppendEntries, term=2, previous_index=1, previous_term=1, entries=entries_of(2, first=2))
     assert (raft.durable, raft.last_index) == (1, 2)
 
 
-def test_nothing_is_applied_before_it_is_durable_here():
+def test_nothing_is_applied_before_it_is_locally_durable():
     raft = lead(member())
     raft.propose([b"a"])
     writing = raft.ready()
     for follower in (2, 3):
-        tell(raft, AppendEntriesReply, follower, term=1, match_index=2)
+        receive(raft, AppendEntriesReply, follower, term=1, match_index=2)
     assert raft.committed == 2
     assert [entry.index for entry in raft.ready().committed] == [1]
     raft.persisted(writing.sequence)
@@ -102,14 +102,14 @@ def test_a_leader_counts_itself_only_once_its_write_is_durable():
     raft = lead(member())
     raft.propose([b"a"])
     writing = raft.ready()
-    tell(raft, AppendEntriesReply, term=1, match_index=2)
+    receive(raft, AppendEntriesReply, term=1, match_index=2)
     assert raft.committed == 1
     raft.persisted(writing.sequence)
     assert raft.committed == 2
 
 
 def test_a_leader_of_one_voter_sends_nothing_before_its_term_is_durable():
-    """Else a learner could get entries of a term that is led again, with others, after a crash."""
+    """Otherwise it could lead the same term again after a crash, and send a learner different entries."""
     config = ConfigState((1,), (2,))
     restored = RestoredState(HardState(0, 0, 0), SnapshotMetadata(0, 0, config), (), 0, config)
     raft = Raft(RaftConfig(1), restored, random.Random(1))
@@ -124,21 +124,21 @@ def test_a_leader_of_one_voter_sends_nothing_before_its_term_is_durable():
 
 def test_heartbeats_are_answered_while_entries_are_being_written():
     raft = member(term=1)
-    tell(raft, AppendEntries, term=1, entries=entries_of(1))
+    receive(raft, AppendEntries, term=1, entries=entries_of(1))
     raft.ready()
-    tell(raft, Heartbeat, term=1, read_round=5)
+    receive(raft, Heartbeat, term=1, read_round=5)
     assert raft.ready().messages == [HeartbeatReply(1, 2, 1, 5)]
 
 
 def test_heartbeats_are_not_answered_before_their_term_is_durable():
     raft = member(term=1)
-    tell(raft, Heartbeat, term=2)
+    receive(raft, Heartbeat, term=2)
     ready = raft.ready()
     assert not ready.messages
     assert [*map(type, ready.messages_after_persist)] == [HeartbeatReply]
 
 
-def test_the_commit_index_is_written_along_but_never_alone():
+def test_the_commit_index_is_written_only_together_with_other_changes():
     raft = lead(member())
     ack(raft, 2, 1)
     assert raft.committed == 1
@@ -149,7 +149,7 @@ def test_the_commit_index_is_written_along_but_never_alone():
 
 def test_the_commit_index_on_disk_never_runs_ahead_of_the_entries_there():
     raft = member(term=1)
-    tell(raft, AppendEntries, term=1, entries=entries_of(1, 1), commit=2)
+    receive(raft, AppendEntries, term=1, entries=entries_of(1, 1), commit=2)
     ready = raft.ready()
     assert (ready.hard_state, len(ready.entries)) == (None, 2)
     assert raft.committed == 2
@@ -182,7 +182,7 @@ def test_compaction_stops_at_applied():
         (HardState(1, 0, 0), 0, (1, 2), 0, "the log ends in term 2, but the term on disk is 1"),
     ],
 )
-def test_a_disk_that_lost_something_is_refused(hard_state, snapshot_index, terms, applied, message):
+def test_inconsistent_restored_state_is_refused(hard_state, snapshot_index, terms, applied, message):
     snapshot = SnapshotMetadata(snapshot_index, min(snapshot_index, 1), CONFIG)
     restored = RestoredState(
         hard_state, snapshot, entries_of(*terms, first=snapshot_index + 1), applied, CONFIG
@@ -197,15 +197,15 @@ def test_a_hole_in_the_restored_entries_is_refused():
         member(entries, term=1)
 
 
-def test_what_a_snapshot_replaced_does_not_come_back():
-    """Uncommitted entries of an older leader may still lie behind the snapshot on disk."""
+def test_entries_that_a_snapshot_replaced_are_not_restored():
+    """Uncommitted entries of an older leader may still follow the snapshot on disk."""
     snapshot = SnapshotMetadata(2, 3, CONFIG)
     restored = RestoredState(HardState(3, 0, 0), snapshot, entries_of(1, 1, first=3), 2, CONFIG)
     raft = Raft(RaftConfig(1), restored, random.Random(1))
     assert (raft.last_index, raft.first_index, raft.committed) == (2, 3, 2)
 
 
-def test_a_snapshot_written_before_its_term_takes_the_term_along():
+def test_a_snapshot_newer_than_the_hard_state_raises_the_term():
     snapshot = SnapshotMetadata(2, 3, CONFIG)
     raft = Raft(RaftConfig(1), RestoredState(HardState(1, 2, 0), snapshot, (), 2, CONFIG), random.Random(1))
     assert raft.term == 3
@@ -219,18 +219,18 @@ def test_what_was_applied_is_not_applied_again():
     raft = Raft(RaftConfig(1), restored, random.Random(1))
     assert (raft.committed, raft.applied) == (2, 2)
     step(raft, Heartbeat, term=1, commit=2)
-    tell(raft, Heartbeat, term=1, commit=3)
+    receive(raft, Heartbeat, term=1, commit=3)
     assert [entry.index for entry in raft.ready().committed] == [3]
 
 
-def test_a_member_that_lost_its_log_is_told_so():
+def test_a_member_detects_that_it_lost_its_log():
     raft = member()
     with pytest.raises(InvariantViolation, match="knows entries up to 5 to be on this member's disk"):
         step(raft, Heartbeat, term=1, commit=5)
 
 
-def test_committed_entries_are_handed_out_in_bounded_parts(monkeypatch):
-    monkeypatch.setattr(making_ready, "MAX_COMMITTED_BYTES", 3 * (1 + ENTRY_OVERHEAD_BYTES))
+def test_committed_entries_are_handed_out_in_bounded_batches(monkeypatch):
+    monkeypatch.setattr(ready_module, "MAX_COMMITTED_BYTES", 3 * (1 + ENTRY_OVERHEAD_BYTES))
     raft = member(voters=(1,))
     raft.campaign()
     drain(raft)

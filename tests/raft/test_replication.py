@@ -1,4 +1,4 @@
-"""Entries on their way to followers: batches, bounds, rejections, proposals, and bad messages."""
+"""Replication to followers: batching, limits, rejections, proposals and invalid messages."""
 
 from __future__ import annotations
 
@@ -18,7 +18,18 @@ from miniraft.raft.message import (
 )
 from miniraft.raft.state import ProposalDropped
 from tests.raft.harness import Cluster, entries_of
-from tests.raft.single import FROM_A_LEADER, KINDS, ack, drain, lead, make, member, of, step, tell
+from tests.raft.single import (
+    LEADER_MESSAGES,
+    MESSAGE_TYPES,
+    ack,
+    drain,
+    lead,
+    make_message,
+    member,
+    of_type,
+    receive,
+    step,
+)
 
 
 # Batching and bounds -------------------------------------------------------------------------
@@ -28,12 +39,12 @@ def test_many_proposals_make_one_append_for_each_follower():
         ack(raft, follower, 1)
     for _ in range(50):
         raft.propose([b"a", b"b"])
-    sent = of(AppendEntries, raft.ready().messages)
+    sent = of_type(AppendEntries, raft.ready().messages)
     assert [(message.receiver, len(message.entries)) for message in sent] == [(2, 100), (3, 100)]
     assert sent[0].entries is sent[1].entries
 
 
-def test_many_answers_make_one_commit_message_that_asks_for_no_answer():
+def test_many_replies_make_one_commit_notice_that_needs_no_reply():
     raft = lead(member())
     for follower in (2, 3):
         ack(raft, follower, 1)
@@ -42,7 +53,7 @@ def test_many_answers_make_one_commit_message_that_asks_for_no_answer():
         raft.persisted(raft.ready().sequence)
     for index in range(2, 7):
         for follower in (2, 3):
-            tell(raft, AppendEntriesReply, follower, term=1, match_index=index)
+            receive(raft, AppendEntriesReply, follower, term=1, match_index=index)
     sent = raft.ready().messages
     assert sent == [CommitNotice(1, 2, 1, 6, 1), CommitNotice(1, 3, 1, 6, 1)]
     cluster = Cluster()
@@ -52,10 +63,10 @@ def test_many_answers_make_one_commit_message_that_asks_for_no_answer():
     assert not cluster.queue
 
 
-def test_many_appends_get_one_answer():
+def test_many_appends_get_one_reply():
     raft = member(term=1)
     for index in range(1, 6):
-        tell(
+        receive(
             raft,
             AppendEntries,
             term=1,
@@ -85,9 +96,9 @@ def test_appends_in_flight_are_bounded_in_number():
     sent = []
     for _ in range(10):
         raft.propose([b"a"])
-        sent += of(AppendEntries, drain(raft))
+        sent += of_type(AppendEntries, drain(raft))
     assert [message.previous_index for message in sent if message.receiver == 2] == [1, 2, 3]
-    sent = of(AppendEntries, ack(raft, 2, 2))
+    sent = of_type(AppendEntries, ack(raft, 2, 2))
     assert [[entry.index for entry in message.entries] for message in sent if message.entries] == [
         [5, 6, 7, 8, 9, 10, 11]
     ]
@@ -98,36 +109,36 @@ def test_appends_in_flight_are_bounded_in_bytes():
     raft = lead(member(max_append_bytes=size))
     raft.propose([bytes(size)] * 20)
     drain(raft)
-    sent = of(AppendEntries, ack(raft, 2, 1))
+    sent = of_type(AppendEntries, ack(raft, 2, 1))
     assert [len(message.entries) for message in sent] == [1] * 8
     assert all(len(m.entries[0].data) + ENTRY_OVERHEAD_BYTES > size for m in sent)
 
 
-def test_appends_are_cut_at_max_append_bytes():
+def test_appends_are_split_at_max_append_bytes():
     each = 100 + ENTRY_OVERHEAD_BYTES
     raft = lead(member(max_append_bytes=3 * each))
     ack(raft, 2, 1)
     raft.propose([bytes(100)] * 7)
-    sent = [message for message in of(AppendEntries, drain(raft)) if message.receiver == 2]
+    sent = [message for message in of_type(AppendEntries, drain(raft)) if message.receiver == 2]
     assert [len(message.entries) for message in sent] == [3, 3, 1]
     assert [message.previous_index for message in sent] == [1, 4, 7]
 
 
-def test_a_silent_follower_is_probed_once_and_after_heartbeats_it_answers():
+def test_a_silent_follower_is_probed_again_only_after_a_heartbeat_reply():
     raft = lead(member())
     ack(raft, 2, 1)
     for _ in range(5):
         raft.propose([b"a"])
-        assert not [m for m in of(AppendEntries, drain(raft)) if m.receiver == 3]
+        assert not [m for m in of_type(AppendEntries, drain(raft)) if m.receiver == 3]
     raft.tick()
     drain(raft)
     for _ in range(3):
-        tell(raft, HeartbeatReply, 3, term=1)
-    sent = [message for message in of(AppendEntries, drain(raft)) if message.receiver == 3]
+        receive(raft, HeartbeatReply, 3, term=1)
+    sent = [message for message in of_type(AppendEntries, drain(raft)) if message.receiver == 3]
     assert [message.previous_index for message in sent] == [0]
 
 
-def test_a_late_rejection_does_not_stop_the_stream():
+def test_a_late_rejection_does_not_stop_pipelining():
     raft = lead(member())
     raft.propose([b"a"])
     drain(raft)
@@ -149,12 +160,12 @@ def test_a_late_rejection_does_not_move_a_probe():
     assert raft.followers[2].next == 3
 
 
-# Messages that make no sense -----------------------------------------------------------------
+# Invalid messages ----------------------------------------------------------------------------
 GAP = [Entry(1, 2, 0, b""), Entry(1, 4, 0, b"")]
 BAD_APPENDS = {
     "gap": {"previous_index": 1, "previous_term": 1, "entries": GAP},
     "not after the previous": {"previous_index": 1, "previous_term": 1, "entries": entries_of(1, first=3)},
-    "falling terms": {
+    "decreasing terms": {
         "previous_index": 1,
         "previous_term": 1,
         "entries": [*entries_of(2, first=2), *entries_of(1, first=3)],
@@ -165,23 +176,23 @@ BAD_APPENDS = {
 
 
 @pytest.mark.parametrize("bad", BAD_APPENDS.values(), ids=BAD_APPENDS.keys())
-def test_entries_that_make_no_log_are_found_out(bad):
+def test_entries_out_of_order_are_detected(bad):
     with pytest.raises(ValueError, match="cannot follow entry"):
-        make(AppendEntries, term=2, **bad).check_order()
+        make_message(AppendEntries, term=2, **bad).check_order()
 
 
-def test_messages_for_somebody_else_or_from_itself_are_ignored():
+def test_messages_for_another_member_or_from_itself_are_ignored():
     raft = member()
-    raft.step(make(RequestVote, 2, 3, term=9))
-    tell(raft, RequestVote, 1, term=9)
-    tell(raft, RequestVote, 0, term=9)
+    raft.step(make_message(RequestVote, 2, 3, term=9))
+    receive(raft, RequestVote, 1, term=9)
+    receive(raft, RequestVote, 0, term=9)
     assert raft.term == 0
     assert raft.ready() is None
 
 
 @pytest.mark.parametrize("role", ["follower", "candidate", "leader"])
-def test_every_kind_of_message_in_every_role_is_survived(role):
-    for kind in KINDS:
+def test_every_message_type_is_handled_in_every_role(role):
+    for kind in MESSAGE_TYPES:
         for sender in (2, 9):
             raft = member(entries_of(1), term=1)
             if role != "follower":
@@ -189,14 +200,14 @@ def test_every_kind_of_message_in_every_role_is_survived(role):
                 drain(raft)
             if role == "leader":
                 lead(raft)
-            if role == "leader" and kind in FROM_A_LEADER:
+            if role == "leader" and kind in LEADER_MESSAGES:
                 continue
             before = raft.log.slice(1, 1)
             step(raft, kind, sender, term=raft.term)
             assert raft.log.slice(1, 1) == before
 
 
-def test_an_answer_beyond_the_leaders_log_is_ignored():
+def test_a_reply_beyond_the_leaders_log_is_ignored():
     raft = lead(member())
     ack(raft, 2, 99)
     assert (raft.followers[2].match, raft.committed) == (0, 0)
@@ -214,7 +225,7 @@ def test_a_proposal_without_a_leader_is_refused():
         member().propose([b"a"])
 
 
-def test_a_follower_passes_all_payloads_on_in_one_message():
+def test_a_follower_forwards_all_payloads_in_one_message():
     raft = member()
     step(raft, Heartbeat, 2, term=1)
     raft.propose([b"a", b"b"])
@@ -226,7 +237,7 @@ def test_a_follower_passes_all_payloads_on_in_one_message():
     assert leader.last_index == 3
 
 
-def test_a_follower_passes_a_membership_change_on():
+def test_a_follower_forwards_a_membership_change():
     cluster = Cluster()
     cluster.elect(1)
     cluster[2].propose_config_change(b"1 9")

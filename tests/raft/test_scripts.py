@@ -1,7 +1,6 @@
-"""Every story in scripts/ comes out as written.
+"""Every script in scripts/ produces its expected output.
 
-MINIRAFT_REWRITE_SCRIPTS=1 writes down what happens instead: read the difference before you
-keep it.
+MINIRAFT_REWRITE_SCRIPTS=1 rewrites the scripts with the actual output. Review the diff before committing.
 """
 
 from __future__ import annotations
@@ -11,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.raft.story import Story
+from tests.raft.story import ScriptRunner
 
 SCRIPTS = sorted((Path(__file__).parent / "scripts").glob("*.txt"))
 
@@ -22,9 +21,9 @@ def test_there_are_scripts():
 
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: path.stem)
 def test_script(script):
-    written = script.read_text(encoding="utf-8")
-    happened = Story().run(written)
+    expected = script.read_text(encoding="utf-8")
+    actual = ScriptRunner().run(expected)
     if os.environ.get("MINIRAFT_REWRITE_SCRIPTS") == "1":
-        script.write_text(happened, encoding="utf-8")
+        script.write_text(actual, encoding="utf-8")
         return
-    assert happened == written
+    assert actual == expected

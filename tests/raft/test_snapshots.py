@@ -1,4 +1,4 @@
-"""Snapshots: to whom, what happens meanwhile, and how the log goes on after one."""
+"""Snapshots: when they are sent, what happens during the transfer, and how replication resumes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from miniraft.raft.message import (
 )
 from miniraft.raft.state import ConfigChangeKind, SnapshotMetadata
 from tests.raft.harness import entries_of
-from tests.raft.single import CONFIG, ack, drain, lead, member, of, step, tell
+from tests.raft.single import CONFIG, ack, drain, lead, member, of_type, receive, step
 
 
 # Snapshots for followers ---------------------------------------------------------------------
@@ -28,44 +28,44 @@ def leader_with_compacted_log(**settings):
     return raft
 
 
-def lacks_all(raft):
-    """Member 3 says that its log is empty."""
+def reject_with_empty_log(raft):
+    """Member 3 rejects an append because its log is empty."""
     return step(raft, AppendEntriesRejection, 3, term=1)
 
 
-def test_a_snapshot_is_sent_only_when_there_is_one_that_helps():
+def test_a_snapshot_is_sent_only_if_it_covers_the_compacted_entries():
     raft = leader_with_compacted_log()
-    assert not of(InstallSnapshot, lacks_all(raft))
+    assert not of_type(InstallSnapshot, reject_with_empty_log(raft))
     raft.snapshot_available(SnapshotMetadata(2, 1, CONFIG))
     raft.tick()
-    assert not of(InstallSnapshot, step(raft, HeartbeatReply, 3, term=1))
+    assert not of_type(InstallSnapshot, step(raft, HeartbeatReply, 3, term=1))
     raft.snapshot_available(SnapshotMetadata(4, 1, CONFIG))
     raft.tick()
-    [sent] = of(InstallSnapshot, step(raft, HeartbeatReply, 3, term=1))
+    [sent] = of_type(InstallSnapshot, step(raft, HeartbeatReply, 3, term=1))
     assert sent.snapshot.index == 4
     assert raft.followers[3].state == "snapshot"
 
 
-def test_a_follower_that_gets_a_snapshot_gets_nothing_else_until_it_has_it():
+def test_a_follower_gets_no_entries_until_it_has_installed_its_snapshot():
     raft = leader_with_compacted_log()
     raft.snapshot_available(SnapshotMetadata(4, 1, CONFIG))
-    lacks_all(raft)
+    reject_with_empty_log(raft)
     raft.propose([b"d"])
-    assert {m.receiver for m in of(AppendEntries, drain(raft))} == {2}
+    assert {m.receiver for m in of_type(AppendEntries, drain(raft))} == {2}
     sent = ack(raft, 3, 4)
-    assert [[entry.data for entry in m.entries] for m in of(AppendEntries, sent) if m.receiver == 3] == [
+    assert [[entry.data for entry in m.entries] for m in of_type(AppendEntries, sent) if m.receiver == 3] == [
         [b"d"]
     ]
     assert raft.followers[3].state == "replicate"
 
 
-@pytest.mark.parametrize(("succeeded", "following"), [(True, 5), (False, 1)])
-def test_the_end_of_a_transfer_makes_the_follower_probed(succeeded, following):
+@pytest.mark.parametrize(("succeeded", "next_index"), [(True, 5), (False, 1)])
+def test_the_follower_is_probed_after_a_snapshot_transfer(succeeded, next_index):
     raft = leader_with_compacted_log()
     raft.snapshot_available(SnapshotMetadata(4, 1, CONFIG))
-    lacks_all(raft)
+    reject_with_empty_log(raft)
     raft.report_snapshot_sent(3, succeeded)
-    assert (raft.followers[3].state, raft.followers[3].next) == ("probe", following)
+    assert (raft.followers[3].state, raft.followers[3].next) == ("probe", next_index)
     raft.report_snapshot_sent(3, succeeded)
     raft.report_snapshot_sent(99, True)
 
@@ -81,15 +81,15 @@ def test_a_dead_follower_gets_no_snapshot():
     raft.report_unreachable(3)
     for _ in range(5):
         raft.tick()
-        assert not of(InstallSnapshot, drain(raft))
+        assert not of_type(InstallSnapshot, drain(raft))
 
 
-def test_the_log_stands_still_while_a_snapshot_is_being_installed():
+def test_the_log_does_not_change_while_a_snapshot_is_being_installed():
     raft = member(entries_of(1), term=1)
-    tell(raft, InstallSnapshot, term=2, snapshot=SnapshotMetadata(5, 2, CONFIG))
+    receive(raft, InstallSnapshot, term=2, snapshot=SnapshotMetadata(5, 2, CONFIG))
     ready = raft.ready()
     raft.persisted(ready.sequence)
-    tell(
+    receive(
         raft,
         AppendEntries,
         term=2,
@@ -103,15 +103,15 @@ def test_the_log_stands_still_while_a_snapshot_is_being_installed():
     assert step(raft, Heartbeat, term=2) == [HeartbeatReply(1, 2, 2)]
     raft.campaign()
     assert raft.role == "follower"
-    tell(raft, Heartbeat, term=2)
+    receive(raft, Heartbeat, term=2)
     raft.snapshot_installed(ready.snapshot)
-    assert of(AppendEntriesReply, drain(raft)) == [AppendEntriesReply(1, 2, 2, 5)]
+    assert of_type(AppendEntriesReply, drain(raft)) == [AppendEntriesReply(1, 2, 2, 5)]
 
 
-def test_entries_not_written_yet_are_not_written_behind_a_snapshot():
+def test_a_snapshot_discards_entries_that_are_not_written_yet():
     raft = member(term=1)
-    tell(raft, AppendEntries, term=1, entries=entries_of(1, 1))
-    tell(raft, InstallSnapshot, 3, term=2, snapshot=SnapshotMetadata(9, 2, CONFIG))
+    receive(raft, AppendEntries, term=1, entries=entries_of(1, 1))
+    receive(raft, InstallSnapshot, 3, term=2, snapshot=SnapshotMetadata(9, 2, CONFIG))
     ready = raft.ready()
     assert (ready.snapshot.index, [*ready.entries], [*ready.messages_after_persist]) == (9, [], [])
     raft.snapshot_installed(ready.snapshot)
@@ -122,27 +122,27 @@ def test_entries_not_written_yet_are_not_written_behind_a_snapshot():
 
 def test_appends_before_a_snapshot_in_the_same_batch_are_not_acknowledged():
     raft = member(term=1)
-    tell(raft, AppendEntries, term=1, entries=entries_of(1, 1))
-    tell(raft, InstallSnapshot, term=1, snapshot=SnapshotMetadata(9, 1, CONFIG))
+    receive(raft, AppendEntries, term=1, entries=entries_of(1, 1))
+    receive(raft, InstallSnapshot, term=1, snapshot=SnapshotMetadata(9, 1, CONFIG))
     assert not raft.ready().messages_after_persist
 
 
-def test_a_second_snapshot_waits_until_the_first_is_installed():
+def test_a_second_snapshot_is_ignored_while_the_first_is_being_installed():
     raft = member(term=1)
-    tell(raft, InstallSnapshot, term=1, snapshot=SnapshotMetadata(5, 1, CONFIG))
+    receive(raft, InstallSnapshot, term=1, snapshot=SnapshotMetadata(5, 1, CONFIG))
     first = raft.ready().snapshot
-    tell(raft, InstallSnapshot, term=1, snapshot=SnapshotMetadata(9, 1, CONFIG))
+    receive(raft, InstallSnapshot, term=1, snapshot=SnapshotMetadata(9, 1, CONFIG))
     assert raft.ready() is None
     raft.snapshot_installed(first)
     assert raft.last_index == 5
 
 
-# The log while a snapshot is on its way ------------------------------------------------------
+# Compaction during a snapshot transfer -------------------------------------------------------
 def leader_that_sends_a_snapshot(**settings):
-    """Member 3 is being sent a snapshot at entry 4; meanwhile the log goes on to entry 14."""
+    """Member 3 is being sent a snapshot at entry 4; meanwhile the log grows to entry 14."""
     raft = leader_with_compacted_log(**settings)
     raft.snapshot_available(SnapshotMetadata(4, 1, CONFIG))
-    lacks_all(raft)
+    reject_with_empty_log(raft)
     assert raft.followers[3].state == "snapshot"
     for _ in range(10):
         raft.propose([bytes(100)])
@@ -151,8 +151,8 @@ def leader_that_sends_a_snapshot(**settings):
     return raft
 
 
-def test_a_follower_finds_the_entries_after_its_snapshot_when_it_has_installed_it():
-    """Else it would need the next snapshot at once, and so on for as long as clients write."""
+def test_entries_after_a_snapshot_are_kept_until_the_follower_has_caught_up():
+    """Otherwise the follower would need one snapshot after another for as long as clients write."""
     raft = leader_that_sends_a_snapshot()
     raft.compact(12)
     assert raft.first_index == 5
@@ -171,7 +171,7 @@ def test_a_follower_finds_the_entries_after_its_snapshot_when_it_has_installed_i
     [({"snapshot_catchup_bytes": 500}, 0), ({"snapshot_catchup_ticks": 20}, 20)],
     ids=["bytes", "time"],
 )
-def test_what_is_kept_for_a_follower_is_bounded(settings, ticks):
+def test_entries_kept_for_a_follower_are_bounded(settings, ticks):
     raft = leader_that_sends_a_snapshot(check_quorum=False, **settings)
     for _ in range(ticks):
         raft.compact(12)
@@ -190,6 +190,6 @@ def test_nothing_is_kept_for_a_follower_that_will_not_need_it(end):
     elif end == "removed":
         raft.apply_config_change(ConfigChangeKind.REMOVE, 3)
     else:
-        tell(raft, Heartbeat, term=9)
+        receive(raft, Heartbeat, term=9)
     raft.tick()
     assert raft.first_index == 13
