@@ -1,4 +1,4 @@
-"""Leases as the log makes them, and as the store keeps them."""
+"""The lessor: granting, checkpointing and removing leases, and how they are stored."""
 
 import struct
 
@@ -54,7 +54,7 @@ def test_an_id_is_granted_once(keyspace):
     assert keyspace.leases.find(7).ttl_seconds == 60
 
 
-def test_no_lease_is_longer_than_etcds_longest(keyspace):
+def test_the_maximum_ttl_is_the_same_as_in_etcd(keyspace):
     keyspace.leases.grant(1, LARGEST_TTL_SECONDS)
     assert error_of(keyspace.leases.grant, 2, LARGEST_TTL_SECONDS + 1) == (
         "OUT_OF_RANGE",
@@ -63,7 +63,7 @@ def test_no_lease_is_longer_than_etcds_longest(keyspace):
     assert set(stored(keyspace)) == {1}
 
 
-def test_granting_does_not_move_the_revision(keyspace):
+def test_granting_does_not_change_the_revision(keyspace):
     keyspace.leases.grant(7, 60)
     keyspace.leases.checkpoint(7, 30)
     assert keyspace.revision == 1
@@ -90,7 +90,7 @@ def test_keys_follow_puts_and_deletes(keyspace):
     assert (one.keys, two.keys) == (set(), set())
 
 
-def test_a_restart_finds_leases_checkpoints_and_keys_again(keyspace):
+def test_a_restart_restores_leases_checkpoints_and_keys(keyspace):
     keyspace.leases.grant(1, 60)
     keyspace.leases.grant(-5, 30)
     put(keyspace, b"a", lease=1)
@@ -105,7 +105,7 @@ def test_a_restart_finds_leases_checkpoints_and_keys_again(keyspace):
     }
 
 
-def test_a_checkpoint_is_what_the_next_leader_goes_on_from_until_a_renewal(keyspace):
+def test_a_checkpoint_sets_the_remaining_ttl_until_it_is_cleared(keyspace):
     lease = keyspace.leases.grant(1, 60)
     assert lease.seconds_left == 60
     keyspace.leases.checkpoint(1, 12)
@@ -128,7 +128,7 @@ def test_a_removed_lease_is_gone_from_the_store_and_its_id_free(keyspace):
     assert again.keys == set()
 
 
-def test_a_lease_that_cannot_be_read_is_said_to_be_so():
+def test_an_invalid_stored_lease_is_an_error():
     store = MemoryStore()
     store.put(Bucket.LEASE, b"\0" * 8, StoredLease(ID=3, TTL=1).SerializeToString())
     with pytest.raises(ValueError, match="has the id 3"):

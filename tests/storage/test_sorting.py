@@ -1,4 +1,4 @@
-"""Sorting in steps against `sorted`."""
+"""Compares sorting in steps with `sorted`."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -13,7 +13,7 @@ from miniraft.storage.steps import STEP_KEYS, Sorting, run
     reverse=st.booleans(),
     limit=st.integers(0, 9),
 )
-def test_it_is_what_sorted_gives(batches, reverse, limit):
+def test_the_result_matches_sorted(batches, reverse, limit):
     merged, steps._MERGED = steps._MERGED, 3
     try:
         sorting = Sorting(lambda item: item[0], reverse=reverse, limit=limit)
@@ -26,7 +26,7 @@ def test_it_is_what_sorted_gives(batches, reverse, limit):
         steps._MERGED = merged
 
 
-def test_what_the_limit_cuts_off_is_not_kept():
+def test_items_beyond_the_limit_are_not_kept():
     sorting = Sorting(lambda item: -item, limit=10)
     for start in range(0, 500 * STEP_KEYS, STEP_KEYS):
         run(sorting.add(range(start, start + STEP_KEYS)))

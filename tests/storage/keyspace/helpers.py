@@ -1,4 +1,4 @@
-"""Short spellings of requests, and of what comes back."""
+"""Shorthands for building requests and decoding results."""
 
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.kv_pb2 import KeyValue

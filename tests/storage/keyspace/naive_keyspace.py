@@ -1,4 +1,4 @@
-"""The keyspace as simply as it can be written: a list of all writes, replayed for every read."""
+"""A reference model of the keyspace: a list of all writes, replayed for every read."""
 
 from miniraft.errors import Compacted, FutureRevision, KeyNotFound, LeaseNotFound
 from miniraft.pb import rpc_pb2 as rpc
@@ -6,7 +6,7 @@ from miniraft.pb.kv_pb2 import KeyValue
 
 
 class NaiveKeyspace:
-    """Answers with response messages. Takes requests that validation has passed."""
+    """Takes validated requests and returns response messages."""
 
     def __init__(self, leases):
         self.writes = []  # (revision, key, KeyValue, or None for a delete)
@@ -55,7 +55,7 @@ class NaiveKeyspace:
         return dict(sorted(pairs.items()))
 
     def now(self):
-        """The revision reads see in the midst of a write."""
+        """Returns the revision that reads see during a write."""
         return max([self.revision, *(revision for revision, _, _ in self.writes)])
 
     @staticmethod

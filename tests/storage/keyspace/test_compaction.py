@@ -10,10 +10,13 @@ from tests.support.dict_store import DictStore
 
 def stored(store):
     """Returns (main revision, key, is a delete) of every stored revision."""
-    return [(main_of(place), pair[2:3], is_tombstone(place)) for place, pair in store.scan(Bucket.KEY)]
+    return [
+        (main_of(stored_key), pair[2:3], is_tombstone(stored_key))
+        for stored_key, pair in store.scan(Bucket.KEY)
+    ]
 
 
-def test_what_can_be_compacted():
+def test_valid_and_invalid_compaction_revisions():
     keyspace = new_keyspace()
     put(keyspace, b"k")
     with pytest.raises(EtcdError, match="future revision"):
@@ -30,7 +33,7 @@ def test_what_can_be_compacted():
     assert (keyspace.revision, keyspace.compact_revision) == (2, 2)
 
 
-def test_recording_alone_ends_reads_below():
+def test_older_revisions_are_unreadable_as_soon_as_a_compaction_is_scheduled():
     keyspace = new_keyspace()
     for value in (b"1", b"2", b"3"):
         put(keyspace, b"k", value)
@@ -49,8 +52,8 @@ def test_keeps_the_newest_at_or_below_and_all_above():
     assert stored(store) == [(3, b"b", False), (5, b"a", False), (6, b"c", False), (7, b"a", False)]
 
 
-def test_a_tombstone_at_the_very_revision_stays_until_the_next():
-    # etcd#18089, etcd#19179: a watch from there on still has to see the delete.
+def test_a_tombstone_at_the_compaction_revision_stays_until_the_next_compaction():
+    # etcd#18089, etcd#19179: a watch that starts at this revision must still see the delete.
     store = DictStore()
     keyspace = Keyspace(store)
     put(keyspace, b"k")
@@ -66,7 +69,7 @@ def test_a_tombstone_at_the_very_revision_stays_until_the_next():
     assert get(keyspace, b"k").version == 1
 
 
-def test_an_older_tombstone_goes_with_what_is_before_it():
+def test_an_older_tombstone_is_removed_with_the_revisions_before_it():
     store = DictStore()
     keyspace = Keyspace(store)
     put(keyspace, b"k")
@@ -104,7 +107,7 @@ def test_steps_are_bounded_and_end():
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3])
-def test_writes_and_another_compaction_amid_a_compaction(limit):
+def test_writes_and_another_compaction_during_a_compaction(limit):
     store = DictStore()
     keyspace = Keyspace(store)
     for round_number in range(4):
@@ -129,7 +132,7 @@ def test_writes_and_another_compaction_amid_a_compaction(limit):
     assert keys(read(keyspace)) == [b"a", b"b", b"c"]
 
 
-def test_a_tombstone_between_two_lives_of_a_key_goes_too():
+def test_a_tombstone_between_two_generations_of_a_key_is_removed():
     store = DictStore()
     keyspace = Keyspace(store)
     put(keyspace, b"k")

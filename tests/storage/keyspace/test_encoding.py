@@ -1,4 +1,4 @@
-"""The bytes in the store are etcd's, so that hashes over them agree."""
+"""The store uses etcd's encoding, so that both compute the same hashes."""
 
 from hypothesis import given
 from hypothesis import strategies as st

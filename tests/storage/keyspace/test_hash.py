@@ -1,4 +1,4 @@
-"""HashKV by its definition; that etcd's comes out the same is in tests/conformance."""
+"""Checks HashKV against its definition. tests/conformance compares it with etcd."""
 
 import pytest
 from google_crc32c import value as crc32c
@@ -15,14 +15,14 @@ def test_covers_every_row_in_order():
     keyspace = Keyspace(store)
     assert keyspace.hash_kv(0) == (crc32c(b"key"), -1, 1)
     put(keyspace, b"a", b"1")
-    rows = b"".join(place + pair for place, pair in store.scan(Bucket.KEY))
+    rows = b"".join(stored_key + pair for stored_key, pair in store.scan(Bucket.KEY))
     delete(keyspace, b"a")
     assert keyspace.hash_kv(2) == (crc32c(b"key" + rows), -1, 2)
-    rows = b"".join(place + pair for place, pair in store.scan(Bucket.KEY))
+    rows = b"".join(stored_key + pair for stored_key, pair in store.scan(Bucket.KEY))
     assert keyspace.hash_kv(0) == keyspace.hash_kv(3) == (crc32c(b"key" + rows), -1, 3)
 
 
-def test_does_not_depend_on_how_far_a_compaction_has_got():
+def test_does_not_depend_on_the_progress_of_a_compaction():
     keyspace = new_keyspace()
     for number in range(30):
         put(keyspace, b"k%d" % (number % 5))
@@ -46,7 +46,7 @@ def busy_keyspace(writes=40):
     return keyspace
 
 
-def test_a_compaction_hashes_what_there_was_before_it():
+def test_a_compaction_hashes_the_revisions_before_it_removes_them():
     keyspace = busy_keyspace()
     compact(keyspace, 10)
     expected = keyspace.hash_kv(20)
@@ -55,27 +55,27 @@ def test_a_compaction_hashes_what_there_was_before_it():
         put(keyspace, b"meanwhile")
         put(keyspace, b"k1")
     assert keyspace.hash_kv(20) == expected
-    assert expected[1:] == (10, 20), "it counts from the compaction before on"
+    assert expected[1:] == (10, 20), "the hash starts at the previous compaction"
     assert [*keyspace.compaction_hashes] == [10, 20]
     assert keyspace.counters.compacted_revisions > 0
     compact(keyspace, 25)
-    assert keyspace.hash_kv(20) == expected, "known still, though what is below 25 is compacted"
+    assert keyspace.hash_kv(20) == expected, "still cached after the compaction at 25"
     with pytest.raises(EtcdError, match="has been compacted"):
         keyspace.hash_kv(21)
 
 
-def test_the_last_ten_are_known():
+def test_the_last_ten_hashes_are_kept():
     keyspace = busy_keyspace()
     for revision in range(5, 17):
         compact(keyspace, revision)
     known = keyspace.compaction_hashes
-    assert [taken.revision for taken in known.values()] == [*known] == [*range(7, 17)]
-    assert [taken.compact_revision for taken in known.values()] == [*range(6, 16)]
+    assert [hashed.revision for hashed in known.values()] == [*known] == [*range(7, 17)]
+    assert [hashed.compact_revision for hashed in known.values()] == [*range(6, 16)]
 
 
 @pytest.mark.parametrize("steps", [0, 1, 3, 9])
-def test_a_compaction_that_comes_too_early_takes_no_hash(steps):
-    """Part of what would count may be gone; the one under way still takes its own."""
+def test_a_compaction_that_overlaps_the_previous_one_has_no_hash(steps):
+    """Some revisions that it would hash may be gone. The running compaction still gets its hash."""
     keyspace = busy_keyspace()
     expected = keyspace.hash_kv(20)
     compact(keyspace, 20, finish=False)
@@ -91,10 +91,10 @@ def test_a_restart_finishes_a_compaction_without_a_hash():
     keyspace = busy_keyspace()
     compact(keyspace, 20, finish=False)
     keyspace.compact_step(5)
-    again = Keyspace(keyspace._store)
-    assert not again.compaction_hashes
-    assert not again.compact_step(1000)
-    assert again.hash_kv(25) == keyspace.hash_kv(25)
+    restarted = Keyspace(keyspace._store)
+    assert not restarted.compaction_hashes
+    assert not restarted.compact_step(1000)
+    assert restarted.hash_kv(25) == keyspace.hash_kv(25)
 
 
 def test_revisions_that_cannot_be_hashed():

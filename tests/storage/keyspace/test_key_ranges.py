@@ -1,4 +1,4 @@
-"""Joined key ranges against the plain meaning of them: every key looked at."""
+"""Compares RangeSet with a brute-force check of every key."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -11,27 +11,27 @@ ends = st.one_of(st.none(), keys)
 ranges = st.lists(st.tuples(keys, ends), max_size=6)
 
 
-def holds(start, end, key):
+def contains(start, end, key):
     return start <= key and (end is None or key < end)
 
 
 @given(ranges, keys, ends)
-def test_covers_what_every_key_of_the_range_is_in(granted, start, end):
-    asked = [key for key in [*KEYS, b"z"] if holds(start, end, key)]
-    every_key = all(any(holds(*one, key) for one in granted) for key in asked)
+def test_a_range_is_covered_if_all_its_keys_are(granted, start, end):
+    asked = [key for key in [*KEYS, b"z"] if contains(start, end, key)]
+    every_key = all(any(contains(*bounds, key) for bounds in granted) for key in asked)
     covered = RangeSet(granted).covers(start, end)
-    if end is not None and end <= start:  # empty: judged by its start
-        assert covered is any(holds(*one, start) for one in granted)
+    if end is not None and end <= start:  # an empty range is covered if its start is
+        assert covered is any(contains(*bounds, start) for bounds in granted)
     elif covered:
         assert every_key
     elif every_key and asked:
-        # Between two keys of the sample there are others: no single union of ranges covers those.
-        limits = sorted({limit for one in granted for limit in one if limit is not None})
+        # All sampled keys are covered, so some key between them must be uncovered.
+        limits = sorted({limit for bounds in granted for limit in bounds if limit is not None})
         assert any(
-            not any(holds(*one, probe) for one in granted)
+            not any(contains(*bounds, probe) for bounds in granted)
             for limit in [*limits, *asked]
             for probe in (limit, limit + b"\0", limit + b"\xff")
-            if holds(start, end, probe)
+            if contains(start, end, probe)
         )
 
 
@@ -40,22 +40,22 @@ def test_a_set_has_the_keys_of_its_ranges_and_of_the_sets_added(some, others):
     joined = RangeSet(some)
     joined.update(RangeSet(others))
     for key in KEYS:
-        assert (key in joined) is any(holds(*one, key) for one in some + others)
+        assert (key in joined) is any(contains(*bounds, key) for bounds in some + others)
 
 
-def test_ranges_that_touch_are_one():
+def test_adjacent_ranges_are_merged():
     joined = RangeSet([(b"m", b"z"), (b"a", b"m")])
     assert joined.covers(b"a", b"z")
     assert not RangeSet([(b"a", b"l"), (b"m", b"z")]).covers(b"a", b"z")
 
 
-def test_only_a_range_without_end_covers_one():
+def test_only_an_open_ended_range_covers_an_open_ended_range():
     assert RangeSet([(b"b", None)]).covers(b"b", None)
     assert not RangeSet([(b"b", b"\xff\xff\xff")]).covers(b"b", None)
     assert not RangeSet([(b"b", None)]).covers(b"a", None)
 
 
-def test_a_key_alone_is_a_range_of_one():
+def test_a_single_key_is_a_range_of_one_key():
     assert upper_bound(b"a", b"") == b"a\0"
     assert upper_bound(b"a", OPEN_END) is None
     only_a = RangeSet([(b"a", upper_bound(b"a", b""))])

@@ -34,13 +34,13 @@ def is_refused_by_validation(answer, request):
 
 
 def restart(endpoint):
-    """Throws the keyspace away and makes it again from its store, as after a crash."""
-    again = KeyspaceEndpoint(endpoint.keyspace._store.copy())
-    assert keys_by_lease(again.keyspace) == keys_by_lease(endpoint.keyspace)
-    assert again.keyspace.revision == endpoint.keyspace.revision
-    assert again.keyspace.compact_revision == endpoint.keyspace.compact_revision
-    assert again.keyspace.key_count == endpoint.keyspace.key_count
-    return again
+    """Reloads the keyspace from a copy of its store, as after a crash."""
+    restarted = KeyspaceEndpoint(endpoint.keyspace._store.copy())
+    assert keys_by_lease(restarted.keyspace) == keys_by_lease(endpoint.keyspace)
+    assert restarted.keyspace.revision == endpoint.keyspace.revision
+    assert restarted.keyspace.compact_revision == endpoint.keyspace.compact_revision
+    assert restarted.keyspace.key_count == endpoint.keyspace.key_count
+    return restarted
 
 
 def assert_same_everywhere(endpoint, model):
@@ -61,7 +61,7 @@ def test_same_answers_as_the_model(requests, restart_every):
     endpoint, model = KeyspaceEndpoint(), NaiveKeyspace(LEASES)
     for lease in LEASES:
         endpoint.grant_lease(lease)
-    # Fills up to where the requests expect to begin (see tests/conformance/requests.py).
+    # Advances to the revision at which the requests expect to start (see tests/conformance/requests.py).
     filler = [rpc.PutRequest(key=b"a", value=b"%d" % number) for number in range(18)]
     delete = rpc.DeleteRangeRequest(key=b"\0", range_end=b"\0")
     for number, request in enumerate([*filler, delete, *PROLOGUE, *requests]):

@@ -1,4 +1,4 @@
-"""What is known by its bytes does the same as what is decoded."""
+"""Requests that are recognised by their bytes behave the same as decoded ones."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -10,7 +10,7 @@ from miniraft.storage.keyspace.plain_puts import conditional_puts, is_plain_get,
 from miniraft.storage.steps import run
 from tests.storage.keyspace.helpers import new_keyspace, put_operation, range_operation
 
-# Around the lengths from which on a length takes another byte
+# Sizes around the points where a varint grows by a byte or a put stops being plain
 SIZES = st.one_of(st.integers(0, 3), st.integers(120, 135), st.integers(4080, 4100), st.just(20_000))
 KEYS = st.builds(lambda size: b"k" * size, SIZES)
 VALUES = st.builds(lambda size: b"v" * size, SIZES)
@@ -26,7 +26,7 @@ FLAGS = st.fixed_dictionaries(
 
 
 @given(KEYS, VALUES, FLAGS)
-def test_a_put_is_plain_if_it_has_a_key_and_a_value_alone(key, value, flags):
+def test_a_put_is_plain_if_it_has_only_a_key_and_a_value(key, value, flags):
     request = rpc.PutRequest(key=key, value=value, **flags).SerializeToString()
     put = plain_put(request)
     is_small = 0 < len(key) < 128 and len(value) > 0 and len(request) < 4096
@@ -40,7 +40,7 @@ def test_a_put_is_plain_if_it_has_a_key_and_a_value_alone(key, value, flags):
 
 
 @given(st.binary(max_size=12))
-def test_any_bytes_are_taken_as_they_are_decoded(data):
+def test_arbitrary_bytes_are_recognised_only_if_they_decode_to_the_same_put(data):
     for start in (b"\x0a\x01k\x12", b"\x0a\x01k", b""):
         put = plain_put(start + data)
         if put is not None:
@@ -50,7 +50,7 @@ def test_any_bytes_are_taken_as_they_are_decoded(data):
 
 
 @given(st.lists(st.tuples(KEYS, VALUES, FLAGS), max_size=3), st.binary(max_size=4))
-def test_operations_are_taken_as_they_are_decoded(operations, more):
+def test_a_txn_is_recognised_only_if_it_has_plain_puts_of_distinct_keys(operations, more):
     request = rpc.TxnRequest(success=[put_operation(key, value, **flags) for key, value, flags in operations])
     puts = conditional_puts(request.SerializeToString())
     each = [plain_put(operation.request_put.SerializeToString()) for operation in request.success]
@@ -60,8 +60,8 @@ def test_operations_are_taken_as_they_are_decoded(operations, more):
     assert (puts is not None) == (is_each_plain and are_small and are_different)
     if puts is not None:
         assert puts.puts == each
-        spoilt = b"\x12" + bytes((len(more) + 7,)) + b"\x12\x05\x0a\x01k\x12\x00" + more
-        assert conditional_puts(request.SerializeToString() + spoilt) is None
+        malformed = b"\x12" + bytes((len(more) + 7,)) + b"\x12\x05\x0a\x01k\x12\x00" + more
+        assert conditional_puts(request.SerializeToString() + malformed) is None
 
 
 def test_a_plain_get_reads_one_key_and_asks_for_nothing_else():
@@ -94,26 +94,26 @@ def transactions():
 
 def test_conditional_puts_do_what_the_transaction_does():
     one, other = new_keyspace(), new_keyspace()
-    told = {one: [], other: []}
-    for keyspace, changes in told.items():
+    reported = {one: [], other: []}
+    for keyspace, changes in reported.items():
         keyspace.on_changes = lambda *change, changes=changes: changes.append(change)
     for request, holds in transactions():
         puts = conditional_puts(request.SerializeToString())
         result = one.put_if(puts.conditions, puts.puts)
         if holds:
-            told_one = result if hasattr(result, "revision") else run(result)
-            assert told_one == run(other.txn_in_steps(request))
+            finished = result if hasattr(result, "revision") else run(result)
+            assert finished == run(other.txn_in_steps(request))
         else:
             assert result is None
         assert one.counters == other.counters
-        assert told[one] == told[other]
+        assert reported[one] == reported[other]
         assert one.hash_kv(0) == other.hash_kv(0)
         for revision in range(2, one.revision + 1):
             everything = rpc.RangeRequest(key=b"\0", range_end=b"\0", revision=revision)
             assert one.range(everything) == other.range(everything)
 
 
-def test_reads_see_puts_that_take_several_steps_at_once():
+def test_puts_that_take_several_steps_become_visible_together():
     keyspace = new_keyspace()
     request = rpc.TxnRequest(success=[put_operation(b"%05d" % number, b"v") for number in range(1200)])
     steps = keyspace.put_if([], conditional_puts(request.SerializeToString()).puts)

@@ -29,7 +29,7 @@ def test_versions_and_revisions():
     assert (pair.create_revision, pair.mod_revision, pair.version) == (5, 5, 1)
 
 
-def test_delete_of_nothing_moves_nothing():
+def test_deleting_nothing_keeps_the_revision():
     keyspace = new_keyspace()
     put(keyspace, b"k")
     assert delete(keyspace, b"x", b"z", prev_kv=True) == (2, 0, [])
@@ -55,7 +55,7 @@ def test_previous_pair():
     assert put(keyspace, b"k", b"4").previous is None
 
 
-def test_ignore_value_and_ignore_lease_keep_what_is_there():
+def test_ignore_value_and_ignore_lease_keep_the_current_ones():
     keyspace = new_keyspace(7, 8)
     for options in ({"ignore_value": True}, {"ignore_lease": True}):
         with pytest.raises(EtcdError, match="key not found"):
@@ -68,14 +68,14 @@ def test_ignore_value_and_ignore_lease_keep_what_is_there():
     assert keys_by_lease(keyspace) == {7: set(), 8: {b"k"}}
 
 
-def test_keys_hang_on_the_lease_of_their_last_put(monkeypatch):
+def test_keys_are_attached_to_the_lease_of_their_last_put(monkeypatch):
     keyspace = new_keyspace(7, 8)
     for key in (b"a", b"b", b"c"):
         put(keyspace, key, lease=7)
     with monkeypatch.context() as patched:
         patched.setattr(Lessor, "attach", None)
         patched.setattr(Lessor, "detach", None)
-        put(keyspace, b"a", lease=7)  # the same again: nothing to do
+        put(keyspace, b"a", lease=7)  # same lease: no attach or detach
     put(keyspace, b"b", lease=8)
     put(keyspace, b"c")
     assert keys_by_lease(keyspace) == {7: {b"a"}, 8: {b"b"}}
@@ -93,31 +93,31 @@ def test_unknown_lease_is_refused_before_anything_else():
         put(new_keyspace(), b"k", lease=7)
 
 
-def test_end_of_a_lease_deletes_its_keys_in_one_revision():
+def test_revoking_a_lease_deletes_its_keys_in_one_revision():
     keyspace = new_keyspace(7)
     for key in (b"b", b"a", b"c"):
         put(keyspace, key, lease=7)
-    heard = []
-    keyspace.on_changes = lambda revision, changes: heard.append((revision, [c.key for c in changes]))
+    reported = []
+    keyspace.on_changes = lambda revision, changes: reported.append((revision, [c.key for c in changes]))
     assert delete_keys(keyspace, [b"c", b"a", b"gone"]) == (5, 2, ())
-    assert heard == [(5, [b"a", b"c"])]
+    assert reported == [(5, [b"a", b"c"])]
     assert keys_by_lease(keyspace) == {7: {b"b"}}
     assert delete_keys(keyspace, [b"a"]) == (5, 0, ())
 
 
-def test_changes_are_told_once_for_each_write():
+def test_changes_are_reported_once_for_each_write():
     keyspace = new_keyspace()
-    heard = []
-    keyspace.on_changes = lambda revision, changes: heard.append((revision, changes))
+    reported = []
+    keyspace.on_changes = lambda revision, changes: reported.append((revision, changes))
     put(keyspace, b"k", b"v")
     delete(keyspace, b"absent")
     delete(keyspace, b"k")
     txn(keyspace, success=[put_operation(b"x"), put_operation(b"y")])
-    assert [(revision, [change.key for change in changes]) for revision, changes in heard] == [
+    assert [(revision, [change.key for change in changes]) for revision, changes in reported] == [
         (2, [b"k"]),
         (3, [b"k"]),
         (4, [b"x", b"y"]),
     ]
     stored = KeyValue(key=b"k", create_revision=2, mod_revision=2, version=1, value=b"v")
-    assert heard[0][1] == [Change(b"k", stored.SerializeToString(), is_delete=False)]
-    assert heard[1][1] == [Change(b"k", KeyValue(key=b"k").SerializeToString(), is_delete=True)]
+    assert reported[0][1] == [Change(b"k", stored.SerializeToString(), is_delete=False)]
+    assert reported[1][1] == [Change(b"k", KeyValue(key=b"k").SerializeToString(), is_delete=True)]

@@ -55,12 +55,12 @@ def test_range_ends(keyspace, key, range_end, expected):
     [(0, 4, False), (-1, 4, False), (1, 1, True), (3, 3, True), (4, 4, False), (2**63 - 1, 4, False)],
 )
 @pytest.mark.parametrize("revision", [0, 5])
-def test_limit_cuts_pairs_but_not_the_count(keyspace, limit, expected, more, revision):
+def test_limit_applies_to_pairs_but_not_to_the_count(keyspace, limit, expected, more, revision):
     result = read(keyspace, limit=limit, revision=revision)
     assert (len(result.kvs), result.more, result.count) == (expected, more, 4)
 
 
-def test_old_revision_is_read_under_the_current_header(keyspace):
+def test_a_read_at_an_old_revision_has_the_current_revision_in_its_header(keyspace):
     result = read(keyspace, revision=3)
     assert (keys(result), values(result)) == ([b"a", b"b"], [b"4", b"3"])
     assert (result.revision, result.count) == (6, 2)
@@ -68,7 +68,7 @@ def test_old_revision_is_read_under_the_current_header(keyspace):
     assert get(keyspace, b"b", 2) is None
 
 
-def test_old_revision_shows_what_is_deleted_by_now(keyspace):
+def test_old_revision_includes_keys_deleted_since(keyspace):
     delete(keyspace, b"b", b"d")
     assert keys(read(keyspace)) == [b"a", b"d"]
     assert keys(read(keyspace, revision=6)) == [b"a", b"b", b"c", b"d"]

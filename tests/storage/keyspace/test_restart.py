@@ -8,22 +8,22 @@ from tests.storage.keyspace.helpers import compact, delete, get, keys_by_lease, 
 from tests.support.dict_store import DictStore
 
 
-def test_everything_comes_back():
+def test_a_restart_restores_keys_and_history():
     store = DictStore()
     keyspace = Keyspace(store)
     put(keyspace, b"a", b"1")
     put(keyspace, b"b", b"2")
     put(keyspace, b"a", b"3")
     delete(keyspace, b"b")
-    again = Keyspace(store.copy())
-    assert (again.revision, again.compact_revision, again.key_count) == (5, -1, 1)
+    restarted = Keyspace(store.copy())
+    assert (restarted.revision, restarted.compact_revision, restarted.key_count) == (5, -1, 1)
     for revision in range(2, 6):
-        assert read(again, revision=revision) == read(keyspace, revision=revision)
-    put(again, b"a", b"4")
-    pair = get(again, b"a")
+        assert read(restarted, revision=revision) == read(keyspace, revision=revision)
+    put(restarted, b"a", b"4")
+    pair = get(restarted, b"a")
     assert (pair.create_revision, pair.mod_revision, pair.version) == (2, 6, 3)
-    put(again, b"b")
-    assert get(again, b"b").version == 1
+    put(restarted, b"b")
+    assert get(restarted, b"b").version == 1
 
 
 def test_the_version_is_right_after_history_was_compacted():
@@ -32,28 +32,28 @@ def test_the_version_is_right_after_history_was_compacted():
     for _ in range(5):
         put(keyspace, b"k")
     compact(keyspace, 5)
-    again = Keyspace(store)
-    put(again, b"k")
-    assert (get(again, b"k").version, get(again, b"k").create_revision) == (6, 2)
+    restarted = Keyspace(store)
+    put(restarted, b"k")
+    assert (get(restarted, b"k").version, get(restarted, b"k").create_revision) == (6, 2)
 
 
-def test_keys_hang_on_their_leases_again():
+def test_keys_are_reattached_to_their_leases():
     long, longest = (1 << 63) - 1, -1
     keyspace = new_keyspace(7, 9, long, longest)
     for key, lease in ((b"a", 7), (b"b", 7), (b"c", 7), (b"d", 9), (b"b", long), (b"c", 0), (b"e", longest)):
         put(keyspace, key, lease=lease)
     delete(keyspace, b"a")
     keyspace.leases.remove(keyspace.leases.find(9))
-    again = Keyspace(keyspace._store)
-    assert keys_by_lease(again) == {7: set(), long: {b"b"}, longest: {b"e"}}
+    restarted = Keyspace(keyspace._store)
+    assert keys_by_lease(restarted) == {7: set(), long: {b"b"}, longest: {b"e"}}
     for key in (b"b", b"d", b"e"):
-        delete(again, key)
-    assert keys_by_lease(again) == {7: set(), long: set(), longest: set()}
+        delete(restarted, key)
+    assert keys_by_lease(restarted) == {7: set(), long: set(), longest: set()}
 
 
 @pytest.mark.parametrize("steps", range(8))
 def test_revision_does_not_go_back_after_a_crash_in_a_compaction(steps):
-    # etcd#17780: the newest revisions are tombstones, and all that was compacted away.
+    # etcd#17780: the newest revisions are tombstones, which the compaction removed.
     store = DictStore()
     keyspace = Keyspace(store)
     for key in (b"a", b"b", b"c"):
@@ -65,13 +65,13 @@ def test_revision_does_not_go_back_after_a_crash_in_a_compaction(steps):
     compact(keyspace, 7, finish=False)
     for _ in range(steps):
         keyspace.compact_step(1)
-    again = Keyspace(store.copy())
-    assert (again.revision, again.compact_revision) == (7, 7)
-    assert again.compact_step(1) is False
-    assert put(again, b"a").revision == 8
+    restarted = Keyspace(store.copy())
+    assert (restarted.revision, restarted.compact_revision) == (7, 7)
+    assert restarted.compact_step(1) is False
+    assert put(restarted, b"a").revision == 8
 
 
-def test_compaction_points_alone_give_the_revision():
+def test_the_revision_is_restored_from_the_compaction_revision_if_there_are_no_keys():
     store = DictStore()
     store.put(Bucket.META, SCHEDULED_COMPACTION_KEY, revision_key(9))
     keyspace = Keyspace(store)
@@ -80,7 +80,7 @@ def test_compaction_points_alone_give_the_revision():
     assert Keyspace(store).revision == 9
 
 
-def test_a_revision_missing_in_the_store_is_said_to_be_damage():
+def test_a_revision_missing_in_the_store_is_reported_as_damage():
     store = DictStore()
     keyspace = Keyspace(store)
     put(keyspace, b"k")
@@ -89,7 +89,7 @@ def test_a_revision_missing_in_the_store_is_said_to_be_damage():
         get(keyspace, b"k")
 
 
-def test_what_was_not_committed_is_gone_as_a_whole():
+def test_a_crash_loses_all_uncommitted_changes():
     store = MemoryStore()
     keyspace = Keyspace(store)
     for value in (b"1", b"2", b"3"):
@@ -101,6 +101,6 @@ def test_what_was_not_committed_is_gone_as_a_whole():
     put(keyspace, b"k", b"lost")
     while keyspace.compact_step(1):
         pass
-    again = Keyspace(store.crash())
-    assert (again.revision, again.compact_revision) == (4, 3)
-    assert [get(again, b"k", revision).value for revision in (3, 4)] == [b"2", b"3"]
+    restarted = Keyspace(store.crash())
+    assert (restarted.revision, restarted.compact_revision) == (4, 3)
+    assert [get(restarted, b"k", revision).value for revision in (3, 4)] == [b"2", b"3"]

@@ -1,4 +1,4 @@
-"""Long requests in steps: bounded each, and with the answer that the plain call gives."""
+"""Long requests run in bounded steps and give the same result as a single call."""
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -39,7 +39,7 @@ def steps_of_two(monkeypatch):
 
 
 class CountingStore(DictStore):
-    """Counts what is read and written since the last look."""
+    """Counts the keys and bytes read or written since the last call of `take_counts`."""
 
     keys = size = 0
 
@@ -48,10 +48,10 @@ class CountingStore(DictStore):
         self.count(value)
         return value
 
-    def get_many(self, bucket, places, max_bytes):
+    def get_many(self, bucket, stored_keys, max_bytes):
         values = []
-        for place in places:
-            values.append(self.get(bucket, place))
+        for stored_key in stored_keys:
+            values.append(self.get(bucket, stored_key))
             max_bytes -= len(values[-1])
             if max_bytes <= 0:
                 break
@@ -65,10 +65,10 @@ class CountingStore(DictStore):
         self.keys += 1
         self.size += len(value or b"")
 
-    def taken(self):
-        taken = self.keys, self.size
+    def take_counts(self):
+        counts = self.keys, self.size
         self.keys = self.size = 0
-        return taken
+        return counts
 
 
 def finish(work, between=lambda: None):
@@ -101,7 +101,7 @@ LONG = {
     "by value": {"sort_target": "VALUE", "sort_order": "DESCEND"},
     "the smallest value": {"sort_target": "VALUE", "sort_order": "ASCEND", "limit": 1},
     "backwards": {"sort_order": "DESCEND"},
-    "within bounds that nothing is in": {"min_create_revision": 10**6},
+    "with a filter that matches nothing": {"min_create_revision": 10**6},
 }
 
 
@@ -109,14 +109,14 @@ LONG = {
 def test_a_step_of_a_range_is_bounded_and_the_answer_the_same(large, name):
     store, keyspace = large
     request = rpc.RangeRequest(**EVERYTHING, **LONG[name])
-    store.taken()
+    store.take_counts()
     worst = 0
 
-    def look():
+    def between_steps():
         nonlocal worst
-        worst = max(worst, store.taken()[0])
+        worst = max(worst, store.take_counts()[0])
 
-    pairs, result = finish(keyspace.range_in_steps(request), look)
+    pairs, result = finish(keyspace.range_in_steps(request), between_steps)
     assert worst <= STEP_KEYS
     plain = keyspace.range(request)
     assert (pairs, result.count, result.more) == (list(plain.kvs), plain.count, plain.more)
@@ -127,9 +127,11 @@ def test_large_values_make_shorter_steps():
     keyspace = Keyspace(store)
     for number in range(40):
         put(keyspace, b"%02d" % number, b"x" * (STEP_BYTES // 4))
-    store.taken()
+    store.take_counts()
     sizes = []
-    finish(keyspace.range_in_steps(rpc.RangeRequest(**EVERYTHING)), lambda: sizes.append(store.taken()[1]))
+    finish(
+        keyspace.range_in_steps(rpc.RangeRequest(**EVERYTHING)), lambda: sizes.append(store.take_counts()[1])
+    )
     assert max(sizes) < 2 * STEP_BYTES
     assert len(sizes) >= 10
 
@@ -140,9 +142,9 @@ def test_a_step_of_a_delete_is_bounded(request_):
     keyspace = Keyspace(store)
     for number in range(MANY):
         put(keyspace, b"%06d" % number)
-    store.taken()
+    store.take_counts()
     worst = []
-    result = finish(keyspace.delete_range_in_steps(request_), lambda: worst.append(store.taken()[0]))[1]
+    result = finish(keyspace.delete_range_in_steps(request_), lambda: worst.append(store.take_counts()[0]))[1]
     assert (result.revision, result.deleted, len(result.previous)) == (
         MANY + 2,
         MANY,
@@ -152,7 +154,7 @@ def test_a_step_of_a_delete_is_bounded(request_):
     assert keyspace.key_count == 0
 
 
-def test_the_end_of_a_lease_with_many_keys_takes_steps():
+def test_revoking_a_lease_with_many_keys_takes_steps():
     keyspace = new_keyspace()
     names = {b"%06d" % number for number in range(MANY)}
     for name in names:
@@ -162,15 +164,15 @@ def test_the_end_of_a_lease_with_many_keys_takes_steps():
     assert (result.deleted, len(count) >= 10) == (MANY, True)
 
 
-# While others write -----------------------------------------------------------------------
+# Concurrent writes ------------------------------------------------------------------------
 KEYS = st.sampled_from([b"a", b"b", b"c", b"d", b"e", b"f"])
 WRITES = st.lists(st.tuples(st.sampled_from(["put", "put", "delete", "compact"]), KEYS), max_size=12)
 
 
-def write(keyspace, what, key):
-    if what == "put":
+def write(keyspace, action, key):
+    if action == "put":
         put(keyspace, key, b"%d" % keyspace.revision)
-    elif what == "delete":
+    elif action == "delete":
         delete(keyspace, key)
     elif keyspace.revision > max(keyspace.compact_revision, 0):
         compact(keyspace, keyspace.revision, finish=False)
@@ -200,10 +202,10 @@ def test_a_read_sees_one_revision_whatever_is_written(steps_of_two, before, mean
     revision = max(keyspace.revision - ago, keyspace.compact_revision, 1)
     request = rpc.RangeRequest(**EVERYTHING, revision=revision if ago else 0, **options)
     expected = keyspace.range(request)
-    left = iter(meanwhile)
+    remaining = iter(meanwhile)
 
     def write_more():
-        for one in (*[next(left, None)], *[next(left, None)]):
+        for one in (next(remaining, None), next(remaining, None)):
             if one is not None:
                 write(keyspace, *one)
         keyspace.compact_step(2)
@@ -232,7 +234,7 @@ def test_a_read_only_txn_sees_one_revision(steps_of_two):
     assert finish(keyspace.read_only_txn_in_steps(request), change)[1] == expected
 
 
-def test_a_compaction_drops_nothing_that_a_read_under_way_needs(steps_of_two):
+def test_a_compaction_drops_nothing_that_a_read_in_progress_needs(steps_of_two):
     keyspace = new_keyspace()
     for _ in range(2):
         for name in (b"a", b"b", b"c", b"d"):
@@ -249,7 +251,7 @@ def test_a_compaction_drops_nothing_that_a_read_under_way_needs(steps_of_two):
 
 
 # Writes -----------------------------------------------------------------------------------
-def test_a_write_is_seen_as_a_whole_or_not_at_all(steps_of_two):
+def test_a_write_becomes_visible_atomically(steps_of_two):
     keyspace = new_keyspace()
     names = [b"a", b"b", b"c", b"d", b"e"]
     for name in names:
@@ -263,19 +265,19 @@ def test_a_write_is_seen_as_a_whole_or_not_at_all(steps_of_two):
     )
     seen = []
 
-    def look():
+    def between_steps():
         seen.append((keyspace.revision, read(keyspace).count, keys(read(keyspace))))
         assert get(keyspace, b"a").value == b"old"
         assert get(keyspace, b"new") is None
 
-    result = finish(keyspace.txn_in_steps(request), look)[1]
+    result = finish(keyspace.txn_in_steps(request), between_steps)[1]
     assert len(seen) >= 3
     assert set(map(str, seen)) == {str((6, 5, names))}
     assert keys(result.responses[2]) == keys(read(keyspace)) == [b"new"]
     assert keyspace.revision == result.revision == 7
 
 
-def test_nothing_else_is_written_or_committed_amid_a_write(steps_of_two):
+def test_nothing_else_is_written_or_committed_during_a_write(steps_of_two):
     store = MemoryStore()
     keyspace = Keyspace(store)
     for name in (b"a", b"b", b"c", b"d"):
@@ -293,7 +295,7 @@ def test_nothing_else_is_written_or_committed_amid_a_write(steps_of_two):
     assert put(keyspace, b"x").revision == 7
 
 
-def test_a_write_that_is_refused_lets_others_write():
+def test_a_refused_write_does_not_block_later_writes():
     store = MemoryStore()
     keyspace = Keyspace(store)
     with pytest.raises(EtcdError, match="lease not found"):
@@ -303,7 +305,7 @@ def test_a_write_that_is_refused_lets_others_write():
     assert store.get(Bucket.KEY, b"x") is None
 
 
-# Which are long ---------------------------------------------------------------------------
+# Small and large requests -----------------------------------------------------------------
 def test_which_requests_need_no_steps():
     keyspace = new_keyspace()
     for number in range(STEP_KEYS + 1):

@@ -46,12 +46,12 @@ def keyspace():
         ({"target": "MOD", "key": b"z", "mod_revision": 1, "result": "LESS"}, True),
         ({"target": "VALUE", "key": b"z", "value": b""}, False),
         ({"target": "VALUE", "key": b"z", "value": b"x", "result": "NOT_EQUAL"}, False),
-        # Over a range it holds for every key, or for the zeroes of an empty one.
+        # Over a range, it must hold for every key. An empty range is treated like a missing key.
         ({"target": "VERSION", "key": b"a", "range_end": b"c", "version": 0, "result": "GREATER"}, True),
         ({"target": "VERSION", "key": b"a", "range_end": b"\0", "version": 1, "result": "GREATER"}, False),
         ({"target": "VERSION", "key": b"x", "range_end": b"z", "version": 0}, True),
         ({"target": "VALUE", "key": b"x", "range_end": b"z", "value": b"x", "result": "NOT_EQUAL"}, False),
-        # Operands: unset, of another target; numbers nobody knows.
+        # Operands that are unset or belong to another target; unknown enum values.
         ({"target": "VERSION", "key": b"b"}, False),
         ({"target": "VERSION", "key": b"b", "mod_revision": 2}, False),
         ({"target": "MOD", "key": b"b", "mod_revision": 99, "result": 9}, True),
@@ -71,7 +71,7 @@ def test_all_compares_have_to_hold(keyspace):
     assert txn(keyspace).succeeded
 
 
-def test_reads_see_earlier_writes_and_revisions_move_once(keyspace):
+def test_reads_see_earlier_writes_and_the_revision_advances_once(keyspace):
     result = txn(
         keyspace,
         success=[
@@ -110,7 +110,7 @@ def test_nested_compares_do_not_see_outer_writes(keyspace):
     result = txn(keyspace, success=[put_operation(b"a", b"y"), inner])
     nested = result.responses[1]
     assert nested.succeeded
-    assert nested.revision == 0  # as etcd leaves it
+    assert nested.revision == 0  # as in etcd
     assert values(nested.responses[1]) == [b"y"]
     assert get(keyspace, b"inner").value == b"old value seen"
     assert get(keyspace, b"inner").mod_revision == get(keyspace, b"a").mod_revision == 5
@@ -130,11 +130,11 @@ def test_nested_compares_do_not_see_outer_writes(keyspace):
 )
 def test_a_txn_that_fails_changes_nothing(keyspace, last, error):
     compact(keyspace, 3)
-    heard = []
-    keyspace.on_changes = lambda revision, changes: heard.append(revision)
+    reported = []
+    keyspace.on_changes = lambda revision, changes: reported.append(revision)
     with pytest.raises(EtcdError, match=error):
         txn(keyspace, success=[put_operation(b"first"), delete_operation(b"a"), last])
-    assert (keyspace.revision, get(keyspace, b"first"), heard) == (4, None, [])
+    assert (keyspace.revision, get(keyspace, b"first"), reported) == (4, None, [])
     assert get(keyspace, b"a") is not None
 
 
@@ -162,7 +162,7 @@ def test_read_only_txn(keyspace):
 
 
 def test_a_key_that_changes_twice_in_one_txn(keyspace):
-    # Validation lets a delete without upper bound pass beside a put, as etcd's does.
+    # As in etcd, validation allows an open-ended delete that overlaps a put.
     result = txn(keyspace, success=[delete_operation(b"a", b"\0"), put_operation(b"b", b"new")])
     assert result.revision == 5
     pair = get(keyspace, b"b")

@@ -1,4 +1,4 @@
-"""Shared by the tests of the log: small logs, and the model of what one holds."""
+"""Helpers for the tests of the write-ahead log: sample data and a model of a log's contents."""
 
 from typing import NamedTuple
 
@@ -17,7 +17,7 @@ def entries(first, count, term=1, data=b"value"):
 
 
 class LogState(NamedTuple):
-    """What a log amounts to."""
+    """The logical contents of a log."""
 
     hard_state: HardState
     snapshot: SnapshotMetadata
@@ -42,8 +42,8 @@ class LogState(NamedTuple):
     def with_snapshot(self, snapshot):
         if snapshot.index <= self.snapshot.index:
             return self
-        there = {entry.index: entry.term for entry in self.entries}
-        if there.get(snapshot.index) != snapshot.term:
+        terms = {entry.index: entry.term for entry in self.entries}
+        if terms.get(snapshot.index) != snapshot.term:
             return self._replace(snapshot=snapshot, entries=())
         kept = tuple(entry for entry in self.entries if entry.index > snapshot.index)
         return self._replace(snapshot=snapshot, entries=kept)

@@ -1,10 +1,11 @@
-"""Power loss, kills and disk errors at any moment, in any mix: what was synced comes back.
+"""Synced data survives any sequence of power losses, kills and disk errors.
 
-The model is the list of states that recovery may return: what the last sync confirmed, and
-each state that a record written since led to. Nothing else may come back.
+The model is the list of states that recovery may return: the state at the last sync, and the state after each
+record written since.
 """
 
 import contextlib
+import random
 from typing import ClassVar
 
 import pytest
@@ -34,13 +35,13 @@ FIRST_STATE = LogState(HardState(0, 0, 0), BOOTSTRAP, ())
 
 
 class LogMachine(RuleBasedStateMachine):
-    """A log on a LossyDisk beside the states it may be found in."""
+    """A log on a LossyDisk, and the states that recovery may return."""
 
-    plant: ClassVar = {}
+    disk_bugs: ClassVar = {}
 
     @initialize(reserve=st.booleans())
     def begin(self, reserve):
-        self.disk = LossyDisk(reserve=reserve, **self.plant)
+        self.disk = LossyDisk(reserve=reserve, **self.disk_bugs)
         self.log = create_log(self.disk, METADATA, BOOTSTRAP, segment_bytes=SEGMENT_BYTES)
         self.states = [FIRST_STATE]
         self.term = 1
@@ -62,8 +63,8 @@ class LogMachine(RuleBasedStateMachine):
         hard_state = snapshot = None
         if data.draw(st.integers(0, 4)) == 0:
             index = data.draw(st.integers(max(1, state.snapshot.index), state.last_index + 3))
-            there = {entry.index: entry.term for entry in state.entries}
-            term = there.get(index, self.term) + (data.draw(st.integers(0, 9)) == 0)
+            terms = {entry.index: entry.term for entry in state.entries}
+            term = terms.get(index, self.term) + (data.draw(st.integers(0, 9)) == 0)
             self.term = max(self.term, term)
             snapshot = SnapshotMetadata(index, term, CONFIG)
             state = state.with_snapshot(snapshot)
@@ -99,7 +100,7 @@ class LogMachine(RuleBasedStateMachine):
         self.log.purge(self.states[-1].snapshot.index, keep)
         del self.states[:-1]
 
-    # Failing ------------------------------------------------------------------------------
+    # Faults -------------------------------------------------------------------------------
     def recover(self):
         self.log, recovered = open_log(self.disk, METADATA, segment_bytes=SEGMENT_BYTES)
         found = state_of(recovered)
@@ -121,7 +122,7 @@ class LogMachine(RuleBasedStateMachine):
 
     @rule(data=st.data(), calls=st.integers(0, 8), act=st.sampled_from(["write", "purge", "recover"]))
     def power_loss_in_a_call(self, data, calls, act):
-        if act == "recover":  # first one crash, then another while what it left is mended
+        if act == "recover":  # a second crash during recovery from the first
             keep = data.draw(st.randoms(use_true_random=False))
             self.disk = self.disk.after_power_loss(lambda: keep.random() < 0.5)
         self.disk.power_lost_in = calls
@@ -175,11 +176,11 @@ def test_nothing_synced_is_lost_and_nothing_is_invented():
 
 
 @pytest.mark.parametrize("bug", ["ignore_sync", "ignore_folder_sync"])
-def test_a_disk_that_does_not_sync_is_found_out(bug):
-    """The tests above can fail: without these syncs they do."""
+def test_a_disk_that_does_not_sync_is_detected(bug):
+    """Shows that the test above fails if these syncs are skipped."""
 
     class Planted(LogMachine):
-        plant: ClassVar = {bug: True}
+        disk_bugs: ClassVar = {bug: True}
 
     with pytest.raises((AssertionError, WalError, FileNotFoundError)):
         run_machine(Planted, 60, phases=(Phase.generate,))
@@ -194,7 +195,7 @@ def test_a_disk_that_does_not_sync_is_found_out(bug):
     reserve=st.booleans(),
 )
 @settings(max_examples=300)
-def test_any_subset_of_unsynced_sectors_gives_back_what_was_synced(synced, unsynced, mask, odds, reserve):
+def test_synced_entries_survive_with_any_subset_of_unsynced_sectors(synced, unsynced, mask, odds, reserve):
     disk = LossyDisk(reserve=reserve)
     log = create_log(disk, METADATA, BOOTSTRAP, segment_bytes=16000)
     written = [Entry(1, index, 0, value) for index, value in enumerate(synced + unsynced, 1)]
@@ -208,7 +209,7 @@ def test_any_subset_of_unsynced_sectors_gives_back_what_was_synced(synced, unsyn
     found = len(recovered.entries)
     assert found >= len(synced)
     assert recovered.entries == written[:found]
-    # What was cut is gone for good, and the log goes on behind it.
+    # The truncation is permanent, and new records follow it.
     log.append(None, [Entry(2, found + 1, 0, b"next")])
     log.sync()
     again = open_log(disk.after_power_loss(lambda: mask.random() < odds))[1]
@@ -218,7 +219,7 @@ def test_any_subset_of_unsynced_sectors_gives_back_what_was_synced(synced, unsyn
 
 @given(data=st.data(), groups=st.lists(st.lists(DATA, min_size=1, max_size=2), min_size=1, max_size=5))
 @settings(max_examples=200)
-def test_a_flipped_bit_is_refused_with_file_and_offset_or_the_log_is_whole(data, groups):
+def test_a_flipped_bit_is_refused_with_file_and_offset(data, groups):
     disk = LossyDisk(reserve=False)
     log = create_log(disk, METADATA, BOOTSTRAP, segment_bytes=SEGMENT_BYTES)
     index = 0
@@ -238,12 +239,10 @@ def test_a_flipped_bit_is_refused_with_file_and_offset_or_the_log_is_whole(data,
     assert f"in {name} at offset {raised.value.offset}" in str(raised.value)
 
 
-# Making a log -----------------------------------------------------------------------------
+# Creating a log ---------------------------------------------------------------------------
 @pytest.mark.parametrize("odds", [0.0, 0.5, 1.0])
-def test_a_crash_while_a_log_is_made_leaves_it_whole_or_none(odds):
-    import random
-
-    random = random.Random(1)
+def test_creating_a_log_is_atomic(odds):
+    generator = random.Random(1)
     counted = LossyDisk()
     create_log(counted, METADATA, BOOTSTRAP, segment_bytes=SEGMENT_BYTES)
     outcomes = set()
@@ -253,7 +252,7 @@ def test_a_crash_while_a_log_is_made_leaves_it_whole_or_none(odds):
             disk.power_lost_in = calls
             with pytest.raises(PowerLost):
                 create_log(disk, METADATA, BOOTSTRAP, segment_bytes=SEGMENT_BYTES)
-            disk = disk.after_power_loss(lambda: random.random() < odds)
+            disk = disk.after_power_loss(lambda: generator.random() < odds)
             outcomes.add(log_exists(disk))
             if not log_exists(disk):
                 create_log(disk, METADATA, BOOTSTRAP, segment_bytes=SEGMENT_BYTES)
@@ -261,7 +260,7 @@ def test_a_crash_while_a_log_is_made_leaves_it_whole_or_none(odds):
     assert False in outcomes
 
 
-def test_what_a_failed_sync_left_in_the_cache_only_is_durable_once_recovered():
+def test_recovery_makes_the_data_of_a_failed_sync_durable():
     disk = LossyDisk()
     log = create_log(disk, METADATA, BOOTSTRAP, segment_bytes=SEGMENT_BYTES)
     log.append(None, entries(1, 1))
@@ -275,7 +274,7 @@ def test_what_a_failed_sync_left_in_the_cache_only_is_durable_once_recovered():
     assert open_log(disk.after_power_loss(lambda: False))[1].entries == entries(1, 4)
 
 
-def test_what_a_killed_process_had_not_synced_is_durable_once_recovered():
+def test_recovery_makes_the_unsynced_data_of_a_killed_process_durable():
     disk = LossyDisk()
     log = create_log(disk, METADATA, BOOTSTRAP, segment_bytes=SEGMENT_BYTES)
     log.append(None, entries(1, 3))

@@ -2,6 +2,7 @@
 
 import pytest
 
+from miniraft.raft.entry import encode_entries
 from miniraft.raft.state import HardState, SnapshotMetadata
 from miniraft.storage.log.records import (
     HEADER_BYTES,
@@ -9,6 +10,7 @@ from miniraft.storage.log.records import (
     SECTOR_BYTES,
     WalError,
     WalMetadata,
+    decode_header,
     encode_record,
 )
 from miniraft.storage.log.recovery import Case, LogRefused, read_log
@@ -17,7 +19,7 @@ from tests.storage.log.log_building import BOOTSTRAP, CONFIG, FIRST, METADATA, e
 from tests.support.lossy_disk import LossyDisk
 
 
-def built(steps, segment_bytes=1 << 20, *, reserve=False):
+def build_log(steps, segment_bytes=1 << 20, *, reserve=False):
     """Returns a disk with a log; after each step (a list of appends) it is synced."""
     disk = LossyDisk(reserve=reserve)
     log = create_log(disk, METADATA, BOOTSTRAP, segment_bytes=segment_bytes)
@@ -50,8 +52,8 @@ def refused(disk, case, expected=None):
     return raised.value
 
 
-def cut(disk, offset):
-    """Opens a log that is to be cut; shows that the cut is durable; returns what is left."""
+def open_truncated(disk, offset):
+    """Opens the log, checks that it is durably truncated at `offset`, and returns the recovered state."""
     log, recovered = open_log(disk)
     assert [repair for repair in recovered.repairs if f"{FIRST}: truncated at offset {offset}:" in repair]
     log.close()
@@ -63,7 +65,7 @@ def cut(disk, offset):
     return recovered
 
 
-THREE = [
+THREE_RECORDS = [
     [(None, entries(1, 3, data=b"a" * 700))],
     [(HardState(1, 2, 3), ())],
     [(None, entries(4, 3, data=b"b" * 700))],
@@ -71,14 +73,14 @@ THREE = [
 
 
 def test_clean_end():
-    disk = built(THREE)
+    disk = build_log(THREE_RECORDS)
     assert read_log(disk).end_offset == len(disk.read(FIRST))
     _, recovered = open_log(disk)
     assert (len(recovered.entries), recovered.repairs) == (6, [])
 
 
-def test_zero_tail_is_written_over():
-    disk = built(THREE, reserve=True)
+def test_zero_tail_is_overwritten():
+    disk = build_log(THREE_RECORDS, reserve=True)
     assert read_log(disk).end_offset < len(disk.read(FIRST))
     log, recovered = open_log(disk)
     assert recovered.repairs == []
@@ -88,19 +90,19 @@ def test_zero_tail_is_written_over():
 
 
 def test_torn_tail_file_ends_in_the_record():
-    disk = built(THREE)
+    disk = build_log(THREE_RECORDS)
     whole = bytes_of(disk)
     *_, start, end = record_offsets(disk)
     for length in (start + 1, start + HEADER_BYTES - 1, start + HEADER_BYTES, start + 1000, end - 1):
-        recovered = cut(with_bytes(built(THREE), whole[:length]), start)
+        recovered = open_truncated(with_bytes(build_log(THREE_RECORDS), whole[:length]), start)
         assert recovered.entries == entries(1, 3, data=b"a" * 700)
         assert recovered.hard_state == HardState(1, 2, 3)
 
 
 @pytest.mark.parametrize("sector_bytes", [512, 4096])
 def test_torn_tail_any_one_sector_of_the_last_record_lost(sector_bytes):
-    steps = [*THREE[:2], [(None, entries(4, 3, data=b"b" * 7000))]]
-    disk = built(steps)
+    steps = [*THREE_RECORDS[:2], [(None, entries(4, 3, data=b"b" * 7000))]]
+    disk = build_log(steps)
     whole = bytes_of(disk)
     *_, start, end = record_offsets(disk)
     for sector in range(start // sector_bytes, (end - 1) // sector_bytes + 1):
@@ -109,22 +111,29 @@ def test_torn_tail_any_one_sector_of_the_last_record_lost(sector_bytes):
         lost[first:last] = bytes(last - first)
         if not any(lost[start:]):
             continue
-        assert len(cut(with_bytes(built(steps), lost), start).entries) == 3
+        assert len(open_truncated(with_bytes(build_log(steps), lost), start).entries) == 3
 
 
-def test_torn_tail_first_of_two_unsynced_records_lost_and_the_second_whole():
-    steps = [*THREE[:1], [(None, entries(4, 1, data=b"b" * 1500)), (None, entries(5, 1, data=b"c" * 1500))]]
-    disk = built(steps)
+def test_torn_tail_first_of_two_unsynced_records_lost_and_the_second_intact():
+    steps = [
+        *THREE_RECORDS[:1],
+        [(None, entries(4, 1, data=b"b" * 1500)), (None, entries(5, 1, data=b"c" * 1500))],
+    ]
+    disk = build_log(steps)
     lost = bytes_of(disk)
     start = record_offsets(disk)[-3]
     sector = (start // SECTOR_BYTES + 1) * SECTOR_BYTES
     lost[sector : sector + SECTOR_BYTES] = bytes(SECTOR_BYTES)
-    assert len(cut(with_bytes(disk, lost), start).entries) == 3
+    assert len(open_truncated(with_bytes(disk, lost), start).entries) == 3
 
 
 def test_the_same_loss_is_damage_when_a_later_record_says_it_had_been_synced():
-    disk = built(
-        [*THREE[:1], [(None, entries(4, 1, data=b"b" * 1500))], [(None, entries(5, 1, data=b"c" * 1500))]]
+    disk = build_log(
+        [
+            *THREE_RECORDS[:1],
+            [(None, entries(4, 1, data=b"b" * 1500))],
+            [(None, entries(5, 1, data=b"c" * 1500))],
+        ]
     )
     lost = bytes_of(disk)
     start = record_offsets(disk)[-3]
@@ -136,9 +145,13 @@ def test_the_same_loss_is_damage_when_a_later_record_says_it_had_been_synced():
     assert "`etcdctl-py member add NAME --peer-urls=URL`" in str(error)
 
 
-def test_a_later_header_is_proof_even_with_its_payload_torn():
-    disk = built(
-        [*THREE[:1], [(None, entries(4, 1, data=b"b" * 1500))], [(None, entries(5, 1, data=b"c" * 1500))]]
+def test_a_later_header_proves_the_sync_even_if_its_payload_is_torn():
+    disk = build_log(
+        [
+            *THREE_RECORDS[:1],
+            [(None, entries(4, 1, data=b"b" * 1500))],
+            [(None, entries(5, 1, data=b"c" * 1500))],
+        ]
     )
     lost = bytes_of(disk)
     start, last, _ = record_offsets(disk)[-3:]
@@ -153,13 +166,13 @@ def test_a_flipped_bit_is_damage_wherever_it_is(in_last):
         [(HardState(1, 2, 0), entries(1, 2, data=b"a" * 300))],
         [(None, entries(3, 2, data=bytes(1300)))],
     ]
-    offsets = record_offsets(built(steps))
-    whole = bytes_of(built(steps))
+    offsets = record_offsets(build_log(steps))
+    whole = bytes_of(build_log(steps))
     region = range(offsets[-2], offsets[-1]) if in_last else range(offsets[-2])
     for position in region:
         flipped = bytearray(whole)
         flipped[position] ^= 1 << position % 8
-        disk = with_bytes(built(steps), flipped)
+        disk = with_bytes(build_log(steps), flipped)
         with pytest.raises(LogRefused) as raised:
             open_log(disk)
         assert raised.value.offset <= position < raised.value.offset + 2800
@@ -168,7 +181,7 @@ def test_a_flipped_bit_is_damage_wherever_it_is(in_last):
 
 
 def test_damage_in_a_segment_that_is_not_the_last_is_refused_even_at_its_end():
-    disk = built([[(None, entries(index, 1, data=b"x" * 500))] for index in range(1, 10)], segment_bytes=2000)
+    disk = many_segments(value_bytes=500)
     start, end = record_offsets(disk)[-2:]
     whole = bytes_of(disk)
     error = refused(with_bytes(disk, whole[: end - 100]), Case.DAMAGED_RECORD)
@@ -180,7 +193,7 @@ def test_damage_in_a_segment_that_is_not_the_last_is_refused_even_at_its_end():
 
 
 def test_a_damaged_length_allocates_nothing():
-    disk = built(THREE)
+    disk = build_log(THREE_RECORDS)
     content = bytes_of(disk)
     start = record_offsets(disk)[1]
     content[start + 8 : start + 12] = (0xFFFFFFFF).to_bytes(4, "little")
@@ -189,13 +202,13 @@ def test_a_damaged_length_allocates_nothing():
         encode_record(3, bytes(MAX_PAYLOAD_BYTES + 1), 0, 0, 0)
 
 
-def test_a_record_in_the_wrong_place_is_damage():
+def test_a_record_at_the_wrong_offset_is_damage():
     same = [
         [(None, entries(1, 1, data=b"a" * 464))],
         [(None, entries(2, 1, data=b"a" * 464))],
         [(HardState(1, 1, 1), ())],
     ]
-    disk = built(same)
+    disk = build_log(same)
     content = bytes_of(disk)
     first, second, third = record_offsets(disk)[1:4]
     assert second - first == third - second
@@ -203,26 +216,31 @@ def test_a_record_in_the_wrong_place_is_damage():
     assert refused(with_bytes(disk, content), Case.DAMAGED_RECORD).offset == second
 
 
-def test_a_record_of_another_log_in_the_same_place_breaks_the_chain():
-    mine, other = built(THREE), built([[(None, entries(1, 3, data=b"z" * 700))], *THREE[1:]])
+def test_a_record_of_another_log_at_the_same_offset_breaks_the_chain():
+    mine, other = (
+        build_log(THREE_RECORDS),
+        build_log([[(None, entries(1, 3, data=b"z" * 700))], *THREE_RECORDS[1:]]),
+    )
     content = bytes_of(mine)
     first, second = record_offsets(mine)[1:3]
     content[first:second] = bytes_of(other)[first:second]
     assert refused(with_bytes(mine, content), Case.BROKEN_CHAIN).offset == second
 
 
-def test_a_value_that_holds_a_record_is_not_taken_for_one():
+def test_a_value_that_holds_a_record_is_not_mistaken_for_one():
     """A client cannot make a torn tail look like damage by sending records as values."""
     forged, _ = encode_record(3, b"payload", 5000, 1 << 30, 0)
     payload = b"".join(b"\0" * shift + forged for shift in range(8)) * 3
-    disk = built([*THREE[:2], [(None, entries(4, 1, data=payload))]])
+    disk = build_log([*THREE_RECORDS[:2], [(None, entries(4, 1, data=payload))]])
     start, end = record_offsets(disk)[-2:]
-    recovered = cut(with_bytes(disk, bytes_of(disk)[: end - 1]), start)
+    recovered = open_truncated(with_bytes(disk, bytes_of(disk)[: end - 1]), start)
     assert len(recovered.entries) == 3
 
 
-def many_segments():
-    return built([[(None, entries(index, 1, data=b"x" * 900))] for index in range(1, 10)], segment_bytes=2000)
+def many_segments(value_bytes=900):
+    return build_log(
+        [[(None, entries(index, 1, data=b"x" * value_bytes))] for index in range(1, 10)], segment_bytes=2000
+    )
 
 
 def test_missing_segment():
@@ -241,9 +259,9 @@ def test_missing_first_segment_that_no_snapshot_covers():
     assert "newest snapshot ends with 0" in str(error)
 
 
-def test_a_last_segment_that_is_gone_cannot_be_told_from_one_never_begun():
-    """The one loss of whole files that a log cannot show. Nothing short of it goes unseen."""
-    disk = built([[(None, entries(index, 1, data=b"x" * 900))] for index in range(1, 10)], 2000)
+def test_a_missing_last_segment_is_not_detected():
+    """It looks as if it had never been created. The loss of any other needed segment is detected."""
+    disk = many_segments()
     disk.remove(disk.list()[-1])
     assert open_log(disk)[1].repairs == []
 
@@ -283,7 +301,7 @@ def test_segment_of_another_member():
     )
 
 
-def test_log_of_another_member_than_expected():
+def test_log_of_an_unexpected_member():
     error = refused(many_segments(), Case.FOREIGN_SEGMENT, WalMetadata(METADATA.cluster_id, 0x77))
     assert "Start each member with its own folder" in str(error)
 
@@ -308,9 +326,8 @@ def test_segment_of_another_history():
 
 def crafted(*records):
     """Returns a log with records that are valid but should never be written."""
-    disk = built([])
+    disk = build_log([])
     content = bytes_of(disk)
-    from miniraft.storage.log.records import decode_header
 
     chain = decode_header(bytes(content), 0).chain
     for kind, payload in records:
@@ -320,7 +337,6 @@ def crafted(*records):
 
 
 def test_gap_between_entries():
-    from miniraft.raft.entry import encode_entries
 
     error = refused(crafted((3, encode_entries(entries(2, 1)))), Case.MISSING_ENTRIES)
     assert "found entry 2, expected one from 1 to 1" in str(error)
@@ -344,14 +360,14 @@ def test_unknown_record(record, reason):
 
 
 def test_other_format_version():
-    disk = built([])
+    disk = build_log([])
     record, _ = encode_record(1, (2).to_bytes(8, "little") + bytes(100), 0, 0, 0)
     error = refused(with_bytes(disk, record), Case.UNKNOWN_RECORD)
     assert "format version 2, this program reads version 1" in str(error)
 
 
-def test_commit_index_beyond_the_entries_is_set_back():
-    disk = built(
+def test_commit_index_beyond_the_entries_is_reset():
+    disk = build_log(
         [[(HardState(1, 1, 0), entries(1, 2))], [(HardState(1, 1, 4), entries(3, 2, data=b"x" * 2000))]]
     )
     start = record_offsets(disk)[-2]
@@ -360,8 +376,8 @@ def test_commit_index_beyond_the_entries_is_set_back():
     assert any("commit index 4 reset to 2" in repair for repair in recovered.repairs)
 
 
-def test_reading_alone_changes_nothing():
-    disk = built(THREE)
+def test_read_log_changes_nothing():
+    disk = build_log(THREE_RECORDS)
     *_, start, end = record_offsets(disk)
     with_bytes(disk, bytes_of(disk)[: end - 3])
     before, calls = disk.read(FIRST), disk.calls

@@ -1,4 +1,4 @@
-"""Writing the log: what is appended comes back, segments come and go, errors stop it."""
+"""The write-ahead log: appending, segment rotation, purging, and behaviour after errors."""
 
 import errno
 
@@ -64,7 +64,7 @@ def test_no_log_in_an_empty_folder(disk):
 
 
 @pytest.mark.parametrize("reserve", [True, False])
-def test_what_was_synced_comes_back(reserve):
+def test_synced_entries_are_recovered(reserve):
     disk = LossyDisk(reserve=reserve)
     log = small_log(disk, 1 << 20)
     written = [
@@ -81,14 +81,14 @@ def test_what_was_synced_comes_back(reserve):
     assert recovered.hard_state == HardState(2, 8, 2)
 
 
-def test_a_hard_state_alone_comes_back(disk):
+def test_a_hard_state_without_entries_is_recovered(disk):
     log = small_log(disk)
     log.append(HardState(4, 2, 0), ())
     log.sync()
     assert open_log(lose_power(disk))[1].hard_state == HardState(4, 2, 0)
 
 
-def test_later_entries_void_those_they_conflict_with(disk):
+def test_later_entries_replace_conflicting_ones(disk):
     log = small_log(disk)
     log.append(None, entries(1, 10, term=1))
     log.append(None, entries(4, 2, term=2))
@@ -103,7 +103,7 @@ def test_later_entries_void_those_they_conflict_with(disk):
     ]
 
 
-def test_conflicting_entries_may_stand_in_a_later_segment(disk):
+def test_conflicting_entries_may_be_in_a_later_segment(disk):
     log = small_log(disk)
     log.append(None, entries(1, 100, term=1))
     log.append(None, entries(50, 1, term=2))
@@ -115,7 +115,7 @@ def test_conflicting_entries_may_stand_in_a_later_segment(disk):
     log.append(None, entries(51, 1, term=2))
 
 
-def test_a_newer_snapshot_voids_all_entries(disk):
+def test_a_newer_snapshot_discards_all_entries(disk):
     log = small_log(disk)
     log.append(None, entries(1, 10))
     snapshot = SnapshotMetadata(50, 3, CONFIG)
@@ -127,7 +127,7 @@ def test_a_newer_snapshot_voids_all_entries(disk):
     assert recovered.hard_state.commit == 50
 
 
-def test_a_snapshot_of_what_the_log_holds_keeps_what_follows(disk):
+def test_a_snapshot_that_matches_the_log_keeps_later_entries(disk):
     log = small_log(disk)
     log.append(None, entries(1, 5, term=1) + entries(6, 5, term=2))
     log.append(None, (), SnapshotMetadata(7, 2, CONFIG))
@@ -136,7 +136,7 @@ def test_a_snapshot_of_what_the_log_holds_keeps_what_follows(disk):
     assert [entry.index for entry in recovered.entries] == [8, 9, 10]
 
 
-def test_a_snapshot_that_conflicts_with_the_log_voids_what_follows(disk):
+def test_a_snapshot_that_conflicts_with_the_log_discards_later_entries(disk):
     log = small_log(disk)
     log.append(None, entries(1, 10, term=1))
     log.append(None, (), SnapshotMetadata(7, 2, CONFIG))
@@ -175,7 +175,7 @@ def test_entries_that_do_not_fit_are_refused_and_nothing_is_written(disk, wrong)
     assert open_log(lose_power(disk))[1].entries == entries(4, 8)
 
 
-def test_large_appends_are_split_and_come_back(disk):
+def test_large_appends_are_split_and_recovered(disk):
     log = small_log(disk, 1 << 20)
     big = [
         *entries(1, 3, data=b"x" * (ENTRIES_RECORD_BYTES // 2)),
@@ -187,7 +187,7 @@ def test_large_appends_are_split_and_come_back(disk):
     assert open_log(lose_power(disk))[1].entries == big
 
 
-def test_segments_follow_one_another(disk):
+def test_segments_are_rotated(disk):
     log = small_log(disk)
     for index in range(1, 101):
         log.append(HardState(1, 0, index - 1), entries(index, 1))
@@ -204,7 +204,7 @@ def test_segments_follow_one_another(disk):
     assert len(open_log(disk)[1].entries) == 201
 
 
-def test_purge_keeps_what_is_needed_and_as_much_more_as_asked(disk):
+def test_purge_keeps_the_needed_segments_and_the_requested_number_of_others(disk):
     log = small_log(disk)
     for index in range(1, 101):
         log.append(None, entries(index, 1))

@@ -1,4 +1,4 @@
-"""What the tests of watches share."""
+"""Fixtures for the watch tests."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The interval tree against a list of all ranges."""
+"""Compares the interval tree with a list of all ranges."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -19,7 +19,7 @@ def found(tree, key):
 
 @settings(max_examples=200)
 @given(steps)
-def test_it_finds_what_a_list_finds(steps):
+def test_the_tree_finds_the_same_items_as_a_list(steps):
     tree, ranges = RangeTree(), []
     for step, (start, end), item in steps:
         entry = (start, end, item)
@@ -38,7 +38,7 @@ def depth(node):
     return 0 if node is None else 1 + max(depth(node.left), depth(node.right))
 
 
-def test_it_stays_flat_when_ranges_come_in_order():
+def test_the_tree_stays_balanced_when_ranges_are_added_in_order():
     tree = RangeTree()
     for number in range(5000):
         tree.add(b"%05d" % number, b"%05d" % (number + 1), number)
@@ -49,7 +49,7 @@ def test_it_stays_flat_when_ranges_come_in_order():
     assert found(tree, b"00004") == []
 
 
-def test_what_is_found_comes_in_the_order_of_the_ranges():
+def test_items_are_returned_in_the_order_of_their_ranges():
     tree = RangeTree()
     for number in (3, 1, 2, 0):
         tree.add(b"%d" % number, None, number)

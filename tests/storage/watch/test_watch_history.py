@@ -1,4 +1,4 @@
-"""Watchers that read the history: because they begin earlier, or because their client is slow."""
+"""Watchers that replay history, because they start at an old revision or their client is slow."""
 
 import pytest
 
@@ -10,19 +10,16 @@ from miniraft.storage.watch.stream import Notice
 from tests.storage.keyspace.helpers import compact, delete, put, put_operation, txn
 from tests.storage.watch.watching import Client, catch_up, new_hub, previous_values
 
-COMPACTED = "etcdserver: mvcc: required revision has been compacted"
+# Past and future start revisions --------------------------------------------------------------
 
 
-# Beginning earlier, and later -----------------------------------------------------------------
-
-
-def test_history_is_replayed_from_the_revision_asked_for():
+def test_history_is_replayed_from_the_start_revision():
     keyspace, hub = new_hub()
     for value in (b"1", b"2", b"3"):
         put(keyspace, b"a", value)
     client = Client(hub)
     client.watch(b"a", start_revision=3)
-    put(keyspace, b"a", b"4")  # comes before the replay does
+    put(keyspace, b"a", b"4")  # written before the replay starts
     assert client.read() == [Notice(0, 4, created=True)]
     catch_up(hub, client)
     (message,) = client.messages[1:]
@@ -33,7 +30,7 @@ def test_history_is_replayed_from_the_revision_asked_for():
     assert message.revision == 6
 
 
-def test_a_start_in_the_future_is_waited_for():
+def test_a_watch_waits_for_a_future_start_revision():
     """Regression etcd#20221: a watch from a future revision got earlier events."""
     keyspace, hub = new_hub()
     client = Client(hub)
@@ -41,10 +38,10 @@ def test_a_start_in_the_future_is_waited_for():
     for value in (b"2", b"3", b"4", b"5"):
         put(keyspace, b"a", value)
     client.read()
-    assert [revision for _, _, _, revision in client.seen()] == [4, 5]
+    assert client.revisions() == [4, 5]
 
 
-def test_a_start_in_the_future_is_waited_for_also_by_a_slow_watcher_and_on_a_new_keyspace(small_streams):
+def test_a_future_start_revision_survives_a_full_stream_and_a_new_keyspace(small_streams):
     """Regression etcd#20221."""
     keyspace, hub = new_hub()
     client = Client(hub)
@@ -57,8 +54,8 @@ def test_a_start_in_the_future_is_waited_for_also_by_a_slow_watcher_and_on_a_new
     for _ in range(4):
         put(keyspace, b"a")
     catch_up(hub, client)
-    assert [revision for _, _, _, revision in client.seen(1)] == [12, 13, 14, 15]
-    assert [revision for _, _, _, revision in client.seen(0)] == list(range(2, 12))
+    assert client.revisions(1) == [12, 13, 14, 15]
+    assert client.revisions(0) == list(range(2, 12))
 
 
 def test_the_next_revision_needs_no_replay():
@@ -69,11 +66,11 @@ def test_the_next_revision_needs_no_replay():
     assert hub.slow_watcher_count == 0
     put(keyspace, b"a")
     client.read()
-    assert [revision for _, _, _, revision in client.seen()] == [3]
+    assert client.revisions() == [3]
 
 
-@pytest.mark.parametrize(("start_revision", "is_told"), [(5, True), (4, False), (1, False)])
-def test_a_compacted_start_ends_the_watch_and_says_where_the_history_begins(start_revision, is_told):
+@pytest.mark.parametrize(("start_revision", "has_events"), [(5, True), (4, False), (1, False)])
+def test_a_compacted_start_revision_cancels_the_watch_with_the_compact_revision(start_revision, has_events):
     keyspace, hub = new_hub()
     for _ in range(9):
         put(keyspace, b"a")
@@ -81,8 +78,8 @@ def test_a_compacted_start_ends_the_watch_and_says_where_the_history_begins(star
     client = Client(hub)
     client.watch(b"a", start_revision=start_revision)
     catch_up(hub, client)
-    if is_told:
-        assert [revision for _, _, _, revision in client.seen()] == [5, 6, 7, 8, 9, 10]
+    if has_events:
+        assert client.revisions() == [5, 6, 7, 8, 9, 10]
         return
     assert client.messages == [
         Notice(0, 10, created=True),
@@ -90,28 +87,28 @@ def test_a_compacted_start_ends_the_watch_and_says_where_the_history_begins(star
     ]
     assert hub.watcher_count == 0
     client.watch(b"a", watch_id=0)
-    assert client.read() == [Notice(1, 10, created=True)]  # the stream goes on
+    assert client.read() == [Notice(1, 10, created=True)]  # the stream stays usable
 
 
-def test_who_hears_that_one_watch_is_compacted_may_close_the_stream():
-    """As a lock does that waits, for it watches two keys."""
+def test_the_callback_for_a_compacted_watch_may_close_the_stream():
+    """A client that waits for a lock does this, since it watches two keys."""
     keyspace, hub = new_hub()
     for _ in range(9):
         put(keyspace, b"a")
     compact(keyspace, 5)
 
-    def hear():
+    def on_ready():
         while (message := stream.take()) is not None:
             if message.canceled:
                 stream.close()
 
-    stream = hub.open_stream(hear)
+    stream = hub.open_stream(on_ready)
     for key in (b"a", b"b"):
         stream.create(rpc.WatchCreateRequest(key=key, start_revision=2))
     other = Client(hub)
     other.watch(b"a", start_revision=9)
     catch_up(hub, other)
-    assert [revision for _, _, _, revision in other.seen()] == [9, 10]
+    assert other.revisions() == [9, 10]
     assert hub.watcher_count == 1
 
 
@@ -124,11 +121,11 @@ def test_a_compaction_overtakes_a_replay():
     hub.replay_step()
     compact(keyspace, 2000)
     catch_up(hub, client)
-    assert [revision for _, _, _, revision in client.seen()] == list(range(2, 1001))
+    assert client.revisions() == list(range(2, 1001))
     assert client.messages[-1].compact_revision == 2000
 
 
-def test_a_delete_at_the_compacted_revision_is_told():
+def test_a_delete_at_the_compacted_revision_is_delivered():
     """Regressions etcd#18089, etcd#19179: the tombstone was gone, and with it the event."""
     keyspace, hub = new_hub()
     put(keyspace, b"a")
@@ -141,8 +138,8 @@ def test_a_delete_at_the_compacted_revision_is_told():
     assert client.seen() == [("delete", b"a", b"", 3), ("put", b"b", b"", 4)]
 
 
-@pytest.mark.parametrize("keeps_its_place", [2, 3])
-def test_a_slow_watcher_misses_no_delete_over_a_compaction(small_streams, keeps_its_place):
+@pytest.mark.parametrize("compact_revision", [2, 3])
+def test_a_slow_watcher_misses_no_delete_across_a_compaction(small_streams, compact_revision):
     """Regressions etcd#18089, etcd#19179."""
     keyspace, hub = new_hub()
     client = Client(hub)
@@ -151,7 +148,7 @@ def test_a_slow_watcher_misses_no_delete_over_a_compaction(small_streams, keeps_
     delete(keyspace, b"a")
     for _ in range(10):
         put(keyspace, b"b")
-    compact(keyspace, keeps_its_place)
+    compact(keyspace, compact_revision)
     catch_up(hub, client)
     assert client.seen()[:2] == [("put", b"a", b"", 2), ("delete", b"a", b"", 3)]
     assert len(client.seen()) == 12
@@ -187,7 +184,7 @@ def test_large_values_fill_a_stream_by_their_bytes(monkeypatch):
     assert [value[0] for _, _, value, _ in client.seen()] == list(range(50))
 
 
-def test_a_slow_client_holds_up_nobody_else(small_streams):
+def test_a_slow_client_does_not_delay_others(small_streams):
     keyspace, hub = new_hub()
     slow, fast = Client(hub), Client(hub)
     slow.watch(b"a", start_revision=1)
@@ -201,7 +198,7 @@ def test_a_slow_client_holds_up_nobody_else(small_streams):
     assert slow.seen() == fast.seen()
 
 
-def test_a_slow_client_whose_place_is_compacted_is_told_so_after_what_it_was_sent(small_streams):
+def test_a_slow_watcher_gets_its_queued_events_before_the_compaction_notice(small_streams):
     keyspace, hub = new_hub()
     client = Client(hub)
     client.watch(b"a")
@@ -209,13 +206,13 @@ def test_a_slow_client_whose_place_is_compacted_is_told_so_after_what_it_was_sen
         put(keyspace, b"a")
     compact(keyspace, 15)
     catch_up(hub, client)
-    revisions = [revision for _, _, _, revision in client.seen()]
+    revisions = client.revisions()
     assert revisions == list(range(2, 2 + len(revisions)))
     assert len(revisions) < 13
     assert client.notices[-1] == Notice(0, 0, canceled=True, compact_revision=15)
 
 
-def test_one_change_for_all_watches_of_a_large_stream_finds_room(small_streams):
+def test_one_change_for_many_watches_of_a_stream_makes_none_of_them_slow(small_streams):
     keyspace, hub = new_hub()
     client = Client(hub)
     for _ in range(200):
@@ -226,7 +223,7 @@ def test_one_change_for_all_watches_of_a_large_stream_finds_room(small_streams):
     assert all(len(events) == 1 for events in client.events.values())
 
 
-def test_no_revision_is_told_twice_when_a_watcher_falls_behind_in_the_midst_of_one(small_streams):
+def test_no_event_is_repeated_when_a_watcher_becomes_slow_within_a_revision(small_streams):
     """Regression etcd#17247: a slow watcher got an event again from the history."""
     keyspace, hub = new_hub()
     client = Client(hub)
@@ -235,7 +232,7 @@ def test_no_revision_is_told_twice_when_a_watcher_falls_behind_in_the_midst_of_o
     for _ in range(12):
         txn(keyspace, success=[put_operation(b"a"), put_operation(b"b")])
         hub.replay_step()
-    catch_up(hub, client)  # Client refuses what comes twice
+    catch_up(hub, client)  # Client asserts that there are no duplicates
     assert [len(client.seen(0)), len(client.seen(1))] == [24, 12]
 
 
@@ -255,7 +252,7 @@ def test_a_message_holds_no_more_than_a_thousand_revisions_and_a_megabyte():
     assert len(client.seen()) == 2510
 
 
-def test_a_revision_is_never_torn_apart_however_large():
+def test_a_large_revision_is_not_split_across_messages():
     keyspace, hub = new_hub()
     for number in range(3000):
         put(keyspace, b"k%d" % number)
@@ -267,7 +264,7 @@ def test_a_revision_is_never_torn_apart_however_large():
 
 
 def test_a_long_replay_does_not_hold_up_a_short_one():
-    """Regression etcd#17529: watchers starved behind others that had much to read."""
+    """Regression etcd#17529: watchers with long replays starved the others."""
     keyspace, hub = new_hub()
     for _ in range(20_000):
         put(keyspace, b"a")
@@ -284,7 +281,7 @@ def test_a_long_replay_does_not_hold_up_a_short_one():
     assert all(client.read() for client in behind)
 
 
-def test_many_watchers_share_the_reading():
+def test_replaying_watchers_share_history_reads():
     keyspace, hub = new_hub()
     for number in range(1000):
         put(keyspace, b"k%03d" % number)
@@ -299,7 +296,7 @@ def test_many_watchers_share_the_reading():
     assert len(reads) < 20
 
 
-def test_those_who_share_the_reading_each_begin_where_they_asked_to():
+def test_watchers_that_share_a_replay_keep_their_own_start_revisions():
     keyspace, hub = new_hub()
     for _ in range(9):
         put(keyspace, b"a")
@@ -308,11 +305,11 @@ def test_those_who_share_the_reading_each_begin_where_they_asked_to():
         client.watch(b"a", start_revision=start_revision)
     assert not hub.replay_step()
     client.read()
-    told = [[revision for _, _, _, revision in client.seen(watch_id)] for watch_id in range(3)]
-    assert told == [list(range(2, 11)), list(range(8, 11)), list(range(5, 11))]
+    received = [client.revisions(watch_id) for watch_id in range(3)]
+    assert received == [list(range(2, 11)), list(range(8, 11)), list(range(5, 11))]
 
 
-def test_a_step_hands_on_a_bounded_number_of_events():
+def test_a_step_queues_a_bounded_number_of_events():
     keyspace, hub = new_hub()
     for _ in range(900):
         put(keyspace, b"a")
@@ -325,20 +322,20 @@ def test_a_step_hands_on_a_bounded_number_of_events():
     assert all(len(events) == 900 for events in client.events.values())
 
 
-def test_a_watcher_whose_stream_is_full_is_left_alone_until_there_is_room(monkeypatch):
+def test_a_watcher_whose_stream_is_full_is_skipped_until_there_is_room(monkeypatch):
     monkeypatch.setattr(stream_module, "MAX_BYTES", 1000)
     keyspace, hub = new_hub()
     client = Client(hub)
     client.watch(b"a")
     put(keyspace, b"a", b"x" * 2000)
     client.watch(b"a", start_revision=2)
-    assert not hub.replay_step()  # nothing more to do now: there was no room
+    assert not hub.replay_step()  # no work is possible while the stream is full
     assert hub.slow_watcher_count == 1
     catch_up(hub, client)
     assert client.seen(1) == client.seen(0)
 
 
-def test_a_slow_watcher_that_is_cancelled_does_not_come_back(monkeypatch):
+def test_a_slow_watcher_that_is_cancelled_is_not_resumed(monkeypatch):
     monkeypatch.setattr(stream_module, "MAX_BYTES", 1000)
     keyspace, hub = new_hub()
     client = Client(hub)
@@ -347,11 +344,11 @@ def test_a_slow_watcher_that_is_cancelled_does_not_come_back(monkeypatch):
     put(keyspace, b"a")
     client.stream.cancel(0)
     catch_up(hub, client)
-    assert [revision for _, _, _, revision in client.seen()] == [2]
+    assert client.revisions() == [2]
     assert (hub.watcher_count, hub.slow_watcher_count) == (0, 0)
 
 
-def test_a_delete_of_very_many_keys_comes_whole_and_in_bounded_steps():
+def test_a_large_delete_is_read_in_bounded_steps_and_sent_in_one_message():
     keyspace, hub = new_hub()
     many = 3 * MAX_CHANGES
     for number in range(many):
@@ -380,7 +377,7 @@ def test_a_delete_of_very_many_keys_comes_whole_and_in_bounded_steps():
 # A new keyspace -------------------------------------------------------------------------------
 
 
-def test_watchers_go_on_from_their_place_on_a_keyspace_that_a_snapshot_brought():
+def test_watchers_resume_at_their_revision_after_a_snapshot():
     """Regression etcd#15271: after a snapshot a watcher was sent back in time."""
     keyspace, hub = new_hub()
     put(keyspace, b"a", b"old")
@@ -402,10 +399,10 @@ def test_watchers_go_on_from_their_place_on_a_keyspace_that_a_snapshot_brought()
     for _ in range(4):
         put(other, b"z")
     client.read()
-    assert [revision for _, _, _, revision in client.seen(1)] == [9, 10]
+    assert client.revisions(1) == [9, 10]
 
 
-def test_watchers_whose_place_the_snapshot_no_longer_has_are_ended():
+def test_watchers_whose_revision_is_compacted_in_the_snapshot_are_cancelled():
     keyspace, hub = new_hub()
     put(keyspace, b"a")
     client = Client(hub)

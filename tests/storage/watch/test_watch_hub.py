@@ -1,4 +1,4 @@
-"""What watchers are told: new changes, history, and the end."""
+"""The messages that watchers receive: events, cancellations and progress notifications."""
 
 import pytest
 
@@ -12,7 +12,7 @@ COMPACTED = "etcdserver: mvcc: required revision has been compacted"
 # New changes ----------------------------------------------------------------------------------
 
 
-def test_a_watcher_is_told_of_its_key_from_the_next_revision_on():
+def test_a_watcher_gets_the_events_for_its_key_from_the_next_revision():
     keyspace, hub = new_hub()
     put(keyspace, b"a", b"before")
     client = Client(hub)
@@ -27,7 +27,7 @@ def test_a_watcher_is_told_of_its_key_from_the_next_revision_on():
 
 
 @pytest.mark.parametrize(
-    ("key", "end", "told"),
+    ("key", "end", "expected"),
     [
         (b"b", b"d", [b"b", b"c"]),
         (b"b", b"\0", [b"b", b"c", b"d"]),
@@ -35,17 +35,17 @@ def test_a_watcher_is_told_of_its_key_from_the_next_revision_on():
         (b"b", b"", [b"b"]),
     ],
 )
-def test_ranges(key, end, told):
+def test_ranges(key, end, expected):
     keyspace, hub = new_hub()
     client = Client(hub)
     client.watch(key, end)
     for name in (b"a", b"b", b"c", b"d"):
         put(keyspace, name)
     client.read()
-    assert [name for _, name, _, _ in client.seen()] == told
+    assert [name for _, name, _, _ in client.seen()] == expected
 
 
-def test_an_empty_key_stands_for_the_first_one():
+def test_an_empty_key_means_the_smallest_key():
     keyspace, hub = new_hub()
     client = Client(hub)
     client.watch(b"")
@@ -67,7 +67,7 @@ def test_all_changes_of_one_revision_come_in_one_message():
     assert message.revision == 3
 
 
-def test_a_write_that_changes_nothing_tells_nothing():
+def test_a_write_that_changes_nothing_sends_no_event():
     keyspace, hub = new_hub()
     client = Client(hub)
     client.watch(b"a", b"z")
@@ -75,7 +75,7 @@ def test_a_write_that_changes_nothing_tells_nothing():
     assert client.read() == [Notice(0, 1, created=True)]
 
 
-def test_watches_of_the_same_key_are_told_apart_and_share_the_event():
+def test_watches_of_the_same_key_share_one_event_object():
     keyspace, hub = new_hub()
     client, other = Client(hub), Client(hub)
     client.watch(b"a")
@@ -112,7 +112,7 @@ def test_filters(filters, kinds, start_revision):
     assert [kind for kind, _, _, _ in client.seen()] == kinds
 
 
-def test_the_keyspace_pays_nothing_while_nobody_watches():
+def test_the_keyspace_has_no_callback_while_there_are_no_watchers():
     keyspace, hub = new_hub()
     client = Client(hub)
     assert keyspace.on_changes is None
@@ -179,14 +179,14 @@ def test_a_previous_pair_is_found_for_a_change_compacted_before_the_event_is_sen
     assert previous_values(client) == [None, b"1"]
 
 
-# Refusals, identifiers, cancelling ------------------------------------------------------------
+# Refusals, watch ids, cancellation ------------------------------------------------------------
 
 
 def refusal(reason, revision=1):
     return Notice(-1, revision, created=True, canceled=True, cancel_reason=reason)
 
 
-def test_a_negative_start_is_refused_before_anything_else_is_looked_at():
+def test_a_negative_start_revision_is_the_first_error_reported():
     _, hub = new_hub()
     client = Client(hub)
     assert client.watch(b"b", b"a", start_revision=-1) is None
@@ -217,7 +217,7 @@ def test_an_id_in_use_is_refused_and_may_be_used_again_later():
     ]
 
 
-def test_ids_count_up_past_those_in_use_and_never_come_back():
+def test_assigned_ids_skip_those_in_use_and_are_not_reused():
     _, hub = new_hub()
     client = Client(hub)
     client.watch(b"a", watch_id=1)
@@ -244,7 +244,7 @@ def test_nothing_follows_a_cancel_and_an_unknown_id_gets_no_answer():
     assert hub.watcher_count == 0
 
 
-def test_a_watch_cancelled_in_the_midst_of_its_replay_is_told_nothing_more():
+def test_a_watch_cancelled_during_its_replay_gets_no_more_events():
     keyspace, hub = new_hub()
     for _ in range(2500):
         put(keyspace, b"a")
@@ -281,7 +281,7 @@ def test_a_stream_that_closes_leaves_nothing_behind(small_streams):
     assert client.read() == []
 
 
-def test_events_that_are_sent_at_once_pass_nothing_that_waits():
+def test_events_sent_immediately_do_not_overtake_queued_messages():
     keyspace, hub = new_hub()
     client = Client(hub)
     client.watch(b"k")
@@ -296,7 +296,7 @@ def test_events_that_are_sent_at_once_pass_nothing_that_waits():
 
     client.stream.send_at_once = send_at_once
     put(keyspace, b"k")
-    assert sent == []  # the answers to the requests wait
+    assert sent == []  # the create responses are still queued
     client.read()
     put(keyspace, b"k")
     assert (sent, hub.event_count, hub.pending_event_count) == ([(0, 3), (1, 3)], 4, 0)
@@ -313,22 +313,22 @@ def test_events_that_are_sent_at_once_pass_nothing_that_waits():
 # Progress -------------------------------------------------------------------------------------
 
 
-def test_progress_is_told_for_the_stream_only_when_all_watches_are_complete():
+def test_stream_progress_is_sent_only_when_all_watches_are_synced():
     """Regression etcd#15220: progress was ahead of events."""
     keyspace, hub = new_hub()
     put(keyspace, b"a")
     client = Client(hub)
-    client.stream.request_progress()  # nothing to tell of
+    client.stream.request_progress()  # no watches yet
     client.watch(b"a")
     client.watch(b"a", start_revision=2)
     client.stream.request_progress()  # one has not caught up
     client.read()
-    assert client.told == 0
+    assert client.progress_revision == 0
     catch_up(hub, client)
     put(keyspace, b"a")
     client.stream.request_progress()
     *_, event, progress = client.read()
-    assert event.revision == 3  # what was on its way comes first
+    assert event.revision == 3  # queued events come first
     assert progress == Notice(-1, 3)
 
 
@@ -344,7 +344,7 @@ def test_progress_waits_for_a_start_in_the_future():
     assert client.read() == [Notice(-1, 2)]
 
 
-def test_progress_of_a_slow_watcher_is_not_told(small_streams):
+def test_progress_of_a_slow_watcher_is_not_sent(small_streams):
     """Regression etcd#15220."""
     keyspace, hub = new_hub()
     client = Client(hub)
@@ -354,13 +354,13 @@ def test_progress_of_a_slow_watcher_is_not_told(small_streams):
         client.stream.request_progress()
     client.stream.notify_progress()
     client.stream.notify_progress()
-    catch_up(hub, client)  # Client refuses events at or below progress
+    catch_up(hub, client)  # Client asserts that no event is at or below the reported progress
     client.stream.request_progress()
     client.read()
-    assert client.told == 21
+    assert client.progress_revision == 21
 
 
-def test_watches_that_asked_are_told_progress_when_they_had_no_events():
+def test_progress_notify_is_sent_only_to_watches_without_recent_events():
     keyspace, hub = new_hub()
     client = Client(hub)
     client.watch(b"a", progress_notify=True)
@@ -376,8 +376,8 @@ def test_watches_that_asked_are_told_progress_when_they_had_no_events():
 
 
 @pytest.mark.parametrize("start_revision", [0, 2])
-def test_who_hears_of_an_event_may_leave_there_and_then(start_revision):
-    """Whoever waits for an event goes on inside the hub: a lock that is free, and watched no longer."""
+def test_the_callback_for_an_event_may_close_the_stream(start_revision):
+    """Callbacks run inside the hub. A client that gets a lock stops watching it from such a callback."""
     keyspace, hub = new_hub()
     put(keyspace, b"a")
     client = Client(hub)
@@ -387,6 +387,6 @@ def test_who_hears_of_an_event_may_leave_there_and_then(start_revision):
     client.when_ready = client.stream.close
     put(keyspace, b"a")
     catch_up(hub)
-    assert client.ready_calls == 2  # for the answers, and for the first event
+    assert client.ready_calls == 2  # for the create responses, and for the first event
     assert (hub.watcher_count, hub.stream_count, hub.pending_event_count) == (0, 0, 0)
     put(keyspace, b"a")

@@ -1,7 +1,7 @@
-"""Random writes, compactions, snapshots, watches and readers: everybody sees exactly the history.
+"""Random writes, compactions, snapshots, watches and reads: every watcher sees exactly the history.
 
-Each watcher's events must equal its own filter of the full list of changes, from where it began
-up to where it ended; where it ended by itself, a compaction must have reached its next event.
+A watcher's events must equal the full list of changes, filtered by its request, from its start revision to
+its end. If the server cancelled it, a compaction must have passed its next revision.
 """
 
 from hypothesis import settings
@@ -31,7 +31,7 @@ ranges = st.one_of(
 
 
 class Expected:
-    """What a watcher is to see."""
+    """The events that a watcher should see."""
 
     def __init__(self, request, first):
         self.request = request
@@ -48,7 +48,7 @@ class Expected:
         return key == low if not high else low <= key and (high == b"\0" or key < high)
 
 
-class Watching(RuleBasedStateMachine):
+class WatchMachine(RuleBasedStateMachine):
     def __init__(self):
         super().__init__()
         self.keyspace, self.hub = new_hub()
@@ -56,9 +56,9 @@ class Watching(RuleBasedStateMachine):
         self.previous = {}  # (key, revision) -> value one revision earlier
         self.clients = []
 
-    # Bounds small enough to be met, also by streams, which take theirs over at their beginning.
+    # Limits small enough to be reached. They are set first, because streams copy theirs when they are opened.
     @initialize()
-    def small(self):
+    def shrink_limits(self):
         self.saved = (stream_module.MAX_MESSAGES, stream_module.MAX_BYTES)
         self.saved_steps = (hub_module.MAX_REVISIONS, hub_module._MAX_WATCHERS, hub_module._MAX_EVENTS)
         stream_module.MAX_MESSAGES, stream_module.MAX_BYTES = 3, 500
@@ -71,25 +71,25 @@ class Watching(RuleBasedStateMachine):
             hub_module.MAX_REVISIONS, hub_module._MAX_WATCHERS, hub_module._MAX_EVENTS = self.saved_steps
         for client, expected in self.clients:
             catch_up(self.hub, client)
-            for watch_id, what in expected.items():
-                self.check(client, watch_id, what)
+            for watch_id, expectation in expected.items():
+                self.check(client, watch_id, expectation)
         assert self.hub.pending_event_count == 0
 
-    def check(self, client, watch_id, what):
-        wanted = [event for event in self.history if what.sees(event[1], event[0], event[3])]
+    def check(self, client, watch_id, expectation):
+        wanted = [event for event in self.history if expectation.sees(event[1], event[0], event[3])]
         seen = client.seen(watch_id)
         compactions = [n for n in client.notices if n.watch_id == watch_id and n.compact_revision]
         if compactions:
             assert seen == wanted[: len(seen)], "something was skipped before the compaction"
             assert len(compactions) == 1
-            next_revision = seen[-1][3] + 1 if seen else what.first
+            next_revision = seen[-1][3] + 1 if seen else expectation.first
             assert next_revision < compactions[0].compact_revision
-        elif what.end is None:
+        elif expectation.end is None:
             assert seen == wanted
             assert watch_id in client.stream.watchers
         else:
-            assert seen == wanted[: len(seen)]  # what was not queued when it was cancelled is not sent
-        if what.request["prev_kv"]:
+            assert seen == wanted[: len(seen)]  # events not queued before the cancellation are not sent
+        if expectation.request["prev_kv"]:
             for event in client.events[watch_id]:
                 if event.previous is not None:
                     value = KeyValue.FromString(event.previous).value
@@ -104,12 +104,12 @@ class Watching(RuleBasedStateMachine):
         state = {}
         for kind, key, value, _ in self.history:
             state[key] = value if kind == "put" else None
-        told = []
+        events = []
         on_changes = self.keyspace.on_changes
 
         def record(revision, changes):
             for change in changes:
-                told.append(shown_change(change, revision))
+                events.append(summarize_change(change, revision))
             if on_changes is not None:
                 on_changes(revision, changes)
 
@@ -119,28 +119,28 @@ class Watching(RuleBasedStateMachine):
         finally:
             if self.keyspace.on_changes is record:
                 self.keyspace.on_changes = on_changes
-        for event in told:
+        for event in events:
             self.history.append(event)
             self.previous.setdefault((event[1], event[3]), state.get(event[1]))
 
-    @rule(share=st.floats(0, 1))
-    def compact(self, share):
-        revision = max(int(self.keyspace.revision * share), self.keyspace.compact_revision + 1, 1)
+    @rule(fraction=st.floats(0, 1))
+    def compact(self, fraction):
+        revision = max(int(self.keyspace.revision * fraction), self.keyspace.compact_revision + 1, 1)
         if revision <= self.keyspace.revision:
             compact(self.keyspace, revision, finish=False)
-            for _ in range(3):  # it waits while the hub is in the midst of a revision
+            for _ in range(3):  # compaction waits while the hub is in the middle of a revision
                 self.keyspace.compact_step(1000)
 
     @rule(
-        which=st.integers(0, 1),
+        client_index=st.integers(0, 1),
         bounds=ranges,
         start=st.none() | st.floats(0, 1.2),
         prev_kv=st.booleans(),
         filters=st.lists(st.sampled_from([NOPUT, NODELETE]), max_size=1),
         watch_id=st.sampled_from([0, 0, 0, 3, 4]),
     )
-    def watch(self, which, bounds, start, prev_kv, filters, watch_id):
-        client, expected = self.clients[which]
+    def watch(self, client_index, bounds, start, prev_kv, filters, watch_id):
+        client, expected = self.clients[client_index]
         revision = self.keyspace.revision
         start_revision = 0 if start is None else max(1, int(start * revision))
         request = {"key": bounds[0], "range_end": bounds[1], "prev_kv": prev_kv, "filters": filters}
@@ -150,20 +150,20 @@ class Watching(RuleBasedStateMachine):
         assert watcher is not None
         expected[watcher.watch_id] = Expected(request, start_revision or revision + 1)
 
-    @rule(which=st.integers(0, 1), watch_id=st.integers(0, 5))
-    def cancel(self, which, watch_id):
-        client, expected = self.clients[which]
+    @rule(client_index=st.integers(0, 1), watch_id=st.integers(0, 5))
+    def cancel(self, client_index, watch_id):
+        client, expected = self.clients[client_index]
         if watch_id in client.stream.watchers:
             expected[watch_id].end = self.keyspace.revision
             client.stream.cancel(watch_id)
 
-    @rule(which=st.integers(0, 1), limit=st.integers(1, 5))
-    def read(self, which, limit):
-        self.clients[which][0].read(limit)
+    @rule(client_index=st.integers(0, 1), limit=st.integers(1, 5))
+    def read(self, client_index, limit):
+        self.clients[client_index][0].read(limit)
 
-    @rule(which=st.integers(0, 1))
-    def ask_progress(self, which):
-        self.clients[which][0].stream.request_progress()
+    @rule(client_index=st.integers(0, 1))
+    def request_progress(self, client_index):
+        self.clients[client_index][0].stream.request_progress()
 
     @rule()
     def replay(self):
@@ -171,7 +171,7 @@ class Watching(RuleBasedStateMachine):
 
     @rule()
     def install_snapshot(self):
-        """The same keyspace read from its store again, as a snapshot would bring it."""
+        """Reloads the keyspace from its store, like the installation of a snapshot."""
         self.keyspace = Keyspace(self.keyspace._store)
         self.hub.replace_keyspace(self.keyspace)
 
@@ -186,13 +186,13 @@ class Watching(RuleBasedStateMachine):
             assert len(client.stream._queue) <= client.stream._notice_count + 3 + 5
 
 
-def shown_change(change, revision):
+def summarize_change(change, revision):
     pair = KeyValue.FromString(change.pair)
     return ("delete" if change.is_delete else "put", pair.key, pair.value, revision)
 
 
 def unique_puts(operations):
-    """A transaction may put a key once only, and not where it deletes."""
+    """Drops operations so that no key is put twice, or both put and deleted."""
     keys, deleted, kept = set(), False, []
     for operation in operations:
         if operation.HasField("request_delete_range"):
@@ -205,5 +205,5 @@ def unique_puts(operations):
     return kept or operations[:1]
 
 
-TestWatching = Watching.TestCase
-TestWatching.settings = settings(max_examples=100, stateful_step_count=40)
+TestWatchMachine = WatchMachine.TestCase
+TestWatchMachine.settings = settings(max_examples=100, stateful_step_count=40)

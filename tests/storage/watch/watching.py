@@ -1,4 +1,4 @@
-"""A client of the watch hub: it reads its stream when told to, and checks what no client may ever see."""
+"""A test client for the watch hub. It reads its stream on demand and checks the watch guarantees."""
 
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import WatchCreateRequest
@@ -10,7 +10,7 @@ NOPUT, NODELETE = WatchCreateRequest.NOPUT, WatchCreateRequest.NODELETE
 
 
 class Client:
-    """One stream. What it has read stands in `notices` and, by watch id, in `events`."""
+    """One stream. Received messages are collected in `notices` and, by watch id, in `events`."""
 
     def __init__(self, hub):
         self.ready_calls = 0
@@ -20,8 +20,8 @@ class Client:
         self.notices = []
         self.events = {}
         self.ended = set()
-        self.told = 0  # the newest revision that progress of the whole stream was told up to
-        self.complete_to = {}  # watch id -> that revision, for the watches there were
+        self.progress_revision = 0  # of the latest progress notification for the whole stream
+        self.progress_by_watch = {}  # watch id -> that revision, for the watches that existed then
 
     def on_ready(self):
         self.ready_calls += 1
@@ -37,12 +37,12 @@ class Client:
             message = self.stream.take()
             if message is None:
                 break
-            self._note(message)
+            self._record(message)
             taken.append(message)
         self.messages += taken
         return taken
 
-    def _note(self, message):
+    def _record(self, message):
         if isinstance(message, Notice):
             self.notices.append(message)
             if message.created and not message.canceled:
@@ -51,8 +51,8 @@ class Client:
             elif message.canceled:
                 self.ended.add(message.watch_id)
             elif message.watch_id == -1:
-                self.told = message.revision
-                self.complete_to = dict.fromkeys(self.events, message.revision)
+                self.progress_revision = message.revision
+                self.progress_by_watch = dict.fromkeys(self.events, message.revision)
             return
         watch_id = message.watch_id
         assert watch_id in self.events, "events before the watch was created"
@@ -62,17 +62,20 @@ class Client:
         revisions = [event.revision for event in message.events]
         assert revisions == sorted(revisions)
         assert len(set(revisions)) <= 1000
-        assert not seen or seen[-1].revision < revisions[0], "out of order, twice, or a revision torn apart"
-        assert revisions[0] > self.complete_to.get(watch_id, 0), "progress was ahead of events"
+        assert not seen or seen[-1].revision < revisions[0], "out of order, duplicated or split"
+        assert revisions[0] > self.progress_by_watch.get(watch_id, 0), "progress was ahead of events"
         assert message.revision >= revisions[-1]
         seen += message.events
 
+    def revisions(self, watch_id=0):
+        return [event.revision for event in self.events[watch_id]]
+
     def seen(self, watch_id=0):
         """(kind, key, value, revision) of each event."""
-        return [shown(event) for event in self.events[watch_id]]
+        return [summarize(event) for event in self.events[watch_id]]
 
 
-def shown(event):
+def summarize(event):
     pair = KeyValue.FromString(event.pair)
     return ("delete" if event.is_delete else "put", pair.key, pair.value, event.revision)
 
@@ -90,7 +93,7 @@ def new_hub():
 
 
 def catch_up(hub, *clients):
-    """Replays until nobody is behind; the clients read all the while."""
+    """Replays, with the clients reading, until all watchers have caught up."""
     while True:
         more = hub.replay_step()
         taken = [client.read() for client in clients]
