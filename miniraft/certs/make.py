@@ -87,7 +87,7 @@ def check_name(name: str, where: str) -> None:
 def make(folder: Folder, request: Request) -> list[Outcome]:
     """Creates the missing files and returns the outcome for each certificate.
 
-    Existing leaf certificates are checked before anything is written. Raises CertificateError.
+    All leaf certificates are planned before anything is written. Raises CertificateError.
     """
     _check(request)
     leaves = list(_leaves(request))
@@ -98,10 +98,9 @@ def make(folder: Folder, request: Request) -> list[Outcome]:
     if unknown := [name for name in request.new_keys if name not in owners]:
         raise CertificateError(f"--new-key {unknown[0]}: expected one of {', '.join(owners)}")
     with folder.locked():
-        for leaf in leaves:
-            _check_existing(folder, leaf, request)
+        actions = {leaf: _plan(folder, leaf, request) for leaf in leaves}
         outcomes = [_ensure_authority(folder, name, request) for name in ("ca", "peer-ca")]
-        outcomes.extend(_ensure_leaf(folder, leaf, request) for leaf in leaves)
+        outcomes.extend(_ensure_leaf(folder, leaf, action, request) for leaf, action in actions.items())
         _set_owners(folder, outcomes)
     return outcomes
 
@@ -208,28 +207,39 @@ def _ensure_authority(folder: Folder, name: str, request: Request) -> Outcome:
     return Outcome(f"{name}.crt", "created", certificate.not_valid_after_utc)
 
 
-def _ensure_leaf(folder: Folder, leaf: _Leaf, request: Request) -> Outcome:
+def _plan(folder: Folder, leaf: _Leaf, request: Request) -> str:
+    """Returns the action for a certificate (see Outcome). Raises CertificateError if it is not possible."""
+    _check_existing(folder, leaf, request)
     file = f"{leaf.file}.crt"
-    renewing, replacing = False, leaf.owner in request.new_keys
-    if folder.exists(file) and not replacing:
+    if leaf.owner in request.new_keys:
+        action = "replaced"
+    elif not folder.exists(file):
+        action = "created"
+    else:
         existing = folder.certificate(file)
         expires_soon = existing.not_valid_after_utc - datetime.now(UTC) < RENEW_WITHIN
-        renewing = request.renew and (expires_soon or any(_problems(existing, leaf)))
-        if not renewing:
-            return Outcome(file, "kept", existing.not_valid_after_utc)
-    if not folder.exists(f"{leaf.authority}.key"):
+        if not (request.renew and (expires_soon or any(_problems(existing, leaf)))):
+            return "kept"
+        action = "renewed"
+    if folder.exists(f"{leaf.authority}.crt") and not folder.exists(f"{leaf.authority}.key"):
         raise CertificateError(
             f"cannot create {file}: the authority's key, {folder.path / leaf.authority}.key, is missing; "
             "put it back, or create a new set in another folder with --out"
         )
-    if replacing:
+    return action
+
+
+def _ensure_leaf(folder: Folder, leaf: _Leaf, action: str, request: Request) -> Outcome:
+    file = f"{leaf.file}.crt"
+    if action == "kept":
+        return Outcome(file, action, folder.certificate(file).not_valid_after_utc)
+    if action == "replaced":
         folder.write_key(f"{leaf.file}.key", new_key(), replace=True)
     issuer = Issuer(folder.certificate(f"{leaf.authority}.crt"), folder.key(f"{leaf.authority}.key"))
     certificate = make_leaf(
         leaf.common_name, leaf.hosts, leaf.usages, _ensure_key(folder, leaf.file), issuer, request.days
     )
-    folder.write_certificate(file, certificate, replace=renewing or replacing)
-    action = "replaced" if replacing else "renewed" if renewing else "created"
+    folder.write_certificate(file, certificate, replace=action != "created")
     return Outcome(file, action, certificate.not_valid_after_utc)
 
 

@@ -224,14 +224,14 @@ def test_expired_certificates_are_refused_and_renewed(existing, monkeypatch):
     assert {o.action for o in make(Folder(folder), TWO_MEMBERS)} == {"kept"}
 
 
-def test_the_authority_key_is_needed_only_to_create_certificates(existing):
+@pytest.mark.parametrize("key", ["ca.key", "peer-ca.key"])
+def test_the_authority_key_is_needed_only_to_create_certificates(existing, key):
     folder, refused = existing
-    (folder / "ca.key").unlink()
+    (folder / key).unlink()
     assert {o.action for o in make(Folder(folder), TWO_MEMBERS)} == {"kept"}
-    refused(
-        "authority's key, .*ca.key, is missing",
-        TWO_MEMBERS._replace(members=(*TWO_MEMBERS.members, Member("n3", ()))),
-    )
+    message = f"authority's key, .*/{key}, is missing"
+    refused(message, TWO_MEMBERS._replace(members=(*TWO_MEMBERS.members, Member("n3", ()))))
+    refused(message, TWO_MEMBERS._replace(new_keys=("n1",)))
 
 
 def test_certificates_do_not_outlive_their_authority(tmp_path):
