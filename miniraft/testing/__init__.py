@@ -1,12 +1,12 @@
-"""Real etcd servers for tests, without a binary: one in this process, or a cluster to kill.
+"""Real etcd servers for tests, without a binary: one in this process, or a cluster to inject faults into.
 
-With pytest the fixtures `etcd` and `etcd_cluster` are there as soon as miniraft is installed:
+Installing miniraft makes the pytest fixtures `etcd` and `etcd_cluster` available:
 
     def test_it(etcd):
         etcd.client.put("key", "value")
 
-Elsewhere, or with a wider scope, use the classes as context managers. `simulate` runs programs in virtual
-time.
+Without pytest, or for a wider scope, use the classes as context managers. `simulate` runs programs in
+virtual time.
 """
 
 from typing import TYPE_CHECKING
@@ -23,7 +23,7 @@ __all__ = ["Etcd", "EtcdCluster", "ServerError", "SimulatedCluster", "SimulatedE
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> object:
-        """Loads the simulator when it is first asked for."""
+        """Imports the simulator on first use."""
         if name in __all__:
             from miniraft.sim import programs
 

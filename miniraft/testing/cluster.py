@@ -1,4 +1,4 @@
-"""Several members as processes, to be killed, paused and brought back."""
+"""A cluster of member processes that tests can kill, pause and restart."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ _Result = TypeVar("_Result")
 
 _POLL_SECONDS = 0.005
 _ANSWER_TIMEOUT_SECONDS = 1.0
-_PATIENCE_SECONDS = 60.0
-# A test's data need not survive the machine. With short ticks a leader that was killed is soon replaced.
+_WAIT_TIMEOUT_SECONDS = 60.0
+# Test data need not survive a power loss. With short ticks, a killed leader is replaced quickly.
 _FLAGS = ("--unsafe-no-fsync", "--heartbeat-interval=20", "--election-timeout=1000")
 
 
@@ -43,20 +43,20 @@ def _description() -> type[peer_pb2.DescribeReply]:
     return DescribeReply
 
 
-# What members ask each other needs no user, whatever the tests do to users.
+# The peer API needs no user, so it keeps working if a test enables authentication.
 _DESCRIBE = Rpc("/miniraft.peer.Peer/Describe", _description, repeatable=True, needs_leader=False)
 
 
 class EtcdCluster:
-    """Members n1, n2, ... on 127.0.0.1, each a process of its own.
+    """Members n1, n2, ... on 127.0.0.1, each in its own process.
 
-    `flags` are etcd's, for every member. With `tls` clients need `cacert`, `cert` and `key`. Used in a with
-    statement, it is up with a leader at its beginning, and gone with its data at its end.
+    `flags` are etcd flags for every member. With `tls`, clients need `cacert`, `cert` and `key`. As a
+    context manager, the cluster starts and elects a leader on entry, and is removed with its data on exit.
     """
 
     def __init__(self, nodes: int = 3, *flags: str, tls: bool = False) -> None:
         if not 1 <= nodes <= MAX_NODES:
-            raise ServerError(f"nodes={nodes}: a number from 1 to {MAX_NODES} is possible")
+            raise ServerError(f"nodes={nodes}: must be a number from 1 to {MAX_NODES}")
         self._ports = HeldPorts(2 * nodes)
         self._folder = TemporaryFolder()
         try:
@@ -89,10 +89,10 @@ class EtcdCluster:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    # Where it is ---------------------------------------------------------------------------
+    # Access --------------------------------------------------------------------------------
     @property
     def client(self) -> Client:
-        """A client of all members. After a `reset` it is another one."""
+        """A client for all members. `reset` closes and replaces it."""
         if self._client is None:
             self._client = Client(self.endpoints, **self._tls_files())
         return self._client
@@ -116,7 +116,7 @@ class EtcdCluster:
         return self._layout.client_url(self._layout.member(name))
 
     def log(self, name: str) -> str:
-        """What a member has logged, as lines of JSON."""
+        """Returns a member's log, as lines of JSON."""
         return self._layout.log_file(self._layout.member(name)).read_text()
 
     @property
@@ -137,15 +137,15 @@ class EtcdCluster:
     @property
     def leader(self) -> str | None:
         """The name of the leader that a majority follows, or None while there is none."""
-        return self._leader_of(self._layout.quorum)
+        return self._leader_followed_by(self._layout.quorum)
 
-    # What is done to it --------------------------------------------------------------------
+    # Control -------------------------------------------------------------------------------
     def start(self) -> None:
         """Starts all members and waits for a leader that all follow. Raises ServerError."""
         if self._fork_server is not None:
-            raise ServerError("the cluster runs already")
+            raise ServerError("the cluster is already running")
         if not self._folder.path.exists():
-            raise ServerError("the cluster was closed; make a new one")
+            raise ServerError("the cluster was closed; create a new one")
         self._fork_server = forks = ForkServer()
         self._processes = {
             member.name: MemberProcess(
@@ -159,25 +159,25 @@ class EtcdCluster:
         self._start_missing()
 
     def kill(self, name: str) -> None:
-        """kill -9: no goodbye, nothing flushed."""
+        """Kills a member (SIGKILL), without a graceful shutdown."""
         self._act(name, MemberProcess.kill)
-        self._await_end(name)
+        self._wait_for_exit(name)
 
     def stop(self, name: str) -> None:
-        """Asks a member to end (SIGTERM); a leader hands over first."""
+        """Stops a member gracefully (SIGTERM). A leader first transfers its leadership."""
         self._act(name, MemberProcess.stop)
-        self._await_end(name)
+        self._wait_for_exit(name)
 
     def pause(self, name: str) -> None:
-        """Freezes a member (SIGSTOP): its connections stay open, nothing answers."""
+        """Pauses a member (SIGSTOP). Its connections stay open, but it does not respond."""
         self._act(name, MemberProcess.pause)
 
     def resume(self, name: str) -> None:
-        """Lets a paused member go on."""
+        """Resumes a paused member."""
         self._act(name, MemberProcess.resume)
 
     def restart(self, name: str) -> None:
-        """Starts a member again on its data, stopping it first if it runs; waits until it follows."""
+        """Restarts a member with its data, stopping it first if necessary. Waits until it serves."""
         if self._process(name).alive:
             self.stop(name)
         self._act(name, MemberProcess.start)
@@ -193,13 +193,13 @@ class EtcdCluster:
         return self._wait(leader, "a leader")
 
     def reset(self) -> None:
-        """Brings every member back and deletes all there is: keys, leases, users, alarms.
+        """Resumes or restarts members as needed, and deletes all keys, leases, users, roles and alarms.
 
-        This takes milliseconds, since the members that run go on; so do revisions, and earlier ones are
-        compacted. Where it is not possible, because users are needed or members were added or removed, all
-        start anew.
+        This takes milliseconds, because running members are not restarted. The revision therefore keeps
+        increasing; earlier revisions are compacted. If authentication is enabled or the membership has
+        changed, all members are restarted with empty data instead.
         """
-        self._process("n1")  # the cluster runs
+        self._process("n1")  # raises if the cluster is not running
         self._close_client()
         for name, process in self._processes.items():
             if process.state == "paused":
@@ -217,7 +217,7 @@ class EtcdCluster:
             self._start_missing()
 
     def close(self) -> None:
-        """Ends every member for good and removes all data."""
+        """Stops all members permanently and removes their data."""
         self._close_client()
         self._peer_client.close()
         if self._fork_server is not None:
@@ -227,7 +227,7 @@ class EtcdCluster:
         self._ports.close()
         self._folder.remove()
 
-    # How -----------------------------------------------------------------------------------
+    # Internals -----------------------------------------------------------------------------
     def _tls_files(self, client: str = "client", authority: str = "ca") -> dict[str, Any]:
         if not self._layout.tls:
             return {}
@@ -243,7 +243,7 @@ class EtcdCluster:
 
     def _process(self, name: str) -> MemberProcess:
         if not self._processes:
-            raise ServerError("the cluster does not run; call start()")
+            raise ServerError("the cluster is not running; call start()")
         if name not in self._processes:
             raise ServerError(f"there is no member {name!r}; the members are {', '.join(self.names)}")
         return self._processes[name]
@@ -254,11 +254,11 @@ class EtcdCluster:
         except ClusterError as error:
             raise ServerError(str(error)) from None
 
-    def _await_end(self, name: str) -> None:
+    def _wait_for_exit(self, name: str) -> None:
         process = self._process(name)
-        until = time.monotonic() + STOP_TIMEOUT_SECONDS
+        deadline = time.monotonic() + STOP_TIMEOUT_SECONDS
         while process.alive:
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 process.kill()
             time.sleep(_POLL_SECONDS)
             process.check_exit()
@@ -269,21 +269,23 @@ class EtcdCluster:
                 self._act(name, MemberProcess.start)
         for name in self.names:
             self._wait(partial(self._serves, name), f"{name} to follow a leader")
-        self._wait(partial(self._leader_of, len(self.names)), "every member to follow the same leader")
+        self._wait(
+            partial(self._leader_followed_by, len(self.names)), "every member to follow the same leader"
+        )
 
-    def _ask(self, name: str) -> peer_pb2.DescribeReply | None:
-        """What a member says of itself and its leader, or None if it does not answer."""
+    def _describe(self, name: str) -> peer_pb2.DescribeReply | None:
+        """Returns a member's id, term and leader, or None if it does not respond."""
         if name not in self._processes or self._processes[name].state != "running":
             return None
         member = self._peer_client.at(self._layout.peer_url(self._layout.member(name)))
         with contextlib.suppress(EtcdError):
-            hasty = member.within(_ANSWER_TIMEOUT_SECONDS, wait_for_ready=False)
-            return hasty.call(_DESCRIBE, _description()())
+            client = member.within(_ANSWER_TIMEOUT_SECONDS, wait_for_ready=False)
+            return client.call(_DESCRIBE, _description()())
         return None
 
-    def _leader_of(self, count: int) -> str | None:
-        """The name of a leader that so many members follow, itself included."""
-        answers = {name: answer for name in self.names if (answer := self._ask(name))}
+    def _leader_followed_by(self, count: int) -> str | None:
+        """Returns the name of a leader that at least `count` members follow, including itself."""
+        answers = {name: answer for name in self.names if (answer := self._describe(name))}
         for name, answer in answers.items():
             own = answer.member_id, answer.term
             if [(one.leader_id, one.term) for one in answers.values()].count(own) >= count:
@@ -299,22 +301,22 @@ class EtcdCluster:
         return True
 
     def _wait(self, condition: Callable[[], _Result | None], what: str) -> _Result:
-        until = time.monotonic() + _PATIENCE_SECONDS
-        while time.monotonic() < until:
+        deadline = time.monotonic() + _WAIT_TIMEOUT_SECONDS
+        while time.monotonic() < deadline:
             if value := condition():
                 return value
             for name, process in self._processes.items():
                 process.check_exit()
                 if process.state.startswith("exited"):
-                    read_flags(*self._flags_of(self._layout.member(name)))  # raises if it is them
+                    read_flags(*self._flags_of(self._layout.member(name)))  # raises if a flag is the cause
                     last = parse_line(name, self.log(name).rstrip().rpartition("\n")[2].encode())
                     raise ServerError(f"{name} {process.state}{': ' + last.text if last else ''}")
             time.sleep(_POLL_SECONDS)
-        raise ServerError(f"waited {_PATIENCE_SECONDS:g} s in vain for {what}")
+        raise ServerError(f"timed out after {_WAIT_TIMEOUT_SECONDS:g} s waiting for {what}")
 
 
 def _delete_everything(client: Client, names: list[str]) -> None:
-    """Raises EtcdError when users are in the way, ServerError when the members are not those named."""
+    """Raises EtcdError if authentication is enabled, ServerError if the members differ from `names`."""
     if sorted(member.name for member in client.cluster.members()) != names:
         raise ServerError("members were added or removed")
     for lease in client.leases.list():

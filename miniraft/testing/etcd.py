@@ -25,7 +25,7 @@ _ANY_PORT = "http://127.0.0.1:0"
 
 
 def read_flags(*flags: str) -> ServerConfig:
-    """Reads etcd's flags. Raises ServerError, which says what is wrong with them."""
+    """Parses etcd flags. Raises ServerError if they are invalid."""
     from miniraft.server.config.checks import ConfigError
     from miniraft.server.config.load import load
 
@@ -36,11 +36,11 @@ def read_flags(*flags: str) -> ServerConfig:
 
 
 class Etcd:
-    """A cluster of one on 127.0.0.1, on ports of its own that stay the same until it is closed.
+    """A single-member cluster on 127.0.0.1, on free ports that stay the same until it is closed.
 
-    `flags` are etcd's (`--max-txn-ops=5`). The data is in `folder`, or in a temporary one that goes
-    with the server. Nothing waits for the disk unless `durable`: a test's data need not survive
-    the machine. Used in a with statement, it runs from its beginning to its end.
+    `flags` are etcd flags (`--max-txn-ops=5`). The data is in `folder`, or in a temporary folder that
+    `close` removes. Writes are synced only with `durable`, because test data need not survive a power loss.
+    As a context manager, the server is started on entry and closed on exit.
     """
 
     def __init__(self, *flags: str, folder: str | Path | None = None, durable: bool = False) -> None:
@@ -67,10 +67,10 @@ class Etcd:
     def __repr__(self) -> str:
         return f"<Etcd {self._client_url if self._server else 'stopped'}>"
 
-    # Where it is ---------------------------------------------------------------------------
+    # Access --------------------------------------------------------------------------------
     @property
     def client(self) -> Client:
-        """A client of it. After a `reset` it is another one."""
+        """A client for this server. `reset` closes and replaces it."""
         if self._client is None:
             self._client = Client(self.endpoint)
         return self._client
@@ -94,23 +94,23 @@ class Etcd:
 
     @property
     def endpoint(self) -> str:
-        """`host:port`, as gRPC clients and `--endpoints` want it."""
+        """`host:port`, the format for gRPC clients and `--endpoints`."""
         return f"{self.host}:{self.port}"
 
     @property
     def running(self) -> bool:
-        """Whether it serves."""
+        """Whether the server is running."""
         return self._server is not None
 
-    # What is done to it --------------------------------------------------------------------
+    # Control -------------------------------------------------------------------------------
     def start(self) -> None:
-        """Starts it, on the data it had. Raises ServerError when it cannot, or runs already."""
+        """Starts the server with its existing data. Raises ServerError if it fails or is running."""
         from miniraft.server.server import StartError, start_server
 
         if self._server is not None:
-            raise ServerError(f"the server runs already, on {self._client_url}")
+            raise ServerError(f"the server is already running on {self._client_url}")
         if self._is_closed:
-            raise ServerError("the server was closed; make a new one")
+            raise ServerError("the server was closed; create a new one")
         config = read_flags(*self._own_flags(), *self._flags)
         thread = _EventLoopThread("miniraft")
         try:
@@ -125,7 +125,7 @@ class Etcd:
         self._client_url, self._peer_url = server.client_urls[0], server.peer_urls[0]
 
     def stop(self) -> None:
-        """Ends it; clients lose their connections. The data stays for the next start."""
+        """Stops the server, which closes client connections. The data is kept for the next start."""
         if self._server is None or self._thread is None:
             return
         try:
@@ -135,12 +135,12 @@ class Etcd:
             self._thread = self._server = None
 
     def restart(self) -> None:
-        """Stops and starts it on the same data and the same ports."""
+        """Restarts the server with the same data and ports."""
         self.stop()
         self.start()
 
     def reset(self) -> None:
-        """Starts it anew with nothing in it: no keys, leases, users, and revision 1 again."""
+        """Restarts the server empty: no keys, leases or users, and revision 1."""
         self._close_client()
         self.stop()
         if self._data_folder.exists():
@@ -148,7 +148,7 @@ class Etcd:
         self.start()
 
     def close(self) -> None:
-        """Stops it for good and removes the temporary folder."""
+        """Stops the server permanently and removes the temporary folder."""
         self._close_client()
         self.stop()
         self._is_closed = True
@@ -166,7 +166,7 @@ class Etcd:
 
     def _own_flags(self) -> list[str]:
         flags = [
-            "--heartbeat-interval=10",  # a cluster of one does something with every tick of its start
+            "--heartbeat-interval=10",  # startup takes several ticks, so short ticks speed it up
             "--name=default",
             f"--data-dir={self._data_folder}",
             f"--listen-client-urls={self._client_url}",
@@ -178,17 +178,17 @@ class Etcd:
 
 
 class _EventLoopThread:
-    """An event loop in a thread of its own: runs coroutines for the others."""
+    """An event loop in its own thread, which runs coroutines for other threads."""
 
     def __init__(self, name: str) -> None:
         import uvloop
 
         self._runner = asyncio.Runner(loop_factory=uvloop.new_event_loop)
         self._loop = self._runner.get_loop()
-        self._thread = threading.Thread(target=self._go_on, name=name, daemon=True)
+        self._thread = threading.Thread(target=self._run_loop, name=name, daemon=True)
         self._thread.start()
 
-    def _go_on(self) -> None:
+    def _run_loop(self) -> None:
         with self._runner:
             self._loop.run_forever()
 
@@ -197,6 +197,6 @@ class _EventLoopThread:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
     def close(self) -> None:
-        """Cancels what still runs and ends the thread."""
+        """Cancels the remaining tasks and joins the thread."""
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()

@@ -1,5 +1,4 @@
-"""The fixtures pytest finds as soon as miniraft is installed. A fixture of the same name in a
-conftest.py takes their place."""
+"""The fixtures that pytest finds once miniraft is installed. A conftest.py can override them by name."""
 
 from __future__ import annotations
 
@@ -16,7 +15,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def etcd() -> Iterator[Etcd]:
-    """An etcd of one member in this process, empty at the start of each test."""
+    """A single-member etcd in this process, empty at the start of each test."""
     from miniraft.testing.etcd import Etcd
 
     with Etcd() as server:
@@ -33,6 +32,6 @@ def _shared_etcd_cluster() -> Iterator[EtcdCluster]:
 
 @pytest.fixture
 def etcd_cluster(_shared_etcd_cluster: EtcdCluster) -> EtcdCluster:
-    """An etcd of three members, each a process, all well and empty at the start of each test."""
+    """A cluster of three member processes, healthy and empty at the start of each test."""
     _shared_etcd_cluster.reset()
     return _shared_etcd_cluster

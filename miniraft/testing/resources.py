@@ -1,4 +1,4 @@
-"""What a server made for tests has of its machine: a folder and ports, which nothing leaves behind."""
+"""A temporary folder and ports for test servers. Both are released however the process ends."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ import tempfile
 from pathlib import Path
 from random import SystemRandom
 
-# Waits for a line, or for the end of whoever could write it. Servers that die with it may still be writing.
+# Waits for a line or for the parent's exit. Retries, because exiting servers may still be writing.
 _REMOVE_AFTERWARDS = 'read -r _; for _ in 1 2 3 4 5 6 7 8 9; do rm -rf "$0" && break; sleep 0.2; done'
-# Below those that outgoing connections are given: a member that is down must find its own again.
+# Below the ephemeral range, so that no outgoing connection takes the port of a member that is down.
 _FIRST_PORT = 10_000
 _LAST_PORT = 32_000
-_MOST_TRIES = 1000
+_MAX_ATTEMPTS = 1000
 
 
 class ServerError(Exception):
-    """A server could not start or was asked for what it cannot do. The message says why."""
+    """A server could not start, or an operation on it is not possible. The message says why."""
 
 
 class TemporaryFolder:
-    """An empty folder until `remove`, or until this process ends, be it by kill -9."""
+    """A new folder that exists until `remove` is called or this process ends, even by kill -9."""
 
     def __init__(self) -> None:
         self.path = Path(tempfile.mkdtemp(prefix="miniraft-"))
@@ -32,26 +32,27 @@ class TemporaryFolder:
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
-            start_new_session=True,  # Ctrl-C is not for it
+            start_new_session=True,  # so that Ctrl-C does not reach it
         )
 
     def remove(self) -> None:
-        """Removes it with all that is in it; a second time does nothing."""
+        """Removes the folder and its contents. Further calls do nothing."""
         if self._remover.returncode is None:
             self._remover.communicate(b"\n")
 
 
 class HeldPorts:
-    """Consecutive ports that nobody uses and nobody else is given until `close`.
+    """Consecutive free ports, reserved until `close`.
 
-    Sockets are bound to them. Servers can listen there all the same, for they set SO_REUSEADDR, and whoever
-    looks for a free port does not. Only Linux allows that: elsewhere ports are free when found, and not held.
+    A socket is bound to each. Servers can still listen there because they set SO_REUSEADDR, which a search
+    for a free port does not. Only Linux allows this; elsewhere the ports are free when found, but not
+    reserved.
     """
 
     def __init__(self, count: int) -> None:
-        """Raises OSError when there are none."""
-        random = SystemRandom()  # whatever seed the tests have set, others beside them get other ports
-        for _ in range(_MOST_TRIES):
+        """Raises OSError if no such range is free."""
+        random = SystemRandom()  # parallel tests get different ports even if they set the same seed
+        for _ in range(_MAX_ATTEMPTS):
             first = random.randrange(_FIRST_PORT, _LAST_PORT - count)
             self.numbers = range(first, first + count)
             with contextlib.suppress(OSError):
@@ -60,7 +61,7 @@ class HeldPorts:
         raise OSError(f"no {count} consecutive ports are free from {_FIRST_PORT} to {_LAST_PORT}")
 
     def close(self) -> None:
-        """Lets others have them."""
+        """Releases the ports."""
         self._sockets.close()
 
 
@@ -69,6 +70,6 @@ def _bind(ports: range) -> contextlib.ExitStack:
         for port in ports:
             one = sockets.enter_context(socket.socket())
             one.bind(("127.0.0.1", port))
-            # Not before: with it, a port that somebody else holds would seem to be free.
+            # Only after bind: with this option, a port that is already reserved would appear free.
             one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         return sockets.pop_all() if sys.platform == "linux" else contextlib.ExitStack()

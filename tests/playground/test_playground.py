@@ -1,6 +1,6 @@
-"""The cluster of the browser tab, without a browser: what its page is told when it asks.
+"""The playground's cluster without a browser: the messages that its page receives.
 
-Time goes on only when a test lets it, so the same steps always end the same.
+Only the tests advance time, so they are deterministic.
 """
 
 import json
@@ -17,17 +17,17 @@ STEP_MS = 50
 
 
 class Tab:
-    """What the page would do, by hand."""
+    """A fake of the page's JavaScript side."""
 
-    def __init__(self, *, hears=True):
+    def __init__(self, *, interruptible=True):
         self.now_ms = 1_800_000_000_000.0
-        self.told, self.answers, self.printed = [], {}, ""
+        self.records, self.answers, self.printed = [], {}, ""
         self.writer = {}
-        self.hears = hears
-        self.while_waiting = []  # what the page says while etcdctl runs
-        self.page = Page(self._take, self.now_ms, 1, self._wait)
+        self.interruptible = interruptible
+        self.while_waiting = []  # actions of the page while etcdctl runs
+        self.page = Page(self._receive, self.now_ms, 1, self._wait)
 
-    def _take(self, text):
+    def _receive(self, text):
         message = json.loads(text)
         if message["type"] == "answer":
             self.answers[message["number"]] = message["answer"]
@@ -35,21 +35,21 @@ class Tab:
             self.printed += message["text"]
         else:
             self.writer = message["writer"]
-            self.told += message["records"]
+            self.records += message["records"]
 
     def _wait(self):
-        if self.while_waiting and self.hears:
+        if self.while_waiting and self.interruptible:
             self.while_waiting.pop(0)()
-        self.go_on(STEP_MS)
-        return self.hears
+        self.advance(STEP_MS)
+        return self.interruptible
 
-    def go_on(self, milliseconds):
-        for _ in range(0, milliseconds, STEP_MS):
+    def advance(self, duration_ms):
+        for _ in range(0, duration_ms, STEP_MS):
             self.now_ms += STEP_MS
             self.page.go_on(self.now_ms)
 
     def ask(self, path, **body):
-        """Returns the answer, after as much time as it takes."""
+        """Sends a request and advances time until it is answered."""
         number = len(self.answers) + 1
         self.page.receive(number, path, json.dumps(body))
         self.until(lambda: number in self.answers)
@@ -74,27 +74,32 @@ class Tab:
         for _ in range(1000):
             if found := condition():
                 return found
-            self.go_on(STEP_MS)
-        raise AssertionError("it does not come")
+            self.advance(STEP_MS)
+        raise AssertionError("timed out waiting for the condition")
 
     def last(self, kind, member):
-        records = [one for one in self.told if one["kind"] == kind and one["member"] == member]
+        records = [one for one in self.records if one["kind"] == kind and one["member"] == member]
         return records[-1] if records else None
 
-    def leader(self, but=""):
-        """The member that leads, by what the page was told last."""
+    def leader(self, other_than=""):
+        """Waits until the latest records show a leader, and returns its name."""
 
         def leads():
             for name in ("n1", "n2", "n3"):
                 process, answer = self.last("process", name), self.last("answer", name)
-                if name != but and process and process["state"] == "running" and leads_by(answer):
+                if (
+                    name != other_than
+                    and process
+                    and process["state"] == "running"
+                    and reports_leading(answer)
+                ):
                     return name
             return ""
 
         return self.until(leads)
 
     def events(self):
-        return [one["text"] for one in self.told if one["kind"] == "event"]
+        return [one["text"] for one in self.records if one["kind"] == "event"]
 
 
 @pytest.fixture
@@ -104,7 +109,7 @@ def tab():
     return tab
 
 
-def leads_by(answer):
+def reports_leading(answer):
     return answer and answer["answer"] and answer["answer"]["leads"]
 
 
@@ -117,23 +122,23 @@ def test_a_leader_is_killed_and_comes_back_as_a_follower(tab):
     assert tab.put("one")["text"] == "OK"
     assert tab.do("kill", first) == f"{first} killed"
     assert tab.put("two", first)["text"].startswith(f"{first} refuses connections: its process is killed")
-    second = tab.leader(but=first)
+    second = tab.leader(other_than=first)
     assert any("the leader's connection closed" in text for text in tab.events())
     assert any(f"gave its vote to {second}" in text for text in tab.events())
-    told = re.search(r"(\d+) ms after the previous leader closed its connection", "\n".join(tab.events()))
-    assert int(told[1]) < 1000
+    match = re.search(r"(\d+) ms after the previous leader closed its connection", "\n".join(tab.events()))
+    assert int(match[1]) < 1000
     assert tab.put("three")["text"] == "OK"
     tab.do("restart", first)
     tab.until(lambda: tab.get(first, serializable=True)["text"] == "three")
     assert tab.leader() == second
 
 
-def test_without_a_majority_nothing_is_written_and_what_is_there_can_be_read(tab):
+def test_without_a_majority_only_serializable_reads_succeed(tab):
     last, *rest = others()
     assert tab.put("kept")["ok"]
     for name in rest:
         tab.do("kill", name)
-    tab.go_on(3000)
+    tab.advance(3000)
     refused = tab.put("lost", last)
     assert not refused["ok"]
     assert f"{last} has no leader: 1 of 3 members answer, and a quorum is 2" in refused["text"]
@@ -141,7 +146,7 @@ def test_without_a_majority_nothing_is_written_and_what_is_there_can_be_read(tab
     assert tab.get(last, serializable=True)["text"] == "kept"
 
 
-def test_what_only_a_dead_leader_had_is_dropped(tab):
+def test_entries_that_only_a_killed_leader_had_are_dropped(tab):
     """The scenario "A write that reached a minority", step by step."""
     first = tab.leader()
     rest = others(first)
@@ -153,40 +158,40 @@ def test_what_only_a_dead_leader_had_is_dropped(tab):
         tab.do("kill", name)
     for name in rest:
         tab.do("restart", name)
-    tab.leader(but=first)
+    tab.leader(other_than=first)
     assert tab.get()["text"] == "blue"
     tab.do("restart", first)
     tab.until(lambda: any(text.startswith("dropped entries") for text in tab.events()))
 
 
-def test_a_paused_leader_is_replaced_and_steps_down_when_it_goes_on(tab):
+def test_a_paused_leader_is_replaced_and_steps_down_when_resumed(tab):
     first = tab.leader()
     tab.do("pause", first)
     assert f"{first} is paused" in tab.put("ice", first)["text"]
-    second = tab.leader(but=first)
+    second = tab.leader(other_than=first)
     tab.do("resume", first)
     tab.until(lambda: tab.last("raft", first)["leader"] == second)
     assert any(text.startswith("steps down as leader") for text in tab.events())
 
 
-def test_a_leader_that_is_stopped_hands_over_first(tab):
+def test_a_leader_that_is_stopped_transfers_leadership_first(tab):
     first = tab.leader()
     tab.do("stop", first)
     assert any(text.startswith("transfers leadership") for text in tab.events())
     assert tab.last("process", first)["state"] == "stopped"
-    assert tab.leader(but=first)
+    assert tab.leader(other_than=first)
     refused = tab.ask("/member", command="pause", member=first)
     assert refused == {"ok": False, "message": f"{first} is not running (stopped); restart {first}"}
 
 
-def test_the_writer_counts(tab):
+def test_the_writer_counts_acknowledged_writes(tab):
     tab.ask("/writer", on=True, member="any")
-    tab.go_on(5000)
+    tab.advance(5000)
     assert tab.writer["on"]
     assert 4 <= tab.writer["acknowledged"] <= 5
     tab.ask("/writer", on=False, member="any")
     counted = tab.writer["acknowledged"]
-    tab.go_on(3000)
+    tab.advance(3000)
     assert tab.writer == {"on": False, "member": "any", "acknowledged": counted, "refused": 0}
     assert "message" in tab.ask("/writer", on=True, member="n9")
 
@@ -195,30 +200,30 @@ def test_slow_motion_stretches_an_election_and_a_sleeping_tab_misses_nothing(tab
     def election_ms():
         first = tab.leader()
         tab.do("pause", first)
-        killed_ms = tab.now_ms
-        tab.leader(but=first)
-        took_ms = tab.now_ms - killed_ms
+        paused_ms = tab.now_ms
+        tab.leader(other_than=first)
+        took_ms = tab.now_ms - paused_ms
         tab.do("resume", first)
-        tab.go_on(1000)
+        tab.advance(1000)
         return took_ms
 
     assert 1000 < election_ms() < 3000
     tab.ask("/pace", slowness=10)
     assert 10_000 < election_ms() < 30_000
     tab.ask("/pace", slowness=1)
-    tab.go_on(1000)
+    tab.advance(1000)
     leader, happened = tab.leader(), len(tab.events())
     tab.now_ms += 3_600_000
     tab.page.go_on(tab.now_ms)
-    tab.go_on(1000)
+    tab.advance(1000)
     assert (tab.leader(), len(tab.events())) == (leader, happened)
     tab.do("kill", leader)
-    tab.go_on(STEP_MS)
-    times = [one["time"] for one in tab.told if one["kind"] == "event"]
-    assert tab.now_ms - 2 * STEP_MS <= times[-1] <= tab.now_ms, "as the reader's clock shows it"
+    tab.advance(STEP_MS)
+    times = [one["time"] for one in tab.records if one["kind"] == "event"]
+    assert tab.now_ms - 2 * STEP_MS <= times[-1] <= tab.now_ms, "in the browser's time"
 
 
-def test_etcdctl_speaks_to_the_members(tab):
+def test_etcdctl_reaches_the_members(tab):
     assert tab.etcdctl("etcdctl put greeting 'hello you'") == (0, "OK\n")
     assert tab.etcdctl("ETCDCTL_ENDPOINTS=n2 etcdctl-py get greeting") == (0, "greeting\nhello you\n")
     assert tab.etcdctl("get greeting") == (0, "greeting\nhello you\n")
@@ -227,7 +232,7 @@ def test_etcdctl_speaks_to_the_members(tab):
     assert tab.etcdctl(transaction) == (0, "SUCCESS\n\nOK\n")
     code, table = tab.etcdctl("etcdctl endpoint status -w table")
     assert code == 0
-    assert table.count("true") == 1, "one leads"
+    assert table.count("true") == 1, "exactly one leader"
     assert tab.etcdctl("etcdctl endpoint health")[1].count("is healthy") == 3
     for typed, words in (
         ("ls", "unknown command"),
@@ -235,20 +240,20 @@ def test_etcdctl_speaks_to_the_members(tab):
         ("etcdctl put 'a", "quote"),
         ("etcdctl gt", "unknown command"),
     ):
-        code, said = tab.etcdctl(typed)
+        code, output = tab.etcdctl(typed)
         assert code != 0
-        assert words in said
+        assert words in output
     assert tab.etcdctl("etcdctl --endpoints=n9 get greeting")[0] != 0
 
 
-def test_etcdctl_without_a_majority_gives_up_in_its_own_time(tab):
+def test_etcdctl_without_a_majority_times_out_in_virtual_time(tab):
     for name in ("n1", "n2"):
         tab.do("kill", name)
-    tab.go_on(3000)
+    tab.advance(3000)
     before_ms = tab.now_ms
-    code, said = tab.etcdctl("ETCDCTL_ENDPOINTS=n3 etcdctl put greeting hello")
+    code, output = tab.etcdctl("ETCDCTL_ENDPOINTS=n3 etcdctl put greeting hello")
     assert code != 0
-    assert "deadline exceeded" in said or "no leader" in said
+    assert "deadline exceeded" in output or "no leader" in output
     assert 4000 < tab.now_ms - before_ms < 8000
 
 
@@ -266,26 +271,26 @@ PUT = {"operation": "put", "key": "k", "value": "news", "member": "any"}
 
 
 def test_a_watch_ends_by_itself_where_it_cannot_be_interrupted():
-    tab = Tab(hears=False)
+    tab = Tab(interruptible=False)
     tab.leader()
     before_ms = tab.now_ms
-    code, said = tab.etcdctl("etcdctl watch k")
+    code, output = tab.etcdctl("etcdctl watch k")
     assert code == 130
-    assert said.startswith("ended after 10 s")
+    assert output.startswith("ended after 10 s")
     assert tab.now_ms - before_ms < 12_000
 
 
-ALONE = """
+STANDALONE_SCRIPT = """
 import json, sys
 sys.path.insert(0, sys.argv[1])
 from miniraft.playground.page import Page
-told = []
-page = Page(lambda text: told.append(json.loads(text)), 0.0, 1, lambda: page.scheduler.run_next() or True)
+messages = []
+page = Page(lambda text: messages.append(json.loads(text)), 0.0, 1, lambda: page.scheduler.run_next() or True)
 for now_ms in range(0, 3000, 50):
     page.go_on(now_ms)
 for number, line in enumerate(sys.argv[2:]):
     page.receive(number, "/etcdctl", json.dumps({"line": line}))
-print("".join(message["text"] for message in told if message["type"] == "printed"))
+print("".join(message["text"] for message in messages if message["type"] == "printed"))
 """
 
 
@@ -302,7 +307,7 @@ def test_the_archive_needs_nothing_but_python(tmp_path):
         "etcdctl --user root:wrong put greeting hello",
         "etcdctl --user root:secret put greeting hello",
     ]
-    isolated = [sys.executable, "-I", "-S", "-W", "ignore", "-c", ALONE, tmp_path, *lines]
+    isolated = [sys.executable, "-I", "-S", "-W", "ignore", "-c", STANDALONE_SCRIPT, tmp_path, *lines]
     done = subprocess.run(isolated, capture_output=True, text=True, timeout=300)
     assert done.stderr == ""
     assert done.stdout.count("started") == 3

@@ -1,4 +1,4 @@
-"""The cluster in a real browser's tab, from a plain file server."""
+"""The playground in a real browser, served by a static file server."""
 
 import contextlib
 import gzip
@@ -15,7 +15,7 @@ from documentation import playground
 from tests.support.requirements import require
 
 BROWSER = shutil.which("chromium")
-PATIENCE_MS = 120_000  # Python has to be compiled, on a machine that has other things to do
+TIMEOUT_MS = 120_000  # the browser compiles Python, possibly on a busy machine
 LEADS = re.compile(r"^(n\d) leads in term \d+$")
 
 
@@ -54,42 +54,42 @@ def browser():
 
 @pytest.fixture(scope="module")
 def page(url, browser):
-    """The page, with a leader. Fails at its end for anything on the console or a request elsewhere."""
+    """The page, with a leader. Teardown fails after console output or a request to another host."""
     page = browser.new_page(viewport={"width": 1440, "height": 900})
-    page.set_default_timeout(PATIENCE_MS)
-    said, asked = [], []
-    page.on("console", lambda message: said.append(message.text))
-    page.on("pageerror", lambda error: said.append(str(error)))
-    page.on("request", lambda request: asked.append(request.url))
-    # As when a network comes or goes: the page has to help itself.
+    page.set_default_timeout(TIMEOUT_MS)
+    output, requested = [], []
+    page.on("console", lambda message: output.append(message.text))
+    page.on("pageerror", lambda error: output.append(str(error)))
+    page.on("request", lambda request: requested.append(request.url))
+    # Fail one download, as a network change does: the page has to retry.
     page.route("**/code.zip", lambda route: route.abort(), times=1)
     page.goto(url)
     leader(page)
     yield page
     page.close()
-    assert [text for text in said if "ERR_" not in text and "Failed to fetch" not in text] == []
-    assert [one for one in asked if not one.startswith(url)] == []
+    assert [text for text in output if "ERR_" not in text and "Failed to fetch" not in text] == []
+    assert [one for one in requested if not one.startswith(url)] == []
 
 
 def test_nothing_is_built_when_the_port_is_taken(monkeypatch, capsys):
-    """Whoever has it may be serving the folder."""
-    monkeypatch.setattr(playground, "build", lambda folder: pytest.fail(f"{folder} is built anew"))
+    """The process that uses the port may be serving the folder."""
+    monkeypatch.setattr(playground, "build", lambda folder: pytest.fail(f"{folder} was rebuilt"))
     with ThreadingHTTPServer(("127.0.0.1", 0), playground.Files) as other:
         assert playground.main([str(other.server_port)]) == 1
-    said = capsys.readouterr().err
-    assert f"port {other.server_port} cannot be used" in said
-    assert "to use another port: make playground ARGS=" in said
+    output = capsys.readouterr().err
+    assert f"port {other.server_port} cannot be used" in output
+    assert "to use another port: make playground ARGS=" in output
 
 
 def text_of(page, selector, words):
     """Waits until an element has the words and returns its text."""
-    place = page.locator(selector).filter(has_text=words).first
-    place.wait_for()
-    return place.inner_text()
+    element = page.locator(selector).filter(has_text=words).first
+    element.wait_for()
+    return element.inner_text()
 
 
-def leader(page, but=""):
-    leads = re.compile(f"^(?!{but})n\\d leads in term") if but else LEADS
+def leader(page, other_than=""):
+    leads = re.compile(f"^(?!{other_than})n\\d leads in term") if other_than else LEADS
     return LEADS.match(text_of(page, "#leads", leads))[1]
 
 
@@ -114,7 +114,7 @@ def test_the_leader_is_killed_and_another_one_takes_writes(page):
     assert ask(page, "put") == "✓ OK"
     page.locator(f"[data-member={first}] [data-command=kill]").click()
     text_of(page, "#result", f"{first} killed")
-    second = leader(page, but=first)
+    second = leader(page, other_than=first)
     text_of(page, "#events li", f"gave its vote to {second}")
     assert ask(page, "put") == "✓ OK"
     assert ask(page, "get") == "✓ hello"
@@ -129,7 +129,7 @@ def test_etcdctl_is_typed_on_the_page(page):
     assert type_line(page, "etcdctl endpoint status -w table").count("2379") == 3
 
 
-def test_a_watch_goes_on_beside_the_rest_until_it_is_stopped(page):
+def test_a_watch_runs_in_the_background_until_it_is_stopped(page):
     page.locator("#line").fill("etcdctl watch greeting")
     page.locator("#line").press("Enter")
     page.locator(".prompt button", has_text="stop").and_(page.locator(":enabled")).wait_for()
@@ -147,7 +147,7 @@ def test_a_scenario_leads_through_a_restart_of_everything(page):
     assert page.locator(".steps p.seen").all_inner_texts()[3] == "✓ the answer is yes"
 
 
-def test_nothing_speaks_of_a_terminal_or_lies_beside_a_narrow_window(page):
+def test_the_page_mentions_no_terminal_and_fits_a_narrow_window(page):
     words = page.locator("body").inner_text().lower()
     for absent in ("terminal", "miniraft cluster kill", "pid ", "undefined"):
         assert absent not in words
@@ -158,21 +158,21 @@ def test_nothing_speaks_of_a_terminal_or_lies_beside_a_narrow_window(page):
 
 def test_python_starts_as_usual_where_its_memory_cannot_be_restored(url, browser):
     with contextlib.closing(browser.new_page()) as page:
-        page.set_default_timeout(PATIENCE_MS)
+        page.set_default_timeout(TIMEOUT_MS)
         page.route("**/memory.gz", lambda route: route.fulfill(body=gzip.compress(bytes(1 << 25))))
         page.goto(url)
         leader(page)
 
 
-def test_a_browser_that_cannot_do_it_says_so(url, browser):
+def test_an_unsupported_browser_shows_an_error(url, browser):
     with contextlib.closing(browser.new_page()) as page:
-        page.set_default_timeout(PATIENCE_MS)
+        page.set_default_timeout(TIMEOUT_MS)
         page.route("**/python/pyodide.mjs", lambda route: route.abort())
         page.goto(url)
         text_of(page, ".welcome .bad", "This does not work in this browser")
 
 
-def test_from_the_disk_it_says_what_to_do(folder, browser):
+def test_the_page_opened_as_a_file_says_how_to_serve_it(folder, browser):
     with contextlib.closing(browser.new_page()) as page:
         page.goto((folder / "index.html").as_uri())
         text_of(page, "#leads", "run make playground")

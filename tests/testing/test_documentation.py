@@ -1,4 +1,4 @@
-"""The code of docs/testing.md, run as it stands there."""
+"""Runs the code examples of docs/testing.md verbatim."""
 
 import re
 import subprocess
@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 PAGE = (Path(__file__).parents[2] / "docs" / "testing.md").read_text()
-PIECES = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
+EXAMPLES = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
 
 
-def run(folder, *pieces):
-    """Runs code as a user's tests; returns how pytest ended and what it said."""
-    for number, code in enumerate(pieces):
+def run(folder, *examples):
+    """Runs code as a user's tests. Returns pytest's exit code and output."""
+    for number, code in enumerate(examples):
         (folder / f"test_{number}.py").write_text(code)
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--color=no", "."]
     ended = subprocess.run(command, cwd=folder, capture_output=True, text=True)
@@ -21,18 +21,18 @@ def run(folder, *pieces):
     return ended.returncode, ended.stdout
 
 
-pytestmark = pytest.mark.timeout(600)  # a busy machine takes long for many virtual nights
+pytestmark = pytest.mark.timeout(600)  # hundreds of simulated runs are slow on a busy machine
 
 
-def test_every_piece_of_code_passes(tmp_path):
-    code, output = run(tmp_path, *PIECES)
+def test_every_example_passes(tmp_path):
+    code, output = run(tmp_path, *EXAMPLES)
     assert code == 0, output
-    tests = sum(piece.count("\ndef test_") + piece.startswith("def test_") for piece in PIECES)
+    tests = sum(example.count("\ndef test_") + example.startswith("def test_") for example in EXAMPLES)
     assert f"{tests} passed" in output
 
 
-def test_the_mistake_it_tells_of_is_found_and_found_again(tmp_path):
-    (right,) = [piece for piece in PIECES if "simulate(" in piece]
+def test_the_described_bug_is_found_and_replayed(tmp_path):
+    (right,) = [example for example in EXAMPLES if "simulate(" in example]
     few, many = "simulate(two_shops, runs=10)", "simulate(two_shops, runs=300)"
     assert "if_=[lock.held], " in right
     assert few in right
@@ -44,7 +44,7 @@ def test_the_mistake_it_tells_of_is_found_and_found_again(tmp_path):
     code, repeated = run(tmp_path, wrong.replace(many, again))
     assert code == 1, repeated
 
-    def story(text):
+    def error_lines(text):
         return [re.sub("0x[0-9a-f]+", "", line) for line in text.splitlines() if line.startswith("E")]
 
-    assert story(repeated) == story(output)
+    assert error_lines(repeated) == error_lines(output)

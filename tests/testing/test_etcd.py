@@ -1,4 +1,4 @@
-"""The server for other people's tests: one member in this process."""
+"""`Etcd`, the server for users' tests: one member in this process."""
 
 import json
 import threading
@@ -64,7 +64,7 @@ def test_a_reset_leaves_nothing_and_keeps_the_port(etcd):
     assert revision(etcd) == 1
 
 
-def test_it_has_a_client_for_as_long_as_its_data(etcd):
+def test_the_client_survives_a_restart_but_not_a_reset(etcd):
     client = etcd.client
     client.put("k", "v")
     etcd.restart()
@@ -81,16 +81,16 @@ def test_etcd_flags_apply():
         assert "request is too large" in large.error_text
 
 
-def test_what_cannot_be_is_told():
+def test_misuse_raises_a_server_error():
     etcd = Etcd("--no-such-flag")
     with pytest.raises(ServerError, match="no-such-flag"):
         etcd.start()
     with pytest.raises(ServerError, match="before its first start"):
         _ = etcd.url
     etcd.close()
-    with pytest.raises(ServerError, match="was closed; make a new one"):
+    with pytest.raises(ServerError, match="was closed; create a new one"):
         etcd.start()
-    with Etcd() as running, pytest.raises(ServerError, match="runs already"):
+    with Etcd() as running, pytest.raises(ServerError, match="is already running"):
         running.start()
 
 
@@ -107,7 +107,7 @@ def test_nothing_is_left_behind(tmp_path):
         assert get(etcd, "k") == "v"
 
 
-def test_two_beside_each_other_know_nothing_of_each_other():
+def test_two_servers_are_independent():
     with Etcd() as one, Etcd() as other:
         put(one, "k", "v")
         assert get(other, "k") == ""

@@ -1,4 +1,4 @@
-"""The cluster for other people's tests: members to kill, pause and bring back."""
+"""`EtcdCluster`, the cluster for users' tests: members to kill, pause and restart."""
 
 import re
 from urllib.request import urlopen
@@ -22,12 +22,12 @@ def get(cluster, name, key):
 
 
 def started_at(cluster, name):
-    """What a member says of itself, in seconds since the epoch."""
+    """Returns the start time in a member's metrics, in seconds since the epoch."""
     with urlopen(f"{cluster.url(name)}/metrics", timeout=PATIENCE_SECONDS) as answer:
         return float(re.search(r"^process_start_time_seconds (.*)$", answer.read().decode(), re.MULTILINE)[1])
 
 
-def test_kill_pause_and_bring_back(etcd_cluster):
+def test_kill_pause_and_restart(etcd_cluster):
     cluster = etcd_cluster
     first = cluster.wait_for_leader()
     assert put(cluster, cluster.names, "k", "1").out == b"OK\n"
@@ -51,8 +51,8 @@ def test_kill_pause_and_bring_back(etcd_cluster):
 
 
 @pytest.mark.parametrize("turn", [1, 2])
-def test_the_fixture_is_whole_and_empty_each_time(etcd_cluster, turn):
-    """Whatever the test before it has left."""
+def test_the_fixture_is_healthy_and_empty_each_time(etcd_cluster, turn):
+    """Each run leaves data, a paused member and a killed member for the next."""
     client = etcd_cluster.client
     assert client.get_range(prefix("")).total == 0
     assert client.leases.list() == ()
@@ -63,7 +63,7 @@ def test_the_fixture_is_whole_and_empty_each_time(etcd_cluster, turn):
     etcd_cluster.kill("n3")
 
 
-def test_a_reset_deletes_everything_and_restarts_nobody(etcd_cluster):
+def test_a_reset_deletes_everything_and_restarts_no_member(etcd_cluster):
     before = [etcd_cluster.log(name) for name in etcd_cluster.names]
     client = etcd_cluster.client
     revision = client.put("k", "v", lease=client.leases.grant(60)).revision
@@ -73,14 +73,14 @@ def test_a_reset_deletes_everything_and_restarts_nobody(etcd_cluster):
     client = etcd_cluster.client
     assert client.get_range(prefix("")).total == 0
     assert (client.leases.list(), client.auth.users(), client.auth.roles()) == ((), (), ())
-    with pytest.raises(CompactedError):  # nobody sees what was there before
+    with pytest.raises(CompactedError):  # the history is gone, too
         client.watch("k", start=revision).next()
     assert [etcd_cluster.log(name).count('"starting"') for name in etcd_cluster.names] == [
         log.count('"starting"') for log in before
     ]
 
 
-def test_a_reset_starts_anew_when_users_are_needed(etcd_cluster):
+def test_a_reset_recreates_the_cluster_if_authentication_is_enabled(etcd_cluster):
     client = etcd_cluster.client
     client.put("k", "v")
     client.auth.add_user("root", "secret")
@@ -93,7 +93,7 @@ def test_a_reset_starts_anew_when_users_are_needed(etcd_cluster):
     assert etcd_cluster.client.get("k") is None
 
 
-def test_a_reset_starts_anew_with_other_members():
+def test_a_reset_recreates_the_cluster_if_the_membership_changed():
     with EtcdCluster(1, "--strict-reconfig-check=false") as cluster:
         cluster.client.cluster.add(["http://127.0.0.1:1"], learner=True)
         cluster.reset()
@@ -107,7 +107,7 @@ def test_flags_and_the_client_with_tls():
             cluster.client.transaction(then=[put_key("a", ""), put_key("b", "")])
 
 
-def test_with_tls_and_a_member_alone():
+def test_etcdctl_reaches_a_single_member_with_tls():
     with EtcdCluster(1, tls=True) as cluster:
         files = ("--cacert", str(cluster.cacert), "--cert", str(cluster.cert), "--key", str(cluster.key))
         url = cluster.url("n1")
@@ -117,18 +117,18 @@ def test_with_tls_and_a_member_alone():
     assert not folder.exists()
 
 
-def test_what_cannot_be_is_told():
+def test_misuse_raises_a_server_error():
     with pytest.raises(ServerError, match="from 1 to 7"):
         EtcdCluster(0)
     cluster = EtcdCluster(1)
-    with pytest.raises(ServerError, match="does not run"):
+    with pytest.raises(ServerError, match="is not running"):
         cluster.kill("n1")
     with cluster:
         with pytest.raises(ServerError, match="no member 'n9'"):
             cluster.kill("n9")
         with pytest.raises(ServerError, match="is not paused"):
             cluster.resume("n1")
-    with pytest.raises(ServerError, match="was closed; make a new one"):
+    with pytest.raises(ServerError, match="was closed; create a new one"):
         cluster.start()
     with (
         pytest.raises(ServerError, match="not defined: -nosuch"),

@@ -1,4 +1,4 @@
-"""Nothing of a test server is left when the program that used it ends, however it ends."""
+"""Test servers leave no process or file behind, however the program that uses them ends."""
 
 import contextlib
 import os
@@ -27,7 +27,7 @@ sys.stdin.read()
 
 
 @pytest.mark.parametrize("end", ["returns", "ctrl-c", "kill -9"])
-def test_nothing_is_left_and_nothing_was_said(tmp_path, end):
+def test_servers_are_cleaned_up_silently(tmp_path, end):
     environment = os.environ | {"TMPDIR": str(tmp_path)}
     pipe = subprocess.PIPE
     with subprocess.Popen(
@@ -42,9 +42,9 @@ def test_nothing_is_left_and_nothing_was_said(tmp_path, end):
         elif end == "kill -9":
             program.kill()
         _, errors = program.communicate()
-    until = time.monotonic() + PATIENCE_SECONDS
+    deadline = time.monotonic() + PATIENCE_SECONDS
     while list(tmp_path.iterdir()) or members_in(tmp_path):
-        assert time.monotonic() < until, (list(tmp_path.rglob("*")), members_in(tmp_path))
+        assert time.monotonic() < deadline, (list(tmp_path.rglob("*")), members_in(tmp_path))
         time.sleep(0.02)
     if end == "ctrl-c":
         assert errors.splitlines()[-1] == "KeyboardInterrupt"
@@ -54,13 +54,13 @@ def test_nothing_is_left_and_nothing_was_said(tmp_path, end):
 
 
 def members_in(folder):
-    """The processes whose output goes to a file in a folder, as a member's goes to its log.
+    """Returns the processes whose stdout is a file in `folder`, as a member's log is.
 
-    Not by all the files they have open: any of those may be closed while it is looked at.
+    Other file descriptors are ignored, because they may be closed during the scan.
     """
     found = []
     for process in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):  # it has ended
+        with contextlib.suppress(OSError):  # the process has exited
             if (process / "fd/1").readlink().is_relative_to(folder):
                 found.append(process.name)
     return found
