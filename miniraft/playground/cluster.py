@@ -121,7 +121,7 @@ class TabCluster(Observer):
         if command != "restart" and server.member is None:
             raise ClusterError(f"{name} is not running ({shown.state}); restart {name}")
         if command == "kill":
-            server.crash(power=False, reason="kill -9")
+            server.crash(power_loss=False, reason="kill -9")
             self._change(shown, "killed")
         elif command == "pause":
             server.pause()

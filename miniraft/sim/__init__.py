@@ -1,7 +1,7 @@
-"""A whole cluster in one process and in virtual time, everything drawn from one seed.
+"""Deterministic simulation of a whole cluster: one process, virtual time, all randomness from one seed.
 
-The members are the real ones (Raft, keyspace, log), driven here instead of by the runtime:
-their network delays, drops and cuts, their disks forget what was not synced, their clocks
-drift, they crash and pause; members come and go. Checkers that know nothing of the members'
-code watch them. A run that fails is replayed by its seed: `python -m miniraft.sim --seed N --trace`.
+The members are the real ones (Raft, keyspace, log), driven by the simulator instead of `server/`. The
+network delays and drops messages and is partitioned, disks lose unsynced data, clocks drift, and members
+crash, pause, join and leave. Checkers that are independent of the members' code verify the guarantees.
+To replay a failed run: `python -m miniraft.sim --seed N --trace`.
 """

@@ -1,4 +1,4 @@
-"""`python -m miniraft.sim --seed N`: one run, or several; a failure says how to see it again."""
+"""Simulates a cluster with one or more seeds. A failed run prints the command that replays it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from functools import partial
 from multiprocessing import get_context
 from typing import TYPE_CHECKING
 
-from miniraft.sim.options import Chosen, draw_options
+from miniraft.sim.options import Overrides, draw_options
 from miniraft.sim.simulation import run_one
 
 if TYPE_CHECKING:
@@ -17,40 +17,40 @@ if TYPE_CHECKING:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Returns 0 when all runs kept all promises, 1 otherwise."""
+    """Returns 0 if no run violated a guarantee, 1 otherwise."""
     parser = argparse.ArgumentParser(prog="python -m miniraft.sim", description=__doc__)
-    parser.add_argument("--seed", type=int, default=1, help="what everything is drawn from (default 1)")
-    parser.add_argument("--runs", type=int, default=1, help="how many seeds, from --seed on (default 1)")
-    parser.add_argument("--processes", type=int, help="how many seeds at a time (default: one a processor)")
-    parser.add_argument("--nodes", type=int, help="how many servers, 1 to 9 (default: drawn)")
-    parser.add_argument("--seconds", type=int, help="virtual seconds with faults (default: drawn)")
+    parser.add_argument("--seed", type=int, default=1, help="the random seed (default 1)")
+    parser.add_argument("--runs", type=int, default=1, help="number of seeds, starting at --seed (default 1)")
+    parser.add_argument("--processes", type=int, help="number of parallel runs (default: one per CPU)")
+    parser.add_argument("--nodes", type=int, help="number of servers, 1 to 9 (default: random)")
+    parser.add_argument("--seconds", type=int, help="virtual seconds with faults (default: random)")
     parser.add_argument(
-        "--operators", type=int, help="how many people change the membership, 0 to 9 (default: drawn)"
+        "--operators", type=int, help="clients that change the membership, 0 to 9 (default: random)"
     )
-    parser.add_argument("--watches", type=int, help="how many clients watch, 0 to 100 (default: drawn)")
-    parser.add_argument("--trace", action="store_true", help="tell what happens")
-    given = parser.parse_args(arguments)
-    safety_ms = None if given.seconds is None else given.seconds * 1000
-    chosen = Chosen(given.nodes, safety_ms, given.operators, given.watches)
+    parser.add_argument("--watches", type=int, help="number of watch clients, 0 to 100 (default: random)")
+    parser.add_argument("--trace", action="store_true", help="print every event")
+    parsed = parser.parse_args(arguments)
+    safety_ms = None if parsed.seconds is None else parsed.seconds * 1000
+    overrides = Overrides(parsed.nodes, safety_ms, parsed.operators, parsed.watches)
     try:
-        draw_options(given.seed, chosen)
+        draw_options(parsed.seed, overrides)
     except ValueError as error:
         parser.error(str(error))
-    if given.processes is not None and given.processes < 1:
-        parser.error(f"{given.processes} processes: at least 1 is needed")
-    seeds = range(given.seed, given.seed + given.runs)
-    if given.trace or 1 in (given.runs, given.processes):
-        return _tell(run_one(seed, chosen, _print if given.trace else None) for seed in seeds)
-    with ProcessPoolExecutor(given.processes, get_context("spawn")) as processes:
-        return _tell(processes.map(partial(run_one, chosen=chosen), seeds))
+    if parsed.processes is not None and parsed.processes < 1:
+        parser.error(f"{parsed.processes} processes: at least 1 is needed")
+    seeds = range(parsed.seed, parsed.seed + parsed.runs)
+    if parsed.trace or 1 in (parsed.runs, parsed.processes):
+        return _report(run_one(seed, overrides, _print if parsed.trace else None) for seed in seeds)
+    with ProcessPoolExecutor(parsed.processes, get_context("spawn")) as processes:
+        return _report(processes.map(partial(run_one, overrides=overrides), seeds))
 
 
-def _tell(results: Iterable[tuple[bool, str]]) -> int:
+def _report(results: Iterable[tuple[bool, str]]) -> int:
     """Prints each result as it comes; returns the exit code."""
     failures = 0
-    for is_kept, told in results:
-        _print(told)
-        failures += not is_kept
+    for passed, summary in results:
+        _print(summary)
+        failures += not passed
     return 1 if failures else 0
 
 

@@ -1,9 +1,10 @@
-"""Administrators: one sees to who may do what, one to the space that is left."""
+"""Simulated administrators: one manages users and roles, another frees space after a quota alarm."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from miniraft.errors import RoleExists, UserExists
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
 from miniraft.sim.clients import PASSWORD
@@ -16,14 +17,13 @@ if TYPE_CHECKING:
     from miniraft.sim.clients import Clients
 
 _PAUSE_US = (100_000, 1_000_000)
-_PATIENCE_US = 1_000_000
-_DONE_ALREADY = ("user name already exists", "role name already exists")
+_TIMEOUT_US = 1_000_000
 _ROLES = ("reader", "writer")
 _RANGES = ((b"key", b"kez"), (b"key0", b""), (b"key0", b"key2"), (b"key1", b"key4"), (b"a", b"\0"))
 
 
 class Administrators:
-    """They work as long as there is something to do, also when everybody else has come to an end."""
+    """Enabling authentication and freeing space continue after the other clients have stopped."""
 
     def __init__(self, clients: Clients) -> None:
         self._clients = clients
@@ -31,7 +31,7 @@ class Administrators:
         self._options = clients.world.options
 
     def start(self) -> None:
-        """All administrators begin."""
+        """Starts the administrators that the options require."""
         if self._options.users:
             self._clients.start(self._manage_users())
         if self._options.quota_bytes:
@@ -39,17 +39,17 @@ class Administrators:
 
     # Users ------------------------------------------------------------------------------------
     async def _manage_users(self) -> None:
-        """Has everybody say who it is, and changes now and then who may do what."""
-        for request in self._first_requests():
+        """Enables authentication, then makes random changes to users and roles."""
+        for request in self._setup_requests():
             while True:
                 error = (await self._clients.ask(request)).error
-                if error is None or error.message.endswith(_DONE_ALREADY):
+                if error is None or isinstance(error, (UserExists, RoleExists)):
                     break
                 await self._clients.pause(*_PAUSE_US)
         while await self._clients.pause(*_PAUSE_US):
             await self._clients.ask(self._change())
 
-    def _first_requests(self) -> Iterator[Message]:
+    def _setup_requests(self) -> Iterator[Message]:
         for role in _ROLES:
             yield rpc.AuthRoleAddRequest(name=role)
         for user in filter(None, self._options.users):
@@ -58,7 +58,7 @@ class Administrators:
         yield rpc.AuthEnableRequest()
 
     def _change(self) -> Message:
-        """Some of these are refused: a right that is not there cannot be taken away."""
+        """Returns a random change. Some fail, such as revoking a permission that was not granted."""
         random = self._random
         user, role = random.choice(("alice", "bob")), random.choice(_ROLES)
         key, range_end = random.choice(_RANGES)
@@ -79,29 +79,29 @@ class Administrators:
 
     # Space ------------------------------------------------------------------------------------
     async def _free_space(self) -> None:
-        """Once a member is full, nothing can be written until somebody has seen to it."""
+        """Frees space and disarms the alarms whenever the quota blocks writes."""
         while True:
             await self._clients.pause(*_PAUSE_US)
-            alarms = await self._ask_around(rpc.AlarmRequest())
+            alarms = await self._ask_any_server(rpc.AlarmRequest())
             if alarms is None or not alarms.alarms:
                 continue
-            await self._ask_around(rpc.DeleteRangeRequest(key=b"key", range_end=b"kez"))
-            revision = self._clients.checker.told_revision
-            await self._ask_around(rpc.CompactionRequest(revision=revision, physical=True))
-            await self._clients.pause(*_PAUSE_US)  # until that is on the disks
+            await self._ask_any_server(rpc.DeleteRangeRequest(key=b"key", range_end=b"kez"))
+            revision = self._clients.checker.observed_revision
+            await self._ask_any_server(rpc.CompactionRequest(revision=revision, physical=True))
+            await self._clients.pause(*_PAUSE_US)  # wait for the stores to commit the compaction
             for server in [*self._clients.world.servers]:
                 await self._clients.ask(rpc.DefragmentRequest(), server)
             for alarm in alarms.alarms:
-                await self._ask_around(
+                await self._ask_any_server(
                     rpc.AlarmRequest(
                         action=rpc.AlarmRequest.DEACTIVATE, memberID=alarm.memberID, alarm=alarm.alarm
                     )
                 )
 
-    async def _ask_around(self, request: Message) -> Any:
-        """Returns the response of the first server that gives one: some have left, and do not know it."""
+    async def _ask_any_server(self, request: Message) -> Any:
+        """Tries each server until one responds: some have been removed and do not know it yet."""
         for server in [*self._clients.world.servers]:
-            answer = await self._clients.ask(request, server, patience_us=_PATIENCE_US)
+            answer = await self._clients.ask(request, server, timeout_us=_TIMEOUT_US)
             if answer.error is None:
                 return answer.response
         return None

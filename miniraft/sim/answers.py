@@ -1,10 +1,11 @@
-"""What the clients were promised: every answer is the one that the committed log means.
+"""Checks every answer to a client against the model of the committed log.
 
-By its applied index a server tells which state it answers from, and the model knows that state: so each
-answer can be compared whole, with its header, values, counts, order and errors. What makes them strictly
-serializable is the order of the log against that of the clients' clocks: whoever asks after somebody was
-told of an entry must not be answered from before it, and what a write did stands after it. Every request
-in the log answers one client at most, and what failed for certain did nothing.
+A server's applied index identifies the state that it answers from, and the model knows that state. Answers
+are therefore compared in full: header, values, counts, order and errors.
+
+Strict serializability also requires the log's order to agree with real time. Once any client has observed
+an entry, a later read must not see an older state, and a later write must follow that entry in the log.
+Each entry answers at most one request, and a request that definitely failed has no effect.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from miniraft.member.bootstrap import FIRST_INDEX
 from miniraft.member.commands import RequestKind
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.sim.model import identity
-from miniraft.sim.users import Who
+from miniraft.sim.users import Caller
 from miniraft.sim.world import Violation
 
 if TYPE_CHECKING:
@@ -44,163 +45,177 @@ if TYPE_CHECKING:
     from miniraft.sim.world import World
 
 _TIMEOUTS = (TimedOut, TimedOutConnectionLost, TimedOutLeaderFailure)
-# Who is told one of these does not know what has become of the request, or will.
-UNCERTAIN = [error.message for error in (LeaderReplaced, NoLeader, ServerStopped, *_TIMEOUTS)]
-_WITHOUT_EFFECT = [error.message for error in (DeadlineExceeded, TooManyRequests)]
+# After one of these errors, the client cannot know whether its request has taken effect, or still will.
+INDEFINITE_ERRORS = (LeaderReplaced, NoLeader, ServerStopped, *_TIMEOUTS)
+_DEFINITE_ERRORS = (DeadlineExceeded, TooManyRequests)
 _KINDS = {command.request: int(command.kind) for command in COMMANDS}
 
 
 @dataclass(slots=True, eq=False)
-class Question:
-    """What one client asked one server for, once."""
+class Invocation:
+    """One attempt to send a request to a server."""
 
     number: int
     request: Any
     data: bytes  # the request, serialized
     server: SimServer
-    user: str  # whose token came with it; empty: none
-    refusal: str  # what such a request is always told; empty: it makes sense
-    floor: int  # the newest entry of which anybody had been told when it began
-    told: dict[str, int]  # by this incarnation of the server, ever
-    server_floor: tuple[int, int]  # term and revision that it had told when the question began
+    user: str  # the owner of the request's token; empty without a token
+    expected_error: str  # the error message for an invalid request; empty for a valid one
+    floor: int  # the highest index that any client had observed at the start
+    reported: dict[str, int]  # the highest term and revision from this incarnation of the server
+    server_floor: tuple[int, int]  # the term and revision in `reported` at the start
 
     def __str__(self) -> str:
         name = type(self.request).__name__.removesuffix("Request")
         key = getattr(self.request, "key", b"").decode()
-        return f"question {self.number} ({name} {key} at {self.server.name})"
+        return f"request {self.number} ({name} {key} at {self.server.name})"
 
 
 class AnswerChecker:
-    """Judges all answers of a run."""
+    """Checks all answers of a run."""
 
     def __init__(self, world: World, model: Model, membership: MembershipModel) -> None:
-        self.told_index = FIRST_INDEX  # the newest entry of which anybody was told
-        self.counts: Counter[str] = Counter()  # of answers, by request and how it ended
+        self.observed_index = FIRST_INDEX  # the highest index that any client has observed
+        self.counts: Counter[str] = Counter()  # of answers, by request type and outcome
         self._world = world
         self._model = model
         self._membership = membership
-        self._number = 0  # of questions
-        self._asked: Counter[bytes] = Counter()  # serialized requests
-        self._claimed: set[int] = set()  # entries whose outcome somebody was told
-        self._failed: list[tuple[Question, str]] = []  # certainly without effect
-        self._told: dict[tuple[str, int], dict[str, int]] = {}  # by server and incarnation
+        self._number = 0  # of the last invocation
+        self._sent: Counter[bytes] = Counter()  # serialized requests
+        self._claimed: set[int] = set()  # indexes of the entries already matched to an answer
+        self._failed: list[tuple[Invocation, str]] = []  # definite failures, with their error messages
+        self._reported: dict[tuple[str, int], dict[str, int]] = {}  # by server and incarnation
 
     @property
-    def told_revision(self) -> int:
-        """The newest revision of which anybody can know."""
-        return self._model.state(self.told_index).revision
+    def observed_revision(self) -> int:
+        """The highest revision that any client can have observed."""
+        return self._model.state(self.observed_index).revision
 
-    def asked(self, request: Message, server: SimServer, user: str = "", refusal: str = "") -> Question:
-        """A client asks for something."""
+    def invoked(
+        self, request: Message, server: SimServer, user: str = "", expected_error: str = ""
+    ) -> Invocation:
+        """Records that a client sends a request."""
         data = request.SerializeToString()
-        self._asked[data] += 1
+        self._sent[data] += 1
         self._number += 1
-        told = self._told.setdefault((server.name, server.incarnation), {"term": 0, "revision": 0})
-        floor = (told["term"], told["revision"])
-        return Question(self._number, request, data, server, user, refusal, self.told_index, told, floor)
+        reported = self._reported.setdefault((server.name, server.incarnation), {"term": 0, "revision": 0})
+        floor = (reported["term"], reported["revision"])
+        return Invocation(
+            self._number, request, data, server, user, expected_error, self.observed_index, reported, floor
+        )
 
-    def answered(self, question: Question, response: Any, error: EtcdError | None, index: int) -> None:
-        """A server that had applied everything up to `index` answered, with a response or an error."""
-        told = "" if error is None else error.message
-        self.counts[f"{type(question.request).__name__} {'failed' if told else 'done'}"] += 1
-        self._world.trace.tell("client", f"{question}: {told or f'done at entry {index}'}")
-        if told.startswith("unexpected error"):
-            raise Violation(f"{question} meets an {told}")
-        if told in _WITHOUT_EFFECT:
-            self._failed.append((question, told))
-        elif error is None or not self._may_fail(question, told, index):
+    def answered(self, invocation: Invocation, response: Any, error: EtcdError | None, index: int) -> None:
+        """Checks a response or an error from a server whose applied index was `index`."""
+        error_text = "" if error is None else error.message
+        self.counts[f"{type(invocation.request).__name__} {'failed' if error_text else 'done'}"] += 1
+        self._world.trace.add("client", f"{invocation}: {error_text or f'done at entry {index}'}")
+        if error_text.startswith("unexpected error"):
+            raise Violation(f"{invocation} fails with an {error_text}")
+        if isinstance(error, _DEFINITE_ERRORS):
+            self._failed.append((invocation, error_text))
+        elif error is None or not self._may_fail(invocation, error, index):
             if response is not None and response.HasField("header"):
-                self._check_header(question, response.header)
-            if _is_read(question.request):
-                self._check_read(question, response, told, index)
-            elif type(question.request) in _KINDS:
-                self._check_write(question, response, told, index)
+                self._check_header(invocation, response.header)
+            if _is_read(invocation.request):
+                self._check_read(invocation, response, error_text, index)
+            elif type(invocation.request) in _KINDS:
+                self._check_write(invocation, response, error_text, index)
 
     def check_end(self) -> None:
-        """Nothing that failed for certain has taken effect after all."""
-        for question, told in self._failed:
-            if self._asked[question.data] == 1:  # or another one, which may have succeeded, looks the same
-                for outcome in self._model.outcomes(_KINDS.get(type(question.request), 0), question.data):
+        """Checks that no request that definitely failed has taken effect."""
+        for invocation, error_text in self._failed:
+            if self._sent[invocation.data] == 1:  # otherwise an identical request may have succeeded
+                for outcome in self._model.outcomes(_KINDS.get(type(invocation.request), 0), invocation.data):
                     if not outcome.error:
-                        raise Violation(f"{question} failed: {told}, yet it took effect at {outcome.index}")
+                        raise Violation(
+                            f"{invocation} failed: {error_text}, yet it took effect at {outcome.index}"
+                        )
 
-    # Parts ------------------------------------------------------------------------------------
-    def _may_fail(self, question: Question, told: str, index: int) -> bool:
-        """Whether the asked member may say so by itself, whatever is in the log."""
+    # Checks -----------------------------------------------------------------------------------
+    def _may_fail(self, invocation: Invocation, error: EtcdError, index: int) -> bool:
+        """Whether the member may return this error without a matching outcome in the log."""
         state = self._model.state(index)
-        if told in UNCERTAIN or told == question.refusal:
+        if isinstance(error, INDEFINITE_ERRORS) or error.message == invocation.expected_error:
             return True
-        if told == NoSpace.message and self._world.options.quota_bytes:
-            return True  # the write may stand: the others may have had room for it
-        if told == InvalidAuthToken.message:
-            return bool(question.user)  # tokens live in memory: a member that starts anew knows none
-        if told == LearnerUnsupported.message:
-            return question.server.member_id in self._membership.at(index).config.learners
+        if isinstance(error, NoSpace) and self._world.options.quota_bytes:
+            return True  # the write may still take effect: other members may have had space
+        if isinstance(error, InvalidAuthToken):
+            return bool(invocation.user)  # tokens are kept in memory and lost in a restart
+        if isinstance(error, LearnerUnsupported):
+            return invocation.server.member_id in self._membership.at(index).config.learners
         try:
-            if not hasattr(question.request, "key"):
-                state.users.check_root(self._who(question, index))
-        except EtcdError as refusal:
-            return refusal.message == told
+            if not hasattr(invocation.request, "key"):
+                state.users.check_root(self._caller(invocation, index))
+        except EtcdError as denial:
+            return isinstance(error, type(denial))
         return False
 
-    def _who(self, question: Question, index: int) -> Who:
-        return Who(question.user, self._model.state(index).users.revision) if question.user else Who()
+    def _caller(self, invocation: Invocation, index: int) -> Caller:
+        return (
+            Caller(invocation.user, self._model.state(index).users.revision) if invocation.user else Caller()
+        )
 
-    def _check_header(self, question: Question, header: rpc.ResponseHeader) -> None:
-        """It names the server, and neither term nor revision goes back. Then only the revision is kept."""
-        if header.member_id != question.server.member_id:
+    def _check_header(self, invocation: Invocation, header: rpc.ResponseHeader) -> None:
+        """Checks the member id, and that term and revision never decrease. Clears all but the revision."""
+        if header.member_id != invocation.server.member_id:
             raise Violation(
-                f"{question} is answered in the name of {self._world.names.get(header.member_id)}"
+                f"{invocation} is answered with the member id of {self._world.names.get(header.member_id)}"
             )
-        term, revision = question.server_floor
+        term, revision = invocation.server_floor
         if header.raft_term < term or (header.revision and header.revision < revision):
             raise Violation(
-                f"{question} is answered in term {header.raft_term} at revision {header.revision}; the same"
-                f" server had told of term {term} and revision {revision} when it began"
+                f"{invocation} is answered in term {header.raft_term} at revision {header.revision}; the same"
+                f" server had reported term {term} and revision {revision} before the request"
             )
-        question.told["term"] = max(question.told["term"], header.raft_term)
-        question.told["revision"] = max(question.told["revision"], header.revision)
+        invocation.reported["term"] = max(invocation.reported["term"], header.raft_term)
+        invocation.reported["revision"] = max(invocation.reported["revision"], header.revision)
         for field in ("cluster_id", "member_id", "raft_term"):
             header.ClearField(field)
 
-    def _check_read(self, question: Question, response: Any, told: str, index: int) -> None:
+    def _check_read(self, invocation: Invocation, response: Any, error_text: str, index: int) -> None:
         while response is not None and response.header.revision < self._model.state(index).revision:
-            index -= 1  # a read in steps shows the keyspace as it was when it began
-        if index < question.floor and not _may_be_stale(question.request):
+            index -= 1  # a read that takes several steps sees the keyspace as of its start
+        if index < invocation.floor and not _may_be_stale(invocation.request):
             raise Violation(
-                f"{question} is answered from entry {index}, but {question.floor} had been told when it began"
+                f"stale read: {invocation} is answered at entry {index}, but a client had already observed"
+                f" entry {invocation.floor}"
             )
-        wanted: Any = None
-        refusal = ""
+        expected: Any = None
+        expected_error = ""
         try:
-            if not isinstance(question.request, rpc.AlarmRequest):
+            if not isinstance(invocation.request, rpc.AlarmRequest):
                 users = self._model.state(index).users
-                users.check_request(self._who(question, index), question.request)
-            wanted = self._model.read(question.request, index)
+                users.check_request(self._caller(invocation, index), invocation.request)
+            expected = self._model.read(invocation.request, index)
         except EtcdError as error:
-            refusal = error.message
-        if told != refusal or response != wanted:
+            expected_error = error.message
+        if error_text != expected_error or response != expected:
             raise Violation(
-                f"{question} reads {told or response} at entry {index}, where there is {refusal or wanted}"
+                f"{invocation} reads {error_text or response} at entry {index},"
+                f" but the model has {expected_error or expected}"
             )
-        self.told_index = max(self.told_index, index)
+        self.observed_index = max(self.observed_index, index)
 
-    def _check_write(self, question: Question, response: Any, told: str, index: int) -> None:
-        kind = _KINDS[type(question.request)]
-        name = identity(kind, question.request, question.data)
+    def _check_write(self, invocation: Invocation, response: Any, error_text: str, index: int) -> None:
+        kind = _KINDS[type(invocation.request)]
+        name = identity(kind, invocation.request, invocation.data)
         if kind == RequestKind.LEASE_GRANT and not name:
-            name = response.ID  # of the member's choice
+            name = response.ID  # chosen by the member
         outcomes = self._model.outcomes(kind, name)
         newest = self._model.state(index).revision
         for outcome in outcomes:
-            is_free = outcome.index > question.floor and outcome.index not in self._claimed
-            if is_free and outcome.error == told and (told or _fits(response, outcome, newest)):
+            is_candidate = outcome.index > invocation.floor and outcome.index not in self._claimed
+            if (
+                is_candidate
+                and outcome.error == error_text
+                and (error_text or _matches(response, outcome, newest))
+            ):
                 self._claimed.add(outcome.index)
-                self.told_index = max(self.told_index, outcome.index)
+                self.observed_index = max(self.observed_index, outcome.index)
                 return
         raise Violation(
-            f"{question} was answered at entry {index} {told or response}, which is none of {list(outcomes)}"
-            f" after entry {question.floor}, of which somebody had been told when it began"
+            f"{invocation} was answered at entry {index} with {error_text or response}, which matches none of"
+            f" {list(outcomes)} after entry {invocation.floor}, which a client had already observed"
         )
 
 
@@ -220,13 +235,13 @@ def _may_be_stale(request: Any) -> bool:
     return isinstance(request, rpc.RangeRequest) and request.serializable
 
 
-def _fits(response: Any, outcome: Outcome, newest: int) -> bool:
-    """Whether a response tells of this outcome."""
-    wanted: Any = outcome.response
-    if wanted is not None and wanted.HasField("header"):
-        return bool(response == wanted)
+def _matches(response: Any, outcome: Outcome, newest: int) -> bool:
+    """Whether a response matches this outcome."""
+    expected: Any = outcome.response
+    if expected is not None and expected.HasField("header"):
+        return bool(response == expected)
     complete = type(response)(header=response.header)
-    if wanted is not None:
-        complete.MergeFrom(wanted)
-    # It tells what is current, which may be a later revision.
+    if expected is not None:
+        complete.MergeFrom(expected)
+    # The header has the member's current revision, which may be later than the outcome's.
     return outcome.revision <= response.header.revision <= newest and bool(response == complete)

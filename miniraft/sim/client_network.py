@@ -1,8 +1,8 @@
-"""The way of a program's client to the simulated members: the client's transport, without a network.
+"""The transport that connects the real client, in a user's program, to the simulated members.
 
-Requests go as bytes through the members' API, as from the simulator's own clients. While there is trouble,
-connections break between a request and its answer, and a program stands still at times, as when its machine
-sleeps: nothing reaches it and nothing leaves it, and the cluster goes on without it.
+Serialized requests go through the members' API, like those of the simulator's own clients. While faults are
+enabled, connections break between a request and its response, and the program is sometimes paused, as if
+its machine were suspended: it neither sends nor receives, while the cluster keeps running.
 """
 
 from __future__ import annotations
@@ -33,44 +33,46 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 
 _DELAY_US = (50, 5_000)  # between a program and all members, one way
-_LOST_SHARE = 0.02  # of calls, whose connection breaks before the answer is there
-_STANDSTILL_RATE = 0.4  # a second
-_STANDSTILL_US = (500_000, 20_000_000)  # many outlast a short lease; shorter ones are more frequent
+_LOST_SHARE = 0.02  # share of calls whose connection breaks before the response arrives
+_PAUSE_RATE = 0.4  # per second
+_PAUSE_US = (500_000, 20_000_000)  # many outlast a short lease; shorter ones are more frequent
 
 
 class Wait(Protocol):
     """How the coroutines of a program wait for a future."""
 
     async def __call__(self, future: Future[Result], /) -> Result:
-        """Returns its result or raises its error."""
+        """Returns the future's result or raises its error."""
 
 
-async def in_turn(future: Future[Result], /) -> Result:
-    """Waits for a future in a coroutine that `VirtualThread` carries out."""
+async def in_virtual_thread(future: Future[Result], /) -> Result:
+    """Waits for a future in a coroutine that `VirtualThread` runs."""
     return await future
 
 
 class ClientNetwork(Observer, Transport):
-    """What stands between one program and the members."""
+    """The network between one program and the members."""
 
-    def __init__(self, world: World, random: Random, wait: Wait = in_turn, *, troubled: bool = False) -> None:
+    def __init__(
+        self, world: World, random: Random, wait: Wait = in_virtual_thread, *, has_faults: bool = False
+    ) -> None:
         self.wait = wait
-        self.calls: dict[_Connection, None] = {}  # that are under way
+        self.calls: dict[_Connection, None] = {}  # in progress
         self._world = world
         self._random = random
-        self._troubled = troubled
+        self._has_faults = has_faults
         self._delay_us = random.randint(*_DELAY_US)
-        self._still_until_us = 0
-        self._held_up: list[Callable[[], None]] = []  # what arrives while the program stands still
+        self._paused_until_us = 0
+        self._deferred: list[Callable[[], None]] = []  # deliveries that wait for the end of a pause
         world.observers.append(self)
-        if troubled:
-            self._plan_standstill()
+        if has_faults:
+            self._schedule_pause()
 
     async def call(
         self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float
     ) -> bytes:
         answer: Future[bytes] = Future()
-        breaks = self._troubled and self._random.random() < _LOST_SHARE
+        breaks = self._has_faults and self._random.random() < _LOST_SHARE
         connection = _Connection(self, endpoint, answer.fail)
 
         def answered(response: bytes, error: EtcdError | None) -> None:
@@ -86,7 +88,7 @@ class ClientNetwork(Observer, Transport):
         def begin(api: Context) -> DirectUnaryCall | DirectStreamCall:
             if api.endpoints[path].is_unary:
                 return DirectUnaryCall(api, path, request, answered, headers)
-            # On the wire a stream with one message each way is what a plain call is.
+            # On the wire, a unary call is the same as a stream with one message in each direction.
             stream = DirectStreamCall(
                 api,
                 path,
@@ -118,13 +120,13 @@ class ClientNetwork(Observer, Transport):
             self._world.observers.remove(self)
 
     def heal(self) -> None:
-        """From now on the way is free."""
-        self._troubled = False
-        self._still_until_us = 0
-        self._world.scheduler.after(0, self._go_on)
+        """Ends the current pause and injects no more faults."""
+        self._has_faults = False
+        self._paused_until_us = 0
+        self._world.scheduler.after(0, self._resume)
 
     def deliver(self, action: Callable[[], None], delay_us: int | None = None) -> None:
-        """Does something at the other end of the way, in the order in which it was sent."""
+        """Runs an action after `delay_us`. The default, the network's delay, preserves their order."""
         delay_us = self._delay_us if delay_us is None else delay_us
         self._world.scheduler.after(delay_us, partial(self._arrive, action))
 
@@ -139,32 +141,32 @@ class ClientNetwork(Observer, Transport):
                 connection.fail(_broken())
 
     def _arrive(self, action: Callable[[], None]) -> None:
-        if self._world.scheduler.now_us < self._still_until_us:
-            self._held_up.append(action)
+        if self._world.scheduler.now_us < self._paused_until_us:
+            self._deferred.append(action)
         else:
             action()
 
-    def _go_on(self) -> None:
-        if self._world.scheduler.now_us >= self._still_until_us:
-            held_up, self._held_up = self._held_up, []
-            for action in held_up:
+    def _resume(self) -> None:
+        if self._world.scheduler.now_us >= self._paused_until_us:
+            deferred, self._deferred = self._deferred, []
+            for action in deferred:
                 action()
 
-    def _plan_standstill(self) -> None:
-        def stand_still() -> None:
-            if self._troubled:
-                shortest_us, longest_us = _STANDSTILL_US
-                span_us = int(shortest_us * (longest_us / shortest_us) ** self._random.random())
-                self._still_until_us = max(self._still_until_us, self._world.scheduler.now_us + span_us)
-                self._world.scheduler.after(span_us, self._go_on)
-                self._world.trace.tell("program", f"stands still for {span_us / 1e6:.3f} s")
-                self._plan_standstill()
+    def _schedule_pause(self) -> None:
+        def pause() -> None:
+            if self._has_faults:
+                shortest_us, longest_us = _PAUSE_US
+                duration_us = int(shortest_us * (longest_us / shortest_us) ** self._random.random())
+                self._paused_until_us = max(self._paused_until_us, self._world.scheduler.now_us + duration_us)
+                self._world.scheduler.after(duration_us, self._resume)
+                self._world.trace.add("program", f"is paused for {duration_us / 1e6:.3f} s")
+                self._schedule_pause()
 
-        self._world.scheduler.after(int(self._random.expovariate(_STANDSTILL_RATE) * 1e6), stand_still)
+        self._world.scheduler.after(int(self._random.expovariate(_PAUSE_RATE) * 1e6), pause)
 
 
 class _Connection:
-    """One call under way at one member."""
+    """One call in progress at one member."""
 
     def __init__(self, network: ClientNetwork, endpoint: str, failed: Callable[[RpcFailure], None]) -> None:
         self.server = network.server(endpoint)
@@ -176,24 +178,26 @@ class _Connection:
         network.calls[self] = None
 
     def begin(self, call: Callable[[Context], DirectUnaryCall | DirectStreamCall]) -> None:
-        """Makes the call at the member, if somebody is there."""
+        """Starts the call at the member. The connection is refused if the member is not serving."""
 
         def arrive() -> None:
             server = self.server
             if self._is_closed:
                 return
-            if server is None or not server.ask(partial(self._made, call)):
+            if server is None or not server.ask(partial(self._start_call, call)):
                 self.fail(ConnectionFailure(Code.UNAVAILABLE, "Connection refused", sent=False))
             else:
                 self._process = server.process
 
         self._network.deliver(arrive)
 
-    def _made(self, call: Callable[[Context], DirectUnaryCall | DirectStreamCall], api: Context) -> None:
+    def _start_call(
+        self, call: Callable[[Context], DirectUnaryCall | DirectStreamCall], api: Context
+    ) -> None:
         self._call = call(api)
 
-    def do(self, action: Callable[[Any], None]) -> None:
-        """Does something with the call at the member, after what was done before."""
+    def at_member(self, action: Callable[[Any], None]) -> None:
+        """Applies an action to the member's side of the call, after all earlier actions."""
 
         def arrive() -> None:
             if self._process is not None:
@@ -202,15 +206,15 @@ class _Connection:
         self._network.deliver(arrive)
 
     def fail(self, failure: RpcFailure) -> None:
-        """The program learns that the call has ended."""
+        """Reports a failure to the program."""
         self._network.deliver(partial(self._failed, failure))
 
     def close(self) -> None:
-        """The program has no more use for it."""
+        """Cancels the call at the member."""
         if not self._is_closed:
             self._is_closed = True
             self._network.calls.pop(self, None)
-            self.do(lambda call: call.cancel())
+            self.at_member(lambda call: call.cancel())
 
 
 class _Stream:
@@ -221,37 +225,37 @@ class _Stream:
     ) -> None:
         self._network = network
         self._received: deque[bytes | RpcFailure | None] = deque()
-        self._news: Future[bool] = Future()
-        self._connection = _Connection(network, endpoint, self._take)
+        self._arrival: Future[bool] = Future()
+        self._connection = _Connection(network, endpoint, self._enqueue)
 
         def responded(response: bytes) -> None:
-            network.deliver(partial(self._take, response))
+            network.deliver(partial(self._enqueue, response))
 
         def ended(error: EtcdError | None) -> None:
             if error is None:
-                network.deliver(partial(self._take, None))
+                network.deliver(partial(self._enqueue, None))
             else:
                 self._connection.fail(RpcFailure(error.code, error.message))
 
         self._connection.begin(lambda api: DirectStreamCall(api, path, responded, ended, headers))
 
     async def send(self, message: bytes) -> None:
-        self._connection.do(lambda call: call.add_request(message))
+        self._connection.at_member(lambda call: call.add_request(message))
 
     async def finish(self) -> None:
-        self._connection.do(lambda call: call.end_requests())
+        self._connection.at_member(lambda call: call.end_requests())
 
     async def receive(self, timeout: float | None) -> bytes | None:
         while not self._received:
-            news = self._news = Future()
+            arrival = self._arrival = Future()
             if timeout is not None:
-                self._network.deliver(partial(news.resolve, False), to_us(timeout))
-            if not await self._network.wait(news):
+                self._network.deliver(partial(arrival.resolve, False), to_us(timeout))
+            if not await self._network.wait(arrival):
                 raise TimeoutError
         message = self._received[0]
         if isinstance(message, bytes):
             self._received.popleft()
-            self._connection.do(lambda call: call.read())
+            self._connection.at_member(lambda call: call.read())
             return message
         if message is None:
             return None
@@ -259,11 +263,11 @@ class _Stream:
 
     def cancel(self) -> None:
         self._connection.close()
-        self._take(RpcFailure(Code.CANCELLED, "the stream was closed"))
+        self._enqueue(RpcFailure(Code.CANCELLED, "the stream was closed"))
 
-    def _take(self, message: bytes | RpcFailure | None) -> None:
+    def _enqueue(self, message: bytes | RpcFailure | None) -> None:
         self._received.append(message)
-        self._news.resolve(True)
+        self._arrival.resolve(True)
 
 
 def _headers(metadata: Metadata) -> dict[bytes, bytes]:

@@ -1,7 +1,8 @@
-"""Clients: each asks a server, waits, thinks, asks another. When in doubt it does not know.
+"""The basis of all simulated clients: requests, streams, timeouts and tokens.
 
-What a client does is a coroutine; virtual time and the servers' answers carry it on. Requests go as
-bytes through the members' API. An answer is looked at in the next moment, not inside the server.
+Each client is a coroutine that is resumed by virtual time and by answers. Serialized requests go through
+the members' API. An answer is processed in a separate event, outside the server's call stack. After a
+timeout or a lost connection, the outcome of a request is unknown.
 """
 
 from __future__ import annotations
@@ -35,15 +36,15 @@ if TYPE_CHECKING:
     from miniraft.sim.server import SimServer
     from miniraft.sim.world import World
 
-PASSWORD = "simulated"  # noqa: S105 (everybody's)
-_MEAN_PATIENCE_US = 1_500_000  # of a client with one request
-_STUBBORN_SHARE = 0.1  # of requests, whose client waits for the server's answer whatever it takes
-_STUBBORN_PATIENCE_US = 60_000_000
-_RETRY_US = 100_000  # after a server that is down
+PASSWORD = "simulated"  # noqa: S105 (shared by all users)
+_MEAN_TIMEOUT_US = 1_500_000  # of one request
+_LONG_TIMEOUT_SHARE = 0.1  # share of requests whose client waits long enough for any answer
+_LONG_TIMEOUT_US = 60_000_000
+_RETRY_US = 100_000  # delay until a request to a server that is down fails
 _UNARY = {operation.request: operation for operation in OPERATIONS if operation.is_unary}
 _STREAMS = {operation.path: operation.response for operation in OPERATIONS if not operation.is_unary}
-# Who is told one of these has to log in again.
-WITHOUT_TOKEN = [error.message for error in (AuthRevisionOld, InvalidAuthToken, UserNameEmpty)]
+# These require a new token. They are matched by message, because locks and watches wrap their errors.
+TOKEN_ERROR_MESSAGES = [error.message for error in (AuthRevisionOld, InvalidAuthToken, UserNameEmpty)]
 
 
 class _ConnectionLost(KnownError):
@@ -52,7 +53,7 @@ class _ConnectionLost(KnownError):
 
 
 class Answer(NamedTuple):
-    """How a request ended: with a response, or an error."""
+    """The result of a request: a response or an error."""
 
     response: Any
     error: EtcdError | None
@@ -61,10 +62,10 @@ class Answer(NamedTuple):
 
 
 class Clients(Observer):
-    """What all clients of a run have in common."""
+    """The state and operations that all clients of a run share."""
 
     def __init__(self, world: World, random: Random, checker: AnswerChecker) -> None:
-        self.is_over = False  # whoever does something again and again comes to an end
+        self.is_stopping = False  # makes the clients leave their loops
         self.world = world
         self.random = random
         self.checker = checker
@@ -73,16 +74,16 @@ class Clients(Observer):
         self._tokens: dict[str, bytes] = {}  # by user
 
     def start(self, work: Coroutine[Future[Any], None, Any]) -> None:
-        """Somebody begins to do something."""
+        """Starts a client's coroutine. If it raises, the run fails."""
         Task(work, must_not_fail)
 
     async def pause(self, shortest_us: int, longest_us: int) -> bool:
-        """Waits a while; returns whether to go on with what is done again and again."""
+        """Sleeps for a random time. Returns whether the client should continue its loop."""
         future: Future[None] = Future()
         delay_us = self.random.randint(shortest_us, longest_us)
         self.world.scheduler.after(delay_us, partial(future.resolve, None))
         await future
-        return not self.is_over
+        return not self.is_stopping
 
     async def ask(
         self,
@@ -90,12 +91,13 @@ class Clients(Observer):
         server: SimServer | None = None,
         *,
         user: str = "root",
-        refusal: str = "",
-        patience_us: int = 0,
+        expected_error: str = "",
+        timeout_us: int = 0,
     ) -> Answer:
-        """Asks a server, any unless one is given, and returns how that ended.
+        """Sends a request to `server`, by default a random one, and returns the answer.
 
-        `refusal`: what the request is always told. `patience_us` 0: as clients have it.
+        `expected_error`: the error message, if the request is invalid. `timeout_us`: 0 for a random
+        timeout.
         """
         if server is None:
             server = self.random.choice(self.world.servers)
@@ -103,18 +105,18 @@ class Clients(Observer):
         self._waiting[future] = server
         calls: list[DirectUnaryCall] = []
         metadata, process, operation = self.metadata(user), server.process, _UNARY[type(request)]
-        question = self.checker.asked(request, server, user if metadata else "", refusal)
+        invocation = self.checker.invoked(request, server, user if metadata else "", expected_error)
 
         def call(api: Context) -> None:
-            calls.append(DirectUnaryCall(api, operation.path, question.data, answered, metadata))
+            calls.append(DirectUnaryCall(api, operation.path, invocation.data, answered, metadata))
 
         def answered(data: bytes, error: EtcdError | None) -> None:
             self.world.scheduler.after(0, partial(end, data, error, server.applied_index))
 
         def end(data: bytes, error: EtcdError | None, applied_index: int) -> None:
-            if not future.is_done:  # or nobody waits for it any more
+            if not future.is_done:  # otherwise the client has given up
                 response = operation.response.FromString(data) if error is None else None
-                self.checker.answered(question, response, error, applied_index)
+                self.checker.answered(invocation, response, error, applied_index)
                 self._end(future, Answer(response, error, server, applied_index))
 
         def give_up() -> None:
@@ -123,10 +125,12 @@ class Clients(Observer):
                 if calls and process is not None:
                     process.run(calls[0].cancel)
 
-        is_there = server.ask(call)
-        self.world.scheduler.after((patience_us or self._patience()) if is_there else _RETRY_US, give_up)
+        is_serving = server.ask(call)
+        self.world.scheduler.after(
+            (timeout_us or self._draw_timeout_us()) if is_serving else _RETRY_US, give_up
+        )
         answer = await future
-        if answer.error is not None and answer.error.message in WITHOUT_TOKEN:
+        if answer.error is not None and answer.error.message in TOKEN_ERROR_MESSAGES:
             await self.log_in(user)
         return answer
 
@@ -134,25 +138,25 @@ class Clients(Observer):
         self._waiting.pop(future, None)
         future.resolve(answer)
 
-    def _patience(self) -> int:
-        if self.random.random() < _STUBBORN_SHARE:
-            return _STUBBORN_PATIENCE_US
-        return int(self.random.expovariate(1 / _MEAN_PATIENCE_US))
+    def _draw_timeout_us(self) -> int:
+        if self.random.random() < _LONG_TIMEOUT_SHARE:
+            return _LONG_TIMEOUT_US
+        return int(self.random.expovariate(1 / _MEAN_TIMEOUT_US))
 
     def open(self, path: str, server: SimServer, max_unread: int = 1) -> Stream:
-        """Opens a stream, for root."""
+        """Opens a stream as root."""
         stream = Stream(self.world, path, server, self.metadata("root"), max_unread)
         self._streams[stream] = None
         return stream
 
     # Users ------------------------------------------------------------------------------------
     def metadata(self, user: str) -> Mapping[bytes, bytes]:
-        """Returns what a call of this user comes with."""
+        """Returns the gRPC metadata for a call by this user."""
         token = self._tokens.get(user)
         return {} if token is None else {b"token": token}
 
     async def log_in(self, user: str) -> None:
-        """Gets a new token for a user, if one can be had now."""
+        """Discards a user's token and tries once to get a new one."""
         self._tokens.pop(user, None)
         if user:
             answer = await self.ask(AuthenticateRequest(name=user, password=PASSWORD), user="")
@@ -161,52 +165,52 @@ class Clients(Observer):
 
     # Observer ---------------------------------------------------------------------------------
     def crashed(self, server: SimServer) -> None:
-        """The connections to this server break."""
+        """Breaks the connections to this server."""
         for future in [waiting for waiting, asked in self._waiting.items() if asked is server]:
             self._end(future, Answer(None, _ConnectionLost(), server))
-        self._streams = {stream: None for stream in self._streams if not stream.is_over}
+        self._streams = {stream: None for stream in self._streams if not stream.is_closed}
         for stream in [stream for stream in self._streams if stream.server is server]:
             stream.close()
 
 
 class Stream:
-    """A stream as its client has it. What has not been read when it ends is lost."""
+    """The client's side of a stream. Unread responses are lost when it is closed."""
 
     def __init__(
         self, world: World, path: str, server: SimServer, metadata: Mapping[bytes, bytes], max_unread: int
     ) -> None:
         """`max_unread`: the number of responses that may arrive before `read` is called."""
         self.server = server
-        self.is_over = False
+        self.is_closed = False
         self._scheduler = world.scheduler
         self._response = _STREAMS[path]
         self._process = server.process
         self._call: DirectStreamCall | None = None
         self._unread: deque[bytes] = deque()
-        self._news = Signal()
+        self._changed = Signal()
 
         def call(api: Context) -> None:
             ended: Callable[[EtcdError | None], None] = lambda _: self.close()  # noqa: E731
             self._call = DirectStreamCall(api, path, self._responded, ended, metadata, max_unread=max_unread)
 
         if not server.ask(call):
-            self.is_over = True
+            self.is_closed = True
 
     def send(self, request: Message) -> None:
-        """Sends a request, if the server is still there."""
+        """Sends a request, unless the stream is closed."""
 
         def send() -> None:
-            if self._call is not None and not self.is_over:
+            if self._call is not None and not self.is_closed:
                 self._call.add_request(request.SerializeToString())
 
         if self._process is not None:
             self._process.run(send)
 
     async def read(self) -> Any:
-        """Returns the next response, or None when the stream is over."""
-        while not self._unread and not self.is_over:
-            await self._news.wait()
-        if self.is_over:
+        """Returns the next response, or None once the stream is closed."""
+        while not self._unread and not self.is_closed:
+            await self._changed.wait()
+        if self.is_closed:
             return None
         data = self._unread.popleft()
         if self._call is not None and self._process is not None:
@@ -214,17 +218,17 @@ class Stream:
         return self._response.FromString(data)
 
     def close(self) -> None:
-        """The client has seen enough, or the connection breaks."""
-        if not self.is_over:
-            self.is_over = True
-            self._tell()
+        """Closes the stream and cancels the call at the server."""
+        if not self.is_closed:
+            self.is_closed = True
+            self._wake_reader()
             if self._call is not None and self._process is not None:
                 self._process.run(self._call.cancel)
 
     def _responded(self, data: bytes) -> None:
         self._unread.append(data)
         if len(self._unread) == 1:
-            self._tell()
+            self._wake_reader()
 
-    def _tell(self) -> None:
-        self._scheduler.after(0, self._news.set)
+    def _wake_reader(self) -> None:
+        self._scheduler.after(0, self._changed.set)

@@ -1,10 +1,10 @@
-"""A disk that keeps its promises and not one more: what was not synced may be gone after a crash.
+"""A disk that guarantees only what fsync does: unsynced data may be lost in a crash.
 
-When the power fails, of a file's unsynced end each sector is there or reads as zeros, or the
-file ends before it; creations, renames and removals since the last `sync_folder` are undone
-from some point on. A process that is only killed loses nothing: the system still has it.
+After a power loss, each sector of a file's unsynced tail is intact, zeroed or truncated. Creations, renames
+and removals since the last `sync_folder` are undone from a random point on. Killing a process loses
+nothing, because the data is still in the page cache.
 
-It can also run full, take seconds for a sync, refuse one, and change a bit that had been written.
+The disk can also fill up, fail a sync, and flip a stored bit.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _KEPT_SECTOR_SHARE = 0.7
 class _Content:
     """A file's bytes: as seen now, and as of its last sync."""
 
-    seen: bytearray = field(default_factory=bytearray)
+    current: bytearray = field(default_factory=bytearray)
     durable: bytes = b""
 
 
@@ -42,31 +42,31 @@ class SimFile(AppendFile):
         self._content = content
 
     def rewrite(self, offset: int, data: bytes) -> None:
-        """See `AppendFile.rewrite`. This disk keeps apart what was synced: there is nothing to do."""
+        """See `AppendFile.rewrite`. Does nothing: this disk never mistakes unsynced data for synced."""
 
     def append(self, data: bytes) -> None:
-        """See `AppendFile.append`. A disk that runs full takes a part first."""
+        """See `AppendFile.append`. A full disk writes part of the data before it fails."""
         if self._disk.is_full:
-            self._content.seen += data[: self._disk.random.randrange(len(data) + 1)]
+            self._content.current += data[: self._disk.random.randrange(len(data) + 1)]
             raise OSError(errno.ENOSPC, "no space left on the simulated disk", self.name)
-        self._content.seen += data
+        self._content.current += data
 
     def sync(self) -> None:
-        """See `AppendFile.sync`. Once it has failed, the file is what has reached the disk until then."""
+        """See `AppendFile.sync`. A failed sync loses unsynced data, as a power loss does."""
         if self._disk.fails_to_sync:
             self._disk.lose_unsynced(self._content)
             raise OSError(errno.EIO, "the simulated disk cannot write", self.name)
-        self._content.durable = bytes(self._content.seen)
+        self._content.durable = bytes(self._content.current)
 
     def truncate(self, length: int) -> None:
-        del self._content.seen[length:]
+        del self._content.current[length:]
 
     def close(self) -> None:
         """See `AppendFile.close`."""
 
 
 class SimDisk(Disk):
-    """It survives its process, and its power failing."""
+    """One server's disk. It outlives crashes and power losses."""
 
     def __init__(self, random: Random) -> None:
         self.random = random
@@ -85,7 +85,7 @@ class SimDisk(Disk):
     def read(self, name: str) -> bytes:
         if name not in self._files:
             raise FileNotFoundError(errno.ENOENT, "no such file on the simulated disk", name)
-        return bytes(self._files[name].seen)
+        return bytes(self._files[name].current)
 
     def create(self, name: str, preallocate_bytes: int = 0) -> SimFile:  # noqa: ARG002
         if name in self._files:
@@ -115,37 +115,37 @@ class SimDisk(Disk):
         if self.is_full:
             raise OSError(errno.ENOSPC, "no space left on the simulated disk")
 
-    # What can go wrong ------------------------------------------------------------------------
+    # Faults -----------------------------------------------------------------------------------
     def lose_power(self) -> None:
-        """Forgets what was not synced, or parts of it."""
+        """Loses some or all of the unsynced changes."""
         self._folders = [self.random.choice(self._folders)]
         for _, content in sorted(self._files.items()):
             self.lose_unsynced(content)
 
     def lose_unsynced(self, content: _Content) -> None:
-        """Forgets what was not synced of one file, or parts of it."""
-        durable, seen = content.durable, content.seen
-        if seen == durable:
+        """Loses some or all of the unsynced changes to one file."""
+        durable, current = content.durable, content.current
+        if current == durable:
             return
-        if not seen.startswith(durable):  # it was cut shorter: either the cut has reached the disk or not
+        if not current.startswith(durable):  # truncated, which may or may not have reached the disk
             if self.random.random() < 0.5:
-                content.seen = bytearray(durable)
-            content.durable = bytes(content.seen)
+                content.current = bytearray(durable)
+            content.durable = bytes(content.current)
             return
-        del seen[self.random.randint(len(durable), len(seen)) :]
+        del current[self.random.randint(len(durable), len(current)) :]
         start = len(durable)
-        while start < len(seen):
-            end = min(len(seen), (start // SECTOR_BYTES + 1) * SECTOR_BYTES)
+        while start < len(current):
+            end = min(len(current), (start // SECTOR_BYTES + 1) * SECTOR_BYTES)
             if self.random.random() >= _KEPT_SECTOR_SHARE:
-                seen[start:end] = bytes(end - start)
+                current[start:end] = bytes(end - start)
             start = end
-        content.durable = bytes(seen)
+        content.durable = bytes(current)
 
     def flip_bit(self) -> str:
-        """Changes one bit of what is stored; returns where."""
-        name = self.random.choice([name for name, content in sorted(self._files.items()) if content.seen])
+        """Flips one stored bit and returns its location."""
+        name = self.random.choice([name for name, content in sorted(self._files.items()) if content.current])
         content = self._files[name]
-        offset = self.random.randrange(len(content.seen))
-        content.seen[offset] ^= 1 << self.random.randrange(8)
-        content.durable = bytes(content.seen)
+        offset = self.random.randrange(len(content.current))
+        content.current[offset] ^= 1 << self.random.randrange(8)
+        content.durable = bytes(content.current)
         return f"{name} at offset {offset}"

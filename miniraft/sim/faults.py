@@ -1,4 +1,4 @@
-"""Trouble: what goes wrong, when, and for how long, drawn as the run goes on."""
+"""Fault injection: the kind, time and duration of each fault are drawn during the run."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ if TYPE_CHECKING:
     from miniraft.sim.server import SimServer
     from miniraft.sim.world import World
 
-_WHO = "faults"
-_ALONE_MS = (1_000, 6_000)  # how long a leader is cut off: its followers wait for 1 to 2 seconds
+_TRACE_SOURCE = "faults"
+_ISOLATION_MS = (1_000, 6_000)  # how long a leader is isolated; the election timeout is 1 to 2 seconds
 _CLOCK_JUMP_SECONDS = 1_000.0
 
 
 class Faults:
-    """Plans faults until it is stopped. Every fault ends by itself, or at `heal`."""
+    """Injects faults until `heal` is called, which also ends the faults in progress."""
 
     def __init__(self, world: World, random: Random, clients: Clients, operators: Operators) -> None:
         self._random = random
@@ -32,19 +32,19 @@ class Faults:
         self._servers = world.servers
         self._clients = clients
         self._operators = operators
-        self._is_over = False
+        self._is_healed = False
         self._kept_down: set[SimServer] = set()  # these are started when their fault ends
 
     def start(self) -> None:
-        """From now on things go wrong."""
+        """Starts injecting faults."""
         options = self._options
         for rate, fault in (
             (options.crash_rate, self._crash_one),
             (options.all_crash_rate, self._crash_all),
             (options.stop_rate, self._stop_one),
             (options.pause_rate, self._pause_one),
-            (options.partition_rate, self._cut_off),
-            (options.lone_leader_rate, self._cut_off_leader),
+            (options.partition_rate, self._partition),
+            (options.isolated_leader_rate, self._isolate_leader),
             (options.disk_full_rate, self._fill_disk),
             (options.disk_hang_rate, self._hang_disk),
             (options.disk_failure_rate, self._fail_disk),
@@ -55,45 +55,47 @@ class Faults:
             (options.value_damage_rate, self._damage_value),
         ):
             if rate > 0:
-                self._plan(rate, fault)
+                self._schedule(rate, fault)
         self._world.scheduler.after(500_000, self._restart_failed)
 
     def heal(self) -> None:
-        """Nothing goes wrong any more, and what did is mended."""
-        self._is_over = True
-        self._tell("all faults end: links mended, disks free, servers up")
+        """Stops injecting faults, repairs links and disks, and restarts the servers."""
+        self._is_healed = True
+        self._trace("all faults end: links restored, disks free, servers up")
         self._world.network.heal()
         for server in [*self._servers]:
             disk = server.persistence.disk
             disk.is_full = disk.fails_to_sync = False
             server.resume()
             if server.persistence.store.holds_damage:
-                server.crash(power=False, reason="to read all it has")
+                server.crash(power_loss=False, reason="to detect its damaged value")
             self._start(server)
 
-    def _tell(self, what: str) -> None:
-        self._world.trace.tell(_WHO, what)
+    def _trace(self, text: str) -> None:
+        self._world.trace.add(_TRACE_SOURCE, text)
 
-    def _plan(self, rate: float, fault: Callable[[], None]) -> None:
-        def happen() -> None:
-            if not self._is_over:
+    def _schedule(self, rate: float, fault: Callable[[], None]) -> None:
+        def inject() -> None:
+            if not self._is_healed:
                 fault()
-                self._plan(rate, fault)
+                self._schedule(rate, fault)
 
-        self._world.scheduler.after(int(self._random.expovariate(rate) * 1e6), happen)
+        self._world.scheduler.after(int(self._random.expovariate(rate) * 1e6), inject)
 
-    def _later(self, action: Callable[[], None], span_ms: tuple[int, int] | None = None) -> None:
-        """Plans the end of a fault."""
+    def _end_later(self, action: Callable[[], None], duration_ms: tuple[int, int] | None = None) -> None:
+        """Schedules the end of a fault."""
 
         def end() -> None:
-            if not self._is_over:
+            if not self._is_healed:
                 action()
 
-        self._world.scheduler.after(self._random.randint(*(span_ms or self._options.fault_ms)) * 1000, end)
+        self._world.scheduler.after(
+            self._random.randint(*(duration_ms or self._options.fault_ms)) * 1000, end
+        )
 
     def _restart_failed(self) -> None:
-        """Whoever supervises the processes starts again what ended by itself."""
-        if not self._is_over:
+        """Restarts the processes that have exited by themselves, as a supervisor would."""
+        if not self._is_healed:
             for server in [*self._servers]:
                 if server not in self._kept_down:
                     self._start(server)
@@ -114,25 +116,25 @@ class Faults:
     def _crash(self, server: SimServer) -> None:
         if server.process is not None:
             self._kept_down.add(server)
-            server.crash(power=self._random.random() < 0.7, reason="fault")
-            self._later(partial(self._start, server))
+            server.crash(power_loss=self._random.random() < 0.7, reason="fault")
+            self._end_later(partial(self._start, server))
 
     def _stop_one(self) -> None:
         server = self._random.choice(self._servers)
         if server.process is not None and not server.process.is_paused:
             self._kept_down.add(server)
             server.stop()
-            self._later(partial(self._start, server))
+            self._end_later(partial(self._start, server))
 
     def _pause_one(self) -> None:
         server = self._random.choice(self._servers)
         server.pause()
-        self._later(server.resume)
+        self._end_later(server.resume)
 
     def _move_clock(self) -> None:
         server = self._random.choice(self._servers)
         server.wall_clock_error_seconds = self._random.uniform(-_CLOCK_JUMP_SECONDS, _CLOCK_JUMP_SECONDS)
-        self._tell(f"the clock of {server.name} is {server.wall_clock_error_seconds:.0f} s fast")
+        self._trace(f"the clock of {server.name} is {server.wall_clock_error_seconds:.0f} s fast")
 
     def _transfer(self) -> None:
         leaders = [server for server in self._servers if server.leads]
@@ -141,7 +143,7 @@ class Faults:
             self._clients.start(self._clients.ask(request, self._random.choice(leaders)))
 
     # Links ------------------------------------------------------------------------------------
-    def _cut_off(self) -> None:
+    def _partition(self) -> None:
         """Cuts links: a group from the rest, one direction only, or single links."""
         ids = [server.member_id for server in self._servers]
         if len(ids) < 2:
@@ -152,58 +154,58 @@ class Faults:
             self._cut([pair for pair in permutations(ids, 2) if self._random.random() < 0.3])
         else:
             into, out_of = shape != "out of", shape != "into"
-            self._cut(_around(group, ids, into=into, out_of=out_of))
+            self._cut(_links_around(group, ids, into=into, out_of=out_of))
 
-    def _cut_off_leader(self) -> None:
-        """The others elect another one; clients go on asking this one, which may not know."""
+    def _isolate_leader(self) -> None:
+        """Isolates a leader. The others elect a new one, while clients can still reach the old one."""
         leaders = [server.member_id for server in self._servers if server.leads]
         ids = [server.member_id for server in self._servers]
         if leaders and len(ids) > 1:
-            self._cut(_around({self._random.choice(leaders)}, ids), _ALONE_MS)
+            self._cut(_links_around({self._random.choice(leaders)}, ids), _ISOLATION_MS)
 
-    def _cut(self, links: Sequence[tuple[int, int]], span_ms: tuple[int, int] | None = None) -> None:
+    def _cut(self, links: Sequence[tuple[int, int]], duration_ms: tuple[int, int] | None = None) -> None:
         names = self._world.names
         described = ", ".join(f"{names[sender]}>{names[receiver]}" for sender, receiver in links) or "none"
-        self._tell(f"links cut: {described}")
+        self._trace(f"links cut: {described}")
         self._world.network.cut(links)
 
-        def mend() -> None:
-            self._tell(f"links mended: {described}")
-            self._world.network.mend(links)
+        def restore() -> None:
+            self._trace(f"links restored: {described}")
+            self._world.network.restore(links)
 
-        self._later(mend, span_ms)
+        self._end_later(restore, duration_ms)
 
     def _disconnect(self) -> None:
-        """A connection breaks though both ends are well."""
+        """Closes a connection between two members without affecting either process."""
         if len(self._servers) > 1:
             one, other = self._random.sample(self._servers, 2)
-            self._tell(f"the connection of {one.name} to {other.name} breaks")
+            self._trace(f"the connection of {one.name} to {other.name} breaks")
             self._world.network.close(one.member_id, to=other.member_id)
 
     # Disks ------------------------------------------------------------------------------------
     def _fill_disk(self) -> None:
         server = self._random.choice(self._servers)
-        self._tell(f"the disk of {server.name} is full")
+        self._trace(f"the disk of {server.name} is full")
         server.persistence.disk.is_full = True
 
         def free() -> None:
-            self._tell(f"the disk of {server.name} has space again")
+            self._trace(f"the disk of {server.name} has space again")
             server.persistence.disk.is_full = False
 
-        self._later(free)
+        self._end_later(free)
 
     def _hang_disk(self) -> None:
         server, delay_ms = self._random.choice(self._servers), self._random.randint(*self._options.fault_ms)
-        self._tell(f"the disk of {server.name} hangs for {delay_ms} ms")
+        self._trace(f"the disk of {server.name} hangs for {delay_ms} ms")
         server.persistence.syncs_return_at_us = self._world.scheduler.now_us + delay_ms * 1000
 
     def _fail_disk(self) -> None:
         disk = self._random.choice(self._servers).persistence.disk
         disk.fails_to_sync = True
-        self._later(partial(setattr, disk, "fails_to_sync", False), (0, 500))
+        self._end_later(partial(setattr, disk, "fails_to_sync", False), (0, 500))
 
     def _flip_bit(self) -> None:
-        """A server's data change while it is down: its member notices, or does not need them."""
+        """Flips a bit while a server is down. Its member must detect this, unless the data is unused."""
         server = self._random.choice(self._servers)
         if (
             server.process is not None
@@ -211,24 +213,26 @@ class Faults:
             and not any(other.persistence.store.holds_damage for other in self._servers)
         ):
             self._kept_down.add(server)
-            server.crash(power=True, reason="fault")
-            self._tell(f"a bit flips on the disk of {server.name}: {server.persistence.flip_bit()}")
+            server.crash(power_loss=True, reason="fault")
+            self._trace(f"a bit flips on the disk of {server.name}: {server.persistence.flip_bit()}")
             server.is_damaged = True
-            self._later(partial(self._start, server))
+            self._end_later(partial(self._start, server))
 
     def _damage_value(self) -> None:
-        """A disk damages a value, which is found when it is read; then the member takes a copy of another
-        one's. So a majority stays whole."""
+        """Damages a stored value, provided that a majority stays intact.
+
+        The member detects the damage when it reads the value, and copies another member's keyspace.
+        """
         servers = self._world.all_servers.values()
         damaged = sum(server.persistence.store.holds_damage for server in servers)
         is_one_lost = any(server.is_lost or server.is_damaged for server in servers)
         if 2 * (damaged + 1) < len(servers) and not is_one_lost and not self._options.operators:
             server = self._random.choice(self._servers)
             where = server.persistence.store.damage_value(self._random)
-            self._tell(f"the disk of {server.name} damages {where}")
+            self._trace(f"the disk of {server.name} damages {where}")
 
 
-def _around(
+def _links_around(
     group: Collection[int], ids: Sequence[int], *, into: bool = True, out_of: bool = True
 ) -> list[tuple[int, int]]:
     """Returns the links between a group of members and the others."""

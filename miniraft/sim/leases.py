@@ -1,11 +1,11 @@
-"""Leases: clients who hang keys on them and renew them for a while, and what they were promised.
+"""Clients that grant leases, attach keys and renew them for a while, and the checker for these guarantees:
 
-- never early: a lease does not end before its time, counted from when the client asked for it,
-  or last for a renewal that was acknowledged; unless a client has revoked it;
-- no false alarm: a renewal is told that there is no such lease only when that is so;
-- eventually: a lease that nobody renews any more ends.
+- a lease that is not revoked lasts for its TTL, counted from when the client sent the grant or the last
+  acknowledged renewal;
+- a lease is reported as not found only if it does not exist;
+- a lease that is no longer renewed eventually expires.
 
-That all keys of a lease go in one revision, and no others, is for the model to say.
+The model checks that exactly the keys of a lease are deleted with it, in one revision.
 """
 
 from __future__ import annotations
@@ -34,51 +34,53 @@ if TYPE_CHECKING:
     from miniraft.sim.server import SimServer
     from miniraft.sim.world import World
 
-_PAUSE_US = (20_000, 400_000)  # between two sessions
-_PATIENCE_US = 1_500_000  # with one server
+_PAUSE_US = (20_000, 400_000)  # between two leases of one client
+_TIMEOUT_US = 1_500_000  # of a renewal at one server
 _RETRY_US = (1, 50_000)
-_REVOKED_SHARE = 0.2  # of sessions, which end by themselves
+_REVOKED_SHARE = 0.2  # share of leases that their client revokes
 _KEEP_ALIVE = "/etcdserverpb.Lease/LeaseKeepAlive"
 
 
 @dataclass(slots=True)
-class _Promise:
-    """A lease as its clients know it, and as the log has it."""
+class _Lease:
+    """The state of a lease according to its client and to the log."""
 
     ttl_us: int
-    until_us: int = 0  # when its time is over at the earliest
-    may_be_revoked: bool = False  # a client has asked for it
+    until_us: int = 0  # the earliest time at which it may expire
+    may_be_revoked: bool = False  # a client has sent a revocation
     exists: bool = False
     ended_us: int | None = None
 
 
 class LeaseChecker:
-    """Knows all leases of a run. An entry counts from when the first server has applied it."""
+    """Tracks all leases of a run. An entry takes effect when the first server applies it."""
 
     def __init__(self, world: World, model: Model) -> None:
-        self.ended_by_time = 0
+        self.expired_count = 0
         self._world = world
         self._model = model
-        self._leases: dict[int, _Promise] = {}
+        self._leases: dict[int, _Lease] = {}
 
-    # What the clients do ----------------------------------------------------------------------
-    def asked_for(self, lease_id: int, ttl_seconds: int) -> None:
-        """A client wants a lease that nobody had before."""
-        self._leases[lease_id] = _Promise(ttl_seconds * 1_000_000)
+    # Reports from clients ---------------------------------------------------------------------
+    def granting(self, lease_id: int, ttl_seconds: int) -> None:
+        """Records that a client requests a lease with a new id."""
+        self._leases[lease_id] = _Lease(ttl_seconds * 1_000_000)
 
     def acknowledged(self, lease_id: int, started_us: int) -> None:
-        """A grant or renewal, asked for at `started_us`, was confirmed."""
+        """Records that a grant or renewal, sent at `started_us`, was acknowledged."""
         lease = self._leases[lease_id]
         lease.until_us = max(lease.until_us, started_us + lease.ttl_us)
         self._check_end(lease_id, lease)
 
-    def refused(self, lease_id: int) -> None:
-        """Somebody was told that there is no such lease."""
+    def not_found(self, lease_id: int) -> None:
+        """Checks that a lease that was reported as not found does not exist."""
         if self._leases[lease_id].exists:
-            raise Violation(f"lease {lease_id} is said not to exist, but it was granted and has not ended")
+            raise Violation(
+                f"lease {lease_id} is reported as not found, but it was granted and has not ended"
+            )
 
     def revoking(self, lease_id: int) -> None:
-        """A client revokes the lease."""
+        """Records that a client is about to revoke the lease."""
         self._leases[lease_id].may_be_revoked = True
 
     @property
@@ -87,7 +89,7 @@ class LeaseChecker:
         return [lease_id for lease_id, lease in self._leases.items() if lease.exists]
 
     def follow(self, entry: Entry) -> None:
-        """Takes in the next committed entry, which the model knows already."""
+        """Processes the next committed entry, after the model has applied it."""
         if entry.kind != EntryKind.NORMAL or not entry.data:
             return
         _, kind, header, request = decode_proposal(entry.data)
@@ -101,10 +103,10 @@ class LeaseChecker:
             if lease is not None and lease.exists and lease_id not in self._model.leases:
                 lease.exists = False
                 lease.ended_us = self._world.scheduler.now_us
-                self.ended_by_time += bool(ProposalHeader.FromString(header).leader_term)
+                self.expired_count += bool(ProposalHeader.FromString(header).leader_term)
                 self._check_end(lease_id, lease)
 
-    def _check_end(self, lease_id: int, lease: _Promise) -> None:
+    def _check_end(self, lease_id: int, lease: _Lease) -> None:
         if lease.ended_us is None or lease.may_be_revoked:
             return
         earliest_us = lease.until_us - int(lease.ttl_us * self._world.options.clock_drift)
@@ -116,7 +118,7 @@ class LeaseChecker:
 
 
 class LeaseClients:
-    """A few clients at a time, each with a session after the other."""
+    """Concurrent clients, each holding one lease at a time."""
 
     def __init__(self, clients: Clients, checker: LeaseChecker) -> None:
         self._clients = clients
@@ -125,15 +127,15 @@ class LeaseClients:
         self._last_id = 0
 
     def start(self) -> None:
-        """All clients begin."""
+        """Starts the clients."""
         for _ in range(self._clients.world.options.lease_clients):
             self._clients.start(self._hold_leases())
 
     async def grant(self, ttl_seconds: int) -> int:
-        """Returns a new lease, or 0 if it is not certain that there is one."""
+        """Returns the id of a new lease, or 0 if the grant was not acknowledged."""
         self._last_id += 1
         lease_id = self._last_id
-        self._checker.asked_for(lease_id, ttl_seconds)
+        self._checker.granting(lease_id, ttl_seconds)
         started_us = self._clients.world.scheduler.now_us
         answer = await self._clients.ask(LeaseGrantRequest(ID=lease_id, TTL=ttl_seconds))
         if answer.error is not None:
@@ -150,7 +152,7 @@ class LeaseClients:
                 for number in range(random.randrange(4)):
                     await clients.ask(PutRequest(key=b"lease %d key %d" % (lease_id, number), lease=lease_id))
                 await self._renew_for_a_while(lease_id, ttl_seconds)
-                if random.random() < _REVOKED_SHARE and not clients.is_over:
+                if random.random() < _REVOKED_SHARE and not clients.is_stopping:
                     self._checker.revoking(lease_id)
                     await clients.ask(LeaseRevokeRequest(ID=lease_id))
 
@@ -165,23 +167,23 @@ class LeaseClients:
                 server = self._random.choice(self._clients.world.servers)
                 started_us = self._clients.world.scheduler.now_us
             if not response.TTL:
-                self._checker.refused(lease_id)
+                self._checker.not_found(lease_id)
                 return
             self._checker.acknowledged(lease_id, started_us)
             renewals -= 1
             if self._random.random() < 0.2:
-                await self._look_at(lease_id)
+                await self._check_time_to_live(lease_id)
 
     async def _renew(self, lease_id: int, server: SimServer) -> LeaseKeepAliveResponse | None:
-        """Returns the answer, or None without one."""
+        """Renews a lease once. Returns the response, or None after an error or a timeout."""
         stream = self._clients.open(_KEEP_ALIVE, server)
         stream.send(LeaseKeepAliveRequest(ID=lease_id))
-        self._clients.world.scheduler.after(_PATIENCE_US, stream.close)
+        self._clients.world.scheduler.after(_TIMEOUT_US, stream.close)
         response: LeaseKeepAliveResponse | None = await stream.read()
         stream.close()
         return response
 
-    async def _look_at(self, lease_id: int) -> None:
+    async def _check_time_to_live(self, lease_id: int) -> None:
         answer = await self._clients.ask(LeaseTimeToLiveRequest(ID=lease_id, keys=True))
         if answer.error is None and answer.response.TTL < 0:
-            self._checker.refused(lease_id)
+            self._checker.not_found(lease_id)

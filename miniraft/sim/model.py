@@ -1,8 +1,8 @@
-"""What the committed log means, worked out a second time and simply: the yardstick for all answers.
+"""A second, simple implementation of the state machine: the reference for all answers.
 
-It reads the log and nothing else, and shares no code with the members but the messages of the API and
-the form of a proposal. Every key is kept at every revision, so what a member answers can be compared
-with the state as of the last entry that this member has applied.
+It reads only the committed log, and shares no code with the members except the API's messages and the
+format of proposals. It keeps every key at every revision, so a member's answer can be compared with the
+state at that member's applied index.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.log_pb2 import ProposalHeader
 from miniraft.raft.entry import EntryKind
-from miniraft.sim.users import Users, Who
+from miniraft.sim.users import Caller, Users
 from miniraft.sim.world import Violation
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
     from miniraft.raft.entry import Entry
 
-_FIRST_REVISION = 2  # of a change
+_FIRST_REVISION = 2  # the revision of the first change
 _REQUESTS = {int(command.kind): command.request for command in COMMANDS}
 _SORT_FIELDS = ("key", "version", "create_revision", "mod_revision", "value")  # by RangeRequest.SortTarget
 _COMPARED_FIELDS = ("version", "create_revision", "mod_revision", "value", "lease")  # by CompareTarget
@@ -56,16 +56,16 @@ class Change(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """What became of a request at its place in the log."""
+    """The result of applying a request in the log."""
 
-    index: int  # type: ignore[assignment]  # hides tuple.index, which nobody calls
+    index: int  # type: ignore[assignment]  # shadows the unused tuple.index
     revision: int  # of the keyspace after it
-    response: Message | None  # None: nothing but a header, or an error
-    error: str  # what the client is told; empty: it was done
+    response: Message | None  # None after an error, or if the response has only a header
+    error: str  # the error message; empty on success
 
 
 class State(NamedTuple):
-    """All but the keys, as of one entry."""
+    """The state after one entry, except for keys and leases."""
 
     revision: int
     compacted: int  # reads below it fail
@@ -78,10 +78,10 @@ class Model:
 
     def __init__(self) -> None:
         self.compactions: list[int] = []
-        self.leases: dict[int, set[bytes]] = {}  # the keys on each that exists
+        self.leases: dict[int, set[bytes]] = {}  # lease id -> attached keys
         self._state = State(1, 0, Users(), ())
-        self._states = [self._state] * (FIRST_INDEX + 1)  # by entry
-        self._keys: list[bytes] = []  # all that ever were, ascending
+        self._states = [self._state] * (FIRST_INDEX + 1)  # by index
+        self._keys: list[bytes] = []  # all keys that ever existed, ascending
         self._versions: dict[bytes, list[Change]] = {}
         self._history: list[list[Change]] = []  # by revision, from the first on
         self._lease_of: dict[bytes, int] = {}
@@ -97,21 +97,21 @@ class Model:
             if request_id in self._request_ids:
                 raise Violation(f"request {request_id} is in the log twice, last at entry {entry.index}")
             self._request_ids.add(request_id)
-            who = ProposalHeader.FromString(header)
-            if who.leader_term in (0, entry.term) and kind in _REQUESTS:  # or it is void, or of members alone
+            proposal = ProposalHeader.FromString(header)
+            if proposal.leader_term in (0, entry.term) and kind in _REQUESTS:  # skips stale and internal ones
                 request = _REQUESTS[kind].FromString(data)
-                response, error = self._apply(kind, request, who)
-                if not who.leader_term:  # else a leader asked, as when a lease has ended, and no client
+                response, error = self._apply(kind, request, proposal)
+                if not proposal.leader_term:  # otherwise from a leader (e.g. lease expiry), not from a client
                     outcome = Outcome(entry.index, self.revision, response, error)
                     self._outcomes.setdefault((kind, identity(kind, request, data)), []).append(outcome)
         self._states.append(self._state)
 
-    def _apply(self, kind: int, request: Any, asked_by: ProposalHeader) -> tuple[Message | None, str]:
+    def _apply(self, kind: int, request: Any, proposal: ProposalHeader) -> tuple[Message | None, str]:
         try:
             self._check_alarms(kind, request)
-            if not asked_by.leader_term:
-                self._check_rights(Who(asked_by.username, asked_by.auth_revision), kind, request)
-            response = self._carry_out(kind, request)
+            if not proposal.leader_term:
+                self._authorize(Caller(proposal.username, proposal.auth_revision), kind, request)
+            response = self._execute(kind, request)
         except EtcdError as refusal:
             return None, refusal.message
         if self._changes:
@@ -125,29 +125,29 @@ class Model:
         if rpc.CORRUPT in raised and kind in _COMMANDS and kind != RequestKind.ALARM:
             raise CorruptCluster
         takes_space = kind in (RequestKind.PUT, RequestKind.LEASE_GRANT)
-        if rpc.NOSPACE in raised and (takes_space or (kind == RequestKind.TXN and _puts(request))):
+        if rpc.NOSPACE in raised and (takes_space or (kind == RequestKind.TXN and _has_put(request))):
             raise NoSpace
 
-    def _check_rights(self, who: Who, kind: int, request: Any) -> None:
-        """Who ends a lease, or puts on one, may have to do with all its keys."""
+    def _authorize(self, caller: Caller, kind: int, request: Any) -> None:
+        """Revoking a lease, or attaching a key to it, also requires write permission for all its keys."""
         users = self._state.users
         if kind in (RequestKind.PUT, RequestKind.DELETE_RANGE, RequestKind.TXN):
-            users.check_request(who, request)
+            users.check_request(caller, request)
         elif kind not in _COMMANDS and kind != RequestKind.AUTHENTICATE:
-            users.check_root(who)
+            users.check_root(caller)
         lease = {int(RequestKind.PUT): "lease", int(RequestKind.LEASE_REVOKE): "ID"}.get(kind)
-        if lease is not None and not users.is_root(who):
+        if lease is not None and not users.is_root(caller):
             for key in self.leases.get(getattr(request, lease), ()):
-                users.check_write(who, key)
+                users.check_write(caller, key)
 
-    def _carry_out(self, kind: int, request: Any) -> Message | None:
+    def _execute(self, kind: int, request: Any) -> Message | None:
         if kind in _COMMANDS:
             return _COMMANDS[kind](self, request)
         if kind != RequestKind.AUTHENTICATE:
             self._state = self._state._replace(users=self._state.users.after(kind, request))
         return None
 
-    # What there is ----------------------------------------------------------------------------
+    # Queries ----------------------------------------------------------------------------------
     @property
     def revision(self) -> int:
         """The revision at the end of the committed log."""
@@ -158,11 +158,11 @@ class Model:
         return self._states[index]
 
     def outcomes(self, kind: int, name: object) -> Sequence[Outcome]:
-        """Returns what became of all requests of one kind and `identity`, in the log's order."""
+        """Returns the outcomes of all requests with this kind and `identity`, in log order."""
         return self._outcomes.get((kind, name), ())
 
     def history(self, first: int, last: int) -> Iterator[Change]:
-        """Yields what happened from revision `first` to `last`, in order, the keys of one in theirs."""
+        """Yields the changes from revision `first` to `last`, in the order in which they were made."""
         start = max(first, _FIRST_REVISION) - _FIRST_REVISION
         for changes in self._history[start : max(last + 1 - _FIRST_REVISION, 0)]:
             yield from changes
@@ -187,7 +187,7 @@ class Model:
 
     # Reading ----------------------------------------------------------------------------------
     def read(self, request: Any, index: int) -> Message:
-        """Returns the answer to a request that changes nothing, after an entry. Raises EtcdError."""
+        """Returns the response to a read-only request at `index`. Raises EtcdError."""
         state = self._states[index]
         if isinstance(request, rpc.RangeRequest):
             return self._range(request, state.revision, state.compacted)
@@ -223,18 +223,18 @@ class Model:
         return response
 
     def _holds(self, compare: rpc.Compare, revision: int) -> bool:
-        """Whether a condition holds for all keys of its range; where there is none, for zeros."""
+        """Whether a comparison holds for all keys in its range, or for zero values if it is empty."""
         field, holds = _COMPARED_FIELDS[compare.target], _COMPARISONS[compare.result]
         pairs = self.pairs(compare.key, compare.range_end, revision)
         if not pairs and compare.target == rpc.Compare.VALUE:
             return False
-        wanted = getattr(compare, field)
-        return all(holds(getattr(pair, field), wanted) for pair in pairs or (KeyValue(),))
+        operand = getattr(compare, field)
+        return all(holds(getattr(pair, field), operand) for pair in pairs or (KeyValue(),))
 
     # Writing ----------------------------------------------------------------------------------
     @property
-    def _seen(self) -> int:
-        """The revision that a request sees that may have written already."""
+    def _read_revision(self) -> int:
+        """The revision that the current request reads at, which includes its own writes."""
         return self.revision + bool(self._changes)
 
     def _write(self, key: bytes, pair: KeyValue | None) -> None:
@@ -252,7 +252,7 @@ class Model:
     def _check_put(self, put: rpc.PutRequest) -> None:
         if put.lease and put.lease not in self.leases:
             raise LeaseNotFound
-        if put.ignore_value and self.pair(put.key, self._seen) is None:
+        if put.ignore_value and self.pair(put.key, self._read_revision) is None:
             raise KeyNotFound
 
     def _put(self, put: rpc.PutRequest) -> rpc.PutResponse:
@@ -268,18 +268,20 @@ class Model:
         return rpc.PutResponse(header=_header(revision), prev_kv=before if put.prev_kv else None)
 
     def _delete(self, request: rpc.DeleteRangeRequest) -> rpc.DeleteRangeResponse:
-        pairs = self.pairs(request.key, request.range_end, self._seen)
+        pairs = self.pairs(request.key, request.range_end, self._read_revision)
         for pair in pairs:
             self._write(pair.key, None)
         prev_kvs = pairs if request.prev_kv else ()
-        return rpc.DeleteRangeResponse(header=_header(self._seen), deleted=len(pairs), prev_kvs=prev_kvs)
+        return rpc.DeleteRangeResponse(
+            header=_header(self._read_revision), deleted=len(pairs), prev_kvs=prev_kvs
+        )
 
     def _txn(self, txn: rpc.TxnRequest) -> rpc.TxnResponse:
-        """All conditions, and all that may be refused, are judged before anything is written."""
+        """Evaluates all comparisons and validates the chosen operations before it writes anything."""
         branch = self._choose(txn)
         self._check(branch)
         response = self._run(branch)
-        response.header.revision = self._seen
+        response.header.revision = self._read_revision
         return response
 
     def _choose(self, txn: rpc.TxnRequest) -> tuple[bool, list[Any]]:
@@ -305,7 +307,7 @@ class Model:
             elif isinstance(request, rpc.PutRequest):
                 response.responses.add(response_put=self._put(request))
             elif isinstance(request, rpc.RangeRequest):
-                found = self._range(request, self._seen, self._state.compacted)
+                found = self._range(request, self._read_revision, self._state.compacted)
                 response.responses.add(response_range=found)
             else:
                 response.responses.add(response_delete_range=self._delete(request))
@@ -345,7 +347,7 @@ class Model:
 
 
 def identity(kind: int, request: Any, data: bytes) -> object:
-    """Returns what a request has in common with its entry in the log, which a member may have completed."""
+    """Returns a value that matches a request with its entry, in which the member may have changed fields."""
     if kind == RequestKind.LEASE_GRANT:
         return request.ID
     return request.name if kind in (RequestKind.USER_ADD, RequestKind.USER_CHANGE_PASSWORD) else data
@@ -362,13 +364,13 @@ def _check_revision(revision: int, current: int, compacted: int) -> None:
         raise Compacted
 
 
-def _puts(txn: rpc.TxnRequest) -> bool:
+def _has_put(txn: rpc.TxnRequest) -> bool:
     """Whether a transaction may need space."""
     operations = (*txn.success, *txn.failure)
-    return any(one.HasField("request_put") or _puts(one.request_txn) for one in operations)
+    return any(one.HasField("request_put") or _has_put(one.request_txn) for one in operations)
 
 
-# What is done by requests that do not concern users
+# Handlers for all requests except those of the Auth service
 _COMMANDS: dict[int, Callable[[Model, Any], Message | None]] = {
     RequestKind.PUT: Model._put,
     RequestKind.DELETE_RANGE: Model._delete,

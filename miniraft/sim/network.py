@@ -1,8 +1,9 @@
-"""The network between the members: late, lossy, repeating, reordering, and cut now and then.
+"""The network between the members: it delays, drops, duplicates and reorders messages, and can be cut.
 
-Members know each other by URL, and a message arrives where somebody listens who is meant. Like the
-real transport a member calls the URLs of its member list, and those that a caller says it has, whom
-it may not know yet; who was removed is not heard, and told so when it calls.
+A message arrives only if its receiver listens at one of the URLs that it is sent to. As in the real
+transport, a member uses the URLs in its member list and those advertised by connecting peers, which it may
+not know yet. It ignores messages from a removed member, and tells that member of its removal when it
+connects.
 """
 
 from __future__ import annotations
@@ -33,20 +34,20 @@ if TYPE_CHECKING:
     Urls = Sequence[str]
 
 _SLOW_FACTOR = 10
-LATEST_US = 5_000_000  # some elections later
+MAX_LATE_DELAY_US = 5_000_000  # long enough for several elections
 _SNAPSHOT_FACTOR = 20
-_LOSS_NOTICED_US = 50_000  # a broken stream is noticed about then
-_LOSS_NOTICED_SHARE = 0.3  # of single losses; the others pass unnoticed
-_CALL_INTERVAL_US = (200_000, 500_000)  # between two looks at who can be reached
+_LOSS_NOTICED_US = 50_000  # maximum time until a sender detects a broken stream
+_LOSS_NOTICED_SHARE = 0.3  # share of lost messages that the sender detects
+_PROBE_INTERVAL_US = (200_000, 500_000)  # between two checks of which peers are reachable
 
 
 class Network:
     """Links between members by id. Invariant: what is sent over a cut link never arrives."""
 
     def __init__(self, scheduler: Scheduler, random: Random, options: Options) -> None:
-        self.is_calm = False  # nothing is lost or repeated any more
-        # Whether who was removed finds no hearing. If not, Raft itself can be seen to bear them.
-        self.knows_members = not options.open_doors
+        self.is_healed = False  # if set, no more messages are lost, duplicated or late
+        # Whether the transport rejects removed members. If not, the run tests that Raft tolerates them.
+        self.rejects_removed = not options.accept_removed_peers
         self._scheduler = scheduler
         self._random = random
         self._options = options
@@ -54,21 +55,21 @@ class Network:
         self._servers: dict[int, SimServer] = {}  # by member id
         self._cut: set[tuple[int, int]] = set()  # (sender, receiver)
 
-    # Who is there -----------------------------------------------------------------------------
+    # Listeners and links ----------------------------------------------------------------------
     def listen(self, server: SimServer) -> bool:
-        """A member begins to listen; returns whether the address was free."""
+        """Registers a member at its URL. Returns False if the URL is in use."""
         if self._listening.get(server.url, server.member_id) != server.member_id:
             return False
         self._listening[server.url] = server.member_id
         self._servers[server.member_id] = server
         return True
 
-    def hang_up(self, member_id: int) -> None:
-        """A member listens no more."""
+    def stop_listening(self, member_id: int) -> None:
+        """Releases a member's URL."""
         self._listening = {url: owner for url, owner in self._listening.items() if owner != member_id}
 
     def close(self, member_id: int, to: int | None = None) -> None:
-        """The connections of `member_id` (to one member) close; over a cut link nobody notices."""
+        """Closes the connections of `member_id`, or only that to `to`. Undetected across a cut link."""
 
         def notice(server: SimServer) -> None:
             if server.process is not None:
@@ -79,27 +80,27 @@ class Network:
                 self._scheduler.after(self._delay(), partial(notice, server))
 
     def reach(self, sender: int, receiver: int, urls: Urls) -> SimServer | None:
-        """Returns who can be reached at one of the URLs, and can answer."""
+        """Returns the receiver's server if it listens at one of the URLs and the link works both ways."""
         is_cut = (sender, receiver) in self._cut or (receiver, sender) in self._cut
-        return self._servers[receiver] if not is_cut and self._is_there(receiver, urls) else None
+        return self._servers[receiver] if not is_cut and self._is_listening(receiver, urls) else None
 
     def cut(self, links: Iterable[tuple[int, int]]) -> None:
-        """From now on nothing gets from the first to the second, what is under way included."""
+        """Cuts (sender, receiver) links. Messages in flight are lost, too."""
         self._cut.update(links)
 
-    def mend(self, links: Iterable[tuple[int, int]]) -> None:
-        """The links work again."""
+    def restore(self, links: Iterable[tuple[int, int]]) -> None:
+        """Restores links that were cut."""
         self._cut.difference_update(links)
 
     def heal(self) -> None:
-        """All links work, and faultlessly."""
+        """Restores all links and ends all message faults."""
         self._cut.clear()
-        self.is_calm = True
+        self.is_healed = True
 
     # Messages ---------------------------------------------------------------------------------
     def send(self, message: Message, urls: Urls, lost: Callable[[], None]) -> None:
         """Sends a message; `lost` is called if the sender's transport notices that it is lost."""
-        if not self.is_calm:
+        if not self.is_healed:
             if self._is_lost():
                 self._notice(lost)
                 return
@@ -110,7 +111,7 @@ class Network:
     def send_snapshot(
         self, message: InstallSnapshot, urls: Urls, data: MemoryStore, ended: Callable[..., None]
     ) -> None:
-        """Sends a snapshot with its data; `ended` tells whether it arrived."""
+        """Sends a snapshot with its data, then calls `ended` with whether it arrived."""
 
         def arrive() -> None:
             process = None if is_lost else self._receiver(message, urls)
@@ -123,13 +124,13 @@ class Network:
         self._scheduler.after(self._delay(_SNAPSHOT_FACTOR), arrive)
 
     def ask(
-        self, asked: tuple[int, int, Urls], question: tuple[str, bytes], answered: Callable[[bytes], None]
+        self, route: tuple[int, int, Urls], rpc: tuple[str, bytes], answered: Callable[[bytes], None]
     ) -> None:
-        """Has another member answer a question (method and request). What gets lost is not answered.
+        """Sends an RPC (method and request) to a peer. If it fails or is lost, `answered` is not called.
 
-        `asked`: who asks whom, and where.
+        `route`: the sender, the receiver, and the receiver's URLs.
         """
-        sender, receiver, urls = asked
+        sender, receiver, urls = route
 
         def answer(result: bytes, error: BaseException | None) -> None:
             if error is None and not self._is_lost() and (receiver, sender) not in self._cut:
@@ -138,7 +139,7 @@ class Network:
         def arrive() -> None:
             server = self.reach(sender, receiver, urls)
             if server is not None and server.process is not None:
-                server.process.run(partial(server.process.answer_peer, question, answer))
+                server.process.run(partial(server.process.answer_peer, rpc, answer))
 
         if not self._is_lost():
             self._scheduler.after(self._delay(), arrive)
@@ -152,15 +153,15 @@ class Network:
 
     def _receiver(self, message: Message, urls: Urls) -> Process | None:
         receiver = message.receiver
-        if (message.sender, receiver) in self._cut or not self._is_there(receiver, urls):
+        if (message.sender, receiver) in self._cut or not self._is_listening(receiver, urls):
             return None
         return self._servers[receiver].process
 
-    def _is_there(self, receiver: int, urls: Urls) -> bool:
+    def _is_listening(self, receiver: int, urls: Urls) -> bool:
         return receiver in map(self._listening.get, urls)
 
     def _is_lost(self) -> bool:
-        return not self.is_calm and self._random.random() < self._options.drop_share
+        return not self.is_healed and self._random.random() < self._options.drop_share
 
     def _notice(self, lost: Callable[[], None]) -> None:
         if self._random.random() < _LOSS_NOTICED_SHARE:
@@ -169,38 +170,38 @@ class Network:
     def _delay(self, factor: int = 1) -> int:
         shortest_us, longest_us = self._options.delay_us
         delay_us = factor * (shortest_us + int(self._random.random() * (longest_us - shortest_us)))
-        if not self.is_calm:
+        if not self.is_healed:
             if self._random.random() < self._options.slow_share:
                 delay_us *= _SLOW_FACTOR
             if self._random.random() < self._options.late_share:
-                delay_us += self._random.randrange(LATEST_US)
+                delay_us += self._random.randrange(MAX_LATE_DELAY_US)
         return delay_us
 
 
-class Greeting(Enum):
-    """What a member answers to one that opens a connection."""
+class Handshake(Enum):
+    """A member's reaction to a peer that connects."""
 
-    WELCOME = "welcome"
-    SILENCE = "silence"  # it is paused
+    ACCEPTED = "accepted"
+    NO_RESPONSE = "no response"  # the member is paused or down
     REMOVED = "removed"
 
 
 class Connections:
-    """How one process is connected to the others: to whom it speaks, whom it hears, and since when."""
+    """The peer transport of one process: its peers' URLs, which are connected, and since when."""
 
     def __init__(self, process: Process, server: SimServer, world: World) -> None:
         self.peers: dict[int, tuple[str, ...]] = {}  # the URLs in the member list, by member id
-        self.connected_at_us: dict[int, int] = {}  # the peers that are connected, as far as it knows
+        self.connected_at_us: dict[int, int] = {}  # only the peers that it considers connected
         self._process = process
         self._member = process.member
         self._server = server
         self._world = world
-        self._told: dict[int, tuple[str, ...]] = {}  # the URLs that callers have told
+        self._advertised_urls: dict[int, tuple[str, ...]] = {}  # the URLs that connecting peers gave
         self.membership_changed()
-        self._call_later()
+        self._probe_later()
 
     def membership_changed(self) -> None:
-        """Brings the connections in line with the membership."""
+        """Updates the peers from the member list."""
         own_id = self._member.member_id
         self.peers = {peer.id: peer.peer_urls for peer in self._member.cluster.members() if peer.id != own_id}
 
@@ -209,43 +210,43 @@ class Connections:
         connected_at_us = self.connected_at_us.get(member_id)
         return None if connected_at_us is None else (self._world.scheduler.now_us - connected_at_us) // 1000
 
-    # Calling and being called -----------------------------------------------------------------
-    def greet(self, caller: int, url: str) -> Greeting:
-        """Another member, which listens at `url`, opens its connection to this one."""
+    # Connecting -------------------------------------------------------------------------------
+    def handshake(self, caller: int, url: str) -> Handshake:
+        """Handles a connection from a peer that listens at `url`."""
         if self._process.is_paused:
-            return Greeting.SILENCE
+            return Handshake.NO_RESPONSE
         if self._member.cluster.is_removed(caller):
-            return Greeting.REMOVED
-        self._told[caller] = (url,)
-        return Greeting.WELCOME
+            return Handshake.REMOVED
+        self._advertised_urls[caller] = (url,)
+        return Handshake.ACCEPTED
 
-    def hears(self, sender: int) -> bool:
+    def accepts_from(self, sender: int) -> bool:
         """Whether messages of this member get through to Raft."""
-        return not (self._world.network.knows_members and self._member.cluster.is_removed(sender))
+        return not (self._world.network.rejects_removed and self._member.cluster.is_removed(sender))
 
-    def _call_later(self) -> None:
-        self._process.later(self._process.random.randint(*_CALL_INTERVAL_US), self._call_peers)
+    def _probe_later(self) -> None:
+        self._process.later(self._process.random.randint(*_PROBE_INTERVAL_US), self._probe_peers)
 
-    def _call_peers(self) -> None:
+    def _probe_peers(self) -> None:
         own_id, network = self._member.member_id, self._world.network
         connected = {peer: since for peer, since in self.connected_at_us.items() if peer in self.peers}
         self.connected_at_us = connected
         for member_id in self.peers:
             server = network.reach(own_id, member_id, self._urls_of(member_id))
-            answer = None if server is None else server.greet(own_id, self._server.url)
-            if answer is Greeting.WELCOME:
+            answer = None if server is None else server.handshake(own_id, self._server.url)
+            if answer is Handshake.ACCEPTED:
                 connected.setdefault(member_id, self._world.scheduler.now_us)
-            elif answer is not Greeting.SILENCE:
+            elif answer is not Handshake.NO_RESPONSE:
                 connected.pop(member_id, None)
-            is_told = answer is Greeting.REMOVED and network.knows_members
-            if is_told and not self._member.is_leaving:
-                self._server.dismiss(f"{self._world.names[member_id]} says it has been removed")
+            is_rejected = answer is Handshake.REMOVED and network.rejects_removed
+            if is_rejected and not self._member.is_leaving:
+                self._server.exit_removed(f"{self._world.names[member_id]} says it has been removed")
                 return
-        self._call_later()
+        self._probe_later()
 
-    # Messages and questions -------------------------------------------------------------------
+    # Messages and RPCs ------------------------------------------------------------------------
     def _urls_of(self, member_id: int) -> Urls:
-        return self.peers.get(member_id, ()) + self._told.get(member_id, ())
+        return self.peers.get(member_id, ()) + self._advertised_urls.get(member_id, ())
 
     def send(self, messages: Sequence[Message]) -> None:
         """Sends messages; those to members without a connection are lost."""
@@ -253,22 +254,22 @@ class Connections:
             if isinstance(message, InstallSnapshot):
                 self._send_snapshot(message)
             else:
-                lost = partial(self._happen, self._member.report_unreachable, message.receiver)
+                lost = partial(self._handle, self._member.report_unreachable, message.receiver)
                 self._world.network.send(message, self._urls_of(message.receiver), lost)
 
-    def ask(self, member_id: int, method: str, question: bytes, timeout_ms: int) -> Future[bytes]:
-        """Asks another member. Fails with PeerUnreachableError."""
+    def ask(self, member_id: int, method: str, rpc: bytes, timeout_ms: int) -> Future[bytes]:
+        """Sends an RPC to a peer. Fails with PeerUnreachableError after the timeout."""
         future: Future[bytes] = Future()
-        asked = (self._member.member_id, member_id, self._urls_of(member_id))
-        self._world.network.ask(asked, (method, question), partial(self._happen, future.resolve))
+        route = (self._member.member_id, member_id, self._urls_of(member_id))
+        self._world.network.ask(route, (method, rpc), partial(self._handle, future.resolve))
         unreachable = PeerUnreachableError(f"{self._world.names.get(member_id)} does not answer")
         self._process.call_later(timeout_ms, partial(future.fail, unreachable))
         return future
 
     def _send_snapshot(self, message: InstallSnapshot) -> None:
-        """Sends the last commit of the store, and says where that stands: at or past the promise."""
-        name, receiver, promised = self._server.name, message.receiver, message.snapshot
-        ended = partial(self._happen, self._member.report_snapshot_sent, receiver)
+        """Sends the store's last commit with its actual index, which is at least the one in `message`."""
+        name, receiver, announced = self._server.name, message.receiver, message.snapshot
+        ended = partial(self._handle, self._member.report_snapshot_sent, receiver)
         store = self._server.persistence.store
         try:
             store.check()
@@ -277,12 +278,12 @@ class Connections:
             return
         data = store.copy()
         position = load_position(data)
-        if position.index < promised.index:
-            raise Violation(f"{name} promises a snapshot at {promised}, its store is at {position}")
-        self._server.tell(f"sends {self._world.names[receiver]} a snapshot at entry {position.index}")
+        if position.index < announced.index:
+            raise Violation(f"{name} announces a snapshot at {announced}, its store is at {position}")
+        self._server.trace(f"sends {self._world.names[receiver]} a snapshot at entry {position.index}")
         message = replace(message, snapshot=position)
         self._world.network.send_snapshot(message, self._urls_of(receiver), data, ended)
 
-    def _happen(self, event: Callable[..., None], *arguments: Any) -> None:
-        """Something comes back from the network."""
+    def _handle(self, event: Callable[..., None], *arguments: Any) -> None:
+        """Passes an event from the network to the process."""
         self._process.handle(partial(event, *arguments))

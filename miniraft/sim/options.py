@@ -1,4 +1,4 @@
-"""What a run is like: drawn from the seed, so that many seeds see many kinds of trouble."""
+"""The parameters of a run. They are drawn from the seed, so different seeds test different fault mixes."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from typing import NamedTuple
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """Times are virtual. Rates are how often something happens in a second of the safety phase."""
+    """Times are virtual. A rate is the mean number of events per second of the safety phase."""
 
     nodes: int = 3
-    safety_ms: int = 12_000  # how long there is trouble
+    safety_ms: int = 12_000  # duration of the safety phase, in which faults are injected
     # Network
-    delay_us: tuple[int, int] = (200, 3_000)  # of a message, from..to
-    slow_share: float = 0.02  # of messages, which take ten times as long and are overtaken
-    late_share: float = 0.001  # of messages, which arrive up to some seconds later
+    delay_us: tuple[int, int] = (200, 3_000)  # minimum and maximum delay of a message
+    slow_share: float = 0.02  # messages that take ten times as long, and so are reordered
+    late_share: float = 0.001  # messages that arrive up to several seconds late
     drop_share: float = 0.01
     duplicate_share: float = 0.01
     # Disk
@@ -24,7 +24,7 @@ class Options:
     commit_us: tuple[int, int] = (1_000, 50_000)  # of the store
     segment_bytes: int = 4_096
     # Time
-    clock_drift: float = 0.05  # ticks are so much shorter or longer at most
+    clock_drift: float = 0.05  # maximum relative error in the length of a tick
     # Members
     snapshot_count: int = 200
     catchup_entries: int = 50
@@ -32,7 +32,7 @@ class Options:
     check_quorum: bool = True
     max_append_bytes: int = 4_096
     max_inflight_appends: int = 8
-    quota_bytes: int = 0  # of the store; 0: etcd's, which no run comes near
+    quota_bytes: int = 0  # 0: etcd's default, which no run comes near
     # Clients
     clients: int = 6
     keys: int = 5
@@ -40,29 +40,29 @@ class Options:
     lease_clients: int = 3
     watch_clients: int = 0
     lock_clients: int = 0
-    users: tuple[str, ...] = ()  # who use keys, beside root; none: nobody has to say who it is
+    users: tuple[str, ...] = ()  # the users that clients act as; empty: authentication stays disabled
     # Membership
-    operators: int = 0  # who change it
-    wish_us: tuple[int, int] = (20_000, 1_500_000)  # between two wishes of one operator
-    strict_share: float = 0.5  # of members, which keep to --strict-reconfig-check
-    open_doors: bool = False  # members hear anybody who calls, also who was removed
-    # Faults, a second
+    operators: int = 0  # clients that change the membership
+    operator_think_us: tuple[int, int] = (20_000, 1_500_000)  # between two requests of one operator
+    strict_share: float = 0.5  # members that run with --strict-reconfig-check
+    accept_removed_peers: bool = False  # messages from removed members reach Raft
+    # Faults
     crash_rate: float = 0.15
     all_crash_rate: float = 0.02
     stop_rate: float = 0.05
     pause_rate: float = 0.1
     partition_rate: float = 0.2
-    lone_leader_rate: float = 0.05  # a leader is cut off for longer than its followers wait
+    isolated_leader_rate: float = 0.05  # a leader is isolated, usually for longer than the election timeout
     disk_full_rate: float = 0.03
     disk_hang_rate: float = 0.03  # no sync returns
     disk_failure_rate: float = 0.03  # a sync fails
     bit_flip_rate: float = 0.0
     value_damage_rate: float = 0.0  # a disk damages a value of the store
-    clock_jump_rate: float = 0.1  # the wall clock's
+    clock_jump_rate: float = 0.1  # the wall clock jumps
     transfer_rate: float = 0.1
     disconnect_rate: float = 0.1
-    crash_in_install_share: float = 0.3  # of snapshot installations, between log and store
-    fault_ms: tuple[int, int] = (50, 4_000)  # how long one lasts
+    crash_in_install_share: float = 0.3  # snapshot installations that crash between log and store
+    fault_ms: tuple[int, int] = (50, 4_000)  # duration of a fault
 
     def __post_init__(self) -> None:
         if not 1 <= self.nodes <= 9:
@@ -70,10 +70,10 @@ class Options:
         if not 0 <= self.operators <= 9:
             raise ValueError(f"{self.operators} operators: 0 to 9 can be simulated")
         if not 0 <= self.watch_clients <= 100:
-            raise ValueError(f"{self.watch_clients} clients that watch: 0 to 100 can be simulated")
+            raise ValueError(f"{self.watch_clients} watch clients: 0 to 100 can be simulated")
 
 
-# Nothing goes wrong, and nobody uses the cluster. Clocks are as good as real ones: leases count on them.
+# No faults and no simulated clients. The clock drift is realistic, because leases depend on it.
 CALM = Options(
     clients=0,
     lease_clients=0,
@@ -82,8 +82,8 @@ CALM = Options(
 )
 
 
-class Chosen(NamedTuple):
-    """What was chosen for a run instead of being drawn."""
+class Overrides(NamedTuple):
+    """Options that are given explicitly instead of being drawn."""
 
     nodes: int | None = None
     safety_ms: int | None = None
@@ -91,8 +91,8 @@ class Chosen(NamedTuple):
     watch_clients: int | None = None
 
 
-def draw_options(seed: int, chosen: Chosen = Chosen()) -> Options:  # noqa: B008 (it is immutable)
-    """Returns the options of one run. Half the runs have calm networks, some no faults of a kind."""
+def draw_options(seed: int, overrides: Overrides = Overrides()) -> Options:  # noqa: B008 (it is immutable)
+    """Returns the options for a seed. Half of the runs drop no messages; each kind of fault may be off."""
     random = Random(f"{seed} options")
     slow_network = random.random() < 0.3
     lossy = random.random() < 0.5
@@ -127,15 +127,15 @@ def draw_options(seed: int, chosen: Chosen = Chosen()) -> Options:  # noqa: B008
         lock_clients=random.choice((0, 0, 2)),
         users=random.choice(((), (), (), ("", "root", "alice", "bob"))),
         operators=random.choice((0, 0, 1, 2)),
-        wish_us=(20_000, random.choice((300_000, 1_500_000))),
+        operator_think_us=(20_000, random.choice((300_000, 1_500_000))),
         strict_share=random.choice((0.0, 0.5, 1.0)),
-        open_doors=random.random() < 0.5,
+        accept_removed_peers=random.random() < 0.5,
         crash_rate=sometimes(0.3),
         all_crash_rate=sometimes(0.05),
         stop_rate=sometimes(0.1),
         pause_rate=sometimes(0.2),
         partition_rate=sometimes(0.4),
-        lone_leader_rate=sometimes(0.15, 0.5),
+        isolated_leader_rate=sometimes(0.15, 0.5),
         disk_full_rate=sometimes(0.06, 0.3),
         disk_hang_rate=sometimes(0.1, 0.3),
         disk_failure_rate=sometimes(0.1, 0.3),
@@ -145,5 +145,5 @@ def draw_options(seed: int, chosen: Chosen = Chosen()) -> Options:  # noqa: B008
         disconnect_rate=sometimes(0.5),
         value_damage_rate=sometimes(0.3, 0.5),
     )
-    wanted = {name: value for name, value in chosen._asdict().items() if value is not None}
-    return replace(drawn, **wanted)
+    given = {name: value for name, value in overrides._asdict().items() if value is not None}
+    return replace(drawn, **given)

@@ -1,7 +1,7 @@
-"""What a server keeps over a crash, and how it gets there: the log, the store, received snapshots.
+"""A server's durable state and how it is written: the log, the store, and received snapshots.
 
-The log is written as by its thread: one batch at a time, then one sync; in between lies the time in
-which a crash may lose the batch, in part too. The store is committed beside that, now and then.
+As in the real server, the log is written one batch at a time, each followed by a sync. A crash between the
+two may lose all or part of the batch. The store is committed periodically and independently.
 """
 
 from __future__ import annotations
@@ -37,24 +37,24 @@ if TYPE_CHECKING:
     from miniraft.storage.log.write_ahead_log import WriteAheadLog
     from miniraft.storage.memory_store import MemoryCommit
 
-_NO_SNAPSHOTS = 200  # a log that is kept for so long serves all followers that there are
+_LARGE_SNAPSHOT_COUNT = 200  # with this snapshot count, existing followers can catch up from the log
 _COMMIT_INTERVAL_US = (50_000, 150_000)
 
 
 class _SnapshotRecord(NamedTuple):
-    """The log goes on after this snapshot."""
+    """A log record that says that the log continues after this snapshot."""
 
     snapshot: SnapshotMetadata
-    is_received: bool  # it replaces log and store, where others only tell that the store has come so far
+    is_received: bool  # True: it replaces log and store. False: the local store has reached its index
 
 
 class Persistence:
-    """Log and store of one server; its process is told what has become durable.
+    """The log and store of one server. Notifies the server's process when writes become durable.
 
-    Invariant: after a record of a received snapshot nothing is written until the store is replaced.
+    Invariant: after the record of a received snapshot, nothing is written until the store is replaced.
     """
 
-    # Of one process, from `open` on
+    # State of the current process, set by `open`
     _process: Process
     _log: WriteAheadLog
     _jobs: deque[Persist | _SnapshotRecord]
@@ -64,7 +64,7 @@ class Persistence:
     def __init__(self, server: SimServer, world: World, random: Random) -> None:
         self.disk = SimDisk(random)
         self.store = MemoryStore(self.disk.check_space)
-        self.syncs_return_at_us = 0  # not before: the disk hangs
+        self.syncs_return_at_us = 0  # the disk hangs until then
         self._server = server
         self._world = world
         self._options = world.options
@@ -72,9 +72,9 @@ class Persistence:
         self._received: dict[SnapshotMetadata, MemoryStore] = {}
 
     def open(self, process: Process, metadata: WalMetadata, first: FirstState | None) -> RecoveredLog:
-        """Opens the log, after making one if there is none, with the store that belongs to it.
+        """Opens the log, creating it if necessary, and finishes an interrupted snapshot installation.
 
-        `first`: the beginning of a new cluster. Raises OSError, WalError.
+        `first`: the initial state of a new cluster. Raises OSError, WalError.
         """
         self._process, self._jobs, self._is_writing, self._commit = process, deque(), False, None
         segment_bytes = self._options.segment_bytes
@@ -86,22 +86,23 @@ class Persistence:
             create_log(self.disk, metadata, snapshot, segment_bytes=segment_bytes).close()
         self._log, recovered = open_log(self.disk, metadata, segment_bytes=segment_bytes)
         if needs_received_snapshot(recovered, self.store):
-            self._server.tell("finishes installing a snapshot that a crash interrupted")
-            self._take_received(recovered.snapshot)
+            self._server.trace("finishes installing a snapshot that a crash interrupted")
+            self._use_received(recovered.snapshot)
         return recovered
 
-    def crash(self, *, power: bool) -> None:
-        """The process is gone; with `power` also what the disk had not synced."""
+    def crash(self, *, power_loss: bool) -> None:
+        """Discards uncommitted changes to the store and, with `power_loss`, unsynced data on the disk."""
         if self._commit is not None and self._random.random() < 0.5:
             with suppress(OSError):
-                self._commit.write()  # it made it just in time
+                self._commit.write()  # the commit completed just before the crash
         self.store = self.store.crash()
-        if power:
+        if power_loss:
             self.disk.lose_power()
 
     def replace_store(self, metadata: WalMetadata, copies: Iterable[MemoryStore]) -> None:
-        """Puts a copy of another member's store in the place of the damaged one: the first that does not
-        end before the log begins. Raises OSError, BootstrapError when there is none.
+        """Replaces the damaged store with the first of `copies` that reaches the start of the log.
+
+        Raises BootstrapError if there is no such copy, and OSError.
         """
         wal, recovered = open_log(self.disk, metadata, segment_bytes=self._options.segment_bytes)
         try:
@@ -113,20 +114,21 @@ class Persistence:
                     wal.sync()
                     if self._random.random() < self._options.crash_in_install_share:
                         raise OSError(errno.EINTR, "killed while it takes a copy")
-                    self._take_received(position)
+                    self._use_received(position)
                     return
         finally:
             wal.close()
         raise BootstrapError("no other member has sent a copy of its keyspace")
 
     def flip_bit(self) -> str:
-        """Changes one bit of the log, or of a key's value, while the process is down; returns where.
+        """Flips one bit of the log or of a stored value while the process is down. Returns its location.
 
-        The checksum is right, as if the value had changed before it was stored. That is found by comparing
-        members, but not before a leader has sent it on in a snapshot: so it stays right where they are sent.
+        The value's checksum stays valid, as if it had been corrupted before it was stored. Only a
+        comparison of members detects that, and a leader could first spread it in a snapshot. Values are
+        therefore left intact in runs that send snapshots.
         """
         pairs = list(self.store.scan(Bucket.KEY))
-        sends_snapshots = self._options.operators or self._options.snapshot_count < _NO_SNAPSHOTS
+        sends_snapshots = self._options.operators or self._options.snapshot_count < _LARGE_SNAPSHOT_COUNT
         if not pairs or sends_snapshots or self._random.random() < 0.5:
             return self.disk.flip_bit()
         place, pair = self._random.choice(pairs)
@@ -137,8 +139,8 @@ class Persistence:
         return f"the store at revision {int.from_bytes(place[:8])}"
 
     # The log ----------------------------------------------------------------------------------
-    def take(self, effects: Effects) -> None:
-        """Has everything written that a member wants to be."""
+    def submit(self, effects: Effects) -> None:
+        """Queues the log writes in `effects`."""
         if effects.install_snapshot is not None:
             self._jobs.append(_SnapshotRecord(effects.install_snapshot, is_received=True))
         if effects.persist is not None:
@@ -183,27 +185,27 @@ class Persistence:
         sequence = max((job.sequence for job in batch if isinstance(job, Persist)), default=0)
         if sequence:
             self._process.log_durable(sequence)
-        self._go_on()
+        self._write_next()
 
-    def _go_on(self) -> None:
+    def _write_next(self) -> None:
         self._is_writing = False
         self._write()
 
-    def _fail(self, what: str, error: OSError) -> None:
-        """A member whose disk refuses stops."""
-        self._server.crash(power=False, reason=f"{what}: {error.strerror}")
+    def _fail(self, component: str, error: OSError) -> None:
+        """Stops the member after a disk error."""
+        self._server.crash(power_loss=False, reason=f"{component}: {error.strerror}")
 
     # Snapshots --------------------------------------------------------------------------------
     def receive(self, snapshot: SnapshotMetadata, data: MemoryStore) -> None:
-        """A leader's snapshot is here; the member may want it installed."""
+        """Keeps a snapshot from the leader, in case the member decides to install it."""
         self._received[snapshot] = data
 
     def _install_later(self, snapshot: SnapshotMetadata) -> None:
-        """The record is durable. Now the store is replaced, which takes a moment."""
+        """Schedules the replacement of the store, now that the snapshot's record is durable."""
 
         def crash() -> None:
-            if not self._world.network.is_calm:  # the time of faults may have ended meanwhile
-                self._server.crash(power=True, reason="fault while installing")
+            if not self._world.network.is_healed:  # the safety phase may have ended meanwhile
+                self._server.crash(power_loss=True, reason="fault while installing")
 
         delay_us = self._random.randint(*self._options.commit_us)
         self._process.later(delay_us, partial(self._install, snapshot))
@@ -211,13 +213,13 @@ class Persistence:
             self._process.later(delay_us // 2, crash)
 
     def _install(self, snapshot: SnapshotMetadata) -> None:
-        self._server.tell(f"installs a snapshot at entry {snapshot.index}")
-        self._take_received(snapshot)
+        self._server.trace(f"installs a snapshot at entry {snapshot.index}")
+        self._use_received(snapshot)
         self._commit = None
         self._process.installed(snapshot, self.store)
-        self._go_on()
+        self._write_next()
 
-    def _take_received(self, snapshot: SnapshotMetadata) -> None:
+    def _use_received(self, snapshot: SnapshotMetadata) -> None:
         name = self._server.name
         if snapshot not in self._received:
             raise Violation(f"{name} is to install a snapshot at {snapshot} that it never received")
@@ -227,7 +229,7 @@ class Persistence:
 
     # The store --------------------------------------------------------------------------------
     def commit_later(self) -> None:
-        """Has what the member has applied committed after a while, and so on."""
+        """Schedules the next periodic commit of the store."""
         self._process.later(self._random.randint(*_COMMIT_INTERVAL_US), self._commit_store)
 
     def _commit_store(self) -> None:
@@ -239,7 +241,7 @@ class Persistence:
                 self._process.later(self._random.randint(*self._options.commit_us), done)
 
     def _committed(self, commit: MemoryCommit, applied_index: int) -> None:
-        if commit is self._commit:  # or its store has been replaced
+        if commit is self._commit:  # otherwise its store has been replaced
             try:
                 commit.write()
             except OSError as error:

@@ -1,7 +1,7 @@
-"""One run of a member's process: it carries a real member as the server does, until it ends.
+"""One incarnation of a member's process. It drives a real member, as `server/` does.
 
-Clients call its API, peers reach it over the simulated network, and its clocks, threads and disk are
-simulated too: it is the member's `Host`. What is planned in it is void once it has ended.
+Clients call its API, and peers reach it over the simulated network. It is the member's `Host`, with
+simulated clocks, threads and disk. Its scheduled actions are dropped once it has ended.
 """
 
 from __future__ import annotations
@@ -44,12 +44,12 @@ Result = TypeVar("Result")
 TICK_MS = 100
 _ELECTION_TICKS = 10
 _DRAIN_DELAY_US = 300  # at most; events in between are handled as one batch
-_REPLAY_DELAY_US = (50, 1_000)  # between two steps of those who catch up with watches
-_MOST_WATCH_MESSAGES = (2, 16, None)  # that a stream keeps, so that some clients read too slowly
-_THREAD_US = (1_000, 100_000)  # what is given to a thread takes
+_REPLAY_DELAY_US = (50, 1_000)  # between two steps of replaying history to watchers
+_MAX_WATCH_MESSAGES = (2, 16, None)  # queue limit of a stream; low limits produce slow watchers
+_THREAD_US = (1_000, 100_000)  # duration of a job in a thread
 _PROGRESS_INTERVAL_MS = 300
 _FIRST_UNIX_SECONDS = 1_700_000_000
-_BCRYPT_COST = 4  # the least there is
+_BCRYPT_COST = 4  # the minimum
 
 
 class _NoFiles(KnownError):
@@ -58,7 +58,7 @@ class _NoFiles(KnownError):
 
 
 class Process(Host):
-    """Clients and peers find the member here. Nothing happens in it before `start` and after `end`."""
+    """A member with its API and peer connections. Active only between `start` and `end`."""
 
     member: Member
     connections: Connections
@@ -71,35 +71,35 @@ class Process(Host):
         self._server = server
         self._world = world
         self._tick_us = int(TICK_MS * 1000 * (1 + server.clock_drift))
-        self._is_over = False
-        self._missed: list[Callable[[], None]] = []  # while paused
-        self._is_drain_planned = False
-        self._unsent: deque[tuple[int, list[Message]]] = deque()  # until (sequence) is durable
-        self._durable = 0  # sequence
+        self._has_ended = False
+        self._deferred: list[Callable[[], None]] = []  # actions that wait for the end of a pause
+        self._is_drain_scheduled = False
+        self._unsent: deque[tuple[int, list[Message]]] = deque()  # held until their sequence is durable
+        self._durable = 0  # the last durable sequence
         self._narrator = Narrator(server.member_id, TICK_MS, world.names.__getitem__)
 
-    # Its course -------------------------------------------------------------------------------
+    # Lifecycle --------------------------------------------------------------------------------
     def start(self, member: Member) -> None:
-        """The member begins to tick, to speak to its peers, and to serve clients."""
+        """Starts the member's ticks, peer connections and API."""
         self.member = member
         self.connections = Connections(self, self._server, self._world)
         credentials = CredentialSettings(bcrypt_cost=_BCRYPT_COST)
         service = Service(member, self, ServiceSettings(credentials, self._server.is_strict))
         member.writes.check_change = self._check_change
         self.api = Context(service, OPERATIONS, _PROGRESS_INTERVAL_MS)
-        member.watches.on_replay_due = self._plan_replay
-        member.watches.max_messages = self.random.choice(_MOST_WATCH_MESSAGES)
+        member.watches.on_replay_due = self._schedule_replay
+        member.watches.max_messages = self.random.choice(_MAX_WATCH_MESSAGES)
         self.later(self.random.randrange(self._tick_us), self._tick)
         self.wake()
 
     def stop(self) -> None:
-        """Everybody who waits is told that the member stops."""
+        """Stops the member gracefully, which fails all pending requests."""
         self.api.stop()
         self.member.stop()
         self._drain()
 
     def compare_before_serving(self) -> None:
-        """Clients are kept out until the data has been compared with the others' (InitialCorruptCheck)."""
+        """Refuses clients until the keyspace has been compared with the peers' (InitialCorruptCheck)."""
         self.is_serving = False
         Task(self._compare(), self._compared)
 
@@ -118,37 +118,40 @@ class Process(Host):
         self._server.is_damaged = False
 
     def end(self) -> None:
-        """The process is gone, and with it all connections to clients."""
-        self._is_over = True
+        """Ends the process and all its client calls."""
+        self._has_ended = True
         for call in list(self.api.waiting):
             call.end(ClientGone())
 
-    def go_on(self) -> None:
-        """A pause is over."""
+    def resume(self) -> None:
+        """Ends a pause and schedules the deferred actions."""
         self.is_paused = False
-        missed, self._missed = self._missed, []
-        for action in missed:
+        deferred, self._deferred = self._deferred, []
+        for action in deferred:
             self.later(0, action)
 
     def later(self, delay_us: int, action: Callable[[], None]) -> None:
-        """Plans an action of this process; while it is paused the action waits."""
+        """Schedules an action of this process, see `run`."""
         self._world.scheduler.after(delay_us, partial(self.run, action))
 
     def run(self, action: Callable[[], None]) -> None:
-        """Runs an action now, or after a pause, or never. One that finds the keyspace damaged is the last."""
+        """Runs an action: now, after the current pause, or never if the process has ended.
+
+        If the action finds damage in the keyspace, the member restarts.
+        """
         if self.is_paused:
-            self._missed.append(action)
-        elif not self._is_over:
+            self._deferred.append(action)
+        elif not self._has_ended:
             try:
                 action()
             except StoreDamaged as damage:
-                self._server.begin_anew(damage)
+                self._server.restart_after_damage(damage)
 
     def handle(self, event: Callable[[], None]) -> None:
-        """Something comes from outside."""
+        """Handles an external event, after the current pause if there is one, and schedules a drain."""
         if self.is_paused:
-            self._missed.append(partial(self.handle, event))
-        elif not self._is_over:
+            self._deferred.append(partial(self.handle, event))
+        elif not self._has_ended:
             event()
             self.wake()
 
@@ -159,47 +162,47 @@ class Process(Host):
         self.later(self._tick_us, self._tick)
         self.wake()
 
-    def _plan_replay(self) -> None:
+    def _schedule_replay(self) -> None:
         self.later(self.random.randint(*_REPLAY_DELAY_US), self._replay_step)
 
     def _replay_step(self) -> None:
         if self.member.watches.replay_step():
-            self._plan_replay()
+            self._schedule_replay()
 
     # Peers ------------------------------------------------------------------------------------
     def receive(self, message: Message) -> None:
-        """A message came in from a peer."""
-        if self.connections.hears(message.sender):
+        """Passes a peer's message to the member."""
+        if self.connections.accepts_from(message.sender):
             self.member.receive((message,))
 
     def peer_disconnected(self, member_id: int) -> None:
-        """A peer's connection has closed."""
+        """Reports to the member that a peer's connection has closed."""
         if member_id == self.member.raft.leader:
             self._narrator.leader_disconnected(self.now_ms())
         self.member.report_disconnected(member_id)
 
     def answer_peer(
-        self, question: tuple[str, bytes], answered: Callable[[bytes, BaseException | None], None]
+        self, rpc: tuple[str, bytes], answered: Callable[[bytes, BaseException | None], None]
     ) -> None:
-        """A peer asks something (method and request)."""
-        Task(self.api.service.answer_peer(*question), answered)
+        """Handles a peer's RPC (method and request)."""
+        Task(self.api.service.answer_peer(*rpc), answered)
 
     def _check_change(self, change: ConfigChange) -> None:
         self.api.service.changes.check(change)
         for observer in self._world.observers:
-            observer.found_good(self._server, change)
+            observer.change_accepted(self._server, change)
 
     # Effects ----------------------------------------------------------------------------------
     def _drain(self) -> None:
-        self._is_drain_planned = False
+        self._is_drain_scheduled = False
         server, effects = self._server, self.member.drain()
         damage = server.persistence.store.failure
         if isinstance(damage, StoreDamaged):
-            server.begin_anew(damage)
+            server.restart_after_damage(damage)
             return
         for observation in effects.observations:
             line = self._narrator.describe(observation, self.now_ms())
-            server.tell(line.message)
+            server.trace(line.message)
             for observer in self._world.observers:
                 observer.narrated(server, line)
         for observer in self._world.observers:
@@ -214,12 +217,12 @@ class Process(Host):
         self.connections.send(effects.messages)
         self._reply(effects)
         if effects.stop_reason:
-            server.dismiss(effects.stop_reason)
+            server.exit_removed(effects.stop_reason)
             return
         if effects.messages_after_persist:
             self._unsent.append((effects.persist_sequence, effects.messages_after_persist))
             self._send_durable()
-        server.persistence.take(effects)
+        server.persistence.submit(effects)
         if effects.is_unfinished:
             self.wake()
 
@@ -233,13 +236,13 @@ class Process(Host):
                 future.fail(error.with_traceback(None))
 
     def _send_durable(self) -> None:
-        """Sends what waited for the log."""
+        """Sends the messages whose log writes have become durable."""
         while self._unsent and self._unsent[0][0] <= self._durable:
             self.connections.send(self._unsent.popleft()[1])
 
-    # What has become durable ------------------------------------------------------------------
+    # Notifications from Persistence -----------------------------------------------------------
     def log_durable(self, sequence: int) -> None:
-        """All Persists up to `sequence` are in the log."""
+        """Reports that all Persists up to `sequence` are durable."""
         self._durable = sequence
         for observer in self._world.observers:
             observer.persisted(self._server, sequence)
@@ -248,12 +251,12 @@ class Process(Host):
         self.wake()
 
     def store_committed(self, applied_index: int) -> None:
-        """The store on disk holds everything up to an entry."""
+        """Reports that the store is durable up to `applied_index`."""
         self.member.store_committed(applied_index)
         self.wake()
 
     def installed(self, snapshot: SnapshotMetadata, store: MemoryStore) -> None:
-        """A leader's snapshot has replaced log and store."""
+        """Reports that a leader's snapshot has replaced the log and the store."""
         for observer in self._world.observers:
             observer.installed(self._server, snapshot)
         self.member.snapshot_installed(snapshot, Keyspace(store), store)
@@ -269,8 +272,8 @@ class Process(Host):
         return _FIRST_UNIX_SECONDS + seconds + self._server.wall_clock_error_seconds
 
     def wake(self) -> None:
-        if not (self._is_drain_planned or self._is_over):
-            self._is_drain_planned = True
+        if not (self._is_drain_scheduled or self._has_ended):
+            self._is_drain_scheduled = True
             self.later(int(self.random.random() * _DRAIN_DELAY_US), self._drain)
 
     def call_later(self, delay_ms: int, callback: Callable[[], None]) -> None:
@@ -282,7 +285,7 @@ class Process(Host):
         def end() -> None:
             try:
                 result = function(*arguments)
-            except Exception as error:  # noqa: BLE001 (whoever waits is told)
+            except Exception as error:  # noqa: BLE001 (passed on through the future)
                 future.fail(error)
             else:
                 future.resolve(result)
@@ -292,7 +295,7 @@ class Process(Host):
 
     def log(self, level: str, message: str, **fields: Any) -> None:
         if level in ("warn", "error"):
-            self._server.tell(f"{message}: {fields}")
+            self._server.trace(f"{message}: {fields}")
 
     def call_peer(self, member_id: int, method: str, question: bytes, timeout_ms: int) -> Future[bytes]:
         return self.connections.ask(member_id, method, question, timeout_ms)

@@ -1,4 +1,4 @@
-"""Simulated clusters for other people's code, which uses the real client: see docs/testing.md."""
+"""Simulated clusters for testing users' programs with the real client: see docs/testing.md."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ if TYPE_CHECKING:
 
     Program = Callable[["SimulatedCluster"], Coroutine[Any, Any, None]]
 
-_TIMEOUT_S = 600.0  # virtual
-_CLEANUP_S = 60  # virtual, for tasks that were cancelled; who ignores that is left behind
-_NOTE_LINES = 12  # of the story, with a failure
-# Something is wrong about a third of the time: in between programs get on.
-_TROUBLED = replace(
+_TIMEOUT_SECONDS = 600.0  # virtual
+_CLEANUP_SECONDS = 60  # virtual time for cancelled tasks to finish; then they are abandoned
+_NOTE_LINES = 12  # lines of the trace that are attached to a failure
+# A fault is active about a third of the time, so that programs can make progress in between.
+_WITH_FAULTS = replace(
     CALM,
     safety_ms=20_000,
     fault_ms=(50, 2_000),
@@ -40,7 +40,7 @@ _TROUBLED = replace(
     stop_rate=0.02,
     pause_rate=0.05,
     partition_rate=0.03,
-    lone_leader_rate=0.03,
+    isolated_leader_rate=0.03,
     disk_hang_rate=0.01,
     disk_failure_rate=0.01,
     transfer_rate=0.03,
@@ -49,7 +49,7 @@ _TROUBLED = replace(
 
 
 class SimulatedCluster:
-    """A cluster of real members in virtual time, as a program under test has it."""
+    """A cluster of real members in virtual time, which `simulate` passes to the program under test."""
 
     def __init__(self, simulation: Simulation) -> None:
         self._simulation = simulation
@@ -57,19 +57,19 @@ class SimulatedCluster:
         self._is_healed = False
 
     def client(self, **options: Any) -> AsyncClient:
-        """Makes a client with connections of its own, as for a program on a machine of its own.
+        """Creates a client with its own connections and faults, as if it ran on a separate machine.
 
         `options` are those of `AsyncClient`.
         """
         random = Random(f"{self._simulation.seed} program {len(self._networks)}")
-        network = ClientNetwork(self._simulation.world, random, in_event_loop, troubled=not self._is_healed)
+        network = ClientNetwork(self._simulation.world, random, in_event_loop, has_faults=not self._is_healed)
         self._networks.append(network)
         return AsyncClient(
             _endpoints(self._simulation), transport=network, runtime=VirtualTasks(random), **options
         )
 
     def heal(self) -> None:
-        """Ends all trouble. This happens by itself after a while."""
+        """Ends all faults. This happens automatically after 20 virtual seconds."""
         self._is_healed = True
         self._simulation.faults.heal()
         for network in self._networks:
@@ -77,28 +77,29 @@ class SimulatedCluster:
 
 
 def simulate(
-    program: Program, *, runs: int = 50, seed: int = 1, nodes: int = 3, timeout: float = _TIMEOUT_S
+    program: Program, *, runs: int = 50, seed: int = 1, nodes: int = 3, timeout: float = _TIMEOUT_SECONDS
 ) -> None:
-    """Runs `await program(cluster)` with `runs` seeds from `seed` on, each on a cluster of its own.
+    """Runs `await program(cluster)` with `runs` seeds, starting at `seed`, each time on a new cluster.
 
-    Members crash, pause and lose each other, connections break, and programs stand still for seconds: all
-    drawn from the seed, and over after 20 virtual seconds. What the program raises is raised with a note that
-    says how to see it again. It may wait for its clients and for asyncio, but not for sockets or threads.
+    For the first 20 virtual seconds, members crash, pause and are partitioned, connections break, and
+    clients are paused for seconds, all determined by the seed. An exception from the program propagates
+    with a note on how to replay the run. The program may wait for its clients and for asyncio, but not for
+    sockets or threads.
 
-    Raises TimeoutError if it takes longer than `timeout` virtual seconds, with the lines at which it waits.
+    After `timeout` virtual seconds, raises a TimeoutError that shows where the program is waiting.
     """
-    options = (("nodes", nodes, 3), ("timeout", timeout, _TIMEOUT_S))
+    options = (("nodes", nodes, 3), ("timeout", timeout, _TIMEOUT_SECONDS))
     name = getattr(program, "__name__", program)  # a partial has none
     given = "".join(f", {option}={value}" for option, value, default in options if value != default)
     for number in range(seed, seed + runs):
-        simulation = Simulation(number, replace(_TROUBLED, nodes=nodes))
+        simulation = Simulation(number, replace(_WITH_FAULTS, nodes=nodes))
         try:
             _run(program, simulation, timeout)
         except BaseException as error:
-            story = "\n".join(simulation.trace.lines[-_NOTE_LINES:])
+            trace = "\n".join(simulation.trace.lines[-_NOTE_LINES:])
             error.add_note(
                 f"seed {number}, after {simulation.scheduler.now_us / 1e6:.3f} virtual seconds; "
-                f"simulate({name}, seed={number}, runs=1{given}) shows it again\n{story}"
+                f"simulate({name}, seed={number}, runs=1{given}) replays it\n{trace}"
             )
             raise
 
@@ -108,7 +109,7 @@ def _run(program: Program, simulation: Simulation, timeout: float) -> None:
     scheduler = simulation.scheduler
 
     def expire() -> None:
-        scheduler.after(to_us(_CLEANUP_S), expire)
+        scheduler.after(to_us(_CLEANUP_SECONDS), expire)
         raise TimeoutError(
             f"the program has not ended after {timeout:g} virtual seconds. If it only needs longer, give "
             f"simulate a longer timeout. It waits here:\n{_waiting_lines()}"
@@ -121,11 +122,11 @@ def _run(program: Program, simulation: Simulation, timeout: float) -> None:
             scheduler.after(to_us(timeout), expire)
             runner.run(program(cluster))
         finally:
-            simulation.end()  # before what is left of the program ends: the story is to stop here
+            simulation.end()  # before the remaining tasks are cancelled, so that the trace ends here
 
 
 def _waiting_lines() -> str:
-    """Returns where in its own code each task of a program waits, as a traceback tells it."""
+    """Returns a traceback for each waiting task, limited to the program's own code."""
     stacks = set()
     for task in asyncio.all_tasks():
         frames = []
@@ -139,10 +140,10 @@ def _waiting_lines() -> str:
 
 
 class SimulatedEtcd:
-    """An etcd within this thread, without a network, disk or clock: time passes while somebody waits.
+    """An etcd in the calling thread, without a network or disk. Time passes only while the caller waits.
 
-    Nothing goes wrong in it. `client` is a `Client` like any other. Used in a with statement, it ends there.
-    A call that waits for a virtual day in vain raises TimeoutError.
+    No faults are injected. `client` is an ordinary `Client`. As a context manager, it is closed on exit. A
+    call that is still waiting after a virtual day raises TimeoutError.
     """
 
     def __init__(self, nodes: int = 1, *, seed: int = 1) -> None:
@@ -158,17 +159,17 @@ class SimulatedEtcd:
         self.close()
 
     def make_client(self, **options: Any) -> Client:
-        """Makes another client; `options` are those of `Client`."""
+        """Creates another client; `options` are those of `Client`."""
         transport, runtime = self.connect()
         return Client(self.endpoints, transport=transport, runtime=runtime, **options)
 
     def connect(self) -> tuple[Transport, Runtime]:
-        """Returns what a client, or an etcdctl-py, needs in the place of the network and the clock."""
+        """Returns the transport and runtime that replace network and clock for a client or etcdctl-py."""
         world, random = self._simulation.world, Random(f"{self._simulation.seed} client")
         return ClientNetwork(world, random), VirtualThread(world.scheduler, random)
 
     def close(self) -> None:
-        """Ends it, with all its data."""
+        """Stops the cluster and discards its data."""
         self.client.close()
         self._simulation.end()
 

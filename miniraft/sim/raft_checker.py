@@ -1,20 +1,21 @@
-"""Raft's promises (figure 3), checked from outside on every server after every batch.
+"""Checks Raft's safety properties (figure 3 of the paper) on every server after every batch.
 
-It sees what the members hand to their disks and what those report, and believes nothing else:
+The checker reconstructs each log from the writes that the member issues and the syncs that its disk
+reports.
 
-- election safety: at most one leader in a term;
-- log matching: an index and a term name one entry, and one history before it;
-- durability: what was reported durable is in the log after a crash, term and vote too;
-- commitment: what counts as committed is durable on a majority of the voters in force where it
-  was committed; what is applied is durable on the very server;
-- elections: a leader has the durable votes of a majority of the voters in force where it stood,
-  and its membership is at most one change old;
-- one change at a time: in no log is there more than one membership change uncommitted, and a
-  leader begins none before it has committed something in its term;
-- commitment in the leader's own term: it never counts the copies of older entries (5.4.2);
-- state machine safety: no two servers apply different entries at one index, and none skips one;
-- leader completeness: a leader's log holds all that was committed in earlier terms;
-- equal states: the applied index says at which revision a member is and, now and then, with which hash.
+- election safety: a term has at most one leader;
+- log matching: an index and a term identify one entry and all entries before it;
+- durability: entries, term and vote that were reported durable survive a crash;
+- commitment: a committed entry is durable on a majority of the voters known to the member that committed
+  it, and an applied entry is durable on the member that applied it;
+- elections: a leader has durable votes from a majority of the voters in its configuration, which is at most
+  one change old;
+- one change at a time: no log has more than one uncommitted membership change, and a leader appends none
+  before it has committed an entry in its term;
+- a leader never commits entries of earlier terms by counting replicas (section 5.4.2);
+- state machine safety: no two servers apply different entries at one index, and none skips an entry;
+- leader completeness: a leader's log contains all entries committed in earlier terms;
+- equal states: the applied index determines a member's revision and its hash (checked periodically).
 """
 
 from __future__ import annotations
@@ -45,9 +46,9 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class _Log:
-    """A log as it was written so far, entry by entry, after `start`."""
+    """The checker's copy of a log: the entries after `start`."""
 
-    start: int  # a snapshot stands for everything up to here
+    start: int  # the index of the snapshot that the log starts from
     start_term: int
     entries: dict[int, Entry]
     last: int
@@ -74,17 +75,17 @@ class _Log:
 
 
 @dataclass(slots=True)
-class _Seen:
-    """What is known of one server."""
+class _ServerRecord:
+    """The checker's record of one server."""
 
-    written: _Log  # all that was handed out
-    durable: _Log  # all that was reported durable
-    under_way: list[Persist]  # the difference, in order
+    written: _Log  # with all writes that the member has issued
+    durable: _Log  # with only the writes that were reported durable
+    in_flight: list[Persist]  # the difference, in order
     applied: int
 
 
 class RaftChecker(Observer):
-    """Watches the logs of all servers that there ever were in a run: `servers`, by member id.
+    """Checks the logs of all servers of a run, including removed ones: `servers`, by member id.
 
     Invariant: `committed` has every entry that was applied anywhere, without a gap.
     """
@@ -94,126 +95,134 @@ class RaftChecker(Observer):
         self.committed: dict[int, Entry] = {}
         self.last_committed = FIRST_INDEX
         self.leaders: dict[int, str] = {}  # by term
-        self.on_committed: list[Callable[[Entry], None]] = [membership.follow, model.follow]  # told in order
+        self.on_committed: list[Callable[[Entry], None]] = [membership.follow, model.follow]  # in this order
         self._membership = membership
         self._model = model
-        self._counted = FIRST_INDEX  # up to here some server knows entries to be committed
-        self._votes: dict[tuple[int, int], int] = {}  # term, voter -> candidate, as is durable
-        self._elected_with: dict[int, int] = {}  # term -> what its leader knew to be committed at first
+        self._max_commit = FIRST_INDEX  # the highest commit index on any server
+        self._votes: dict[tuple[int, int], int] = {}  # (term, voter) -> candidate; durable votes only
+        self._commit_at_election: dict[int, int] = {}  # term -> its leader's commit index when elected
         self._committed_in: dict[int, int] = {}  # index -> a term by which it was committed
         self._entries: dict[tuple[int, int], tuple[Entry, int]] = {}  # (index, term) -> entry, term before it
         self._hashes: dict[tuple[int, int, int], tuple[int, str]] = {}
-        self._seen: dict[int, _Seen] = {}  # by member id
+        self._records: dict[int, _ServerRecord] = {}  # by member id
 
     def durable_end(self, member_id: int) -> int:
-        """Returns the last entry on this member's disk, as far as is certain."""
-        return self._seen[member_id].durable.last if member_id in self._seen else 0
+        """Returns the last index that is known to be durable on this member."""
+        return self._records[member_id].durable.last if member_id in self._records else 0
 
     # Observer ---------------------------------------------------------------------------------
     def started(self, server: SimServer, recovered: RecoveredLog) -> None:
-        """After a crash the log holds at least what was durable."""
-        if server.member_id in self._seen:
-            self._check_recovered(server.name, self._seen[server.member_id], recovered)
+        """Checks that the recovered log contains everything that was durable."""
+        if server.member_id in self._records:
+            self._check_recovered(server.name, self._records[server.member_id], recovered)
         start, start_term, _ = recovered.snapshot
         entries = {entry.index: entry for entry in recovered.entries}
         written, durable = (
             _Log(start, start_term, dict(entries), start + len(entries), recovered.hard_state)
             for _ in range(2)
         )
-        self._seen[server.member_id] = _Seen(written, durable, [], server.applied_index)
+        self._records[server.member_id] = _ServerRecord(written, durable, [], server.applied_index)
         self._note_vote(server, recovered.hard_state)
 
     def drained(self, server: SimServer, member: Member, effects: Effects) -> None:
-        """A batch of one server was handled."""
-        seen, persist = self._seen[server.member_id], effects.persist
+        """Checks the writes, commits, applied entries and elections of one batch."""
+        record, persist = self._records[server.member_id], effects.persist
         if persist is not None:
             if persist.entries:
-                self._check_log_matching(server.name, seen, persist, effects.install_snapshot)
+                self._check_log_matching(server.name, record, persist, effects.install_snapshot)
             if effects.install_snapshot is None:
-                seen.written.write(persist)
-            seen.under_way.append(persist)
-        applied_before, applied = seen.applied, member.raft.applied
+                record.written.write(persist)
+            record.in_flight.append(persist)
+        applied_before, applied = record.applied, member.raft.applied
         if applied != applied_before:
-            self._check_applied(server, member, seen)
-            seen.applied = applied
-        if max(member.raft.committed, applied) > self._counted:
-            self._check_commit(server, member, seen, applied_before)
+            self._check_applied(server, member, record)
+            record.applied = applied
+        if max(member.raft.committed, applied) > self._max_commit:
+            self._check_commit(server, member, record, applied_before)
         if persist is not None:
-            self._check_changes(server, member, seen, persist.entries)
+            self._check_changes(server, member, record, persist.entries)
         for observation in effects.observations:
             if isinstance(observation, LeaderElected):
                 self._check_election(server, observation.term, applied_before)
         if server.leads:
-            self._check_leader(server, member, seen)
+            self._check_leader(server, member, record)
 
     def persisted(self, server: SimServer, sequence: int) -> None:
-        """Writes have reached a disk."""
-        seen = self._seen[server.member_id]
-        while seen.under_way and seen.under_way[0].sequence <= sequence:
-            persist = seen.under_way.pop(0)
-            seen.durable.write(persist)
+        """Records that writes have become durable."""
+        record = self._records[server.member_id]
+        while record.in_flight and record.in_flight[0].sequence <= sequence:
+            persist = record.in_flight.pop(0)
+            record.durable.write(persist)
             self._note_vote(server, persist.hard_state)
 
     def installed(self, server: SimServer, snapshot: SnapshotMetadata) -> None:
-        """A snapshot has replaced log and state: it must be one of a committed state."""
-        seen, entry = self._seen[server.member_id], self.committed.get(snapshot.index)
+        """Checks that an installed snapshot is committed and not older than the applied state."""
+        record, entry = self._records[server.member_id], self.committed.get(snapshot.index)
         term = FIRST_TERM if snapshot.index == FIRST_INDEX else entry and entry.term
         if term != snapshot.term:
-            raise Violation(f"{server.name} installs a snapshot at {snapshot}, committed there is {entry}")
-        if snapshot.index < seen.applied:
-            raise Violation(f"{server.name} falls back from {seen.applied} to a snapshot at {snapshot.index}")
-        seen.written.replace(snapshot)
-        seen.durable.replace(snapshot)
-        for persist in seen.under_way:
-            seen.written.write(persist)
-        seen.applied = snapshot.index
+            raise Violation(
+                f"{server.name} installs a snapshot at {snapshot}; the committed entry is {entry}"
+            )
+        if snapshot.index < record.applied:
+            raise Violation(
+                f"{server.name} falls back from {record.applied} to a snapshot at {snapshot.index}"
+            )
+        record.written.replace(snapshot)
+        record.durable.replace(snapshot)
+        for persist in record.in_flight:
+            record.written.write(persist)
+        record.applied = snapshot.index
 
     def crashed(self, server: SimServer) -> None:
-        """What it led in a term that had not reached its disk has never left it: it may lead it again,
-        with other entries."""
-        seen = self._seen[server.member_id]
-        term = seen.durable.hard_state.term
-        for entry in [entry for persist in seen.under_way for entry in persist.entries]:
+        """Forgets the entries and leadership of terms that were not durable on this server.
+
+        No other member has seen them, so it may lead such a term again, with different entries.
+        """
+        record = self._records[server.member_id]
+        term = record.durable.hard_state.term
+        for entry in [entry for persist in record.in_flight for entry in persist.entries]:
             if entry.term > term:
                 self._entries.pop((entry.index, entry.term), None)
         for led in [led for led, name in self.leaders.items() if led > term and name == server.name]:
-            self._elected_with.pop(led, None)
+            self._commit_at_election.pop(led, None)
 
     # The state --------------------------------------------------------------------------------
     def check_hashes(self) -> None:
-        """Compares the content of the keyspaces that stand at the same revision."""
+        """Compares the hashes of keyspaces with the same applied index, revision and compaction."""
         for server in self.servers.values():
-            is_whole = not (server.is_damaged or server.persistence.store.holds_damage)
-            if server.member is not None and is_whole:
+            is_intact = not (server.is_damaged or server.persistence.store.holds_damage)
+            if server.member is not None and is_intact:
                 checksum, compacted, revision = server.member.keyspace.hash_kv(0)
-                place = (server.applied_index, revision, compacted)
-                known, who = self._hashes.setdefault(place, (checksum, server.name))
+                position = (server.applied_index, revision, compacted)
+                known, other = self._hashes.setdefault(position, (checksum, server.name))
                 if known != checksum:
-                    raise Violation(f"at entry {place[0]} the keyspaces of {who} and {server.name} differ")
+                    raise Violation(
+                        f"at entry {position[0]} the keyspaces of {other} and {server.name} differ"
+                    )
 
-    def _check_applied(self, server: SimServer, member: Member, seen: _Seen) -> None:
+    def _check_applied(self, server: SimServer, member: Member, record: _ServerRecord) -> None:
         name, applied = server.name, member.raft.applied
-        if applied < seen.applied:
-            raise Violation(f"{name} had applied {seen.applied} and now {applied}")
-        for index in range(seen.applied + 1, applied + 1):
-            entry = seen.written.entries.get(index)
+        if applied < record.applied:
+            raise Violation(f"{name} had applied {record.applied} and now {applied}")
+        for index in range(record.applied + 1, applied + 1):
+            entry = record.written.entries.get(index)
             if entry is None:
                 raise Violation(f"{name} applied entry {index}, which is not in its log")
-            if not seen.durable.holds(entry):
+            if not record.durable.holds(entry):
                 raise Violation(f"{name} applied entry {index} before its own disk had it")
             known = self.committed.get(index)
             if known is None:
                 self._commit(name, entry, member.raft.term)
             elif known != entry:
                 raise Violation(f"state machine safety: {name} applied {entry}, elsewhere it is {known}")
-        revision, wanted = member.keyspace.revision, self._model.state(applied).revision
-        if revision != wanted and not server.is_damaged:
-            raise Violation(f"at entry {applied} {name} is at revision {revision}, the log means {wanted}")
+        revision, expected = member.keyspace.revision, self._model.state(applied).revision
+        if revision != expected and not server.is_damaged:
+            raise Violation(f"at entry {applied} {name} is at revision {revision}, the model has {expected}")
 
     def _commit(self, name: str, entry: Entry, term: int) -> None:
-        """Takes in an entry that this server is the first one to apply."""
+        """Records an entry that this server is the first to apply."""
         if entry.index != self.last_committed + 1:
-            raise Violation(f"{name} applied entry {entry.index}, nobody the one before it")
+            raise Violation(f"{name} applied entry {entry.index}, but no server applied the previous one")
         self.committed[entry.index] = entry
         self.last_committed = entry.index
         self._committed_in[entry.index] = term
@@ -222,16 +231,16 @@ class RaftChecker(Observer):
 
     # The log ----------------------------------------------------------------------------------
     def _check_log_matching(
-        self, name: str, seen: _Seen, persist: Persist, installing: SnapshotMetadata | None
+        self, name: str, record: _ServerRecord, persist: Persist, installing: SnapshotMetadata | None
     ) -> None:
-        first, log = persist.entries[0].index, seen.written
+        first, log = persist.entries[0].index, record.written
         if installing is not None or not log.start < first <= log.last + 1:
             raise Violation(f"{name} writes entry {first} after {log.last}, installing {installing}")
         before = log.entries.get(first - 1)
         previous_term = log.start_term if before is None else before.term
         for entry in persist.entries:
-            place = (entry.index, entry.term)
-            known, known_previous = self._entries.setdefault(place, (entry, previous_term))
+            position = (entry.index, entry.term)
+            known, known_previous = self._entries.setdefault(position, (entry, previous_term))
             if known != entry:
                 raise Violation(f"log matching: {name} has {entry}, elsewhere it is {known}")
             if known_previous != previous_term:
@@ -241,31 +250,33 @@ class RaftChecker(Observer):
                 )
             previous_term = entry.term
 
-    def _check_commit(self, server: SimServer, member: Member, seen: _Seen, applied_before: int) -> None:
-        """Whoever is first to take entries for committed has counted their copies."""
-        committed = max(member.raft.committed, seen.applied)
-        memberships = self._membership.between(applied_before, seen.applied)
-        for index in range(self._counted + 1, committed + 1):
-            entry = seen.written.entries.get(index)
+    def _check_commit(
+        self, server: SimServer, member: Member, record: _ServerRecord, applied_before: int
+    ) -> None:
+        """Checks that newly committed entries are durable on a majority."""
+        committed = max(member.raft.committed, record.applied)
+        memberships = self._membership.between(applied_before, record.applied)
+        for index in range(self._max_commit + 1, committed + 1):
+            entry = record.written.entries.get(index)
             if entry is None:
-                raise Violation(f"{server.name} takes entry {index} for committed, which it does not have")
-            holders = [holder for holder, other in self._seen.items() if other.durable.holds(entry)]
+                raise Violation(f"{server.name} considers entry {index} committed, but does not have it")
+            holders = [holder for holder, other in self._records.items() if other.durable.holds(entry)]
             if not any(is_majority(holders, membership.voters) for membership in memberships):
-                voters = " or ".join(str(self._named(membership.voters)) for membership in memberships)
+                voters = " or ".join(str(self._names(membership.voters)) for membership in memberships)
                 raise Violation(
                     f"entry {index} of term {entry.term} counts as committed at {server.name}, but is durable"
-                    f" only on {self._named(holders) or 'no server'}, the voters are {voters}"
+                    f" only on {self._names(holders) or 'no server'}, the voters are {voters}"
                 )
-        self._counted = committed
+        self._max_commit = committed
 
     def _check_changes(
-        self, server: SimServer, member: Member, seen: _Seen, entries: Sequence[Entry]
+        self, server: SimServer, member: Member, record: _ServerRecord, entries: Sequence[Entry]
     ) -> None:
         if not any(entry.kind == EntryKind.CONFIG_CHANGE for entry in entries):
             return
-        log, term = seen.written.entries, member.raft.term
+        log, term = record.written.entries, member.raft.term
         changes = [index for index, entry in log.items() if entry.kind == EntryKind.CONFIG_CHANGE]
-        uncommitted = [index for index in changes if index > self._counted]
+        uncommitted = [index for index in changes if index > self._max_commit]
         if len(uncommitted) > 1:
             raise Violation(f"{server.name} has uncommitted membership changes at entries {uncommitted}")
         committed = log.get(member.raft.committed)
@@ -275,21 +286,21 @@ class RaftChecker(Observer):
                 " in which it has committed nothing yet"
             )
 
-    def _check_recovered(self, name: str, seen: _Seen, recovered: RecoveredLog) -> None:
-        durable, under_way = seen.durable, seen.under_way
-        states = [durable.hard_state, *(write.hard_state for write in under_way if write.hard_state)]
+    def _check_recovered(self, name: str, record: _ServerRecord, recovered: RecoveredLog) -> None:
+        durable, in_flight = record.durable, record.in_flight
+        states = [durable.hard_state, *(write.hard_state for write in in_flight if write.hard_state)]
         term, vote, commit = recovered.hard_state
         if (term, vote) not in [state[:2] for state in states]:
-            raise Violation(f"durability: {name} recovers {recovered.hard_state}, written were {states}")
-        if commit > self._counted:
-            raise Violation(f"{name} recovers commit index {commit}, {self._counted} are committed")
+            raise Violation(f"durability: {name} recovers {recovered.hard_state}, but wrote {states}")
+        if commit > self._max_commit:
+            raise Violation(f"{name} recovers commit index {commit}, {self._max_commit} are committed")
         start = recovered.snapshot
         if start.index > durable.start:
             entry = durable.entries.get(start.index)
             if entry is None or entry.term != start.term:
-                return  # a leader's snapshot, not a cut: it took the place of the whole log
+                return  # not a log compaction: a leader's snapshot replaced the whole log
         entries = {entry.index: entry for entry in recovered.entries}
-        end = min([write.entries[0].index for write in under_way if write.entries] + [durable.last + 1])
+        end = min([write.entries[0].index for write in in_flight if write.entries] + [durable.last + 1])
         for index in range(max(durable.start, start.index) + 1, end):
             if entries.get(index) != durable.entries[index]:
                 raise Violation(
@@ -300,51 +311,53 @@ class RaftChecker(Observer):
     # Leaders ----------------------------------------------------------------------------------
     def _check_election(self, server: SimServer, term: int, applied: int) -> None:
         membership = self._membership.at(applied)
-        granted = {voter for voter in self._seen if self._may_have_voted(voter, term, server.member_id)}
+        granted = {voter for voter in self._records if self._may_have_voted(voter, term, server.member_id)}
         if not is_majority({server.member_id, *granted}, membership.voters):
             raise Violation(
-                f"elections: {server.name} leads term {term} with the votes of {self._named(granted)}, the"
-                f" voters at entry {applied} are {self._named(membership.voters)}"
+                f"elections: {server.name} leads term {term} with the votes of {self._names(granted)}, the"
+                f" voters at entry {applied} are {self._names(membership.voters)}"
             )
-        later = [newer.config for newer in self._membership.between(applied, self._counted)]
+        later = [newer.config for newer in self._membership.between(applied, self._max_commit)]
         missed = sum(config != newer for config, newer in pairwise(later))
         if missed > 1:
             raise Violation(
                 f"elections: {server.name} leads term {term} with the membership of entry {applied},"
-                f" since when {missed} changes were committed"
+                f" after which {missed} changes were committed"
             )
 
     def _may_have_voted(self, voter: int, term: int, candidate: int) -> bool:
-        """Whether this member's vote is durable, or it cannot give it to another any more: of two terms
-        that it entered in one batch, it writes the later one only."""
+        """Whether the vote is durable, or the voter can no longer vote for another candidate in this term.
+
+        A member that enters two terms in one batch persists only the later one.
+        """
         vote = self._votes.get((term, voter), NO_MEMBER)
-        is_over = self._seen[voter].durable.hard_state.term > term
+        is_over = self._records[voter].durable.hard_state.term > term
         return vote == candidate or (vote == NO_MEMBER and is_over)
 
     def _note_vote(self, server: SimServer, hard_state: HardState | None) -> None:
         if hard_state is not None and hard_state.vote != NO_MEMBER:
             self._votes[hard_state.term, server.member_id] = hard_state.vote
 
-    def _check_leader(self, server: SimServer, member: Member, seen: _Seen) -> None:
+    def _check_leader(self, server: SimServer, member: Member, record: _ServerRecord) -> None:
         name, term, committed = server.name, member.raft.term, member.raft.committed
         leader = self.leaders.setdefault(term, name)
         if leader != name:
             raise Violation(f"election safety: {leader} and {name} both lead term {term}")
-        if term not in self._elected_with:
-            self._elected_with[term] = committed
+        if term not in self._commit_at_election:
+            self._commit_at_election[term] = committed
             for index, entry in self.committed.items():
                 committed_in = self._committed_in[index]
-                if committed_in < term and not seen.written.holds(entry):
+                if committed_in < term and not record.written.holds(entry):
                     raise Violation(
                         f"leader completeness: {name} leads term {term} without entry {index},"
                         f" committed by term {committed_in}"
                     )
-        newest = seen.written.entries.get(committed)
-        if newest is not None and newest.term != term and committed > self._elected_with[term]:
+        newest = record.written.entries.get(committed)
+        if newest is not None and newest.term != term and committed > self._commit_at_election[term]:
             raise Violation(
                 f"commitment: {name}, leader of term {term}, committed entry {committed} of term"
-                f" {newest.term} by counting its copies"
+                f" {newest.term} by counting replicas"
             )
 
-    def _named(self, member_ids: Iterable[int]) -> list[str]:
+    def _names(self, member_ids: Iterable[int]) -> list[str]:
         return sorted(self.servers[member_id].name for member_id in member_ids)

@@ -1,6 +1,6 @@
-"""A simulated server: what stays when its process ends, and how members are started and stopped.
+"""A simulated server: the state that outlives a process, and how its member is started and stopped.
 
-A member that was removed ends; whoever supervises it may start it again in vain.
+A removed member exits. As under a supervisor, it may be restarted a few times, only to exit again.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from miniraft.member.config import Limits, MemberConfig
 from miniraft.member.position import load_position
 from miniraft.member.restore import RestoreError, restore_member
 from miniraft.raft.state import InvariantViolation, RaftConfig, Role
-from miniraft.sim.network import Greeting
+from miniraft.sim.network import Handshake
 from miniraft.sim.persistence import Persistence
 from miniraft.sim.process import TICK_MS, Process
 from miniraft.sim.world import Violation
@@ -37,22 +37,22 @@ if TYPE_CHECKING:
     from miniraft.storage.log.recovery import RecoveredLog
     from miniraft.storage.memory_store import MemoryStore
 
-_REQUEST_IDS_OF_A_PROCESS = 1 << 32
-_MOST_SERVERS = 1 << 16
+_REQUEST_IDS_PER_PROCESS = 1 << 32
+_MAX_SERVERS = 1 << 16
 _CLUSTER_TOKEN = "simulated"  # noqa: S105 (etcd's word for the salt of ids)
 _START_DELAY_US = (0, 700_000)  # from the addition of a member to the start of its server
 _START_RETRY_US = 300_000
-_MOST_DISMISSALS = 3  # so often a removed member is started again, less one, before it is left alone
+_MAX_EXITS_AFTER_REMOVAL = 3  # a removed member is no longer restarted after at most this many exits
 
 
 class ServerSetup(NamedTuple):
-    """What a server is set up with, before its member starts for the first time."""
+    """The configuration of a server for the first start of its member."""
 
     name: str
     url: str  # where it listens for its peers
     cluster_id: int
     member_id: int
-    first: FirstState | None  # of a new cluster; None: the member joins one that runs
+    first: FirstState | None  # of a new cluster; None if the member joins an existing one
 
 
 class SimServer:
@@ -69,8 +69,8 @@ class SimServer:
         self.process: Process | None = None
         self.member: Member | None = None
         self.persistence = Persistence(self, world, random)
-        self.is_lost = False  # with all it had
-        self.is_damaged = False  # a bit has flipped on its disk, and nobody has compared its data since
+        self.is_lost = False  # destroyed, including its disk
+        self.is_damaged = False  # a bit has flipped on its disk, and its data has not been compared since
         self.is_strict = random.random() < world.options.strict_share  # --strict-reconfig-check
         self.incarnation = 0
         self.ticks = 0  # of all incarnations
@@ -79,7 +79,7 @@ class SimServer:
         self._world = world
         self._setup = setup
         self._number = len(world.all_servers)
-        self._dismissals_left = random.randint(1, _MOST_DISMISSALS)
+        self._exits_left = random.randint(1, _MAX_EXITS_AFTER_REMOVAL)
         world.all_servers[self.member_id] = self
         world.names[self.member_id] = self.name
 
@@ -90,7 +90,7 @@ class SimServer:
 
     @property
     def is_serving(self) -> bool:
-        """Whether clients find somebody here."""
+        """Whether the member accepts client requests."""
         return self.process is not None and self.process.is_serving
 
     @property
@@ -100,37 +100,37 @@ class SimServer:
 
     # Start ------------------------------------------------------------------------------------
     def start_if_needed(self) -> None:
-        """Starts the member if it is down and there is sense in it."""
-        if self.member is None and not self.is_lost and self._dismissals_left > 0:
+        """Starts the member if it is down, unless it is lost or has exited for the last time."""
+        if self.member is None and not self.is_lost and self._exits_left > 0:
             self.start()
 
     def start(self) -> None:
-        """Starts the member from what the server has kept. Without space on the disk it stays down,
-        and so it does while its address is in use, or nobody can tell a new member who is there.
+        """Starts the member from the server's durable state.
 
-        Raises Violation when the member refuses what it finds.
+        It stays down if the disk is full, its URL is in use, or it is new and cannot fetch the member list.
+        Raises Violation if the member rejects data that was not damaged.
         """
         if not self._world.network.listen(self):
-            self.tell(f"cannot start: {self.url} is in use")
+            self.trace(f"cannot start: {self.url} is in use")
             return
         self.incarnation += 1
         process = Process(self, self._world)
         try:
-            recovered, member = self._begin(process)
+            recovered, member = self._recover(process)
         except (BootstrapError, OSError) as error:
-            self.tell(f"cannot start: {error}")
-            self._world.network.hang_up(self.member_id)
+            self.trace(f"cannot start: {error}")
+            self._world.network.stop_listening(self.member_id)
             return
         except (WalError, RestoreError, InvariantViolation, DecodeError) as error:
             if not self.is_damaged:
                 raise Violation(f"{self.name} refuses to start: {error}") from error
-            self._world.network.hang_up(self.member_id)
+            self._world.network.stop_listening(self.member_id)
             self.destroy(f"it refuses its damaged data: {error}")
             return
         self.process, self.member = process, member
         if self not in self._world.servers:
             self._world.servers.append(self)
-        self._tell_start(recovered)
+        self._trace_start(recovered)
         process.start(member)
         for observer in self._world.observers:
             observer.started(self, recovered)
@@ -138,15 +138,14 @@ class SimServer:
         if self.is_damaged:
             process.compare_before_serving()
 
-    def _begin(self, process: Process) -> tuple[RecoveredLog, Member]:
-        """Returns what is on disk and the member made of it, with a copy of another one's store if its own is
-        damaged."""
+    def _recover(self, process: Process) -> tuple[RecoveredLog, Member]:
+        """Restores the member from disk. A damaged store is first replaced with a peer's copy."""
         try:
             return self._restore(process)
         except StoreDamaged as damage:
-            self.tell(f"takes a copy of another member's keyspace: {damage}")
+            self.trace(f"takes a copy of another member's keyspace: {damage}")
         metadata = WalMetadata(self._setup.cluster_id, self.member_id)
-        self.persistence.replace_store(metadata, self._ask_for_copies())
+        self.persistence.replace_store(metadata, self._fetch_copies())
         return self._restore(process)
 
     def _restore(self, process: Process) -> tuple[RecoveredLog, Member]:
@@ -160,7 +159,7 @@ class SimServer:
         recovered = persistence.open(process, metadata, setup.first)
         if not load_position(persistence.store).index and not peers:
             peers = self._fetch_members()
-        first_request_id = (self.incarnation * _MOST_SERVERS + self._number) * _REQUEST_IDS_OF_A_PROCESS
+        first_request_id = (self.incarnation * _MAX_SERVERS + self._number) * _REQUEST_IDS_PER_PROCESS
         config = _config(self._world.options, setup)
         member = restore_member(
             config, recovered, persistence.store, self.random, first_request_id, process.now_ms()
@@ -170,125 +169,127 @@ class SimServer:
         return recovered, member
 
     def _fetch_members(self) -> Sequence[MemberInfo]:
-        """Returns the members as one of those who can be reached knows them. Raises BootstrapError."""
-        answering = [server.member for server in self._answering() if server.member is not None]
-        if not answering:
+        """Returns the member list of a random reachable peer. Raises BootstrapError."""
+        peers = [server.member for server in self._reachable_peers() if server.member is not None]
+        if not peers:
             raise BootstrapError("cannot fetch cluster info from peer urls")
-        return self.random.choice(answering).cluster.members()
+        return self.random.choice(peers).cluster.members()
 
-    def _answering(self) -> Sequence[SimServer]:
-        """Returns those who can be reached and know the cluster."""
+    def _reachable_peers(self) -> Sequence[SimServer]:
+        """Returns the reachable servers that have a member list."""
         network = self._world.network
         return [
             server
             for server in self._world.servers
             if server.member is not None
             and server.applied_index
-            and server.greet(self.member_id, self.url) is not Greeting.SILENCE
+            and server.handshake(self.member_id, self.url) is not Handshake.NO_RESPONSE
             and network.reach(self.member_id, server.member_id, [server.url])
         ]
 
-    def _ask_for_copies(self) -> Iterator[MemoryStore]:
-        """Yields what others have on disk, if it is whole: else they have found out now."""
-        for server in self._answering():
+    def _fetch_copies(self) -> Iterator[MemoryStore]:
+        """Yields copies of the peers' intact stores. A peer with a damaged store detects that here."""
+        for server in self._reachable_peers():
             store = server.persistence.store
             with suppress(StoreDamaged):
                 store.check()
                 yield store.copy()
 
-    def _tell_start(self, recovered: RecoveredLog) -> None:
+    def _trace_start(self, recovered: RecoveredLog) -> None:
         for repair in recovered.repairs:
-            self.tell(f"mends its log: {repair}")
+            self.trace(f"repairs its log: {repair}")
         term, last = recovered.hard_state.term, recovered.snapshot.index + len(recovered.entries)
-        self.tell(f"starts in term {term} with its log up to {last}, applied {self.applied_index}")
+        self.trace(f"starts in term {term} with its log up to {last}, applied {self.applied_index}")
 
-    def tell(self, what: str) -> None:
-        """Adds a line to the story of the run."""
-        self._world.trace.tell(self.name, what)
+    def trace(self, text: str) -> None:
+        """Adds a line about this server to the trace."""
+        self._world.trace.add(self.name, text)
 
-    # End --------------------------------------------------------------------------------------
-    def crash(self, *, power: bool, reason: str) -> None:
-        """The process is gone at once; with `power` also what the disk had not synced."""
+    # Stop -------------------------------------------------------------------------------------
+    def crash(self, *, power_loss: bool, reason: str) -> None:
+        """Kills the process. With `power_loss`, the disk also loses unsynced data."""
         process = self.process
         if process is None:
             return
-        self.tell(f"{'loses power' if power else 'is killed'} ({reason})")
+        self.trace(f"{'loses power_loss' if power_loss else 'is killed'} ({reason})")
         self.process = self.member = None
         process.end()
-        self.persistence.crash(power=power)
-        self._world.network.hang_up(self.member_id)
-        if not power:
-            self._world.network.close(self.member_id)  # without power nobody is left to say so
+        self.persistence.crash(power_loss=power_loss)
+        self._world.network.stop_listening(self.member_id)
+        if not power_loss:
+            self._world.network.close(self.member_id)  # after a power loss, no kernel closes the sockets
         for observer in self._world.observers:
             observer.crashed(self)
 
-    def begin_anew(self, damage: StoreDamaged) -> None:
-        """The member has found its keyspace damaged: its process goes on with another one's."""
-        self.crash(power=False, reason=str(damage))
+    def restart_after_damage(self, damage: StoreDamaged) -> None:
+        """Restarts a member that found damage in its keyspace, so that it copies a peer's."""
+        self.crash(power_loss=False, reason=str(damage))
         self._world.scheduler.after(0, self.start_if_needed)
 
-    def dismiss(self, reason: str, *, for_good: bool = False) -> None:
-        """The member was removed and ends. It may be started again in vain, but not for ever."""
-        self.crash(power=False, reason=reason)
-        self._dismissals_left = 0 if for_good else self._dismissals_left - 1
-        if self._dismissals_left == 0 and self in self._world.servers:
+    def exit_removed(self, reason: str, *, permanently: bool = False) -> None:
+        """Ends the process of a removed member. It may be restarted a limited number of times."""
+        self.crash(power_loss=False, reason=reason)
+        self._exits_left = 0 if permanently else self._exits_left - 1
+        if self._exits_left == 0 and self in self._world.servers:
             self._world.servers.remove(self)
 
-    def recall(self, url: str) -> None:
-        """An operator starts a removed member again, for the sake of those who do not know yet."""
+    def restart_removed(self, url: str) -> None:
+        """Restarts a removed member, whose vote is needed by peers that have not applied its removal."""
         if self.member is None and not self.is_lost:
-            self._dismissals_left = max(self._dismissals_left, 1)
+            self._exits_left = max(self._exits_left, 1)
             self.url = url
             self.start()
 
     def destroy(self, reason: str) -> None:
-        """The server is lost, with its disk."""
-        self.crash(power=True, reason="it breaks")
-        self.tell(f"is lost for good: {reason}")
+        """Destroys the server and its disk."""
+        self.crash(power_loss=True, reason="destroyed")
+        self.trace(f"is lost permanently: {reason}")
         self.is_lost = True
         if self in self._world.servers:
             self._world.servers.remove(self)
 
     def move(self, url: str) -> None:
-        """The member is stopped and started again at another URL."""
-        self.tell(f"moves from {self.url} to {url}")
+        """Changes the URL at which the member listens, and restarts it if it was running."""
+        self.trace(f"moves from {self.url} to {url}")
         was_running = self.member is not None
         self.stop()
-        self.crash(power=False, reason="to be moved")
+        self.crash(power_loss=False, reason="to be moved")
         self.url = url
         if was_running:
             self.start()
 
     def stop(self) -> None:
-        """The process ends in good order: everybody who waits is told."""
+        """Stops the process gracefully, which fails all pending requests."""
         if self.process is not None and not self.process.is_paused:
             self.process.stop()
-            self.crash(power=False, reason="stopped")
+            self.crash(power_loss=False, reason="stopped")
 
     def pause(self) -> None:
-        """The process stands still; messages queue up, its disk goes on."""
+        """Pauses the process. Messages and completed disk operations queue up."""
         if self.process is not None and not self.process.is_paused:
-            self.tell("is paused")
+            self.trace("is paused")
             self.process.is_paused = True
 
     def resume(self) -> None:
-        """The process goes on where it stood."""
+        """Resumes a paused process."""
         if self.process is not None and self.process.is_paused:
-            self.tell("goes on after a pause")
-            self.process.go_on()
+            self.trace("is resumed")
+            self.process.resume()
 
-    # Who calls from outside -------------------------------------------------------------------
+    # Incoming connections ---------------------------------------------------------------------
     def ask(self, request: Callable[[Context], None]) -> bool:
-        """Hands a client's request to the API, after a pause if need be; False: nobody is there."""
+        """Passes a client's request to the API, after any pause. Returns False if it is not serving."""
         process = self.process
         if process is None or not process.is_serving:
             return False
         process.run(lambda: request(process.api))
         return True
 
-    def greet(self, caller: int, url: str) -> Greeting:
-        """A peer, which listens at `url`, opens its connection to this member."""
-        return Greeting.SILENCE if self.process is None else self.process.connections.greet(caller, url)
+    def handshake(self, caller: int, url: str) -> Handshake:
+        """Handles a connection from a peer that listens at `url`."""
+        return (
+            Handshake.NO_RESPONSE if self.process is None else self.process.connections.handshake(caller, url)
+        )
 
 
 def _config(options: Options, setup: ServerSetup) -> MemberConfig:
@@ -316,10 +317,10 @@ class Servers:
     """The servers of a run. Their names count up and are never used twice."""
 
     def __init__(self, world: World, seed: int) -> None:
-        """Makes the servers of a new cluster."""
+        """Creates the servers of a new cluster."""
         self._world = world
         self._seed = seed
-        self._waiting: list[SimServer] = []  # for somebody to tell them who is there
+        self._waiting: list[SimServer] = []  # added, but not yet started successfully
         names = [f"n{number}" for number in range(1, world.options.nodes + 1)]
         initial_cluster = {name: (peer_url(name),) for name in names}
         firsts = [new_cluster(initial_cluster, name, _CLUSTER_TOKEN) for name in names]
@@ -329,14 +330,14 @@ class Servers:
         world.servers += world.all_servers.values()
 
     def add(self, member_id: int, url: str) -> None:
-        """A member was added: a server is set up for it, and started when its operator comes to it."""
+        """Creates a server for an added member, and starts it after a random delay."""
         name = f"n{len(self._world.all_servers) + 1}"
         server = self._make(ServerSetup(name, url, self.first.cluster_id, member_id, None))
         self._waiting.append(server)
         self._start_later(server, server.random.randint(*_START_DELAY_US))
 
     def start_all(self) -> None:
-        """Starts whatever is down and has a reason to run."""
+        """Starts all servers that are down and should be running."""
         for server in [*self._waiting, *self._world.servers]:
             server.start_if_needed()
 
@@ -355,5 +356,5 @@ class Servers:
 
 
 def peer_url(host: str) -> str:
-    """Returns the URL at which the peers find this host."""
+    """Returns the peer URL of a host."""
     return f"http://{host}:2380"

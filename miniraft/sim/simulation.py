@@ -1,4 +1,4 @@
-"""One run: a safety phase with trouble, then a liveness phase without, then the final checks."""
+"""One run: a safety phase with faults, a liveness phase without, then the final checks."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from miniraft.sim.answers import AnswerChecker
 from miniraft.sim.clients import Clients
 from miniraft.sim.faults import Faults
 from miniraft.sim.leases import LeaseChecker, LeaseClients
-from miniraft.sim.locks import LockClients, TurnChecker
+from miniraft.sim.locks import LockChecker, LockClients
 from miniraft.sim.membership import MembershipChecker, MembershipModel, is_majority
 from miniraft.sim.model import Model
 from miniraft.sim.network import Network
 from miniraft.sim.operators import Operators
-from miniraft.sim.options import Chosen, draw_options
+from miniraft.sim.options import Overrides, draw_options
 from miniraft.sim.raft_checker import RaftChecker
 from miniraft.sim.server import Servers
 from miniraft.sim.settling import LeaderLoss, Settling
@@ -31,12 +31,12 @@ if TYPE_CHECKING:
     from miniraft.sim.options import Options
     from miniraft.sim.server import SimServer
 
-_HASH_INTERVAL_US = 1_000_000  # at first
-_LEADERS_LOST = 2  # at the end, one after the other
+_HASH_INTERVAL_US = 1_000_000  # the minimum
+_LEADER_CRASHES = 2  # at the end of a run, one after the other
 
 
 class Simulation:
-    """Everything comes from `seed`: the same seed and options give the same run, line by line."""
+    """A deterministic run: the same seed and options give the same trace, line by line."""
 
     def __init__(
         self, seed: int, options: Options | None = None, echo: Callable[[str], None] | None = None
@@ -48,7 +48,7 @@ class Simulation:
         self.network = Network(self.scheduler, self._random("network"), self.options)
         self.world = World(self.scheduler, self.network, self.trace, self.options)
         self.servers = Servers(self.world, seed)
-        # What was promised
+        # Models and checkers
         self.model = Model()
         self.membership = MembershipModel(self.servers.first)
         self.membership.on_added = self.servers.add
@@ -57,8 +57,8 @@ class Simulation:
         self.leases = LeaseChecker(self.world, self.model)
         self.raft.on_committed.append(self.leases.follow)
         self.watches = WatchChecker(self.model)
-        self.turns = TurnChecker(self.model)
-        # Who ask, and what goes wrong
+        self.locks = LockChecker(self.model)
+        # Clients and faults
         self.clients = Clients(self.world, self._random("clients"), self.answers)
         self.watch_clients = WatchClients(self.clients, self.watches)
         self.operators = Operators(self.clients, self.membership)
@@ -70,7 +70,7 @@ class Simulation:
         return Random(f"{self.seed} {purpose}")
 
     def run(self) -> None:
-        """Raises Violation when a promise is broken."""
+        """Runs all phases. Raises Violation if a guarantee is violated."""
         try:
             self.start()
             self.scheduler.run_until(self.options.safety_ms * 1000)
@@ -79,103 +79,105 @@ class Simulation:
             self.end()
 
     def end(self) -> None:
-        """Ends every member: what is planned does nothing any more."""
+        """Ends all processes, which drops their scheduled actions."""
         for server in self.world.servers:
             if server.process is not None:
                 server.process.end()
 
     def start(self) -> None:
-        """Servers, clients and trouble begin."""
+        """Starts the servers, the clients and the faults."""
         for server in [*self.world.servers]:
             server.start()
         self._check_hashes()
         Workload(self.clients).start()
         lease_clients = LeaseClients(self.clients, self.leases)
         lease_clients.start()
-        LockClients(self.clients, lease_clients, self.turns).start()
+        LockClients(self.clients, lease_clients, self.locks).start()
         self.watch_clients.start()
         self.operators.start()
         Administrators(self.clients).start()
         self.faults.start()
 
     def settle(self) -> None:
-        """Trouble ends, everything comes to rest, and all is looked at once more. Raises Violation."""
+        """Ends the faults, then runs the liveness phase and the final checks. Raises Violation."""
         self.faults.heal()
-        self.clients.is_over = True
+        self.clients.is_stopping = True
         settling = Settling(self)
         settling.run()
-        for _ in range(_LEADERS_LOST):
+        for _ in range(_LEADER_CRASHES):
             LeaderLoss(self).run()
             settling.run()
         self._check_end()
 
     @property
     def members(self) -> list[SimServer]:
-        """The servers of the members as the committed log has them, but for those that are lost."""
+        """The servers of the latest committed membership, except the lost ones."""
         servers = [self.world.all_servers[member_id] for member_id in self.membership.newest.members]
         return [server for server in servers if not server.is_lost]
 
     @property
-    def has_lost_too_many(self) -> bool:
-        """Whether the operators have given up a quorum, by a change that they took for failed: there is
-        no way on from here, and everything else is still promised."""
+    def has_lost_quorum(self) -> bool:
+        """Whether a quorum is lost permanently, through a change that the operators believed had failed.
+
+        Liveness is then impossible, but the safety guarantees still apply.
+        """
         return not is_majority([server.member_id for server in self.members], self.membership.newest.voters)
 
     # Checks -----------------------------------------------------------------------------------
     def _check_hashes(self) -> None:
-        """Ever more seldom: there is ever more to hash."""
+        """Compares the hashes at growing intervals, because the data to hash keeps growing."""
         self.raft.check_hashes()
         self.scheduler.after(max(_HASH_INTERVAL_US, self.scheduler.now_us // 10), self._check_hashes)
 
     def _check_end(self) -> None:
         self.raft.check_hashes()
         self.answers.check_end()
-        if not self.has_lost_too_many:
+        if not self.has_lost_quorum:
             for server in self.members:
                 self._check_content(server)
 
     def _check_content(self, server: SimServer) -> None:
-        """What nobody has asked for is right too."""
+        """Compares the whole keyspace with the model, including keys that no client has read."""
         if server.member is None:
             raise Violation(f"{server.name} is down at the end")
         everything = RangeRequest(key=b"\0", range_end=b"\0")
         found = server.member.keyspace.range(everything)
         pairs = [KeyValue.FromString(pair) for pair in found.kvs]
-        wanted = self.model.pairs(everything.key, everything.range_end, self.model.revision)
-        if (found.revision, pairs) != (self.model.revision, wanted):
+        expected = self.model.pairs(everything.key, everything.range_end, self.model.revision)
+        if (found.revision, pairs) != (self.model.revision, expected):
             raise Violation(
                 f"{server.name} ends at revision {found.revision} with {pairs},"
-                f" the log means {self.model.revision} with {wanted}"
+                f" the model has {self.model.revision} with {expected}"
             )
 
 
-def run_one(seed: int, chosen: Chosen, echo: Callable[[str], None] | None = None) -> tuple[bool, str]:
-    """Runs one seed; returns whether all promises were kept, and what to say of it."""
-    options = draw_options(seed, chosen)
+def run_one(seed: int, overrides: Overrides, echo: Callable[[str], None] | None = None) -> tuple[bool, str]:
+    """Runs one seed. Returns whether it passed, and a summary to print."""
+    options = draw_options(seed, overrides)
     simulation = Simulation(seed, options, echo)
     try:
         simulation.run()
     except Violation as violation:
         return False, (
             f"seed {seed}: VIOLATION after {simulation.scheduler.now_us / 1e6:.6f} s: {violation}\n"
-            f"see it again: {replay_command(seed, chosen)}"
+            f"to replay: {replay_command(seed, overrides)}"
         )
     return True, (
         f"seed {seed}: {options.nodes} servers, {simulation.scheduler.now_us / 1e6:.1f} virtual seconds,"
         f" {len(simulation.raft.leaders)} leaders, {simulation.raft.last_committed} entries,"
         f" {simulation.answers.counts.total()} answers, {simulation.membership.change_count} membership"
-        f" changes, {simulation.watches.event_count} watch events: all promises kept"
+        f" changes, {simulation.watches.event_count} watch events: no violations"
     )
 
 
-def replay_command(seed: int, chosen: Chosen = Chosen()) -> str:  # noqa: B008 (it is immutable)
-    """Returns what to type to see a run again, with its story."""
+def replay_command(seed: int, overrides: Overrides = Overrides()) -> str:  # noqa: B008 (it is immutable)
+    """Returns the command that replays a run with its trace."""
     given = {
         "seed": seed,
-        "nodes": chosen.nodes,
-        "seconds": None if chosen.safety_ms is None else chosen.safety_ms // 1000,
-        "operators": chosen.operators,
-        "watches": chosen.watch_clients,
+        "nodes": overrides.nodes,
+        "seconds": None if overrides.safety_ms is None else overrides.safety_ms // 1000,
+        "operators": overrides.operators,
+        "watches": overrides.watch_clients,
     }
     flags = [f"--{name} {value}" for name, value in given.items() if value is not None]
     return " ".join(["python -m miniraft.sim", *flags, "--trace"])

@@ -1,4 +1,4 @@
-"""Clients that block, in virtual time: what a `Client` needs beside its transport.
+"""The runtime of a blocking `Client` in virtual time.
 
 There is one thread, and time passes only while it waits.
 """
@@ -19,29 +19,29 @@ if TYPE_CHECKING:
 
 Result = TypeVar("Result")
 
-_LONGEST_WAIT_S = 24 * 60 * 60  # in one call: what has not come after a day never will
+_MAX_WAIT_SECONDS = 24 * 60 * 60  # a call that waits for longer is considered stuck
 
 
 class VirtualThread:
-    """Runtime of a `Client`: while it waits the cluster goes on, and so does the client's background work."""
+    """Runs the cluster and the client's background tasks while the client waits."""
 
     blocking = True
 
     def __init__(self, scheduler: Scheduler, random: Random, wait: Callable[[], None] | None = None) -> None:
-        """`wait` lets some time pass; by default that is up to the next moment at which something happens."""
+        """`wait` advances virtual time; by default, to the next scheduled event."""
         self._scheduler = scheduler
         self._wait = wait or scheduler.run_next
         self.random = random.random
 
     def run(self, work: Coroutine[Any, Any, Result]) -> Result:
-        """Lets time pass until a coroutine has returned. Raises TimeoutError for one that waits in vain."""
-        latest_us = self._scheduler.now_us + to_us(_LONGEST_WAIT_S)
+        """Advances time until a coroutine returns. Raises TimeoutError after a virtual day."""
+        latest_us = self._scheduler.now_us + to_us(_MAX_WAIT_SECONDS)
         ended: list[tuple[Result, BaseException | None]] = []
         task = Task(work, lambda result, error: ended.append((result, error)))
         try:
             while not ended:
                 if self._scheduler.now_us > latest_us:
-                    raise TimeoutError(f"waited in vain for {_LONGEST_WAIT_S} virtual seconds")
+                    raise TimeoutError(f"timed out after {_MAX_WAIT_SECONDS} virtual seconds")
                 self._wait()
         finally:
             task.cancel()
@@ -51,7 +51,7 @@ class VirtualThread:
         return result
 
     def start(self, work: Coroutine[Any, Any, None], name: str) -> None:  # noqa: ARG002
-        """Carries a coroutine out whenever somebody waits."""
+        """Starts a background task, which makes progress whenever the thread waits."""
         Task(work, must_not_fail)
 
     def now(self) -> float:
@@ -59,11 +59,11 @@ class VirtualThread:
         return self._scheduler.now_us / 1e6
 
     def event(self) -> _Event:
-        """Makes an event."""
+        """Creates an event."""
         return _Event(self._scheduler)
 
     def lock(self) -> _Lock:
-        """Makes a lock."""
+        """Creates a lock."""
         return _Lock()
 
 
@@ -93,7 +93,7 @@ class _Event:
 
 
 class _Lock:
-    """There is one thread: who finds it taken waits for its turn."""
+    """A lock for the coroutines of one thread."""
 
     def __init__(self) -> None:
         self._is_taken = False

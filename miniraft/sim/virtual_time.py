@@ -1,7 +1,7 @@
-"""asyncio in virtual time: what an `AsyncClient` needs beside its transport.
+"""asyncio in virtual time: the runtime of an `AsyncClient`.
 
-There is one thread, and time passes only while all tasks wait, so a run depends on nothing but its seed.
-The exception is a task that polls with `asyncio.sleep(0)`: time passes after many turns of the loop.
+There is one thread, and time passes only while all tasks wait, so a run depends only on its seed. The
+exception is a task that polls with `asyncio.sleep(0)`: time passes after many iterations of the loop.
 """
 
 from __future__ import annotations
@@ -22,34 +22,34 @@ if TYPE_CHECKING:
 
 Result = TypeVar("Result")
 
-_MAX_TURNS: Final = 100_000  # of the loop without virtual time passing
+_MAX_ITERATIONS: Final = 100_000  # of the loop without virtual time passing
 
 
 class _Selector(selectors.SelectSelector):
-    """Instead of waiting it lets happen what is planned."""
+    """Runs the scheduler's events instead of blocking."""
 
     def __init__(self, scheduler: Scheduler) -> None:
         super().__init__()
         self._scheduler = scheduler
-        self._turns = 0  # since the loop last had nothing to run
+        self._iterations = 0  # since the loop last had nothing to run
 
     def select(self, timeout: float | None = None) -> list[Any]:
-        """Advances virtual time to the next planned event, by at most `timeout` seconds.
+        """Advances virtual time to the next scheduled event, by at most `timeout` seconds.
 
         A timeout of 0 means that callbacks are ready to run now.
         """
         if timeout == 0:
-            self._turns += 1
-            if self._turns > _MAX_TURNS:
+            self._iterations += 1
+            if self._iterations > _MAX_ITERATIONS:
                 self._scheduler.run_next()
         else:
-            self._turns = 0
+            self._iterations = 0
             self._scheduler.run_next(None if timeout is None else self._scheduler.now_us + to_us(timeout))
         return []
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
-    """An event loop whose time is the scheduler's. It knows no sockets and no other threads."""
+    """An event loop on the scheduler's clock. It supports neither sockets nor other threads."""
 
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
@@ -73,7 +73,7 @@ class VirtualTasks(EventLoop):
 
 
 async def in_event_loop(future: Future[Result], /) -> Result:
-    """Waits for a future in a task of asyncio."""
+    """Waits for a future in an asyncio task."""
     if not future.is_done:
         woken = asyncio.get_running_loop().create_future()
         future.when_done(partial(_wake, woken))

@@ -1,14 +1,14 @@
-"""Watches: clients who hold one stream with a few of them, somewhere, and what they were promised.
+"""Clients that each hold a stream with a few watches, and the checker for these guarantees:
 
-- ordered, unique, atomic: a message goes on where the last one ended, and has whole revisions;
-- reliable: between what a client had seen and what it sees now, nothing is left out, also where
-  it has gone on at another member;
-- progress tells of a revision only when all events up to it have been told;
-- filters, ranges and previous pairs are as asked for;
-- a watch is cancelled for a compaction only when one has taken what it needs next, and names it.
+- ordered, unique, atomic: a response continues where the previous one ended, and has whole revisions;
+- reliable: no event is skipped, even if the client resumes at another member;
+- a progress notification for a revision comes after all events up to that revision;
+- filters, ranges and `prev_kv` are honoured;
+- a watch is cancelled as compacted only if its next revision is compacted, and with that compaction's
+  revision.
 
-When a server goes, or the client feels like it, it goes on elsewhere from the last revision it has
-seen. Some clients stop reading for a while, so that the server has to hold back.
+When its server goes down, and at random times, a client reconnects to any server and resumes after the last
+revision that it has seen. Some clients stop reading for a while, to cause backpressure.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from miniraft.pb.rpc_pb2 import (
     WatchRequest,
     WatchResponse,
 )
-from miniraft.sim.clients import WITHOUT_TOKEN
+from miniraft.sim.clients import TOKEN_ERROR_MESSAGES
 from miniraft.sim.world import Violation
 
 if TYPE_CHECKING:
@@ -38,24 +38,24 @@ if TYPE_CHECKING:
 _WATCH = "/etcdserverpb.Watch/Watch"
 _WHOLE_STREAM = -1
 _PAUSE_US = (1_000, 200_000)  # between two connections
-_THINK_US = (50_000, 1_500_000)  # between two ideas of one client
-_STALL_SHARE = 0.002  # of messages, after which the client reads nothing for a while
+_THINK_US = (50_000, 1_500_000)  # between two random actions of one client
+_STALL_SHARE = 0.002  # probability that a client stops reading for a while after a response
 _STALL_US = (100_000, 3_000_000)
-_WINDOWS = (1, 8, 64)  # responses that come without being read
-_MOST_WATCHES = 4
+_WINDOWS = (1, 8, 64)  # limits on the number of unread responses
+_MAX_WATCHES = 4
 _RANGES = ((b"key0", b""), (b"key", b"kez"), (b"lease", b"leasf"), (b"key1", b"\0"), (b"\0", b"\0"))
 
 
 @dataclass(slots=True, eq=False)
 class Watch:
-    """What a client wants to know, and up to where it knows it, over all its connections."""
+    """A client's watch and its position, which is kept across connections."""
 
     number: int
     request: WatchCreateRequest
-    next_revision: int  # everything before it is known, or was not asked for; 0: from the answer on
+    next_revision: int  # the first revision still expected; 0: set when the watch is created
 
-    def shows(self, change: Change) -> bool:
-        """Whether the client is to hear of a change."""
+    def matches(self, change: Change) -> bool:
+        """Whether a change is in the watch's range and passes its filters."""
         request = self.request
         unwanted = WatchCreateRequest.NODELETE if change.pair is None else WatchCreateRequest.NOPUT
         if unwanted in request.filters:
@@ -66,45 +66,45 @@ class Watch:
 
     def __str__(self) -> str:
         key, end = self.request.key.decode(), self.request.range_end.decode()
-        return f"watch {self.number} (of {key!r} to {end!r}), which knows all before {self.next_revision},"
+        return f"watch {self.number} (of {key!r} to {end!r}), at next revision {self.next_revision},"
 
 
 class WatchChecker:
-    """Compares what the watches of a run tell with the committed log."""
+    """Compares all watch responses of a run with the committed log."""
 
     def __init__(self, model: Model) -> None:
         self.event_count = 0
         self._model = model
 
     def is_behind(self, watch: Watch) -> bool:
-        """Whether there may be something that it has not been told."""
+        """Whether the watch has yet to reach the latest committed revision."""
         return watch.next_revision <= self._model.revision
 
-    def told(self, watch: Watch, response: WatchResponse) -> None:
-        """Events: exactly those that come next, up to the last one told."""
+    def check_events(self, watch: Watch, response: WatchResponse) -> None:
+        """Checks that a response has exactly the watch's next events, and advances the watch."""
         revision, last = response.header.revision, response.events[-1].kv.mod_revision
         self._check_committed(watch, max(revision, last))
         if revision < last:
-            raise Violation(f"{watch} is told of revision {last} under revision {revision}")
-        wanted = self._wanted(watch, last)
-        if len(wanted) != len(response.events) or not all(map(_shows, response.events, wanted)):
-            raise Violation(f"{watch} is told {response.events} and not {wanted}")
+            raise Violation(f"{watch} receives revision {last} with header revision {revision}")
+        expected = self._expected(watch, last)
+        if len(expected) != len(response.events) or not all(map(_event_matches, response.events, expected)):
+            raise Violation(f"{watch} receives {response.events} instead of {expected}")
         if watch.request.prev_kv:
-            for event, change in zip(response.events, wanted, strict=True):
+            for event, change in zip(response.events, expected, strict=True):
                 self._check_previous(watch, event, change)
-        self.event_count += len(wanted)
+        self.event_count += len(expected)
         watch.next_revision = last + 1
 
-    def progressed(self, watch: Watch, revision: int) -> None:
-        """The watch is said to be complete up to `revision`."""
+    def check_progress(self, watch: Watch, revision: int) -> None:
+        """Checks that the watch has received all events up to `revision`, and advances it."""
         self._check_committed(watch, revision)
-        missing = self._wanted(watch, revision)
+        missing = self._expected(watch, revision)
         if missing:
-            raise Violation(f"{watch} is said to be complete up to {revision}, but was not told {missing[0]}")
+            raise Violation(f"{watch} reports progress up to {revision}, but missed {missing[0]}")
         watch.next_revision = max(watch.next_revision, revision + 1)
 
-    def compacted(self, watch: Watch, compact_revision: int) -> None:
-        """The watch has been cancelled: what it needs next is no longer there."""
+    def check_compacted(self, watch: Watch, compact_revision: int) -> None:
+        """Checks that a compaction at `compact_revision` exists and removed the watch's next revision."""
         compactions = self._model.compactions
         if compact_revision not in compactions or compact_revision <= watch.next_revision:
             raise Violation(
@@ -114,23 +114,23 @@ class WatchChecker:
     def _check_committed(self, watch: Watch, revision: int) -> None:
         if revision > self._model.revision:
             raise Violation(
-                f"{watch} is told of revision {revision}, the committed log ends at {self._model.revision}"
+                f"{watch} receives revision {revision}, the committed log ends at {self._model.revision}"
             )
 
-    def _wanted(self, watch: Watch, last: int) -> Sequence[Change]:
-        return [change for change in self._model.history(watch.next_revision, last) if watch.shows(change)]
+    def _expected(self, watch: Watch, last: int) -> Sequence[Change]:
+        return [change for change in self._model.history(watch.next_revision, last) if watch.matches(change)]
 
     def _check_previous(self, watch: Watch, event: Event, change: Change) -> None:
         if not event.HasField("prev_kv"):
             is_compacted = change.revision - 1 < self._model.state(-1).compacted
             if change.before is not None and not is_compacted:
-                raise Violation(f"{watch} is told {change} without what was there before")
+                raise Violation(f"{watch} receives {change} without its prev_kv")
         elif event.prev_kv != change.before:
-            raise Violation(f"{watch} is told {change}, and that before it was {event.prev_kv}")
+            raise Violation(f"{watch} receives {change} with the wrong prev_kv {event.prev_kv}")
 
 
-def _shows(event: Event, change: Change) -> bool:
-    """Whether an event tells of a change: of a deletion it has key and revision alone."""
+def _event_matches(event: Event, change: Change) -> bool:
+    """Whether an event matches a change. A delete event has only a key and a revision."""
     pair = event.kv
     if change.pair is None:
         return event.type == event.DELETE and (pair.key, pair.mod_revision) == (change.key, change.revision)
@@ -139,28 +139,28 @@ def _shows(event: Event, change: Change) -> bool:
 
 @dataclass(slots=True, eq=False)
 class _Client:
-    """Who holds a stream with a few watches."""
+    """A client with one stream and a few watches."""
 
-    watches: list[Watch]  # wanted
+    watches: list[Watch]  # to create on every new stream
     stream: Stream | None = None
-    asked: deque[Watch] = field(default_factory=deque)  # on the stream, to be answered, in order
-    begun: dict[int, Watch] = field(default_factory=dict)  # on the stream, by id
+    pending: deque[Watch] = field(default_factory=deque)  # requested on the stream, in order
+    active: dict[int, Watch] = field(default_factory=dict)  # created on the stream, by watch id
 
     def send(self, **request: Any) -> None:
         """Sends a request, if there is a stream."""
         if self.stream is not None:
             self.stream.send(WatchRequest(**request))
 
-    def begin(self, watch: Watch) -> None:
-        """Begins a watch on the stream."""
-        self.asked.append(watch)
+    def create(self, watch: Watch) -> None:
+        """Requests a watch on the stream."""
+        self.pending.append(watch)
         creation = WatchCreateRequest(start_revision=watch.next_revision)
         creation.MergeFrom(watch.request)
         self.send(create_request=creation)
 
 
 class WatchClients:
-    """A few clients, each with one stream after the other."""
+    """Concurrent clients, each with one stream at a time."""
 
     def __init__(self, clients: Clients, checker: WatchChecker) -> None:
         self._clients = clients
@@ -170,100 +170,100 @@ class WatchClients:
         self._watching: list[_Client] = []
 
     def start(self) -> None:
-        """All clients begin."""
+        """Starts the clients."""
         for _ in range(self._clients.world.options.watch_clients):
-            client = _Client([self._new_watch() for _ in range(self._random.randint(1, _MOST_WATCHES))])
+            client = _Client([self._new_watch() for _ in range(self._random.randint(1, _MAX_WATCHES))])
             self._watching.append(client)
             self._clients.start(self._watch(client))
-            self._clients.start(self._have_ideas(client))
+            self._clients.start(self._act_randomly(client))
 
-    def behind(self, members: Collection[SimServer]) -> list[str]:
-        """Returns the watches that have not been told of everything, and has them ask.
+    def poll_lagging(self, members: Collection[SimServer]) -> list[str]:
+        """Describes the watches that have not caught up, and requests progress notifications for them.
 
-        They go elsewhere from a server that is no member any more, and from watches that know all: one that
-        begins later would keep the stream from telling its progress.
+        A client reconnects instead if its server was removed, or to drop the watches that have caught up:
+        one that starts at a future revision would block the stream's progress notifications.
         """
         missing: list[str] = []
         for client in self._watching:
             late = [watch for watch in client.watches if self._checker.is_behind(watch)]
-            missing += [f"{watch} has not been told all" for watch in late]
+            missing += [f"{watch} has not caught up" for watch in late]
             if late and client.stream is not None:
-                if client.stream.server in members and {*client.begun.values(), *client.asked} == {*late}:
+                if client.stream.server in members and {*client.active.values(), *client.pending} == {*late}:
                     client.send(progress_request=WatchProgressRequest())
                 else:
                     client.stream.close()
         return missing
 
     async def _watch(self, client: _Client) -> None:
-        """Reads what comes; goes on elsewhere when the stream is over."""
+        """Reads responses, and reconnects to a random server when the stream closes."""
         clients, random = self._clients, self._random
         while True:
             await clients.pause(*_PAUSE_US)
             server = random.choice(clients.world.servers)
             stream = client.stream = clients.open(_WATCH, server, random.choice(_WINDOWS))
-            client.asked.clear()
-            client.begun.clear()
+            client.pending.clear()
+            client.active.clear()
             for watch in client.watches:
-                if not clients.is_over or self._checker.is_behind(watch):
-                    client.begin(watch)
+                if not clients.is_stopping or self._checker.is_behind(watch):
+                    client.create(watch)
             while (response := await stream.read()) is not None:
-                await self._take(client, response, server)
-                if not clients.is_over and random.random() < _STALL_SHARE:
+                await self._handle(client, response, server)
+                if not clients.is_stopping and random.random() < _STALL_SHARE:
                     await clients.pause(*_STALL_US)
             client.stream = None
 
-    async def _take(self, client: _Client, response: WatchResponse, server: SimServer) -> None:
-        revision, watch = response.header.revision, client.begun.get(response.watch_id)
+    async def _handle(self, client: _Client, response: WatchResponse, server: SimServer) -> None:
+        revision, watch = response.header.revision, client.active.get(response.watch_id)
         if response.created:
             await self._created(client, response)
         elif response.watch_id == _WHOLE_STREAM:
-            for one in client.begun.values():
-                self._checker.progressed(one, revision)
+            for one in client.active.values():
+                self._checker.check_progress(one, revision)
         elif watch is None:
             raise Violation(
-                f"{server.name} tells of watch id {response.watch_id}, which is not there or has ended"
+                f"{server.name} responds for watch id {response.watch_id}, which is unknown or cancelled"
             )
         elif response.events:
-            self._checker.told(watch, response)
+            self._checker.check_events(watch, response)
         elif not response.canceled:
-            self._checker.progressed(watch, revision)
+            self._checker.check_progress(watch, revision)
         else:
-            del client.begun[response.watch_id]
-            if response.compact_revision:  # or it was cancelled as the client wished
-                server.tell(f"cancels {watch} compacted at {response.compact_revision}")
-                self._checker.compacted(watch, response.compact_revision)
+            del client.active[response.watch_id]
+            if response.compact_revision:  # otherwise the client cancelled it
+                server.trace(f"cancels {watch} compacted at {response.compact_revision}")
+                self._checker.check_compacted(watch, response.compact_revision)
                 watch.next_revision = response.compact_revision
-                client.begin(watch)
+                client.create(watch)
 
     async def _created(self, client: _Client, response: WatchResponse) -> None:
-        watch = client.asked.popleft()
+        watch = client.pending.popleft()
         if not response.canceled:
-            client.begun[response.watch_id] = watch
+            client.active[response.watch_id] = watch
             watch.next_revision = watch.next_revision or response.header.revision + 1
-        elif any(reason in response.cancel_reason for reason in WITHOUT_TOKEN):
+        elif any(reason in response.cancel_reason for reason in TOKEN_ERROR_MESSAGES):
             await self._clients.log_in("root")
             if client.stream is not None:
                 client.stream.close()
         else:
             raise Violation(f"{watch} is refused: {response.cancel_reason}")
 
-    async def _have_ideas(self, client: _Client) -> None:
+    async def _act_randomly(self, client: _Client) -> None:
         while await self._clients.pause(*_THINK_US):
-            idea = self._random.random()
-            wanted = [watch_id for watch_id, watch in client.begun.items() if watch in client.watches]
-            if client.stream is not None and idea < 0.3:
+            choice = self._random.random()
+            active_ids = [watch_id for watch_id, watch in client.active.items() if watch in client.watches]
+            if client.stream is not None and choice < 0.3:
                 client.stream.close()
-            elif idea < 0.6:
+            elif choice < 0.6:
                 client.send(progress_request=WatchProgressRequest())
-            elif wanted:  # to be cancelled for another one
-                watch_id = self._random.choice(wanted)
-                client.watches.remove(client.begun[watch_id])
+            elif active_ids:  # replace one with a new watch
+                watch_id = self._random.choice(active_ids)
+                client.watches.remove(client.active[watch_id])
                 client.watches.append(self._new_watch())
                 client.send(cancel_request=WatchCancelRequest(watch_id=watch_id))
-                client.begin(client.watches[-1])
+                client.create(client.watches[-1])
 
     def _new_watch(self) -> Watch:
-        random, newest = self._random, self._clients.checker.told_revision
+        random, newest = self._random, self._clients.checker.observed_revision
         self._watch_count += 1
         key, range_end = random.choice(_RANGES)
         request = WatchCreateRequest(

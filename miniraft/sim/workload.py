@@ -1,7 +1,7 @@
-"""What most clients do: they put, read, delete, compare and compact, each at any server.
+"""The key-value workload: puts, reads, deletes, transactions and compactions at random servers.
 
-Requests are of all shapes that change what the answer has to be. No two puts have the same value, so
-an answer belongs to one place in the log.
+The requests vary in the options that affect the response. No two puts have the same value, so a response
+can be matched with one entry in the log.
 """
 
 from __future__ import annotations
@@ -24,25 +24,25 @@ if TYPE_CHECKING:
 
     from miniraft.sim.clients import Clients
 
-_NONSENSE_SHARE = 0.02
-_MOST_OPERATIONS = 4  # on one side of a transaction; more where there are many keys
+_INVALID_SHARE = 0.02
+_MAX_OPERATIONS = 4  # in one branch of a transaction; more if there are many keys
 _PREFIX, _PREFIX_END = b"key", b"kez"
 _SORT_TARGETS = ("KEY", "VERSION", "CREATE", "MOD", "VALUE")
 _RESULTS = ("EQUAL", "GREATER", "LESS", "NOT_EQUAL")
 
 
 class Workload:
-    """The clients who use the keyspace."""
+    """The clients of the KV service."""
 
     def __init__(self, clients: Clients) -> None:
         self._clients = clients
         self._random = clients.random
         self._options = clients.world.options
         self._number = 0  # of values
-        self._mod_revisions: dict[bytes, int] = {}  # as the clients last heard
+        self._mod_revisions: dict[bytes, int] = {}  # as last read by any client
 
     def start(self) -> None:
-        """All clients begin."""
+        """Starts the clients."""
         for _ in range(self._options.clients):
             self._clients.start(self._use_keys())
 
@@ -51,10 +51,10 @@ class Workload:
         draws = (self._put, self._delete, self._txn, self._get, self._list, self._read_txn, self._compaction)
         while await self._clients.pause(*self._options.think_us):
             request: Message = self._random.choices(draws, (35, 8, 15, 20, 14, 3, 2))[0]()
-            refusal = ""
-            if self._random.random() < _NONSENSE_SHARE:
-                request, refusal = self._nonsense()
-            answer = await self._clients.ask(request, user=user, refusal=refusal)
+            expected_error = ""
+            if self._random.random() < _INVALID_SHARE:
+                request, expected_error = self._invalid_request()
+            answer = await self._clients.ask(request, user=user, expected_error=expected_error)
             if isinstance(request, RangeRequest) and answer.error is None:
                 self._mod_revisions.update((pair.key, pair.mod_revision) for pair in answer.response.kvs)
 
@@ -97,13 +97,13 @@ class Workload:
         )
 
     def _txn(self) -> TxnRequest:
-        """No key is written twice on one side, as etcd demands."""
+        """Returns a transaction that writes no key twice in one branch, as etcd requires."""
         keys = [b"key%d" % number for number in range(self._options.keys)]
         self._random.shuffle(keys)
-        most = max(_MOST_OPERATIONS, len(keys) // 8)
+        limit = max(_MAX_OPERATIONS, len(keys) // 8)
         compare = [self._compare() for _ in range(self._random.randrange(4))]
         txn = TxnRequest(
-            compare=compare, success=self._operations(keys, most), failure=self._operations(keys)
+            compare=compare, success=self._operations(keys, limit), failure=self._operations(keys)
         )
         if self._random.random() < 0.3:
             inner = TxnRequest(compare=[self._compare()], success=self._operations(keys))
@@ -111,10 +111,10 @@ class Workload:
             txn.success.append(RequestOp(request_txn=inner))
         return txn
 
-    def _operations(self, keys: list[bytes], most: int = _MOST_OPERATIONS) -> list[RequestOp]:
-        """Takes the keys that it writes out of `keys`."""
+    def _operations(self, keys: list[bytes], limit: int = _MAX_OPERATIONS) -> list[RequestOp]:
+        """Returns random operations, and removes the keys that they write from `keys`."""
         operations = []
-        for _ in range(self._random.randint(0, most)):
+        for _ in range(self._random.randint(0, limit)):
             choice = self._random.random()
             if choice < 0.2 or not keys:
                 operations.append(RequestOp(request_range=self._list()))
@@ -129,7 +129,7 @@ class Workload:
         return TxnRequest(compare=[self._compare()], success=ranges[:2], failure=ranges[2:])
 
     def _compare(self) -> Compare:
-        """Many hold about half the time."""
+        """Returns a random comparison. Many kinds hold about half of the time."""
         random, key = self._random, self._key()
         target, operand = random.choice(
             (
@@ -150,8 +150,8 @@ class Workload:
     def _compaction(self) -> CompactionRequest:
         return CompactionRequest(revision=self._past_revision(), physical=self._random.random() < 0.5)
 
-    def _nonsense(self) -> tuple[Message, str]:
-        """Returns a request, and what it is always told."""
+    def _invalid_request(self) -> tuple[Message, str]:
+        """Returns an invalid request and its expected error message."""
         put = RequestOp(request_put=PutRequest(key=self._key()))
         return self._random.choice(
             (
@@ -173,6 +173,6 @@ class Workload:
         return self._random.choice(ranges)
 
     def _past_revision(self) -> int:
-        """Returns a recent revision, seldom the next one."""
-        newest = max(self._clients.checker.told_revision, 1)
+        """Returns a recent revision, or occasionally the next one."""
+        newest = max(self._clients.checker.observed_revision, 1)
         return max(1, newest + 1 - int(self._random.expovariate(1 / 20)))

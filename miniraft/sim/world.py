@@ -1,4 +1,4 @@
-"""What all parts of a run share: virtual time, the servers, who looks on, and how a run fails."""
+"""What all parts of a run share: virtual time, the servers, the observers and the trace."""
 
 from __future__ import annotations
 
@@ -22,77 +22,77 @@ if TYPE_CHECKING:
 
 
 class Violation(Exception):
-    """The cluster broke a promise. The message says which, where, and with which values."""
+    """The cluster violated a guarantee. The message says which, where, and with which values."""
 
 
 def to_us(seconds: float) -> int:
-    """Returns a time in µs, rounded up: whoever waits for a moment must not find that it is still to come."""
+    """Converts seconds to µs, rounding up so that a timer never fires before its deadline."""
     return max(ceil(seconds * 1e6), 0)
 
 
 def must_not_fail(_result: object, error: BaseException | None) -> None:
-    """Is called at the end of a task that nobody waits for: its error ends the run."""
+    """The completion callback of a background task: its error fails the run."""
     if error is not None:
         raise error
 
 
 class Scheduler:
-    """Virtual time: actions at moments, run in order; simultaneous ones in the order they were planned.
+    """Virtual time. Runs actions in order of time, and simultaneous ones in the order they were scheduled.
 
     Invariant: `now_us` never decreases; no action runs before its time.
     """
 
     def __init__(self) -> None:
         self.now_us = 0
-        self._planned: list[tuple[int, int, Callable[[], None]]] = []
+        self._queue: list[tuple[int, int, Callable[[], None]]] = []
         self._count = 0
 
     def after(self, delay_us: int, action: Callable[[], None]) -> None:
-        """Plans `action` for `delay_us` (>= 0) from now."""
+        """Schedules `action` for `delay_us` (>= 0) from now."""
         self._count += 1
-        heappush(self._planned, (self.now_us + delay_us, self._count, action))
+        heappush(self._queue, (self.now_us + delay_us, self._count, action))
 
     def run_next(self, latest_us: int | None = None) -> None:
-        """Goes on to the next moment for which something is planned, but not beyond `latest_us`."""
-        moments = [self._planned[0][0]] if self._planned else []
+        """Advances to the time of the next scheduled action, but not beyond `latest_us`."""
+        times_us = [self._queue[0][0]] if self._queue else []
         if latest_us is not None:
-            moments.append(latest_us)
-        if not moments:
-            raise RuntimeError("everybody waits, and nothing is going to happen")
-        self.run_until(min(moments))
+            times_us.append(latest_us)
+        if not times_us:
+            raise RuntimeError("deadlock: all tasks are waiting and no event is scheduled")
+        self.run_until(min(times_us))
 
     def run_until(self, time_us: int) -> None:
-        """Runs what is planned up to `time_us`, which is then the present."""
-        planned = self._planned
-        while planned and planned[0][0] <= time_us:
-            self.now_us, _, action = heappop(planned)
+        """Runs the actions scheduled up to `time_us`, and advances the clock to that time."""
+        queue = self._queue
+        while queue and queue[0][0] <= time_us:
+            self.now_us, _, action = heappop(queue)
             action()
         self.now_us = time_us
 
 
 class Observer:
-    """Is told what happens at every server. Who wants to know of something overrides it."""
+    """Receives the events of all servers. Subclasses override the methods that they need."""
 
     def started(self, server: SimServer, recovered: RecoveredLog) -> None:
-        """The server is up; this is what its log held."""
+        """The server has started and recovered its log."""
 
     def drained(self, server: SimServer, member: Member, effects: Effects) -> None:
-        """A batch was handled; nothing of `effects` has been done yet."""
+        """The member has handled a batch; its `effects` have not been executed yet."""
 
     def narrated(self, server: SimServer, line: Line) -> None:
-        """The server has something to tell of its part in Raft."""
+        """The server has logged a Raft event."""
 
     def persisted(self, server: SimServer, sequence: int) -> None:
         """The server believes that Persists up to `sequence` are durable."""
 
     def installed(self, server: SimServer, snapshot: SnapshotMetadata) -> None:
-        """A leader's snapshot has replaced log and store; the member is about to hear of it."""
+        """A leader's snapshot has replaced the log and the store; the member is notified next."""
 
-    def found_good(self, server: SimServer, change: ConfigChange) -> None:
-        """The server is about to give Raft a change of membership that somebody asked it for."""
+    def change_accepted(self, server: SimServer, change: ConfigChange) -> None:
+        """A membership change has passed the server's checks and is about to be proposed."""
 
     def crashed(self, server: SimServer) -> None:
-        """The server is gone, and every request with it that it had not answered."""
+        """The server's process has ended, and its pending requests are lost."""
 
 
 @dataclass(slots=True)
@@ -105,21 +105,21 @@ class World:
     options: Options
     observers: list[Observer] = field(default_factory=list)
     names: dict[int, str] = field(default_factory=dict)  # by member id
-    all_servers: dict[int, SimServer] = field(default_factory=dict)  # all there ever were, by member id
-    servers: list[SimServer] = field(default_factory=list)  # those in use: whoever needs one picks it here
+    all_servers: dict[int, SimServer] = field(default_factory=dict)  # by member id, including former ones
+    servers: list[SimServer] = field(default_factory=list)  # those in use: the targets of clients and faults
 
 
 class Trace:
-    """The story of a run: a line for everything that matters. `echo` gets each as it comes."""
+    """The event log of a run. `echo` is called with each new line."""
 
     def __init__(self, scheduler: Scheduler, echo: Callable[[str], None] | None = None) -> None:
         self.lines: list[str] = []
         self._scheduler = scheduler
         self._echo = echo
 
-    def tell(self, who: str, what: str) -> None:
+    def add(self, source: str, text: str) -> None:
         """Adds one line."""
-        line = f"[{self._scheduler.now_us / 1e6:10.6f}] {who:<8} {what}"
+        line = f"[{self._scheduler.now_us / 1e6:10.6f}] {source:<8} {text}"
         self.lines.append(line)
         if self._echo is not None:
             self._echo(line)

@@ -11,24 +11,24 @@ from miniraft.sim.world import Violation
 SEEDS = 40
 
 
-def first_violation(text, options=None, begin=1):
-    """Runs seeds until one is found to break the promise that `text`, or one of them, is about.
+def expect_violation(text, options=None, first_seed=1):
+    """Runs seeds until a violation's message contains `text`, or one item if it is a list.
 
-    To `begin` with the one that was the first to do so only saves time: all others have their turn after it.
+    `first_seed`, a seed known to find the bug, only saves time: all other seeds are tried after it.
     """
     texts = [text] if isinstance(text, str) else text
     others = []
-    for seed in [*range(begin, SEEDS + 1), *range(1, begin)]:
+    for seed in [*range(first_seed, SEEDS + 1), *range(1, first_seed)]:
         try:
             Simulation(seed, options).run()
         except Violation as violation:
             if any(part in str(violation) for part in texts):
                 return
             others.append(f"{seed}: {violation}")
-    pytest.fail(f"no run of {SEEDS} was found to break {texts}; found were {others}")
+    pytest.fail(f"none of {SEEDS} runs reported {texts}; other violations: {others}")
 
 
 def plant_command(monkeypatch, kind, **changes):
-    """Has all members do something else with the log's entries of one kind."""
+    """Changes how all members handle log entries of one kind."""
     commands = [replace(one, **changes) if one.kind == kind else one for one in server.COMMANDS]
     monkeypatch.setattr(server, "COMMANDS", commands)

@@ -1,4 +1,4 @@
-"""What clients are told is judged as a whole: bugs planted behind the API are found within a few seeds."""
+"""The checkers find bugs planted in the API's operations within a few seeds."""
 
 from contextlib import aclosing
 
@@ -7,33 +7,35 @@ from miniraft.member.commands import RequestKind
 from miniraft.member.reads import ReadRequests, _ConfirmedRound
 from miniraft.sim.options import Options
 from miniraft.storage.keyspace.keyspace import Keyspace
-from tests.sim.planted import first_violation, plant_command
+from tests.sim.planted import expect_violation, plant_command
 
-ALONE = Options(lone_leader_rate=1, check_quorum=False, safety_ms=6_000, crash_rate=0, lease_clients=0)
+ISOLATED_LEADERS = Options(
+    isolated_leader_rate=1, check_quorum=False, safety_ms=6_000, crash_rate=0, lease_clients=0
+)
 LOCKS = Options(lock_clients=3, lease_clients=0, clients=0, safety_ms=5_000)
 
 
 def test_a_leader_that_answers_reads_without_confirming_that_it_leads(monkeypatch):
     ask = ReadRequests.ask
 
-    def ask_nobody(self, raft, now_ms):
+    def skip_confirmation(self, raft, now_ms):
         if raft.leader == raft.member_id and self._waiting:
             self._confirmed.append(_ConfirmedRound(raft.committed, self._waiting))
             self._waiting = []
         else:
             ask(self, raft, now_ms)
 
-    monkeypatch.setattr(ReadRequests, "ask", ask_nobody)
-    first_violation("had been told when it began", ALONE, begin=3)
+    monkeypatch.setattr(ReadRequests, "ask", skip_confirmation)
+    expect_violation("stale read", ISOLATED_LEADERS, first_seed=3)
 
 
-def test_a_transaction_that_looks_at_its_first_condition_only(monkeypatch):
+def test_a_transaction_that_evaluates_only_its_first_comparison(monkeypatch):
     def txn(state, request):
         del request.compare[1:]
         return state.keyspace.txn_in_steps(request)
 
     plant_command(monkeypatch, RequestKind.TXN, apply=txn, apply_plain=None)
-    first_violation(["is at revision", "which is none of"])
+    expect_violation(["is at revision", "which matches none of"])
 
 
 def test_a_range_delete_that_skips_a_key(monkeypatch):
@@ -43,13 +45,13 @@ def test_a_range_delete_that_skips_a_key(monkeypatch):
         return state.keyspace.delete_range_in_steps(request)
 
     plant_command(monkeypatch, RequestKind.DELETE_RANGE, apply=delete_range)
-    first_violation(["is at revision", "which is none of"], begin=5)
+    expect_violation(["is at revision", "which matches none of"], first_seed=5)
 
 
 def test_no_authorization_when_a_write_is_applied(monkeypatch):
     plant_command(monkeypatch, RequestKind.PUT, authorize=None)
     users = Options(users=("root", "alice", "bob"), lease_clients=0)
-    first_violation("is at revision", users)
+    expect_violation("is at revision", users)
 
 
 def test_reads_of_old_revisions_that_see_the_newest(monkeypatch):
@@ -60,15 +62,15 @@ def test_reads_of_old_revisions_that_see_the_newest(monkeypatch):
         return read(self, request)
 
     monkeypatch.setattr(Keyspace, "range", newest)
-    first_violation("where there is", begin=5)
+    expect_violation("but the model has", first_seed=5)
 
 
-def test_a_lock_that_is_given_to_two(monkeypatch):
+def test_a_lock_with_two_holders(monkeypatch):
     async def wait_for_turn(self, place):
         return self._service.revision
 
     monkeypatch.setattr(KeyQueue, "wait_for_turn", wait_for_turn)
-    first_violation("the turn for", LOCKS)
+    expect_violation("is acquired by", LOCKS)
 
 
 def test_an_election_that_is_observed_out_of_order(monkeypatch):
@@ -87,4 +89,4 @@ def test_an_election_that_is_observed_out_of_order(monkeypatch):
                 kept = None
 
     monkeypatch.setattr(KeyQueue, "events", swapped)
-    first_violation(["is observed at revision", "an observer of", "the leader of"], LOCKS)
+    expect_violation(["is observed at revision", "an observer of", "the leader of"], LOCKS)

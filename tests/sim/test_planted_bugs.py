@@ -1,4 +1,4 @@
-"""Every checker catches the bug it is there for: planted here, it is found within a few seeds."""
+"""The checkers find bugs planted in Raft, the log and the store within a few seeds."""
 
 from dataclasses import replace
 
@@ -6,7 +6,7 @@ from miniraft.member import committed, member
 from miniraft.member.proposals import ProposalBuffer
 from miniraft.member.writes import NO_HANDLE, WriteRequests
 from miniraft.raft import election, following, proposals, raft, read_index, replication
-from miniraft.raft import ready as making_ready
+from miniraft.raft import ready as ready_module
 from miniraft.raft.message import ForwardProposals, RejectReason
 from miniraft.raft.quorum import majority_index
 from miniraft.raft.read_index import ReadState
@@ -15,7 +15,7 @@ from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.log.write_ahead_log import WriteAheadLog
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import Bucket
-from tests.sim.planted import first_violation
+from tests.sim.planted import expect_violation
 
 
 def test_voting_twice_in_a_term(monkeypatch):
@@ -36,7 +36,7 @@ def test_voting_twice_in_a_term(monkeypatch):
         all_crash_rate=1,
         fault_ms=(50, 300),
     )
-    first_violation(["election safety", "elections: ", "log matching: "], contested)
+    expect_violation(["election safety", "elections: ", "log matching: "], contested)
 
 
 def test_voting_for_a_log_that_is_behind(monkeypatch):
@@ -45,7 +45,7 @@ def test_voting_for_a_log_that_is_behind(monkeypatch):
         return RejectReason.ALREADY_VOTED if taken else RejectReason.NONE
 
     monkeypatch.setattr(election, "_refusal", refusal)
-    first_violation("leader completeness", begin=6)
+    expect_violation("leader completeness", first_seed=6)
 
 
 def test_acknowledging_before_it_is_durable(monkeypatch):
@@ -53,8 +53,8 @@ def test_acknowledging_before_it_is_durable(monkeypatch):
         ready.messages = raft.messages + raft.messages_after_persist
         raft.messages, raft.messages_after_persist = [], []
 
-    monkeypatch.setattr(making_ready, "_take_messages", take_messages)
-    first_violation("counts as committed")
+    monkeypatch.setattr(ready_module, "_take_messages", take_messages)
+    expect_violation("counts as committed")
 
 
 def test_losing_term_and_vote(monkeypatch):
@@ -64,7 +64,7 @@ def test_losing_term_and_vote(monkeypatch):
         "append",
         lambda self, hard_state, entries, snapshot=None: append(self, None, entries, snapshot),
     )
-    first_violation("durability: ")
+    expect_violation("durability: ")
 
 
 def test_log_that_is_not_synced(monkeypatch):
@@ -72,7 +72,7 @@ def test_log_that_is_not_synced(monkeypatch):
         self._synced_offset = self._offset
 
     monkeypatch.setattr(WriteAheadLog, "sync", sync)
-    first_violation(["durability: ", "refuses to start"])
+    expect_violation(["durability: ", "refuses to start"])
 
 
 def test_committing_entries_of_earlier_terms_by_counting(monkeypatch):
@@ -93,17 +93,17 @@ def test_committing_entries_of_earlier_terms_by_counting(monkeypatch):
         max_append_bytes=1,
         max_inflight_appends=1,
     )
-    first_violation("by counting its copies", slow)
+    expect_violation("by counting replicas", slow)
 
 
 def test_applying_before_commit(monkeypatch):
-    monkeypatch.setattr(making_ready, "_deliverable", lambda raft, change: raft.durability.index)
-    first_violation("counts as committed")
+    monkeypatch.setattr(ready_module, "_deliverable", lambda raft, change: raft.durability.index)
+    expect_violation("counts as committed")
 
 
-def test_applying_before_the_own_disk_has_it(monkeypatch):
-    monkeypatch.setattr(making_ready, "_deliverable", lambda raft, change: raft.log.committed)
-    first_violation("before its own disk had it")
+def test_applying_before_the_entry_is_durable_locally(monkeypatch):
+    monkeypatch.setattr(ready_module, "_deliverable", lambda raft, change: raft.log.committed)
+    expect_violation("before its own disk had it")
 
 
 def test_reading_without_read_index(monkeypatch):
@@ -111,10 +111,10 @@ def test_reading_without_read_index(monkeypatch):
         raft.read_states.append(ReadState(context, raft.log.applied))
 
     monkeypatch.setattr(read_index, "request", request)
-    first_violation("had been told when it began")
+    expect_violation("stale read")
 
 
-def test_appending_without_looking_at_the_entry_before(monkeypatch):
+def test_appending_without_checking_the_previous_entry(monkeypatch):
     def accept(raft, message):
         log, previous = raft.log, message.previous_index
         if message.entries and log.committed < previous <= log.last_index:
@@ -131,14 +131,14 @@ def test_appending_without_looking_at_the_entry_before(monkeypatch):
         think_us=(500, 4_000),
         pre_vote=False,
         check_quorum=False,
-        lone_leader_rate=1,
+        isolated_leader_rate=1,
         partition_rate=0,
         lease_clients=0,
     )
-    first_violation("log matching", divided, begin=5)
+    expect_violation("log matching", divided, first_seed=5)
 
 
-TROUBLED_LEADERS = Options(  # who get the messages of their followers late, or when others lead
+CHANGING_LEADERS = Options(  # messages from followers arrive late, often after a change of leader
     think_us=(500, 4_000),
     lease_clients=0,
     late_share=0.2,
@@ -149,7 +149,7 @@ TROUBLED_LEADERS = Options(  # who get the messages of their followers late, or 
     stop_rate=0,
     pause_rate=0,
     partition_rate=0,
-    lone_leader_rate=0,
+    isolated_leader_rate=0,
     disk_full_rate=0,
     disk_hang_rate=0,
     disk_failure_rate=0,
@@ -158,15 +158,15 @@ TROUBLED_LEADERS = Options(  # who get the messages of their followers late, or 
 )
 
 
-def test_taking_proposals_of_an_earlier_term(monkeypatch):
+def test_accepting_proposals_of_an_earlier_term(monkeypatch):
     valid = raft._VALID_IN_A_LATER_TERM | {ForwardProposals}
     monkeypatch.setattr(raft, "_VALID_IN_A_LATER_TERM", valid)
-    first_violation("is in the log twice", TROUBLED_LEADERS)
+    expect_violation("is in the log twice", CHANGING_LEADERS)
 
 
-def test_taking_a_message_with_proposals_twice(monkeypatch):
+def test_accepting_a_message_with_proposals_twice(monkeypatch):
     monkeypatch.setattr(proposals.Received, "seen", property(lambda self: 0, lambda self, number: None))
-    first_violation("is in the log twice", TROUBLED_LEADERS)
+    expect_violation("is in the log twice", CHANGING_LEADERS)
 
 
 def test_proposing_again_before_an_entry_of_the_term_is_applied(monkeypatch):
@@ -177,36 +177,36 @@ def test_proposing_again_before_an_entry_of_the_term_is_applied(monkeypatch):
         leader_changed(self, leader)
 
     monkeypatch.setattr(member.Member, "_leader_changed", propose_again)
-    first_violation("is in the log twice", TROUBLED_LEADERS)
+    expect_violation("is in the log twice", CHANGING_LEADERS)
 
 
 def test_proposing_again_what_a_snapshot_may_hold(monkeypatch):
     monkeypatch.setattr(ProposalBuffer, "snapshot_installed", lambda self: None)
     behind = replace(
-        TROUBLED_LEADERS, snapshot_count=5, catchup_entries=1, partition_rate=1, lone_leader_rate=0.5
+        CHANGING_LEADERS, snapshot_count=5, catchup_entries=1, partition_rate=1, isolated_leader_rate=0.5
     )
-    first_violation("is in the log twice", behind)
+    expect_violation("is in the log twice", behind)
 
 
 def test_not_proposing_again_what_was_lost_with_a_leader(monkeypatch):
     monkeypatch.setattr(ProposalBuffer, "term_applied", lambda self, term: [])
-    first_violation("a write fails there with its leader")
+    expect_violation("fails because the leader crashed")
 
 
 def test_answering_twice(monkeypatch):
     monkeypatch.setattr(
         WriteRequests, "take", lambda self, request_id: self._waiting.get(request_id, (NO_HANDLE,))[0]
     )
-    first_violation("answers twice")
+    expect_violation("answers twice")
 
 
 def test_never_answering(monkeypatch):
     monkeypatch.setattr(WriteRequests, "take", lambda self, request_id: NO_HANDLE)
     monkeypatch.setattr(WriteRequests, "tick", lambda self, raft, now_ms, replies: self._buffer.resume())
-    first_violation("liveness")
+    expect_violation("liveness")
 
 
-def test_never_standing_for_election_again(monkeypatch):
+def test_never_campaigning_again(monkeypatch):
     tick = election.tick
 
     def lazy_tick(raft):
@@ -214,7 +214,7 @@ def test_never_standing_for_election_again(monkeypatch):
             tick(raft)
 
     monkeypatch.setattr(election, "tick", lazy_tick)
-    first_violation("liveness")
+    expect_violation("liveness")
 
 
 def test_store_that_loses_a_change_in_its_commit(monkeypatch):
@@ -227,7 +227,7 @@ def test_store_that_loses_a_change_in_its_commit(monkeypatch):
         write_commit(self, commit)
 
     monkeypatch.setattr(MemoryStore, "write_commit", forgetful)
-    first_violation(["the keyspaces of", "is at revision"])
+    expect_violation(["the keyspaces of", "is at revision"])
 
 
 def test_applied_index_that_is_not_in_the_commit(monkeypatch):
@@ -235,7 +235,7 @@ def test_applied_index_that_is_not_in_the_commit(monkeypatch):
     monkeypatch.setattr(
         committed, "store_position", lambda store, index, term: store_position(store, max(index - 1, 1), term)
     )
-    first_violation("is at revision", begin=25)
+    expect_violation("is at revision", first_seed=25)
 
 
 def test_keyspace_that_differs_between_members(monkeypatch):
@@ -249,4 +249,4 @@ def test_keyspace_that_differs_between_members(monkeypatch):
         return put(self, request)
 
     monkeypatch.setattr(Keyspace, "put", put_wrongly)
-    first_violation(["the keyspaces of", "where there is"], begin=3)
+    expect_violation(["the keyspaces of", "but the model has"], first_seed=3)

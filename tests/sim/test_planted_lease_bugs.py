@@ -1,4 +1,4 @@
-"""What goes wrong with leases is noticed: planted here, it is found within a few seeds."""
+"""The checkers find bugs planted in leases within a few seeds."""
 
 from miniraft.errors import LeaseNotFound
 from miniraft.member.apply import StateMachine
@@ -7,18 +7,18 @@ from miniraft.member.lease_deadlines import LeaseDeadlines, TimedLease
 from miniraft.member.primary_lessor import PrimaryLessor
 from miniraft.pb.log_pb2 import ProposalHeader
 from miniraft.sim.options import Options
-from tests.sim.planted import first_violation, plant_command
+from tests.sim.planted import expect_violation, plant_command
 from tests.storage.keyspace.helpers import delete_keys
 
 
-def test_a_new_leader_that_adds_no_time(monkeypatch):
+def test_a_new_leader_that_does_not_extend_leases(monkeypatch):
     init = LeaseDeadlines.__init__
     monkeypatch.setattr(
         LeaseDeadlines,
         "__init__",
         lambda self, leases, now_ms, extension_ms, **options: init(self, leases, now_ms, -1500, **options),
     )
-    first_violation("ends early", Options(transfer_rate=2, lease_clients=8, clients=0))
+    expect_violation("ends early", Options(transfer_rate=2, lease_clients=8, clients=0))
 
 
 def test_a_renewal_that_leaves_an_old_checkpoint_in_force(monkeypatch):
@@ -32,12 +32,12 @@ def test_a_renewal_that_leaves_an_old_checkpoint_in_force(monkeypatch):
     calm = Options(
         crash_rate=0, partition_rate=0, clock_drift=0, lease_clients=10, clients=1, transfer_rate=1
     )
-    first_violation("ends early", calm, begin=3)
+    expect_violation("ends early", calm, first_seed=3)
 
 
-def test_renewing_without_asking_whether_it_still_leads(monkeypatch):
+def test_renewing_without_confirming_leadership(monkeypatch):
     def answer(self, applied, now_ms, replies):
-        """As if every question was confirmed as soon as it comes."""
+        """Treats every request as confirmed on arrival."""
         if self._term:
             for question in self._take_unconfirmed():
                 self._answer(question, self._clock.read(now_ms), replies)
@@ -45,12 +45,17 @@ def test_renewing_without_asking_whether_it_still_leads(monkeypatch):
 
     monkeypatch.setattr(PrimaryLessor, "answer", answer)
     cut_off = Options(
-        safety_ms=20_000, check_quorum=False, lone_leader_rate=0.3, crash_rate=0, lease_clients=15, clients=0
+        safety_ms=20_000,
+        check_quorum=False,
+        isolated_leader_rate=0.3,
+        crash_rate=0,
+        lease_clients=15,
+        clients=0,
     )
-    first_violation(["ends early", "is said not to exist"], cut_off)
+    expect_violation(["ends early", "is reported as not found"], cut_off)
 
 
-def test_what_a_deposed_leader_decided_taking_effect(monkeypatch):
+def test_applying_lease_proposals_of_a_deposed_leader(monkeypatch):
     read_header = StateMachine._read_header
 
     def in_its_term(self, header, term):
@@ -66,17 +71,17 @@ def test_what_a_deposed_leader_decided_taking_effect(monkeypatch):
         lease_clients=10,
         clients=1,
     )
-    first_violation(
-        ["ends early", "have not ended", "is said not to exist", "is at revision"], deposed, begin=4
+    expect_violation(
+        ["ends early", "have not ended", "is reported as not found", "is at revision"], deposed, first_seed=4
     )
 
 
-def test_leases_that_never_end(monkeypatch):
+def test_leases_that_never_expire(monkeypatch):
     monkeypatch.setattr(LeaseDeadlines, "take_ended", lambda self, now_ms, limit: [])
-    first_violation("leases that have not ended: [")
+    expect_violation("leases that have not ended: [")
 
 
-def test_keys_that_go_one_by_one(monkeypatch):
+def test_deleting_the_keys_of_a_lease_in_separate_revisions(monkeypatch):
     def revoke(state, request):
         lease = state.keyspace.leases.find(request.ID)
         if lease is None:
@@ -89,4 +94,4 @@ def test_keys_that_go_one_by_one(monkeypatch):
         return result
 
     plant_command(monkeypatch, RequestKind.LEASE_REVOKE, apply=revoke)
-    first_violation("is at revision")
+    expect_violation("is at revision")

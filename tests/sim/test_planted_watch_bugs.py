@@ -1,16 +1,16 @@
-"""What goes wrong with watches is noticed: planted here, it is found within a few seeds."""
+"""The checkers find bugs planted in watches within a few seeds."""
 
 from miniraft.sim.options import Options
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.watch import hub
 from miniraft.storage.watch.hub import WatchHub
 from miniraft.storage.watch.stream import Notice, Watcher, WatcherState, WatchStream
-from tests.sim.planted import first_violation
+from tests.sim.planted import expect_violation
 
 WATCHED = Options(safety_ms=6_000, watch_clients=6, keys=3, snapshot_count=40, catchup_entries=1)
 
 
-def test_skipping_a_revision_where_a_client_goes_on(monkeypatch):
+def test_skipping_a_revision_when_a_watch_resumes(monkeypatch):
     add = WatchHub.add
 
     def late(self, watcher):
@@ -19,10 +19,10 @@ def test_skipping_a_revision_where_a_client_goes_on(monkeypatch):
         add(self, watcher)
 
     monkeypatch.setattr(WatchHub, "add", late)
-    first_violation("is told", WATCHED)
+    expect_violation(", receives", WATCHED)
 
 
-def test_telling_again_what_a_client_has_seen(monkeypatch):
+def test_repeating_a_revision_when_a_watch_resumes(monkeypatch):
     add = WatchHub.add
 
     def early(self, watcher):
@@ -30,41 +30,41 @@ def test_telling_again_what_a_client_has_seen(monkeypatch):
         add(self, watcher)
 
     monkeypatch.setattr(WatchHub, "add", early)
-    first_violation("is told", WATCHED)
+    expect_violation(", receives", WATCHED)
 
 
-def test_telling_of_revisions_before_the_one_asked_for(monkeypatch):
-    """A member that is behind makes changes that the client has seen elsewhere."""
+def test_sending_events_before_the_start_revision(monkeypatch):
+    """A lagging member applies changes that the client has already received from another member."""
 
-    def tell(self, watcher, revision, events):
+    def push(self, watcher, revision, events):
         if not watcher.stream.push_events(watcher, revision, events):
             watcher.next_revision = revision
             self._leave_synced(watcher)
             self._join_slow(watcher)
 
-    monkeypatch.setattr(WatchHub, "_push", tell)
-    first_violation("is told", WATCHED)
+    monkeypatch.setattr(WatchHub, "_push", push)
+    expect_violation(", receives", WATCHED)
 
 
-def test_passing_over_the_history(monkeypatch):
+def test_skipping_the_history(monkeypatch):
     def begin_at_once(self, watcher):
         self.watcher_count += 1
         self._join_synced(watcher)
 
     monkeypatch.setattr(WatchHub, "add", begin_at_once)
-    first_violation("is told", WATCHED)
+    expect_violation(", receives", WATCHED)
 
 
-def test_losing_what_found_no_room(monkeypatch):
-    def tell(self, watcher, revision, events):
+def test_dropping_events_when_the_stream_is_full(monkeypatch):
+    def push(self, watcher, revision, events):
         if revision >= watcher.next_revision:
             watcher.stream.push_events(watcher, revision, events)
 
-    monkeypatch.setattr(WatchHub, "_push", tell)
-    first_violation(["is told", "said to be complete"], WATCHED, begin=2)
+    monkeypatch.setattr(WatchHub, "_push", push)
+    expect_violation([", receives", "reports progress"], WATCHED, first_seed=2)
 
 
-def test_passing_over_what_a_snapshot_brought(monkeypatch):
+def test_skipping_the_events_in_a_snapshot(monkeypatch):
     def replace(self, keyspace):
         self._keyspace.on_changes = None
         self._keyspace = keyspace
@@ -75,7 +75,7 @@ def test_passing_over_what_a_snapshot_brought(monkeypatch):
     cut_off = Options(
         watch_clients=6, partition_rate=1, fault_ms=(500, 2_000), snapshot_count=5, catchup_entries=1
     )
-    first_violation(["is told", "said to be complete"], cut_off)
+    expect_violation([", receives", "reports progress"], cut_off)
 
 
 def test_a_revision_in_two_messages(monkeypatch):
@@ -85,12 +85,12 @@ def test_a_revision_in_two_messages(monkeypatch):
         return all(push(self, watcher, revision, [event]) for event in events)
 
     monkeypatch.setattr(WatchStream, "push_events", one_by_one)
-    first_violation("is told", WATCHED)
+    expect_violation(", receives", WATCHED)
 
 
 def test_progress_ahead_of_events(monkeypatch):
     monkeypatch.setattr(WatchStream, "_is_complete", lambda self, watcher: True)
-    first_violation("said to be complete up to", WATCHED, begin=9)
+    expect_violation("reports progress up to", WATCHED, first_seed=9)
 
 
 def test_progress_between_the_events_of_a_revision(monkeypatch):
@@ -104,26 +104,26 @@ def test_progress_between_the_events_of_a_revision(monkeypatch):
         return push(self, watcher, revision, events[1:]) and done
 
     monkeypatch.setattr(WatchStream, "push_events", halves)
-    first_violation("is told", WATCHED)
+    expect_violation(", receives", WATCHED)
 
 
-def test_going_on_behind_a_compaction_without_a_word(monkeypatch):
+def test_silently_skipping_compacted_revisions(monkeypatch):
     def skip(self, watcher, compact_revision):
         watcher.next_revision = compact_revision
 
     monkeypatch.setattr(WatchStream, "end_compacted", skip)
-    first_violation("is told", WATCHED)
+    expect_violation(", receives", WATCHED)
 
 
-def test_naming_another_compaction(monkeypatch):
+def test_reporting_a_wrong_compact_revision(monkeypatch):
     end = WatchStream.end_compacted
     monkeypatch.setattr(
         WatchStream, "end_compacted", lambda self, watcher, revision: end(self, watcher, revision + 1)
     )
-    first_violation("is cancelled for a compaction at", WATCHED)
+    expect_violation("is cancelled for a compaction at", WATCHED)
 
 
-def test_cancelling_what_is_still_there(monkeypatch):
+def test_cancelling_a_watch_whose_revision_is_not_compacted(monkeypatch):
     next_group = WatchHub._next_group
 
     def strict(self):
@@ -133,25 +133,25 @@ def test_cancelling_what_is_still_there(monkeypatch):
         return next_group(self)
 
     monkeypatch.setattr(WatchHub, "_next_group", strict)
-    first_violation("is cancelled for a compaction at", WATCHED)
+    expect_violation("is cancelled for a compaction at", WATCHED)
 
 
-def test_previous_pairs_of_another_revision(monkeypatch):
+def test_prev_kv_of_another_revision(monkeypatch):
     pair_before = Keyspace.pair_before
     monkeypatch.setattr(
         Keyspace, "pair_before", lambda self, key, revision: pair_before(self, key, revision - 1)
     )
-    first_violation(["and that before it was", "without what was there before"], WATCHED)
+    expect_violation(["with the wrong prev_kv", "without its prev_kv"], WATCHED)
 
 
-def test_previous_pairs_left_out(monkeypatch):
+def test_prev_kv_left_out(monkeypatch):
     monkeypatch.setattr(Keyspace, "pair_before", lambda self, key, revision: None)
-    first_violation("without what was there before", WATCHED)
+    expect_violation("without its prev_kv", WATCHED)
 
 
-def test_filters_that_let_all_through(monkeypatch):
+def test_ignoring_filters(monkeypatch):
     monkeypatch.setattr(Watcher, "keeps", lambda self, *, is_delete: True)
-    first_violation("is told", WATCHED)
+    expect_violation(", receives", WATCHED)
 
 
 def test_ranges_that_are_too_wide(monkeypatch):
@@ -161,10 +161,10 @@ def test_ranges_that_are_too_wide(monkeypatch):
         return [*dict.fromkeys([*bounds(self, key), *bounds(self, b"key0")])]
 
     monkeypatch.setattr(hub.WatcherIndex, "watching", all_of_them)
-    first_violation("is told", WATCHED)
+    expect_violation(", receives", WATCHED)
 
 
-def test_telling_what_is_not_committed(monkeypatch):
+def test_sending_an_uncommitted_revision(monkeypatch):
     event_of = WatchHub._event
 
     def ahead(self, revision, change, watchers):
@@ -173,19 +173,19 @@ def test_telling_what_is_not_committed(monkeypatch):
         return event
 
     monkeypatch.setattr(WatchHub, "_event", ahead)
-    first_violation("the committed log ends at", WATCHED)
+    expect_violation("the committed log ends at", WATCHED)
 
 
 def test_a_watch_that_is_never_caught_up(monkeypatch):
     monkeypatch.setattr(WatchHub, "replay_step", lambda self: False)
-    first_violation("has not been told all", WATCHED)
+    expect_violation("has not caught up", WATCHED)
 
 
-def test_a_watch_that_goes_on_after_its_end(monkeypatch):
+def test_a_watch_that_continues_after_it_is_cancelled(monkeypatch):
     def cancel(self, watch_id):
         watcher = self.watchers.get(watch_id)
         if watcher is not None and watcher.state is not WatcherState.SLOW:
             self._push_notice(Notice(watch_id, self._hub.revision, canceled=True))
 
     monkeypatch.setattr(WatchStream, "cancel", cancel)
-    first_violation("is not there or has ended", WATCHED)
+    expect_violation("is unknown or cancelled", WATCHED)

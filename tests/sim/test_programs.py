@@ -1,4 +1,4 @@
-"""Other people's programs in virtual time: the real client, blocking and asyncio's, and etcdctl-py."""
+"""Users' programs in virtual time: the blocking client, the asyncio client, and etcdctl-py."""
 
 import asyncio
 import contextlib
@@ -22,7 +22,7 @@ def etcd(request):
         yield etcd
 
 
-def test_a_client_that_blocks_has_background_work_too(etcd):
+def test_a_blocking_client_runs_background_tasks(etcd):
     client = etcd.client
     lock = client.lock("lock", ttl=5)
     lock.acquire()
@@ -43,21 +43,21 @@ def test_a_client_that_blocks_has_background_work_too(etcd):
         client.get("key")
 
 
-def test_nobody_is_where_no_member_is(etcd):
+def test_an_unknown_endpoint_refuses_connections(etcd):
     with pytest.raises(UnavailableError, match="Connection refused"):
         etcd.client.at("n9:2379").get("key")
 
 
-def test_waiting_for_what_never_comes_ends(etcd, monkeypatch):
-    monkeypatch.setattr("miniraft.sim.virtual_thread._LONGEST_WAIT_S", 100)
+def test_an_endless_wait_times_out(etcd, monkeypatch):
+    monkeypatch.setattr("miniraft.sim.virtual_thread._MAX_WAIT_SECONDS", 100)
     with etcd.client.watch("key") as watch:
-        with pytest.raises(TimeoutError, match="in vain for 100 virtual seconds"):
+        with pytest.raises(TimeoutError, match="timed out after 100 virtual seconds"):
             watch.next()
         revision = etcd.client.put("key", "value").revision
         assert watch.next().revision == revision
 
 
-def test_the_work_of_the_checkers_does_not_grow_faster_than_a_program(etcd, monkeypatch):
+def test_hashes_are_checked_at_growing_intervals(etcd, monkeypatch):
     hashed_at = []
     check = RaftChecker.check_hashes
     monkeypatch.setattr(RaftChecker, "check_hashes", lambda self: hashed_at.append(check(self)))
@@ -80,30 +80,30 @@ def test_etcdctl_needs_no_network_either(etcd):
     assert (code, found.count(b"is healthy")) == (0, len(etcd.endpoints))
 
 
-def test_the_same_seed_is_the_same_night():
-    stories = []
+def test_the_same_seed_gives_the_same_run():
+    histories = []
 
     async def program(cluster):
-        story = []
-        stories.append(story)
+        history = []
+        histories.append(history)
         async with cluster.client(timeout=60) as client, client.watch("key") as watch:
             for number in range(30):
                 try:
                     await client.within(1).put("key", str(number))
                 except EtcdError as error:
-                    story.append(str(error))
+                    history.append(str(error))
                 await asyncio.sleep(0.5)
             async for event in watch:
-                story.append((event.revision, event.text, asyncio.get_running_loop().time()))
+                history.append((event.revision, event.text, asyncio.get_running_loop().time()))
                 if event.text == "29":
                     return
 
     for seed in (3, 3, 4):
         simulate(program, runs=1, seed=seed)
-    assert stories[0] == stories[1] != stories[2]
+    assert histories[0] == histories[1] != histories[2]
 
 
-def test_a_failure_says_how_to_see_it_again():
+def test_a_failure_says_how_to_replay_it():
     async def program(cluster, key="key"):
         assert (await cluster.client(timeout=30).get(key)) is not None
 
@@ -111,7 +111,7 @@ def test_a_failure_says_how_to_see_it_again():
         with pytest.raises(AssertionError) as failure:
             simulate(given, seed=5, nodes=1)
         (note,) = failure.value.__notes__
-        assert re.search(rf"simulate\({name}, seed=5, runs=1, nodes=1\) shows it again", note)
+        assert re.search(rf"simulate\({name}, seed=5, runs=1, nodes=1\) replays it", note)
 
 
 def test_a_program_that_does_not_end_is_stopped_and_says_where_it_waits():
@@ -130,14 +130,14 @@ def test_a_program_that_does_not_end_is_stopped_and_says_where_it_waits():
 
     with pytest.raises(TimeoutError, match="not ended after 50 virtual seconds") as failure:
         simulate(program, nodes=1, timeout=50)
-    assert ended == [pytest.approx(51, abs=2e-6)]  # who waits is woken up to a microsecond late
+    assert ended == [pytest.approx(51, abs=2e-6)]  # a timer fires up to a microsecond late
     assert "in wait_for_ever\n    await asyncio.sleep(1e9)  # here\n" in str(failure.value)
     assert "miniraft/" not in str(failure.value)
     assert "simulate(program, seed=1, runs=1, nodes=1, timeout=50)" in failure.value.__notes__[0]
 
 
-def test_time_passes_for_a_program_that_only_lets_others_have_their_turn(monkeypatch):
-    monkeypatch.setattr("miniraft.sim.virtual_time._MAX_TURNS", 100)
+def test_time_passes_for_a_program_that_polls_without_sleeping(monkeypatch):
+    monkeypatch.setattr("miniraft.sim.virtual_time._MAX_ITERATIONS", 100)
 
     async def wait_until(time):
         while asyncio.get_running_loop().time() < time:  # noqa: ASYNC110 (as programs do)
@@ -149,7 +149,7 @@ def test_time_passes_for_a_program_that_only_lets_others_have_their_turn(monkeyp
     assert "in wait_until\n    await asyncio.sleep(0)  # here\n" in str(failure.value)
 
 
-def test_tasks_that_will_not_be_cancelled_are_left_behind():
+def test_tasks_that_ignore_cancellation_are_abandoned():
     async def ignore_everything():
         while True:
             with contextlib.suppress(asyncio.CancelledError):
@@ -160,4 +160,4 @@ def test_tasks_that_will_not_be_cancelled_are_left_behind():
 
     with pytest.raises(TimeoutError, match="in ignore_everything"):
         simulate(program, nodes=1, timeout=30)
-    gc.collect()  # asyncio complains of the task when it goes: now
+    gc.collect()  # makes asyncio warn about the abandoned task now, not in a later test

@@ -1,7 +1,7 @@
-"""Members that keep to --strict-reconfig-check let no change through that costs the cluster its quorum.
+"""With --strict-reconfig-check, members accept no change that costs the cluster its quorum.
 
-Each has only its own view, and a change may wait: for a leader, or for another change. What was harmless
-when it was asked for need not be so when its turn comes.
+Each member has only its own view, and a change may have to wait for a leader or for another change. A
+change that was safe when requested may be unsafe by the time it is proposed.
 """
 
 from itertools import permutations
@@ -12,12 +12,12 @@ from miniraft.pb.rpc_pb2 import MemberAddRequest, MemberRemoveRequest
 from miniraft.sim.options import Options
 from miniraft.sim.simulation import Simulation
 
-PATIENCE_US = 60_000_000
+TIMEOUT_US = 60_000_000
 UNHEALTHY = "etcdserver: unhealthy cluster"
 
 
 class Cluster:
-    """Simulated members without faults but those that a test makes."""
+    """Simulated members with only the faults that a test injects."""
 
     def __init__(self, nodes):
         options = Options(nodes=nodes, strict_share=1, drop_share=0, duplicate_share=0, late_share=0)
@@ -34,56 +34,56 @@ class Cluster:
 
     def ask(self, request, server):
         async def ask():
-            answer = await self.simulation.clients.ask(request, server, patience_us=PATIENCE_US)
+            answer = await self.simulation.clients.ask(request, server, timeout_us=TIMEOUT_US)
             self.answers.append("done" if answer.error is None else answer.error.message)
 
         self.simulation.clients.start(ask())
 
     def cut(self, server):
-        """Returns the links of a server, which are cut now."""
+        """Cuts all links of a server and returns them."""
         ids = [one.member_id for one in self.servers]
         links = [link for link in permutations(ids, 2) if server.member_id in link]
         self.simulation.network.cut(links)
         return links
 
-    def leads(self):
+    def leaders(self):
         return [server for server in self.servers if server.leads]
 
 
-def test_one_that_is_cut_off_removes_nobody():
-    """Once it is heard again, who was to go may be all that the quorum still had."""
+def test_a_partitioned_member_refuses_a_removal():
+    """When the partition heals, the quorum may depend on the member that was to be removed."""
     cluster = Cluster(3)
     first, second, third = cluster.servers
     links = cluster.cut(third)
     cluster.run(2)
     cluster.ask(MemberRemoveRequest(ID=first.member_id), third)
     cluster.run(0.5)
-    second.destroy("while the others do not hear each other")
-    cluster.simulation.network.mend(links)
+    second.destroy("while the others are partitioned")
+    cluster.simulation.network.restore(links)
     cluster.run(20)
     assert cluster.answers == [UNHEALTHY]
-    assert cluster.leads()
+    assert cluster.leaders()
 
 
-@pytest.mark.parametrize("asked", [(0, 0), (0, 1), (1, 0), (1, 2), (2, 2)])
-def test_of_two_removals_at_once_only_one_is_made_where_one_member_is_down(asked):
+@pytest.mark.parametrize("receivers", [(0, 0), (0, 1), (1, 0), (1, 2), (2, 2)])
+def test_only_one_of_two_concurrent_removals_succeeds_while_one_member_is_down(receivers):
     """Each alone would leave two of three, both together one of two."""
     cluster = Cluster(4)
     cluster.servers.sort(key=lambda server: not server.leads)
-    cluster.servers[3].destroy("before anybody is removed")
+    cluster.servers[3].destroy("before the removals")
     cluster.run(2)
-    for removed, asks in zip((1, 2), asked, strict=True):
-        cluster.ask(MemberRemoveRequest(ID=cluster.servers[removed].member_id), cluster.servers[asks])
+    for removed, receiver in zip((1, 2), receivers, strict=True):
+        cluster.ask(MemberRemoveRequest(ID=cluster.servers[removed].member_id), cluster.servers[receiver])
     cluster.run(20)
     assert sorted(cluster.answers) == ["done", UNHEALTHY]
-    assert cluster.leads()
+    assert cluster.leaders()
 
 
-def test_of_members_added_at_once_only_so_many_are_taken_as_a_quorum_can_bear():
+def test_concurrent_additions_succeed_only_while_the_quorum_is_kept():
     cluster = Cluster(3)
     cluster.simulation.membership.on_added = None  # none of them is started
     for number, server in enumerate(cluster.servers):
         cluster.ask(MemberAddRequest(peerURLs=[f"http://new{number}:2380"]), server)
     cluster.run(20)
     assert cluster.answers.count("done") == 2, cluster.answers
-    assert cluster.leads()
+    assert cluster.leaders()

@@ -14,7 +14,7 @@ def after_power_loss(seed, write):
     return disk
 
 
-def test_what_was_synced_is_there():
+def test_synced_data_survives_a_power_loss():
     def write(disk):
         file = disk.create("a")
         file.append(b"first")
@@ -27,7 +27,7 @@ def test_what_was_synced_is_there():
         assert content.startswith(b"first")
 
 
-def test_unsynced_end_is_lost_torn_or_whole():
+def test_an_unsynced_tail_is_lost_torn_or_intact():
     data = b"x" * (SECTOR_BYTES * 4)
 
     def write(disk):
@@ -65,7 +65,7 @@ def test_a_new_name_is_durable_only_after_the_folders_sync():
     assert after_power_loss(1, remove).list() == []
 
 
-def test_a_full_disk_takes_a_part_and_refuses():
+def test_a_full_disk_fails_after_a_partial_write():
     disk = SimDisk(Random(1))
     file = disk.create("a")
     disk.is_full = True

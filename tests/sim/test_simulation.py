@@ -1,4 +1,4 @@
-"""Many short runs, each its own kind of trouble; and the same seed is the same run."""
+"""Many short runs with different faults, their determinism, and the command line."""
 
 import subprocess
 import sys
@@ -19,7 +19,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 @pytest.fixture(scope="module")
 def seen():
-    """How often something happened in all runs of this file."""
+    """Counts the events of all runs in this file."""
     return Counter()
 
 
@@ -28,7 +28,7 @@ EVENTS = (
     "conflicted with the leader's log",
     "installs a snapshot",
     "finishes installing a snapshot",
-    "mends its log",
+    "repairs its log",
     "loses power",
     "is killed",
     "is paused",
@@ -44,7 +44,7 @@ EVENTS = (
     ": removed",
     "permanently removed",
     "says it has been removed",
-    "its operator gives it up",
+    "decommissioned by an operator",
     "moves from",
     "etcdserver: unhealthy cluster",
     "etcdserver: too many learner members",
@@ -91,39 +91,39 @@ CHANGES = [ConfigChange.Kind.Name(kind) for kind in ConfigChange.Kind.values()]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_promises_are_kept(seed, seen):
+def test_no_guarantee_is_violated(seed, seen):
     simulation = Simulation(seed)
     try:
         simulation.run()
     except Exception as error:
-        error.add_note(f"see it again: {replay_command(seed)}")
+        error.add_note(f"to replay: {replay_command(seed)}")
         raise
     seen.update(event for line in simulation.trace.lines for event in EVENTS if event in line)
     seen.update(simulation.answers.counts)
     seen.update(ConfigChange.Kind.Name(kind) for kind, _ in simulation.membership.accepted)
     seen[f"{len(simulation.membership.newest.voters)} voters at the end"] += 1
     seen["watch events"] += simulation.watches.event_count
-    seen["leases that ended"] += simulation.leases.ended_by_time
-    seen["turns"] += simulation.turns.turns
-    seen["observed leaders"] += simulation.turns.observations
+    seen["expired leases"] += simulation.leases.expired_count
+    seen["acquisitions"] += simulation.locks.acquisitions
+    seen["observed leaders"] += simulation.locks.observations
 
 
-def test_the_runs_were_worth_it(seen):
-    """All these things happened: else the runs above would prove little."""
+def test_the_runs_covered_every_kind_of_event(seen):
+    """The runs above prove little unless all of these events occurred."""
     if seen.total() == 0:
         pytest.skip("needs the runs of this file: run all of it")
-    wanted = [
+    expected = [
         *EVENTS,
         *(f"{request}Request done" for request in ANSWERED),
         *CHANGES,
         "1 voters at the end",
         "5 voters at the end",
         "watch events",
-        "leases that ended",
-        "turns",
+        "expired leases",
+        "acquisitions",
         "observed leaders",
     ]
-    assert [event for event in wanted if not seen[event]] == []
+    assert [event for event in expected if not seen[event]] == []
 
 
 def test_five_servers_that_crash_all_the_time():
@@ -137,7 +137,7 @@ def test_growing_and_shrinking_all_the_time():
     options = Options(
         nodes=1,
         operators=2,
-        wish_us=(20_000, 200_000),
+        operator_think_us=(20_000, 200_000),
         strict_share=0,
         crash_rate=0.1,
         partition_rate=0.1,
@@ -155,7 +155,7 @@ def test_growing_and_shrinking_all_the_time():
     assert any(map(grows_and_shrinks, range(1, 40)))
 
 
-def test_a_member_whose_damage_another_one_has_found_takes_a_copy():
+def test_a_member_replaces_its_store_after_a_peers_request_reveals_damage():
     calm = {name: 0.0 for name in Options.__slots__ if name.endswith("_rate")}
     simulation = Simulation(1, Options(**calm))
     simulation.start()
@@ -165,7 +165,7 @@ def test_a_member_whose_damage_another_one_has_found_takes_a_copy():
     store.damage_value(simulation.clients.random)
     with pytest.raises(StoreDamaged):
         store.check()  # as for a copy that another member asks for
-    damaged.process.run(damaged.persistence._commit_store)  # the first to meet it here
+    damaged.process.run(damaged.persistence._commit_store)  # the member's first access after the check
     simulation.scheduler.run_until(10_000_000)
     assert damaged.incarnation > 1
     assert not damaged.persistence.store.holds_damage
@@ -190,43 +190,48 @@ def test_other_seeds_give_other_runs():
     assert first.trace.lines != second.trace.lines
 
 
-def test_command_tells_the_story_and_the_result(capsys):
+def test_command_prints_the_trace_and_the_result(capsys):
     assert main(["--seed", "5", "--nodes", "3", "--seconds", "3", "--trace"]) == 0
-    told = capsys.readouterr().out
-    assert "standing for election in term 2" in told
-    assert "elected leader of term 2" in told
-    assert told.splitlines()[-1].startswith("seed 5: 3 servers, ")
-    assert told.splitlines()[-1].endswith("all promises kept")
+    output = capsys.readouterr().out
+    assert "standing for election in term 2" in output
+    assert "elected leader of term 2" in output
+    assert output.splitlines()[-1].startswith("seed 5: 3 servers, ")
+    assert output.splitlines()[-1].endswith("no violations")
 
 
-def test_command_runs_several_seeds_at_a_time_and_tells_them_in_order(capsys):
+def test_command_runs_several_seeds_in_parallel_and_prints_them_in_order(capsys):
     runs = ["--seed", "5", "--runs", "4", "--nodes", "1", "--seconds", "1"]
     command = [sys.executable, "-m", "miniraft.sim", *runs, "--processes", "2"]
-    told = subprocess.run(command, capture_output=True, text=True, check=True, cwd=ROOT).stdout
-    assert [line.partition(":")[0] for line in told.splitlines()] == ["seed 5", "seed 6", "seed 7", "seed 8"]
+    output = subprocess.run(command, capture_output=True, text=True, check=True, cwd=ROOT).stdout
+    assert [line.partition(":")[0] for line in output.splitlines()] == [
+        "seed 5",
+        "seed 6",
+        "seed 7",
+        "seed 8",
+    ]
     assert main([*runs, "--processes", "1"]) == 0
-    assert capsys.readouterr().out == told
+    assert capsys.readouterr().out == output
 
 
 @pytest.mark.parametrize(
-    ("chosen", "told"),
+    ("flags", "output"),
     [
         ("--nodes 10", "10 nodes: 1 to 9"),
         ("--operators -1", "-1 operators: 0 to 9"),
         ("--processes 0", "0 processes: at least 1"),
-        ("--watches 101", "101 clients that watch: 0 to 100"),
+        ("--watches 101", "101 watch clients: 0 to 100"),
     ],
 )
-def test_command_names_what_it_cannot_simulate(chosen, told, capsys):
+def test_command_rejects_options_out_of_range(flags, output, capsys):
     with pytest.raises(SystemExit):
-        main(chosen.split())
-    assert told in capsys.readouterr().err
+        main(flags.split())
+    assert output in capsys.readouterr().err
 
 
-def test_command_says_how_to_see_a_failure_again(capsys, monkeypatch):
+def test_command_says_how_to_replay_a_failure(capsys, monkeypatch):
     monkeypatch.setattr("miniraft.sim.settling._LIMIT_US", 0)
-    chosen = "--seed 5 --nodes 3 --seconds 2 --operators 0 --watches 2"
-    assert main(chosen.split()) == 1
-    told = capsys.readouterr().out
-    assert "VIOLATION" in told
-    assert f"python -m miniraft.sim {chosen} --trace" in told
+    flags = "--seed 5 --nodes 3 --seconds 2 --operators 0 --watches 2"
+    assert main(flags.split()) == 1
+    output = capsys.readouterr().out
+    assert "VIOLATION" in output
+    assert f"python -m miniraft.sim {flags} --trace" in output
