@@ -30,7 +30,6 @@ from miniraft.errors import (
     TooManyRequests,
 )
 from miniraft.member.bootstrap import FIRST_INDEX
-from miniraft.member.commands import RequestKind
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.sim.model import identity
 from miniraft.sim.users import Caller
@@ -199,8 +198,6 @@ class AnswerChecker:
     def _check_write(self, invocation: Invocation, response: Any, error_text: str, index: int) -> None:
         kind = _KINDS[type(invocation.request)]
         name = identity(kind, invocation.request, invocation.data)
-        if kind == RequestKind.LEASE_GRANT and not name:
-            name = response.ID  # chosen by the member
         outcomes = self._model.outcomes(kind, name)
         newest = self._model.state(index).revision
         for outcome in outcomes:
