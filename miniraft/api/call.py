@@ -195,7 +195,7 @@ class Call:
         if authorization.enabled:
             authorization.check_read(await self.caller(), key, range_end)
 
-    # Its course -------------------------------------------------------------------------------
+    # Lifecycle --------------------------------------------------------------------------------
     def refuse(self, error: EtcdError) -> None:
         """Ends the call with an error."""
         raise NotImplementedError
@@ -250,10 +250,10 @@ class Call:
         endpoint = self.route.endpoint
         if isinstance(error, Cancelled) and self.end_reason is not None:
             error = self.end_reason
-        told = client_error(endpoint, error)
-        endpoint.ended(told.code, self)
-        if not isinstance(told, ClientGone):
-            self.refuse(told)
+        reported = client_error(endpoint, error)
+        endpoint.ended(reported.code, self)
+        if not isinstance(reported, ClientGone):
+            self.refuse(reported)
 
 
 class UnaryCall(Call):
@@ -436,7 +436,7 @@ class StreamCall(Call):
         if error is not None and not isinstance(error, Cancelled):
             self.end(client_error(self.route.endpoint, error))
 
-    # Its course -------------------------------------------------------------------------------
+    # Lifecycle --------------------------------------------------------------------------------
     def begin(self) -> None:
         """Starts the operation."""
         try:

@@ -25,7 +25,7 @@ class Pace:
         """The clock's time that corresponds to the cluster's current time."""
         return self._at_ms + (self._scheduler.now_us - self._at_us) / 1000 * self.slowness
 
-    def go_on(self, clock_ms: float) -> None:
+    def advance(self, clock_ms: float) -> None:
         """Runs all events that are due by now."""
         behind_ms = clock_ms - self.shown_ms
         if behind_ms > MAX_STEP_MS:

@@ -64,9 +64,9 @@ class Page:
         )
         self._write()
 
-    def go_on(self, clock_ms: float) -> None:
+    def advance(self, clock_ms: float) -> None:
         """Advances the cluster to the current time, and sends all changes."""
-        self._pace.go_on(clock_ms)
+        self._pace.advance(clock_ms)
         events, self._cluster.events = self._cluster.events, []
         records = self._observer.observe(self._cluster.view(), events, self._pace.shown_ms)
         if records:

@@ -18,14 +18,14 @@ _WAIT_MS = 10
 
 
 def begin(send: Callable[[str], None]) -> Page:
-    """Starts the cluster. The caller has to call the page's `go_on` regularly."""
+    """Starts the cluster. The caller has to call the page's `advance` regularly."""
 
     def wait() -> bool:
         if can_run_sync():
             run_sync(Promise.new(lambda resolve, _reject: setTimeout(resolve, _WAIT_MS)))
             return True
         time.sleep(_WAIT_MS / 1000)
-        page.go_on(Date.now())
+        page.advance(Date.now())
         return False
 
     page = Page(send, Date.now(), SystemRandom().randrange(1 << 32), wait)

@@ -46,7 +46,7 @@ class Tab:
     def advance(self, duration_ms):
         for _ in range(0, duration_ms, STEP_MS):
             self.now_ms += STEP_MS
-            self.page.go_on(self.now_ms)
+            self.page.advance(self.now_ms)
 
     def ask(self, path, **body):
         """Sends a request and advances time until it is answered."""
@@ -214,7 +214,7 @@ def test_slow_motion_stretches_an_election_and_a_sleeping_tab_misses_nothing(tab
     tab.advance(1000)
     leader, happened = tab.leader(), len(tab.events())
     tab.now_ms += 3_600_000
-    tab.page.go_on(tab.now_ms)
+    tab.page.advance(tab.now_ms)
     tab.advance(1000)
     assert (tab.leader(), len(tab.events())) == (leader, happened)
     tab.do("kill", leader)
@@ -287,7 +287,7 @@ from miniraft.playground.page import Page
 messages = []
 page = Page(lambda text: messages.append(json.loads(text)), 0.0, 1, lambda: page.scheduler.run_next() or True)
 for now_ms in range(0, 3000, 50):
-    page.go_on(now_ms)
+    page.advance(now_ms)
 for number, line in enumerate(sys.argv[2:]):
     page.receive(number, "/etcdctl", json.dumps({"line": line}))
 print("".join(message["text"] for message in messages if message["type"] == "printed"))

@@ -33,7 +33,7 @@ async function load() {
 
 const python = await load();
 const page = python.pyimport("miniraft.playground.worker").begin((message) => postMessage(message));
-const timer = setInterval(() => page.go_on(Date.now()), STEP_MS);
+const timer = setInterval(() => page.advance(Date.now()), STEP_MS);
 // A command may take long. If the browser supports it, Python is suspended meanwhile, without blocking the worker.
 // iPhones do not support it: see countArgumentsWith.
 const canSuspend = WebAssembly.Suspending && python._module._PyEM_CountArgsPtr;
