@@ -10,11 +10,11 @@ from tests.support.servers import TestCluster
 
 BAD_TOKEN = Failure(16, "etcdserver: invalid auth token")
 DENIED = Failure(7, "etcdserver: permission denied")
-QUICK = {"bcrypt_cost": 4}
+FAST_BCRYPT = {"bcrypt_cost": 4}
 
 
 class Members:
-    """Clients of all running members; calls leave the event loop to the members meanwhile."""
+    """Clients of all running members; calls run in threads so that they do not block the members."""
 
     def __init__(self, cluster):
         self._cluster = cluster
@@ -41,7 +41,7 @@ class Members:
 
 
 async def set_up(members, member="m1"):
-    """Users root and ann, ann with rights on [a, b), authentication on."""
+    """Users root and ann, ann with permission for [a, b), authentication on."""
     for name, request in (
         ("UserAdd", rpc.AuthUserAddRequest(name="root", password="p")),
         ("UserAdd", rpc.AuthUserAddRequest(name="ann", password="p")),
@@ -62,7 +62,7 @@ async def set_up(members, member="m1"):
 
 def run(tmp_path, scenario, **changes):
     async def with_cluster():
-        async with TestCluster(tmp_path, **QUICK, **changes) as cluster:
+        async with TestCluster(tmp_path, **FAST_BCRYPT, **changes) as cluster:
             members = Members(cluster)
             try:
                 await cluster.wait_for_leader()
@@ -73,8 +73,8 @@ def run(tmp_path, scenario, **changes):
     asyncio.run(with_cluster())
 
 
-async def agree(cluster):
-    """Waits until all members have applied the same, and checks that it is the same."""
+async def assert_converged(cluster):
+    """Waits until all members have the same applied index, then compares their keyspaces and users."""
 
     def applied():
         return len({server.node.member.status().applied_index for server in cluster.servers.values()}) == 1
@@ -86,32 +86,31 @@ async def agree(cluster):
     assert len({(auth.enabled, auth.revision, tuple(auth.users())) for auth in users}) == 1
 
 
-def test_a_token_from_one_member_is_good_on_all_until_the_password_changes(tmp_path):
+def test_a_token_is_valid_on_all_members_until_the_password_changes(tmp_path):
     async def scenario(cluster, members):
         await set_up(members)
         read = rpc.RangeRequest(key=b"a", serializable=True)
-        for giver in cluster.servers:
-            token = await members.login(giver, "ann")
-            for member in cluster.servers:  # at once: one that lags waits for the token's entry
+        for issuer in cluster.servers:
+            token = await members.login(issuer, "ann")
+            for member in cluster.servers:  # a lagging member waits for the token's entry
                 answer = await members.call(member, "Range", read, token)
-                assert not isinstance(answer, Failure), (giver, member, answer)
+                assert not isinstance(answer, Failure), (issuer, member, answer)
                 put = rpc.PutRequest(key=b"a", value=member.encode())
                 assert not isinstance(await members.call(member, "Put", put, token), Failure)
                 assert await members.call(member, "Put", rpc.PutRequest(key=b"x"), token) == DENIED
         change = rpc.AuthUserChangePasswordRequest(name="ann", password="q")
         root = await members.login("m2", "root")
         assert not isinstance(await members.call("m3", "UserChangePassword", change, root), Failure)
-        await agree(cluster)
+        await assert_converged(cluster)
         for member in cluster.servers:
             assert await members.call(member, "Range", read, token) == BAD_TOKEN
-        await agree(cluster)
+        await assert_converged(cluster)
 
     run(tmp_path, scenario)
 
 
-def test_a_member_that_restarts_after_enabling_goes_on_as_the_others(tmp_path):
-    """etcd#14571: a restarted member had no cache of permissions, refused what the others took,
-    and its data was another from then on."""
+def test_a_restarted_member_enforces_the_same_permissions_as_the_others(tmp_path):
+    """etcd#14571: a restarted member had an empty permission cache, refused valid writes, and diverged."""
 
     async def scenario(cluster, members):
         await set_up(members)
@@ -125,7 +124,7 @@ def test_a_member_that_restarts_after_enabling_goes_on_as_the_others(tmp_path):
                 put = rpc.PutRequest(key=b"a", value=member.encode())
                 assert not isinstance(await members.call(through, "Put", put, token), Failure)
                 assert await members.call(through, "Put", rpc.PutRequest(key=b"x"), token) == DENIED
-            await agree(cluster)
+            await assert_converged(cluster)
 
     run(tmp_path, scenario)
 
@@ -134,51 +133,51 @@ def test_a_member_that_gets_a_snapshot_gets_the_users_and_drops_its_tokens(tmp_p
     async def scenario(cluster, members):
         await set_up(members)
         old = await members.login("m1", "ann")
-        await agree(cluster)
-        behind = cluster.followers()[0]
-        there = next(name for name in cluster.servers if name != behind)
-        node = cluster.servers[behind].node
+        await assert_converged(cluster)
+        lagging = cluster.followers()[0]
+        running = next(name for name in cluster.servers if name != lagging)
+        node = cluster.servers[lagging].node
         assert node.member.authorization.tokens.use(old) == "ann"
-        await cluster.stop(behind)
-        root = await members.login(there, "root")
+        await cluster.stop(lagging)
+        root = await members.login(running, "root")
         change = rpc.AuthUserChangePasswordRequest(name="ann", password="q")
-        await members.call(there, "UserChangePassword", change, root)
-        token = await members.login(there, "ann", "q")
+        await members.call(running, "UserChangePassword", change, root)
+        token = await members.login(running, "ann", "q")
         for number in range(150):
             put = rpc.PutRequest(key=b"a%d" % number, value=b"v")
-            assert not isinstance(await members.call(there, "Put", put, token), Failure)
+            assert not isinstance(await members.call(running, "Put", put, token), Failure)
         leader = cluster.servers[await cluster.wait_for_leader()].node.member
         await eventually(lambda: leader.raft.first_index > 100)
-        server = await cluster.start(behind)
-        await agree(cluster)
+        server = await cluster.start(lagging)
+        await assert_converged(cluster)
         assert server.node.member.raft.first_index > 100  # it came by snapshot
         read = rpc.RangeRequest(key=b"a1", serializable=True)
-        assert await members.call(behind, "Range", read, old) == BAD_TOKEN
-        token = await members.login(behind, "ann", "q")
-        assert (await members.call(behind, "Range", read, token)).count == 1
-        assert await members.call(behind, "Range", rpc.RangeRequest(key=b"x"), token) == DENIED
+        assert await members.call(lagging, "Range", read, old) == BAD_TOKEN
+        token = await members.login(lagging, "ann", "q")
+        assert (await members.call(lagging, "Range", read, token)).count == 1
+        assert await members.call(lagging, "Range", rpc.RangeRequest(key=b"x"), token) == DENIED
 
     small = {"snapshot_count": 50, "snapshot_catchup_entries": 5, "backend_batch_interval_seconds": 0.01}
     run(tmp_path, scenario, **small)
 
 
-def test_rights_to_leases_are_the_same_at_every_member(tmp_path):
-    """Followers ask the leader for the time of a lease; who asked them is for them to check."""
+def test_lease_permissions_are_the_same_on_every_member(tmp_path):
+    """A follower asks the leader for a lease's TTL, but must check the caller's permissions itself."""
 
     async def scenario(cluster, members):
         for lease, key in ((7, b"a"), (8, b"x")):
             await members.call("m1", "LeaseGrant", rpc.LeaseGrantRequest(ID=lease, TTL=600))
             await members.call("m1", "Put", rpc.PutRequest(key=key, lease=lease))
         await set_up(members)
-        await agree(cluster)
+        await assert_converged(cluster)
         ann = await members.login("m1", "ann")
         for member in cluster.servers:
             for lease, allowed in ((7, True), (8, False)):
                 renewed = await members.first_of_stream(
                     member, "LeaseKeepAlive", rpc.LeaseKeepAliveRequest(ID=lease), ann
                 )
-                look = rpc.LeaseTimeToLiveRequest(ID=lease, keys=True)
-                seen = await members.call(member, "LeaseTimeToLive", look, ann)
+                request = rpc.LeaseTimeToLiveRequest(ID=lease, keys=True)
+                seen = await members.call(member, "LeaseTimeToLive", request, ann)
                 if allowed:
                     assert (renewed.TTL, list(seen.keys)) == (600, [b"a"])
                 else:
@@ -190,8 +189,8 @@ def test_rights_to_leases_are_the_same_at_every_member(tmp_path):
     run(tmp_path, scenario)
 
 
-def test_leases_end_although_nobody_is_logged_in(tmp_path):
-    """What the members decide themselves needs no user."""
+def test_leases_expire_with_authentication_enabled(tmp_path):
+    """Proposals that members make on their own need no user."""
 
     async def scenario(cluster, members):
         await set_up(members)
@@ -207,7 +206,7 @@ def test_leases_end_although_nobody_is_logged_in(tmp_path):
             )
 
         await eventually(is_gone)
-        await agree(cluster)
+        await assert_converged(cluster)
 
     run(tmp_path, scenario)
 

@@ -1,4 +1,4 @@
-"""One member with authentication on, by gRPC and by JSON: who may call what, and the ways round it."""
+"""One member with authentication enabled, over gRPC and JSON: permissions, and attempts to bypass them."""
 
 import threading
 import time
@@ -27,17 +27,17 @@ from tests.support.certificates import Authority
 from tests.support.etcdctl import run_ours, run_real
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
 
-QUICK = ("--bcrypt-cost", "4")
+FAST_BCRYPT = ("--bcrypt-cost", "4")
 NO_USER = Failure(3, "etcdserver: user name is empty")
 DENIED = Failure(7, "etcdserver: permission denied")
 BAD_TOKEN = Failure(16, "etcdserver: invalid auth token")
-OLD = Failure(3, "etcdserver: revision of auth store is old")
+OLD_REVISION = Failure(3, "etcdserver: revision of auth store is old")
 WRONG_PASSWORD = Failure(3, "etcdserver: authentication failed, invalid user ID or password")
 
 ANNS_LEASE, OTHERS_LEASE = 7, 8
 UNCHECKED = {"Authenticate", "AuthStatus"}
-# What an RPC needs to get past the checks of its form.
-FORMS = {
+# Requests that pass validation, for the RPCs that need more than an empty one.
+VALID_REQUESTS = {
     "Range": rpc.RangeRequest(key=b"x"),
     "RangeStream": rpc.RangeRequest(key=b"x"),
     "Put": rpc.PutRequest(key=b"x"),
@@ -58,19 +58,19 @@ FORMS = {
 
 UNARY = [name for name, method in METHODS.items() if method.is_unary and name not in UNCHECKED]
 STREAMS = [name for name, method in METHODS.items() if not method.is_unary]
-# What a user with rights on [a, b) only may call beside KV, with the requests above.
+# The RPCs whose requests above succeed for a user with permission for [a, b) only.
 FOR_ANY_USER = {"MemberList", "Status", "Alarm", "LeaseGrant"}
 
 
 def request_for(name):
-    known = FORMS.get(name)
+    known = VALID_REQUESTS.get(name)
     if known is not None:
         return known
     return METHODS[name].request()
 
 
 def set_up(client):
-    """Users root and ann (rights on [a, b)), a lease with a key of ann's and one without, auth on."""
+    """Users root and ann (may use [a, b)), one lease with ann's key and one with another, auth on."""
     for name, request in (
         ("UserAdd", rpc.AuthUserAddRequest(name="root", password="p")),
         ("UserAdd", rpc.AuthUserAddRequest(name="ann", password="p")),
@@ -102,7 +102,7 @@ class Served(NamedTuple):
 
 @pytest.fixture(scope="module")
 def member(tmp_path_factory):
-    with running_server(tmp_path_factory.mktemp("member"), *QUICK, program=MINIRAFT) as address:
+    with running_server(tmp_path_factory.mktemp("member"), *FAST_BCRYPT, program=MINIRAFT) as address:
         client = GrpcClient(address)
         set_up(client)
         yield Served(address, client.login("root", "p"), client.login("ann", "p"))
@@ -117,26 +117,26 @@ def client(request, member):
 
 
 @pytest.fixture
-def by_grpc(member):
+def grpc_client(member):
     client = GrpcClient(member.address)
     yield client
     client.close()
 
 
-# Who may call what ----------------------------------------------------------------------------
+# Permissions ----------------------------------------------------------------------------------
 @pytest.mark.parametrize("name", UNARY)
-def test_no_rpc_serves_those_without_a_token(client, name):
+def test_a_call_without_a_token_is_refused(client, name):
     assert client.call(name, request_for(name)) == NO_USER
 
 
 @pytest.mark.parametrize("name", UNARY)
 @pytest.mark.parametrize("token", ["", "letters.1", "no-token-at-all", "ann"])
-def test_no_rpc_serves_those_with_a_wrong_token(by_grpc, name, token):
-    assert by_grpc.call(name, request_for(name), token) == BAD_TOKEN
+def test_a_call_with_an_invalid_token_is_refused(grpc_client, name, token):
+    assert grpc_client.call(name, request_for(name), token) == BAD_TOKEN
 
 
 @pytest.mark.parametrize("name", UNARY)
-def test_users_are_held_to_their_rights(client, member, name):
+def test_unary_calls_check_permissions(client, member, name):
     answer = client.call(name, request_for(name), member.ann)
     if name in FOR_ANY_USER:
         assert not isinstance(answer, Failure)
@@ -147,20 +147,20 @@ def test_users_are_held_to_their_rights(client, member, name):
 
 
 @pytest.mark.parametrize("name", ["RangeStream", "Snapshot", "LeaseKeepAlive"])
-def test_streams_are_held_to_the_same(by_grpc, member, name):
+def test_streams_check_tokens_and_permissions(grpc_client, member, name):
     assert set(STREAMS) == {"RangeStream", "Snapshot", "LeaseKeepAlive", "Watch"}
-    assert by_grpc.first_of_stream(name, request_for(name)) == NO_USER
-    assert by_grpc.first_of_stream(name, request_for(name), "letters.1") == BAD_TOKEN
-    assert by_grpc.first_of_stream(name, request_for(name), member.ann) == DENIED
+    assert grpc_client.first_of_stream(name, request_for(name)) == NO_USER
+    assert grpc_client.first_of_stream(name, request_for(name), "letters.1") == BAD_TOKEN
+    assert grpc_client.first_of_stream(name, request_for(name), member.ann) == DENIED
 
 
-def test_anybody_is_told_whether_authentication_is_on(client, member):
+def test_auth_status_needs_no_token(client, member):
     for token in (None, member.ann, member.root):
         assert client.call("AuthStatus", rpc.AuthStatusRequest(), token).enabled
     assert client.call("AuthStatus", rpc.AuthStatusRequest(), "letters.1") == BAD_TOKEN
 
 
-def test_what_users_may_do(client, member):
+def test_a_user_may_make_calls_within_their_permissions(client, member):
     ann = member.ann
     assert client.call("Put", rpc.PutRequest(key=b"aa", value=b"1"), ann).HasField("header")
     assert client.call("Range", rpc.RangeRequest(key=b"a", range_end=b"b"), ann).count == 2
@@ -174,9 +174,9 @@ def test_what_users_may_do(client, member):
     assert (without_keys.grantedTTL, list(without_keys.keys)) == (3600, [])
 
 
-def test_keeping_a_lease_alive(by_grpc, member):
+def test_keeping_a_lease_alive(grpc_client, member):
     request = rpc.LeaseKeepAliveRequest(ID=ANNS_LEASE)
-    assert by_grpc.first_of_stream("LeaseKeepAlive", request, member.ann).TTL == 3600
+    assert grpc_client.first_of_stream("LeaseKeepAlive", request, member.ann).TTL == 3600
 
 
 def test_root_may_do_everything(client, member):
@@ -187,7 +187,7 @@ def test_root_may_do_everything(client, member):
     assert len(client.call("LeaseLeases", rpc.LeaseLeasesRequest(), root).leases) >= 2
 
 
-# Ways round it (the advisories of etcd) -------------------------------------------------------
+# Bypass attempts (from etcd's security advisories) --------------------------------------------
 def secret_put(**fields):
     return rpc.RequestOp(request_put=rpc.PutRequest(key=b"x", **fields))
 
@@ -204,7 +204,7 @@ def secret_put(**fields):
         rpc.RequestOp(request_txn=rpc.TxnRequest(compare=[rpc.Compare(key=b"x")])),
     ],
 )
-def test_a_transaction_hides_nothing(client, member, operation):
+def test_every_operation_of_a_transaction_is_checked(client, member, operation):
     mine = rpc.RequestOp(request_put=rpc.PutRequest(key=b"a"))
     for txn in (
         rpc.TxnRequest(success=[operation]),
@@ -217,7 +217,7 @@ def test_a_transaction_hides_nothing(client, member, operation):
     assert (found.kvs[0].value, found.kvs[0].version) == (b"secret", 1)
 
 
-def test_a_put_may_not_hang_its_key_on_a_lease_with_others_keys(client, member):
+def test_a_put_may_not_attach_a_lease_that_has_forbidden_keys(client, member):
     put = rpc.PutRequest(key=b"a", value=b"ann's", lease=OTHERS_LEASE)
     assert client.call("Put", put, member.ann) == DENIED
 
@@ -225,7 +225,7 @@ def test_a_put_may_not_hang_its_key_on_a_lease_with_others_keys(client, member):
 @pytest.mark.parametrize(
     ("key", "end"), [(b"x", b""), (b"a", b"\0"), (b"a", b"c"), (b"", b""), (b"", b"\0"), (b"b", b"a")]
 )
-def test_a_watch_is_held_to_the_rights_of_its_user(client, member, key, end):
+def test_a_watch_on_a_forbidden_range_is_refused(client, member, key, end):
     """Open-ended watches too (GHSA-xg4h-6gfc-h4m8)."""
     request = rpc.WatchRequest(create_request=rpc.WatchCreateRequest(key=key, range_end=end))
     reasons = {
@@ -239,24 +239,24 @@ def test_a_watch_is_held_to_the_rights_of_its_user(client, member, key, end):
         assert answer.cancel_reason == reason
 
 
-def test_a_watch_within_the_rights_goes_on(client, member):
+def test_a_watch_on_a_permitted_range_is_created(client, member):
     request = rpc.WatchRequest(create_request=rpc.WatchCreateRequest(key=b"a", range_end=b"b"))
     answer = client.first_of_stream("Watch", request, member.ann)
     assert (answer.created, answer.canceled) == (True, False)
 
 
-def test_a_stream_of_watches_lives_on_after_a_refusal(by_grpc, member):
-    asked = [rpc.WatchCreateRequest(key=b"x"), rpc.WatchCreateRequest(key=b"a")]
-    requests = iter([rpc.WatchRequest(create_request=create) for create in asked])
-    stream = by_grpc.channel.stream_stream(
+def test_a_watch_stream_stays_open_after_a_refusal(grpc_client, member):
+    creates = [rpc.WatchCreateRequest(key=b"x"), rpc.WatchCreateRequest(key=b"a")]
+    requests = iter([rpc.WatchRequest(create_request=create) for create in creates])
+    stream = grpc_client.channel.stream_stream(
         METHODS["Watch"].path, rpc.WatchRequest.SerializeToString, rpc.WatchResponse.FromString
     )(requests, metadata=[("token", member.ann)], timeout=PATIENCE_SECONDS)
     assert [next(stream).canceled, next(stream).canceled] == [True, False]
     stream.cancel()
 
 
-def test_locks_are_held_to_the_rights_on_their_keys(by_grpc, member):
-    lock = by_grpc.channel.unary_unary(
+def test_locks_need_permission_for_their_keys(grpc_client, member):
+    lock = grpc_client.channel.unary_unary(
         "/v3lockpb.Lock/Lock", LockRequest.SerializeToString, LockResponse.FromString
     )
 
@@ -268,27 +268,27 @@ def test_locks_are_held_to_the_rights_on_their_keys(by_grpc, member):
             return Failure(error.code().value[0], error.details())
 
     def leases():
-        return len(by_grpc.call("LeaseLeases", rpc.LeaseLeasesRequest(), member.root).leases)
+        return len(grpc_client.call("LeaseLeases", rpc.LeaseLeasesRequest(), member.root).leases)
 
     before = leases()
     assert outcome(b"a/lock", None).message == NO_USER.message
-    assert leases() == before  # nobody is given a lease for nothing
+    assert leases() == before  # the refused call was granted no lease
     assert outcome(b"x", member.ann).message == DENIED.message
     held = outcome(b"a/lock", member.ann)
     assert held.key.startswith(b"a/lock/")
     assert outcome(b"a/lock", member.ann, timeout=0.2).code == grpc.StatusCode.DEADLINE_EXCEEDED.value[0]
-    # Who gave up waiting has left the queue.
+    # The caller that timed out leaves the queue.
     queue = rpc.RangeRequest(key=b"a/lock/", range_end=b"a/lock0")
     until = time.monotonic() + PATIENCE_SECONDS
-    while by_grpc.call("Range", queue, member.ann).count > 1:
+    while grpc_client.call("Range", queue, member.ann).count > 1:
         assert time.monotonic() < until
         time.sleep(0.02)
-    by_grpc.call("DeleteRange", rpc.DeleteRangeRequest(key=held.key), member.ann)
+    grpc_client.call("DeleteRange", rpc.DeleteRangeRequest(key=held.key), member.ann)
 
 
-def test_without_space_rights_are_still_checked(tmp_path):
+def test_permissions_are_checked_during_a_nospace_alarm(tmp_path):
     """etcd#22386."""
-    with running_server(tmp_path, *QUICK, program=MINIRAFT) as address:
+    with running_server(tmp_path, *FAST_BCRYPT, program=MINIRAFT) as address:
         client = GrpcClient(address)
         set_up(client)
         root, ann = client.login("root", "p"), client.login("ann", "p")
@@ -310,7 +310,7 @@ def test_without_space_rights_are_still_checked(tmp_path):
 
 
 # Logging in -----------------------------------------------------------------------------------
-def test_passwords(client):
+def test_wrong_passwords_are_refused(client):
     assert client.login("ann", "q") == WRONG_PASSWORD
     assert client.login("ann", "") == WRONG_PASSWORD
     assert client.login("nobody", "p") == WRONG_PASSWORD
@@ -328,14 +328,14 @@ def test_a_password_that_is_too_long_is_refused(client, member):
 def test_a_user_without_password_cannot_log_in(client, member):
     add = rpc.AuthUserAddRequest(name="silent")
     add.options.no_password = True
-    add.hashedPassword = "JDJhJDA0JA=="  # from outside it counts for nothing
+    add.hashedPassword = "JDJhJDA0JA=="  # ignored in this request
     client.call("UserAdd", add, member.root)
     expected = Failure(2, "auth: authentication failed, password was given for no password user")
     assert client.login("silent", "p") == expected
     client.call("UserDelete", rpc.AuthUserDeleteRequest(name="silent"), member.root)
 
 
-def test_a_new_password_ends_the_users_tokens_and_no_others(client, member):
+def test_a_password_change_invalidates_only_that_users_tokens(client, member):
     root = member.root
     client.call("UserAdd", rpc.AuthUserAddRequest(name="bob", password="p"), root)
     token, other = client.login("bob", "p"), client.login("ann", "p")
@@ -352,7 +352,7 @@ def test_a_new_password_ends_the_users_tokens_and_no_others(client, member):
     client.call("UserDelete", rpc.AuthUserDeleteRequest(name="bob"), root)
 
 
-def test_rights_that_are_taken_end_at_once(client, member):
+def test_revoking_a_role_takes_effect_immediately(client, member):
     root = member.root
     client.call("UserAdd", rpc.AuthUserAddRequest(name="eve", password="p"), root)
     client.call("UserGrantRole", rpc.AuthUserGrantRoleRequest(user="eve", role="r"), root)
@@ -365,7 +365,7 @@ def test_rights_that_are_taken_end_at_once(client, member):
 
 
 @pytest.mark.parametrize("header", ["Authorization", "authorization", "Grpc-Metadata-Token"])
-def test_the_headers_a_token_comes_in(member, header):
+def test_the_http_headers_that_may_carry_a_token(member, header):
     client = JsonClient(member.address)
     for value in (member.ann, f"Bearer {member.ann}") if header != "Grpc-Metadata-Token" else (member.ann,):
         status, _ = client.post("/v3/kv/range", b'{"key":"YQ=="}', {header: value})
@@ -375,13 +375,13 @@ def test_the_headers_a_token_comes_in(member, header):
     client.close()
 
 
-def test_metadata_by_grpc_may_be_called_authorization(by_grpc, member):
+def test_grpc_accepts_the_token_as_authorization_metadata(grpc_client, member):
     request = rpc.RangeRequest(key=b"a")
     for value in (member.ann, f"Bearer {member.ann}"):
-        assert by_grpc.call("Range", request, metadata=[("authorization", value)]).count == 1
+        assert grpc_client.call("Range", request, metadata=[("authorization", value)]).count == 1
 
 
-def test_many_log_in_at_once(member):
+def test_concurrent_logins_get_distinct_tokens(member):
     clients = [GrpcClient(member.address) for _ in range(8)]
     tokens = {}
     threads = [
@@ -397,13 +397,13 @@ def test_many_log_in_at_once(member):
         client.close()
 
 
-def test_health_is_told_to_anybody(member):
+def test_health_needs_no_token(member):
     with urllib.request.urlopen(f"http://{member.address}/health", timeout=PATIENCE_SECONDS) as answer:
         assert b'"health":"true"' in answer.read()
 
 
-def test_a_token_ends_when_it_is_not_used(tmp_path):
-    with running_server(tmp_path, *QUICK, "--auth-token-ttl", "1", program=MINIRAFT) as address:
+def test_an_unused_token_expires(tmp_path):
+    with running_server(tmp_path, *FAST_BCRYPT, "--auth-token-ttl", "1", program=MINIRAFT) as address:
         client = GrpcClient(address)
         set_up(client)
         token = client.login("ann", "p")
@@ -412,7 +412,7 @@ def test_a_token_ends_when_it_is_not_used(tmp_path):
         while used < began + 1.5:
             answer = client.call("Range", request, token)
             if time.monotonic() - used < 1:
-                assert answer.count == 1, "used, it lives on"
+                assert answer.count == 1, "each use renews the token"
             elif answer == BAD_TOKEN:  # the machine was too busy to use it in time
                 token = client.login("ann", "p")
             used = time.monotonic()
@@ -422,14 +422,14 @@ def test_a_token_ends_when_it_is_not_used(tmp_path):
         client.close()
 
 
-def test_authentication_and_users_are_kept_over_a_restart_and_tokens_are_not(tmp_path):
+def test_users_survive_a_restart_but_tokens_do_not(tmp_path):
     token = ""
     for attempt in range(2):
-        with running_server(tmp_path, *QUICK, program=MINIRAFT) as address:
+        with running_server(tmp_path, *FAST_BCRYPT, program=MINIRAFT) as address:
             client = GrpcClient(address)
             if attempt == 0:
                 set_up(client)
-                time.sleep(0.3)  # the store is committed: nothing is replayed
+                time.sleep(0.3)  # time for a store commit, so that the users are not replayed
             else:
                 assert client.call("Range", rpc.RangeRequest(key=b"a"), token) == BAD_TOKEN
             assert client.call("Range", rpc.RangeRequest(key=b"a")) == NO_USER
@@ -461,10 +461,10 @@ def key_files(tmp_path_factory):
     return private, public
 
 
-def test_signed_tokens_hold_until_anything_changes(tmp_path, key_files):
+def test_signed_tokens_are_valid_until_the_auth_revision_changes(tmp_path, key_files):
     private, public = key_files
     flag = f"jwt,pub-key={public},priv-key={private},sign-method=RS256,ttl=10m"
-    with running_server(tmp_path, *QUICK, "--auth-token", flag, program=MINIRAFT) as address:
+    with running_server(tmp_path, *FAST_BCRYPT, "--auth-token", flag, program=MINIRAFT) as address:
         client = GrpcClient(address)
         set_up(client)
         root, ann = client.login("root", "p"), client.login("ann", "p")
@@ -474,13 +474,13 @@ def test_signed_tokens_hold_until_anything_changes(tmp_path, key_files):
         assert client.call("Put", rpc.PutRequest(key=b"x"), ann) == DENIED
         assert client.call("Range", request, ann + "x") == BAD_TOKEN
         client.call("RoleAdd", rpc.AuthRoleAddRequest(name="more"), root)
-        assert client.call("Range", request, ann) == OLD
-        assert client.call("Put", rpc.PutRequest(key=b"a"), ann) == OLD
+        assert client.call("Range", request, ann) == OLD_REVISION
+        assert client.call("Put", rpc.PutRequest(key=b"a"), ann) == OLD_REVISION
         watch = rpc.WatchRequest(create_request=rpc.WatchCreateRequest(key=b"a"))
         assert client.first_of_stream("Watch", watch, ann).cancel_reason == (
             "rpc error: code = InvalidArgument desc = etcdserver: revision of auth store is old"
         )
-        # Administration looks at the role alone.
+        # Administrative calls check only the role, not the revision.
         assert not isinstance(client.call("UserList", rpc.AuthUserListRequest(), root), Failure)
         assert client.call("Range", request, client.login("ann", "p")).count == 1
         client.close()
@@ -488,7 +488,7 @@ def test_signed_tokens_hold_until_anything_changes(tmp_path, key_files):
 
 def test_a_public_key_alone_verifies_only(tmp_path, key_files):
     flag = f"jwt,pub-key={key_files[1]},sign-method=RS256"
-    with running_server(tmp_path, *QUICK, "--auth-token", flag, program=MINIRAFT) as address:
+    with running_server(tmp_path, *FAST_BCRYPT, "--auth-token", flag, program=MINIRAFT) as address:
         client = GrpcClient(address)
         set_up(client)
         verify_only = Failure(2, "auth: token signing attempted with verify-only key")
@@ -498,13 +498,13 @@ def test_a_public_key_alone_verifies_only(tmp_path, key_files):
 
 
 # Certificates ---------------------------------------------------------------------------------
-def test_the_name_in_a_certificate_is_a_user_by_grpc_only(tmp_path):
+def test_the_common_name_of_a_certificate_identifies_a_user_only_over_grpc(tmp_path):
     authority = Authority(tmp_path / "ca")
     served = authority.issue("server")
     certificates = {name: authority.issue(name) for name in ("root", "ann", "nobody")}
     tls = Tls(served.cert_file, served.key_file, authority.cert_file)
 
-    with running_server(tmp_path / "m", *QUICK, tls=tls, program=MINIRAFT) as address:
+    with running_server(tmp_path / "m", *FAST_BCRYPT, tls=tls, program=MINIRAFT) as address:
         clients = {
             name: GrpcClient(
                 address,
@@ -528,7 +528,7 @@ def test_the_name_in_a_certificate_is_a_user_by_grpc_only(tmp_path):
         assert clients["nobody"].call("Range", rpc.RangeRequest(key=b"a")) == DENIED
         watch = rpc.WatchRequest(create_request=rpc.WatchCreateRequest(key=b"a"))
         assert not clients["ann"].first_of_stream("Watch", watch).canceled
-        # A token goes before the certificate.
+        # A token takes precedence over the certificate.
         token = clients["ann"].login("root", "p")
         assert clients["ann"].call("Range", rpc.RangeRequest(key=b"x"), token).count == 1
         assert clients["root"].call("Range", rpc.RangeRequest(key=b"x"), "letters.1") == BAD_TOKEN
@@ -553,7 +553,7 @@ def test_the_command_line_clients(tmp_path, tool):
             return run_ours(*words, stdin=stdin)
         return run_real(*words, stdin=stdin, old=tool == "etcdctl 3.4")
 
-    with running_server(tmp_path, *QUICK, program=MINIRAFT) as address:
+    with running_server(tmp_path, *FAST_BCRYPT, program=MINIRAFT) as address:
         for words in (
             ("user", "add", "root:p"),
             ("user", "add", "ann:p"),

@@ -16,14 +16,14 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import eventually
 
 HTTP2 = Http2Settings()
-MOST_BYTES = 4 * 1024 * 1024
+MAX_MESSAGE_BYTES = 4 * 1024 * 1024
 TEXT = "not so: 100 % – ünïcödé"
 
 
 class Application:
-    """Serves every call by the function that its method names."""
+    """Serves each call with the method of the same name."""
 
-    max_message_bytes = MOST_BYTES
+    max_message_bytes = MAX_MESSAGE_BYTES
 
     def __init__(self):
         self.cancelled = []
@@ -73,7 +73,7 @@ async def served(http2=HTTP2):
     listener = Listener(application, ["http://127.0.0.1:0"], None, ListenerOptions(http2))
     await listener.start()
     port = int(listener.urls[0].rpartition(":")[2])
-    connection = await connect("127.0.0.1", port, None, http2, MOST_BYTES)
+    connection = await connect("127.0.0.1", port, None, http2, MAX_MESSAGE_BYTES)
     try:
         yield application, connection, port
     finally:
@@ -107,7 +107,7 @@ def test_messages_go_back_and_forth(method):
     run(scenario)
 
 
-def test_what_is_wrong_is_told_to_the_caller(caplog):
+def test_errors_reach_the_caller(caplog):
     async def scenario():
         async with served() as (_, connection, _):
             with pytest.raises(CallError) as refused:
@@ -126,7 +126,7 @@ def test_what_is_wrong_is_told_to_the_caller(caplog):
     run(scenario)
 
 
-def test_who_gives_up_or_is_gone_ends_what_serves_it():
+def test_a_timeout_or_disconnect_cancels_the_handler():
     async def scenario():
         async with served() as (application, connection, _):
             with pytest.raises(TimeoutError):
@@ -142,7 +142,7 @@ def test_who_gives_up_or_is_gone_ends_what_serves_it():
     run(scenario)
 
 
-def test_who_is_not_read_waits_and_memory_stays_small():
+def test_flow_control_blocks_a_sender_until_the_handler_reads():
     async def scenario():
         async with served() as (application, connection, _):
             call = Call(connection.http, "/t.T/take")
@@ -158,7 +158,7 @@ def test_who_is_not_read_waits_and_memory_stays_small():
             sending = asyncio.create_task(send())
             await eventually(lambda: sent >= 20)
             await asyncio.sleep(0.2)
-            assert sent <= (MOST_BYTES + 65536) / len(message) + 1  # the stream's window, and no more
+            assert sent <= (MAX_MESSAGE_BYTES + 65536) / len(message) + 1  # the stream's window, and no more
             application.may_read.set()
             await sending
             call.end_requests()
@@ -174,7 +174,7 @@ def test_a_silent_server_is_noticed_by_unanswered_pings(monkeypatch):
 
     async def scenario():
         with socket.create_server(("127.0.0.1", 0)) as silent:
-            connection = await connect("127.0.0.1", silent.getsockname()[1], None, quick, MOST_BYTES)
+            connection = await connect("127.0.0.1", silent.getsockname()[1], None, quick, MAX_MESSAGE_BYTES)
             with pytest.raises(ConnectionError, match="does not answer pings"):
                 await connection.ask("/t.T/echo", b"", 5000)
             assert not connection.is_closed_by_peer
@@ -183,12 +183,12 @@ def test_a_silent_server_is_noticed_by_unanswered_pings(monkeypatch):
             assert await call.read() == b"waiting"
             pinged_ms = set()  # a ping that is not answered would be the last one
             await eventually(lambda: pinged_ms.add(connection.http._ping_sent_ms) or len(pinged_ms) > 4)
-            assert call.status is None, "a quiet connection whose ends are there stays"
+            assert call.status is None, "an idle connection stays open while pings are answered"
 
     run(scenario)
 
 
-def test_grpcio_calls_what_coroutines_serve():
+def test_grpcio_can_call_the_handlers():
     async def scenario():
         async with served() as (_, _, port), grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
             echo = channel.stream_stream("/t.T/echo")()
@@ -205,12 +205,12 @@ def test_grpcio_calls_what_coroutines_serve():
     run(scenario)
 
 
-def test_nobody_listens_and_no_http2():
+def test_a_closed_port_or_another_protocol_is_a_connection_error():
     async def scenario():
         with socket.socket() as unused:
             unused.bind(("127.0.0.1", 0))
             with pytest.raises(ConnectionRefusedError):
-                await connect("127.0.0.1", unused.getsockname()[1], None, HTTP2, MOST_BYTES)
+                await connect("127.0.0.1", unused.getsockname()[1], None, HTTP2, MAX_MESSAGE_BYTES)
 
         async def no_http2(reader, writer):
             await reader.read(10)
@@ -218,7 +218,9 @@ def test_nobody_listens_and_no_http2():
             writer.close()
 
         server = await asyncio.start_server(no_http2, "127.0.0.1", 0)
-        connection = await connect("127.0.0.1", server.sockets[0].getsockname()[1], None, HTTP2, MOST_BYTES)
+        connection = await connect(
+            "127.0.0.1", server.sockets[0].getsockname()[1], None, HTTP2, MAX_MESSAGE_BYTES
+        )
         with pytest.raises(ConnectionError):
             await connection.ask("/t.T/echo", b"", 5000)
         server.close()

@@ -1,4 +1,4 @@
-"""What the log says of members, alarms and the quota."""
+"""Log messages about membership changes, alarms and the quota."""
 
 import pytest
 
@@ -21,7 +21,7 @@ NEW2 = MemberInfo(10, "", ("http://h10:2380",), (), False)
 LEARNER = MemberInfo(9, "n9", ("http://h9:2380",), (), True)
 
 
-def said(note):
+def log_line(note):
     event = describe_note(note, lambda member_id: f"n{member_id}", 42)
     return event.level, event.message
 
@@ -66,38 +66,44 @@ def said(note):
         ),
     ],
 )  # fmt: skip
-def test_changes_of_members_tell_the_quorum(kind, member, before, after, level, message):
-    found_level, found = said(MembersChanged(kind, member, before, after))
+def test_membership_changes_are_logged_with_the_quorum(kind, member, before, after, level, message):
+    found_level, found = log_line(MembersChanged(kind, member, before, after))
     assert found == message
     # A cluster of two that waits for its second member can do nothing: that is worth a warning.
     assert found_level == ("warn" if "no majority" in message else level)
 
 
-def test_an_alarm_says_how_to_get_rid_of_it():
-    level, message = said(AlarmChanged(Alarm(2, NOSPACE), is_raised=True))
+def test_an_alarm_is_logged_with_the_steps_to_clear_it():
+    level, message = log_line(AlarmChanged(Alarm(2, NOSPACE), is_raised=True))
     assert level == "error"
     steps = ["etcdctl compact 42", "etcdctl defrag --cluster", "etcdctl alarm disarm"]
-    places = [message.index(step) for step in steps]
-    assert places == sorted(places)
-    level, message = said(AlarmChanged(Alarm(0xBEEF, CORRUPT), is_raised=True))
+    positions = [message.index(step) for step in steps]
+    assert positions == sorted(positions)
+    level, message = log_line(AlarmChanged(Alarm(0xBEEF, CORRUPT), is_raised=True))
     assert level == "error"
     assert f"Stop n{0xBEEF}, remove member/snap/db" in message
-    assert said(AlarmChanged(Alarm(2, NOSPACE), is_raised=False)) == ("info", "alarm NOSPACE of n2 disarmed")
+    assert log_line(AlarmChanged(Alarm(2, NOSPACE), is_raised=False)) == (
+        "info",
+        "alarm NOSPACE of n2 disarmed",
+    )
 
 
-def test_what_the_cluster_does_by_itself_is_told():
-    assert said(CompactionDue(30, 40)) == ("info", "compacting to revision 30 (--auto-compaction-retention)")
-    assert said(VersionAgreed("3.7.0")) == ("info", "set the cluster version")
-    taken = RevisionHash(0xFEED, 20, 30)
-    assert said(CompactionFinished(30, taken)) == ("info", "finished scheduled compaction")
-    assert describe_note(CompactionFinished(30, taken), str, 40).fields == {
+def test_compactions_and_the_cluster_version_are_logged():
+    assert log_line(CompactionDue(30, 40)) == (
+        "info",
+        "compacting to revision 30 (--auto-compaction-retention)",
+    )
+    assert log_line(VersionAgreed("3.7.0")) == ("info", "set the cluster version")
+    revision_hash = RevisionHash(0xFEED, 20, 30)
+    assert log_line(CompactionFinished(30, revision_hash)) == ("info", "finished scheduled compaction")
+    assert describe_note(CompactionFinished(30, revision_hash), str, 40).fields == {
         "compact_revision": 30,
         "hash": 0xFEED,
     }
     assert describe_note(CompactionFinished(30, None), str, 40).fields == {"compact_revision": 30}
 
 
-def test_the_quota_warns_once_for_each_step_and_again_after_room_was_made():
+def test_the_quota_warns_once_per_threshold_and_again_after_space_was_freed():
     watch = QuotaWatch(1000)
     seen = {size: watch.check(size, size // 2, 42) for size in (700, 800, 810, 890, 900, 999)}
     assert [size for size, warning in seen.items() if warning is not None] == [800, 900]

@@ -25,17 +25,17 @@ def run(scenario):
     asyncio.run(scenario())
 
 
-async def everywhere(cluster, key, value):
+async def wait_until_replicated(cluster, key, value):
     """Waits until every running member has the value."""
 
-    def there():
+    def is_replicated():
         return all(get(server, key) == value for server in cluster.servers.values())
 
-    await eventually(there)
+    await eventually(is_replicated)
 
 
 def accepts(address):
-    """Whether somebody listens there."""
+    """Whether the address accepts connections."""
     host, port = address.split(":")
     with socket.socket() as caller:
         return caller.connect_ex((host, int(port))) == 0
@@ -54,8 +54,8 @@ def test_a_write_to_any_member_reaches_all(tmp_path):
     run(scenario)
 
 
-def test_a_leader_that_stops_hands_over_first(tmp_path, capfd):
-    log.configure()  # whatever an earlier test made of it
+def test_a_stopping_leader_transfers_leadership_first(tmp_path, capfd):
+    log.configure()  # an earlier test may have reconfigured logging
 
     async def scenario():
         async with TestCluster(tmp_path) as cluster:
@@ -63,17 +63,17 @@ def test_a_leader_that_stops_hands_over_first(tmp_path, capfd):
             term = cluster.servers[leader].node.member.raft.term
             await put(cluster.servers[leader], "a", "1")
             await cluster.stop(leader, hand_over=True)
-            heir = await cluster.wait_for_leader()
-            assert cluster.servers[heir].node.member.raft.term == term + 1
-            await put(cluster.servers[heir], "a", "2")
-            await everywhere(cluster, "a", "2")
+            successor = await cluster.wait_for_leader()
+            assert cluster.servers[successor].node.member.raft.term == term + 1
+            await put(cluster.servers[successor], "a", "2")
+            await wait_until_replicated(cluster, "a", "2")
 
     run(scenario)
     assert "the leader asked it to take over" in capfd.readouterr().err
 
 
-def test_what_was_asked_is_answered_before_a_member_stops(tmp_path):
-    """A leader is told to stop while it waits for the others; they come back, and the client is answered."""
+def test_pending_requests_are_answered_before_a_member_stops(tmp_path):
+    """The leader is stopped while a put waits for a quorum. The followers return, and the put succeeds."""
 
     async def scenario():
         async with TestCluster(tmp_path, election_timeout_ms=1000) as cluster:
@@ -88,13 +88,13 @@ def test_what_was_asked_is_answered_before_a_member_stops(tmp_path):
                 call = channel.unary_unary(
                     "/etcdserverpb.KV/Put", PutRequest.SerializeToString, PutResponse.FromString
                 )
-                asked = asyncio.ensure_future(call(PutRequest(key=b"k", value=b"v")))
+                response = asyncio.ensure_future(call(PutRequest(key=b"k", value=b"v")))
                 await eventually(lambda: server.node.member.raft.log.last_index > before)
                 stopping = asyncio.create_task(cluster.stop(leader, hand_over=True))
                 await eventually(lambda: not accepts(address))
                 for node in others:
                     del node.member.receive
-                assert (await asked).header.revision == 2
+                assert (await response).header.revision == 2
                 await stopping
 
     run(scenario)
@@ -108,16 +108,16 @@ def test_a_leader_that_is_gone_is_replaced_without_waiting_for_the_timeout(tmp_p
             leader = await cluster.wait_for_leader()
             await put(cluster.servers[leader], "a", "1")
             await cluster.stop(leader)
-            heir = await cluster.wait_for_leader()
-            assert heir != leader
-            await put(cluster.servers[heir], "a", "2")
+            successor = await cluster.wait_for_leader()
+            assert successor != leader
+            await put(cluster.servers[successor], "a", "2")
 
     run(scenario)
     assert "the leader's connection closed" in capfd.readouterr().err
 
 
-def test_what_happened_is_told_before_others_hear_of_it(tmp_path, monkeypatch):
-    """So the members' logs, merged by their times, name each cause before its effects."""
+def test_an_event_is_logged_before_its_messages_are_sent(tmp_path, monkeypatch):
+    """This way, causes precede their effects when the members' logs are merged by time."""
 
     async def scenario():
         async with TestCluster(tmp_path) as cluster:
@@ -135,42 +135,42 @@ def test_what_happened_is_told_before_others_hear_of_it(tmp_path, monkeypatch):
 
                 monkeypatch.setattr(transport, "send", send)
             await cluster.stop(leader)
-            heir = await cluster.wait_for_leader()
-            own = [what for name, what in seen if name == heir]
+            successor = await cluster.wait_for_leader()
+            own = [what for name, what in seen if name == successor]
             elected = next(what for what in own if str(what).startswith("elected"))
             assert own.index(elected) < own.index(AppendEntries)
 
     run(scenario)
 
 
-def test_the_others_go_on_without_the_leader_and_it_catches_up(tmp_path):
+def test_the_cluster_survives_a_stopped_leader_which_later_catches_up(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path) as cluster:
             leader = await cluster.wait_for_leader()
             await put(cluster.servers[leader], "a", "1")
             await cluster.stop(leader)
-            heir = await cluster.wait_for_leader()
+            successor = await cluster.wait_for_leader()
             (other,) = cluster.followers()
             for number in range(20):
                 await put(cluster.servers[other], f"k{number}", "x")
-            assert cluster.servers[heir].node.member.raft.term > 1
+            assert cluster.servers[successor].node.member.raft.term > 1
             await cluster.start(leader)
-            await everywhere(cluster, "k19", "x")
+            await wait_until_replicated(cluster, "k19", "x")
             assert get(cluster.servers[leader], "a") == "1"
 
     run(scenario)
 
 
-def test_all_stopped_and_started_again(tmp_path):
+def test_data_survives_a_restart_of_all_members(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path) as cluster:
             await put(cluster.servers["m2"], "a", "1")
             names = list(cluster.servers)
             await asyncio.gather(*(cluster.stop(name) for name in names))
             await asyncio.gather(*(cluster.start(name) for name in names))
-            await everywhere(cluster, "a", "1")
+            await wait_until_replicated(cluster, "a", "1")
             await put(cluster.servers["m3"], "a", "2")
-            await everywhere(cluster, "a", "2")
+            await wait_until_replicated(cluster, "a", "2")
 
     run(scenario)
 
@@ -180,29 +180,29 @@ def test_a_follower_far_behind_gets_a_snapshot_and_keeps_it(tmp_path):
         small = {"snapshot_count": 50, "snapshot_catchup_entries": 5, "backend_batch_interval_seconds": 0.01}
         async with TestCluster(tmp_path, **small) as cluster:
             await cluster.wait_for_leader()
-            behind = cluster.followers()[0]
-            await cluster.stop(behind)
+            lagging = cluster.followers()[0]
+            await cluster.stop(lagging)
             leader = cluster.servers[await cluster.wait_for_leader()]
             for number in range(300):
                 await put(leader, f"k{number}", str(number))
             await eventually(lambda: leader.node.member.raft.first_index > 200)
-            server = await cluster.start(behind)
-            await everywhere(cluster, "k299", "299")
+            server = await cluster.start(lagging)
+            await wait_until_replicated(cluster, "k299", "299")
             assert get(server, "k0") == "0"
             assert server.node.member.raft.first_index > 200  # it came by snapshot, not by the log
             assert server.node.member.keyspace.hash_kv(0) == leader.node.member.keyspace.hash_kv(0)
             await put(server, "after", "1")
-            await cluster.stop(behind)
-            server = await cluster.start(behind)
-            await everywhere(cluster, "after", "1")
+            await cluster.stop(lagging)
+            server = await cluster.start(lagging)
+            await wait_until_replicated(cluster, "after", "1")
             assert get(server, "k0") == "0"
-            left = [path.name for path in (tmp_path / behind / "member" / "snap").iterdir()]
+            left = [path.name for path in (tmp_path / lagging / "member" / "snap").iterdir()]
             assert left == ["db"]
 
     run(scenario)
 
 
-def test_members_that_trust_each_other_by_certificate(tmp_path):
+def test_members_replicate_over_mutual_tls(tmp_path):
     async def scenario():
         ca = Authority(tmp_path / "ca")
         issued = ca.issue("member")
@@ -215,12 +215,12 @@ def test_members_that_trust_each_other_by_certificate(tmp_path):
         }
         async with TestCluster(tmp_path, scheme="https", election_timeout_ms=1000, **certificates) as cluster:
             await put(cluster.servers["m1"], "a", "1")
-            await everywhere(cluster, "a", "1")
+            await wait_until_replicated(cluster, "a", "1")
 
     run(scenario)
 
 
-def test_a_majority_is_needed(tmp_path):
+def test_a_leader_without_a_majority_steps_down(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path) as cluster:
             leader = await cluster.wait_for_leader()
@@ -229,12 +229,12 @@ def test_a_majority_is_needed(tmp_path):
                 await cluster.stop(name)
             node = cluster.servers[leader].node
             await eventually(lambda: node.member.raft.leader == 0)
-            assert get(cluster.servers[leader], "a") == "1"  # what it has it still tells
+            assert get(cluster.servers[leader], "a") == "1"  # local reads still work
 
     run(scenario)
 
 
-def test_a_member_whose_data_was_lost_is_refused_and_told_what_to_type(tmp_path):
+def test_a_member_that_lost_its_data_is_refused_with_recovery_commands(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path) as cluster:
             await cluster.wait_for_leader()
@@ -252,14 +252,14 @@ def test_a_member_whose_data_was_lost_is_refused_and_told_what_to_type(tmp_path)
     run(scenario)
 
 
-def test_an_emptied_member_says_nothing_until_its_peers_have_spoken(tmp_path):
+def test_a_member_that_lost_its_data_is_refused_once_its_peers_are_up(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path) as cluster:
             names = list(cluster.servers)
             await put(cluster.servers["m1"], "a", "1")
             await asyncio.gather(*(cluster.stop(name) for name in names))
             shutil.rmtree(tmp_path / "m3")
-            # Nobody is there to ask when it starts.
+            # No peer is running when m3 starts.
             starting = asyncio.ensure_future(cluster.start("m3"))
             await eventually(lambda: list(tmp_path.glob("m3/member/wal/*.wal")))
             await asyncio.gather(cluster.start("m1"), cluster.start("m2"))
@@ -267,7 +267,7 @@ def test_an_emptied_member_says_nothing_until_its_peers_have_spoken(tmp_path):
                 await asyncio.wait_for(starting, PATIENCE_SECONDS)
             assert [path.name for path in (tmp_path / "m3").iterdir()] == ["lock"]
             with pytest.raises(StartError, match="has already been bootstrapped"):
-                await cluster.start("m3")  # it would pass for a restart, and vote, if there were a log
+                await cluster.start("m3")  # with a leftover log, it would restart normally and vote
 
     run(scenario)
 
@@ -287,7 +287,7 @@ def test_a_new_member_joins(tmp_path):
             server = await cluster.start("m4", initial_cluster_state="existing")
             assert get(server, "a") == "1"
             await put(server, "b", "2")
-            await everywhere(cluster, "b", "2")
+            await wait_until_replicated(cluster, "b", "2")
             assert [
                 member.name
                 for member in leader.node.member.cluster.members()
@@ -300,8 +300,8 @@ def test_a_new_member_joins(tmp_path):
     run(scenario)
 
 
-def test_one_that_was_away_is_found_by_members_it_has_never_heard_of(tmp_path):
-    """Everybody it knows is gone, and without its vote those who came cannot go on."""
+def test_a_returning_member_is_found_by_a_member_added_in_its_absence(tmp_path):
+    """All members that it knows have been removed, and the new member needs its vote."""
 
     async def scenario():
         async with TestCluster(tmp_path, strict_reconfig_check=False) as cluster:
@@ -321,12 +321,12 @@ def test_one_that_was_away_is_found_by_members_it_has_never_heard_of(tmp_path):
                 await cluster.stop(name)
             returned = await cluster.start("m2")
             await put(returned, "b", "2")
-            await everywhere(cluster, "b", "2")
+            await wait_until_replicated(cluster, "b", "2")
 
     run(scenario)
 
 
-def test_a_removed_member_stops_and_says_so(tmp_path):
+def test_a_removed_member_stops_with_the_reason(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, strict_reconfig_check=False) as cluster:
             leader = cluster.servers[await cluster.wait_for_leader()]
@@ -341,8 +341,8 @@ def test_a_removed_member_stops_and_says_so(tmp_path):
     run(scenario)
 
 
-def test_a_leader_that_removes_itself_is_not_sent_away_by_others_before_its_time(tmp_path):
-    """One of them may not know yet, and still need its vote."""
+def test_peers_do_not_cut_short_the_grace_period_of_a_leader_that_removes_itself(tmp_path):
+    """A peer may not know of the removal yet, and still need the leader's vote."""
 
     async def scenario():
         async with TestCluster(tmp_path, strict_reconfig_check=False) as cluster:
@@ -356,7 +356,7 @@ def test_a_leader_that_removes_itself_is_not_sent_away_by_others_before_its_time
     run(scenario)
 
 
-def test_a_member_of_another_cluster_finds_no_friends(tmp_path):
+def test_a_member_of_another_cluster_is_refused(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path) as cluster:
             name = (await cluster.wait_for_leader()) and cluster.followers()[0]

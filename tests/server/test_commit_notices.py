@@ -1,4 +1,4 @@
-"""What only tells the commit index waits for company, unless somebody waits for it."""
+"""Commit notices are delayed so that an append can replace them, unless the follower is waiting."""
 
 from miniraft.raft.entry import Entry
 from miniraft.raft.message import AppendEntries, CommitNotice, ForwardProposals, RequestVote
@@ -37,7 +37,7 @@ def append(receiver, commit):
     return AppendEntries(1, receiver, 1, 8, 1, commit, [Entry(1, 9, 0, b"x")])
 
 
-def test_a_notice_waits_and_then_goes():
+def test_a_notice_is_sent_after_a_delay():
     loop, sender, sent = notices()
     sender.send([notice(2, 5), notice(3, 5)])
     assert sent == []
@@ -45,7 +45,7 @@ def test_a_notice_waits_and_then_goes():
     assert sent == [notice(2, 5), notice(3, 5)]
 
 
-def test_entries_that_follow_make_it_needless():
+def test_an_append_replaces_a_delayed_notice():
     loop, sender, sent = notices()
     sender.send([notice(2, 5), notice(3, 5)])
     sender.send([append(2, 5)])
@@ -54,7 +54,7 @@ def test_entries_that_follow_make_it_needless():
     assert sent == [append(2, 5), notice(3, 5)]
 
 
-def test_only_the_newest_goes():
+def test_only_the_newest_notice_is_sent():
     loop, sender, sent = notices()
     sender.send([notice(2, 5)])
     sender.send([notice(2, 6)])
@@ -62,7 +62,7 @@ def test_only_the_newest_goes():
     assert sent == [notice(2, 6)]
 
 
-def test_a_follower_that_passes_requests_on_is_told_at_once():
+def test_a_follower_that_forwards_proposals_is_notified_immediately():
     loop, sender, sent = notices()
     sender.received([ForwardProposals(2, 1, 1, 0, 1, entries=[Entry(0, 0, 0, b"x")])])
     sender.send([notice(2, 5)])
@@ -72,7 +72,7 @@ def test_a_follower_that_passes_requests_on_is_told_at_once():
     assert sent == [notice(2, 5)]
 
 
-def test_everything_else_goes_at_once():
+def test_other_messages_are_sent_immediately():
     _, sender, sent = notices()
     vote = RequestVote(1, 2, 1, 0, 0)
     probe = AppendEntries(1, 3, 1, 0, 0, 0)
@@ -80,7 +80,7 @@ def test_everything_else_goes_at_once():
     assert sent == [vote, probe]
 
 
-def test_nothing_goes_after_the_stop():
+def test_nothing_is_sent_after_stop():
     loop, sender, sent = notices()
     sender.send([notice(2, 5)])
     sender.stop()

@@ -1,4 +1,4 @@
-"""Members whose data differ are found by the hashes that they took at a compaction."""
+"""Diverged members are detected by comparing the hashes computed during compaction."""
 
 import asyncio
 
@@ -19,7 +19,7 @@ def run(work):
     return asyncio.run(asyncio.wait_for(work, 300))
 
 
-def test_the_majority_of_all_members_says_who_is_wrong():
+def test_a_majority_of_all_members_decides_which_is_corrupt():
     assert find_suspects({1: 7, 2: 7, 3: 7}, 3) == frozenset()
     assert find_suspects({1: 7, 2: 7, 3: 8}, 3) == {3}
     assert find_suspects({1: 8, 2: 7, 3: 7}, 3) == {1}, "the leader may be wrong too"
@@ -48,7 +48,7 @@ async def write(cluster, count):
     return leader.node.service.revision
 
 
-def forget_a_bit(server, revision):
+def corrupt_revision(server, revision):
     store = server.node.member.store
     place, pair = next(
         (place, pair)
@@ -58,13 +58,13 @@ def forget_a_bit(server, revision):
     store.put(Bucket.KEY, place, pair.replace(b"v", b"w"))
 
 
-async def reach(cluster, revision):
+async def wait_for_revision(cluster, revision):
     await eventually(
         lambda: all(server.node.service.revision >= revision for server in cluster.servers.values())
     )
 
 
-def test_agreement_is_noted_and_not_looked_for_again(tmp_path, monkeypatch):
+def test_a_matching_compaction_is_not_checked_again(tmp_path, monkeypatch):
     async def scenario():
         async with TestCluster(tmp_path, 3) as cluster:
             leader = cluster.servers[await cluster.wait_for_leader()]
@@ -80,7 +80,7 @@ def test_agreement_is_noted_and_not_looked_for_again(tmp_path, monkeypatch):
 
             monkeypatch.setattr("miniraft.member.comparison.ask_hash", ask)
             assert await asked(check.check()) == frozenset()
-            assert revisions == [13, 13], "the newest one will do"
+            assert revisions == [13, 13], "only the newest compaction is checked"
             assert await asked(check.check()) == frozenset()
             assert len(revisions) == 2
             assert leader.node.member.alarms.all() == ()
@@ -88,32 +88,32 @@ def test_agreement_is_noted_and_not_looked_for_again(tmp_path, monkeypatch):
     run(scenario())
 
 
-def test_one_that_differs_is_found_though_it_has_been_overwritten_since(tmp_path):
+def test_corruption_is_found_in_a_revision_that_was_overwritten(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, 3) as cluster:
             leader = cluster.servers[await cluster.wait_for_leader()]
-            wrong = cluster.servers[cluster.followers()[0]]
+            corrupt = cluster.servers[cluster.followers()[0]]
             revision = await write(cluster, 6)
-            await reach(cluster, revision)
-            forget_a_bit(wrong, revision - 4)  # of a revision that the compaction drops
+            await wait_for_revision(cluster, revision)
+            corrupt_revision(corrupt, revision - 4)  # the compaction drops this revision
             await compact(cluster, revision)
             check = CompactionCheck(leader.node.service)
-            assert await asked(check.check()) == {wrong.node.member.member_id}
-            assert leader.node.member.alarms.all() == (Alarm(wrong.node.member.member_id, CORRUPT),)
+            assert await asked(check.check()) == {corrupt.node.member.member_id}
+            assert leader.node.member.alarms.all() == (Alarm(corrupt.node.member.member_id, CORRUPT),)
             with pytest.raises(EtcdError, match="corrupt cluster"):
                 await put(leader, "k", "v")
-            assert await asked(check.check()) == {wrong.node.member.member_id}, "told again, raised once"
+            assert await asked(check.check()) == {corrupt.node.member.member_id}, "still reported"
 
     run(scenario())
 
 
-def test_of_two_members_nobody_knows_which_is_wrong(tmp_path):
+def test_with_two_members_the_corrupt_one_is_unknown(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, 2) as cluster:
             leader = cluster.servers[await cluster.wait_for_leader()]
             revision = await write(cluster, 6)
-            await reach(cluster, revision)
-            forget_a_bit(leader, revision)
+            await wait_for_revision(cluster, revision)
+            corrupt_revision(leader, revision)
             await compact(cluster, revision)
             assert await asked(CompactionCheck(leader.node.service).check()) == {UNKNOWN_MEMBER}
             assert leader.node.member.alarms.all() == (Alarm(0, CORRUPT),)
@@ -121,7 +121,7 @@ def test_of_two_members_nobody_knows_which_is_wrong(tmp_path):
     run(scenario())
 
 
-def test_a_compaction_that_a_member_knows_nothing_of_is_left_for_an_older_one(tmp_path):
+def test_an_older_compaction_is_checked_if_a_member_lacks_the_newest_hash(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, 3) as cluster:
             leader = cluster.servers[await cluster.wait_for_leader()]
@@ -138,7 +138,7 @@ def test_a_compaction_that_a_member_knows_nothing_of_is_left_for_an_older_one(tm
     run(scenario())
 
 
-def test_it_runs_by_itself_when_asked_for(tmp_path):
+def test_the_check_runs_periodically_when_enabled(tmp_path):
     async def scenario():
         settings = {
             "feature_gates": DEFAULT_FEATURES | {"CompactHashCheck"},
@@ -146,13 +146,14 @@ def test_it_runs_by_itself_when_asked_for(tmp_path):
         }
         async with TestCluster(tmp_path, 3, **settings) as cluster:
             leader = cluster.servers[await cluster.wait_for_leader()]
-            wrong = cluster.servers[cluster.followers()[0]]
+            corrupt = cluster.servers[cluster.followers()[0]]
             revision = await write(cluster, 4)
-            await reach(cluster, revision)
-            forget_a_bit(wrong, revision)
+            await wait_for_revision(cluster, revision)
+            corrupt_revision(corrupt, revision)
             await compact(cluster, revision)
             await eventually(
-                lambda: leader.node.member.alarms.all() == (Alarm(wrong.node.member.member_id, CORRUPT),), 10
+                lambda: leader.node.member.alarms.all() == (Alarm(corrupt.node.member.member_id, CORRUPT),),
+                10,
             )
 
     run(scenario())

@@ -1,4 +1,4 @@
-"""Members whose keyspace's file is damaged: they take a copy of another one's, and go on."""
+"""A member with a damaged keyspace file fetches a copy from another member and continues."""
 
 import re
 import signal
@@ -18,7 +18,7 @@ MARK = b"this value is going to be damaged "
 
 @pytest.fixture
 def cluster(tmp_path):
-    """Three members that hold some keys; each of them has them in its file."""
+    """Three members with some keys, which all of them have committed to disk."""
     with Processes(tmp_path) as processes:
         members = [processes.new(f"m{number}") for number in (1, 2, 3)]
         for member in members:
@@ -40,12 +40,12 @@ def file_of(member):
 
 
 def damage(member, number=0):
-    """Changes a byte of a value in the file, behind the member's back."""
+    """Flips a bit of a value in the member's keyspace file."""
     damage_value(file_of(member), MARK + b"%03d" % number)
 
 
 def read(member, number):
-    """Returns a value as this member has it, or the status that the client gets."""
+    """Returns the value from a serializable read, or the gRPC status code."""
     request = RangeRequest(key=b"k%03d" % number, serializable=True)
     try:
         return member.call("KV/Range", request, RangeResponse, wait=False).kvs[0].value
@@ -54,17 +54,17 @@ def read(member, number):
 
 
 def read_until(member, condition):
-    """Reads the damaged value, which is never seen: there are errors on which clients turn to others."""
+    """Reads the damaged key until the condition holds. Each read gives the right value or UNAVAILABLE."""
 
-    def is_there():
+    def read_and_check():
         assert read(member, 0) in (MARK + b"000", grpc.StatusCode.UNAVAILABLE)
         return condition()
 
-    until(is_there, f"{member.name} finds the damage")
+    until(read_and_check, f"{member.name} finds the damage")
 
 
-def assert_like_the_others(members):
-    """Every key is everywhere, and the hashes are the same."""
+def assert_consistent(members):
+    """Checks that all members have the keys and the same hash."""
     for member in members:
         pairs = until(lambda: member.keys(serializable=True), f"{member.name} serves")  # noqa: B023
         assert {key: value for key, value in pairs.items() if key.startswith(b"k0")} == {
@@ -80,23 +80,23 @@ def leader_of(members):
     return next(member for member in members if member.status().header.member_id == status.leader)
 
 
-@pytest.mark.parametrize("who", ["leader", "follower"])
-def test_damage_that_a_client_meets_is_mended_while_the_others_serve(cluster, who):
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_damage_found_by_a_read_is_repaired_while_the_others_serve(cluster, role):
     leader = leader_of(cluster)
-    member = leader if who == "leader" else next(other for other in cluster if other is not leader)
+    member = leader if role == "leader" else next(other for other in cluster if other is not leader)
     others = [other for other in cluster if other is not member]
     process, member_id, term = member.process, member.status().header.member_id, member.status().raftTerm
     with Writer(others, b"load") as writer:
         damage(member)
         read_until(member, lambda: "the damaged keyspace has been replaced" in member.log())
         until(lambda: read(member, 0) == MARK + b"000", "the right value")
-        until(lambda: len(writer.acknowledged) > 100, "writes go on")
+        until(lambda: len(writer.acknowledged) > 100, "writes continue")
     assert member.process is process
     assert process.poll() is None
     assert member.status().header.member_id == member_id
     assert member.status().raftTerm >= term
     writer.assert_nothing_lost(member)
-    assert_like_the_others(cluster)
+    assert_consistent(cluster)
     assert len(re.findall("replacing it with another member's", member.log())) == 1
     assert "fatal" not in member.log()
 
@@ -118,30 +118,30 @@ def half_a_file(member):
     file_of(member).write_bytes(content[: len(content) // 2])
 
 
-@pytest.mark.parametrize("harm", [damaged_value, no_file, empty_file, half_a_file])
-def test_damage_found_at_the_start_is_mended(cluster, harm):
+@pytest.mark.parametrize("fault", [damaged_value, no_file, empty_file, half_a_file])
+def test_damage_found_at_startup_is_repaired(cluster, fault):
     member = cluster[1]
     member.kill()
-    harm(member)
+    fault(member)
     member.start(initial_cluster(*cluster))
-    assert_like_the_others(cluster)
+    assert_consistent(cluster)
     assert "fatal" not in member.log()
 
 
-def test_damage_that_ends_the_process_is_mended_by_the_start_after_the_next(cluster):
-    """LMDB trusts its file. A process that reads a page of a wrong kind is gone before it can say so."""
+def test_damage_that_aborts_the_process_is_repaired_at_the_next_start(cluster):
+    """LMDB aborts the process on a page of the wrong type, before the member can report the damage."""
     member = cluster[1]
     member.kill()
-    spoil_pages(file_of(member))
+    corrupt_pages(file_of(member))
     member.start(initial_cluster(*cluster))
     assert member.process.wait(PATIENCE_SECONDS) == -signal.SIGABRT
     member.start(initial_cluster(*cluster))
-    assert_like_the_others(cluster)
+    assert_consistent(cluster)
     assert "page" in member.log()
 
 
-def spoil_pages(path):
-    """Has a page in the middle of the keys claim to be of no kind at all."""
+def corrupt_pages(path):
+    """Clears the type flags of a page in the middle of the keys."""
     content = bytearray(path.read_bytes())
     for start in range(2 * PAGE_BYTES, len(content), PAGE_BYTES):
         page = content[start : start + PAGE_BYTES]
@@ -150,14 +150,14 @@ def spoil_pages(path):
     path.write_bytes(content)
 
 
-def test_one_whole_keyspace_is_enough_for_all(cluster):
+def test_one_intact_keyspace_is_enough_to_repair_the_others(cluster):
     for member in cluster:
         member.kill()
     damage(cluster[0], 0)
     damage(cluster[2], 5)
     for member in cluster:
         member.start(initial_cluster(*cluster))
-    assert_like_the_others(cluster)
+    assert_consistent(cluster)
 
 
 def test_a_single_member_stops_and_says_how_to_restore(tmp_path):

@@ -19,7 +19,7 @@ def delays():
         (780, 0.12, "the member was busy for 780 ms"),
     ],
 )
-def test_who_held_the_event_loop_up(delays, caplog, computed_ms, request_seconds, why):
+def test_a_stall_is_logged_with_its_cause(delays, caplog, computed_ms, request_seconds, why):
     delays.request_blocked(9.0, "before the last tick")
     delays.ticked()
     delays.request_blocked(request_seconds, REQUEST)
@@ -29,7 +29,7 @@ def test_who_held_the_event_loop_up(delays, caplog, computed_ms, request_seconds
     assert line.msg.message == f"event loop stalled 800 ms, heartbeats were late: {why}"
 
 
-def test_a_slow_disk_is_told_of_once_a_second(delays, caplog):
+def test_a_slow_disk_is_logged_at_most_once_a_second(delays, caplog):
     for seconds in (0.9, 1.2, 1.4):
         delays.sync_took(seconds)
     (line,) = caplog.records

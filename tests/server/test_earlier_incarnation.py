@@ -1,4 +1,4 @@
-"""A member without data asks the others whether it had some before; what they learnt just now is no sign."""
+"""A member without data asks its peers whether they know an earlier incarnation of it."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from miniraft.member.bootstrap import BootstrapError
 from miniraft.pb import peer_pb2
 from miniraft.server.bootstrap import _refuse_second_incarnation
 
-CLUSTER, MEMBER, LIFE = 11, 7, 1234
+CLUSTER, MEMBER, INCARNATION = 11, 7, 1234
 
 
 def description(incarnation, *, published=True):
@@ -23,12 +23,12 @@ def description(incarnation, *, published=True):
 
 
 @pytest.mark.parametrize("incarnation", [0, 99])
-def test_a_peer_that_knows_an_earlier_life_is_believed(incarnation):
+def test_a_member_is_refused_if_a_peer_knows_an_earlier_incarnation(incarnation):
     with pytest.raises(BootstrapError, match="has already been bootstrapped"):
-        _refuse_second_incarnation(CLUSTER, MEMBER, LIFE, description(incarnation))
+        _refuse_second_incarnation(CLUSTER, MEMBER, INCARNATION, description(incarnation))
 
 
-def test_a_peer_that_was_asked_late_knows_this_life():
-    """It came up after the two others had begun, and heard of the member before it was asked."""
-    _refuse_second_incarnation(CLUSTER, MEMBER, LIFE, description(LIFE))
-    _refuse_second_incarnation(CLUSTER, MEMBER, LIFE, description(0, published=False))
+def test_a_member_is_accepted_if_a_peer_knows_only_the_current_incarnation():
+    """The peer started after the other two, and learned of the member before it was asked."""
+    _refuse_second_incarnation(CLUSTER, MEMBER, INCARNATION, description(INCARNATION))
+    _refuse_second_incarnation(CLUSTER, MEMBER, INCARNATION, description(0, published=False))

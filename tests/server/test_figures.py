@@ -1,4 +1,4 @@
-"""What a running member counts of its own slowness."""
+"""A running member counts late heartbeats and slow applies."""
 
 import asyncio
 import time
@@ -13,19 +13,19 @@ def run(work):
     return asyncio.run(asyncio.wait_for(work, PATIENCE_SECONDS))
 
 
-def test_heartbeats_that_come_out_late_are_counted_by_the_leader(tmp_path):
+def test_the_leader_counts_late_heartbeats(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, 3) as cluster:
             name = await cluster.wait_for_leader()
             leader = cluster.servers[name].node
             before = leader.member.figures.heartbeats_late
-            time.sleep(0.1)  # noqa: ASYNC251 (five heartbeats: the loop is held up)
+            time.sleep(0.1)  # noqa: ASYNC251 (blocks the loop for five heartbeats)
             await eventually(lambda: leader.member.figures.heartbeats_late >= before + 2)
 
     run(scenario())
 
 
-def test_slow_applies_are_told_once_a_second(tmp_path, monkeypatch):
+def test_slow_applies_are_logged_at_most_once_a_second(tmp_path, monkeypatch):
     lines = []
     monkeypatch.setattr(
         node_module.log, "event", lambda level, message, **fields: lines.append((message, fields))
@@ -41,7 +41,7 @@ def test_slow_applies_are_told_once_a_second(tmp_path, monkeypatch):
             await server.stop()
 
     run(scenario())
-    told = [fields for message, fields in lines if message == "apply request took too long"]
-    assert 1 <= len(told) < 20
-    assert told[0]["expected_seconds"] == 0.0
-    assert told[0]["took_seconds"] >= 0
+    warnings = [fields for message, fields in lines if message == "apply request took too long"]
+    assert 1 <= len(warnings) < 20
+    assert warnings[0]["expected_seconds"] == 0.0
+    assert warnings[0]["took_seconds"] >= 0

@@ -16,7 +16,7 @@ from miniraft.server.storage.data_dir import DataFolder
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.log.write_ahead_log import create_log, open_log
 from tests.member.test_force_new_cluster import THREE, ConfigChange, change, log_of, store_of
-from tests.server.test_bootstrap_decisions import Situation, peer_that_says, run
+from tests.server.test_bootstrap_decisions import StartingMember, fake_peer, run
 from tests.support.lossy_disk import LossyDisk, PowerLost
 
 NO_TLS = TlsOptions()
@@ -51,11 +51,11 @@ def force(disk):
 
 
 def restored(disk):
-    """The member that a start without the flag makes of the log."""
+    """Returns the member that a start without the flag restores from the log."""
     _, recovered = open_log(disk, segment_bytes=4096)
     config = MemberConfig(cluster_id=9, raft=RaftConfig(1), commands=COMMANDS)
     member = restore_member(config, recovered, store_of(THREE), Random(1), 1 << 40, 0)
-    assert member.raft.committed == recovered.hard_state.commit, "nothing is taken for committed by guessing"
+    assert member.raft.committed == recovered.hard_state.commit, "the commit index comes from the log"
     member.drain()
     return member
 
@@ -68,7 +68,7 @@ def call_count():
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_power_that_goes_in_any_call_leaves_a_log_that_can_be_finished(seed):
+def test_recovery_can_be_completed_after_a_power_loss_in_any_disk_call(seed):
     random = Random(seed)
     configs = set()
     for call in range(call_count()):
@@ -78,84 +78,84 @@ def test_power_that_goes_in_any_call_leaves_a_log_that_can_be_finished(seed):
             force(disk)
         found = disk.after_power_loss(lambda: random.random() < 0.5)
         member = restored(found)
-        assert member.applied_snapshot.index >= 14, "what was committed stays so"
+        assert member.applied_snapshot.index >= 14, "committed entries stay committed"
         configs.add(member.applied_snapshot.config)
         force(found)
         member = restored(found)
         assert member.applied_snapshot.config == ConfigState((1,))
         assert member.keyspace.revision == 4, "13, 14 and 16 wrote keys"
-    assert len(configs) > 2, "it was cut short at different places"
+    assert len(configs) > 2, "recovery was interrupted at different stages"
 
 
-def test_a_disk_that_fails_ends_the_start():
+def test_a_disk_error_aborts_the_start():
     disk = disk_with_log()
     disk.fails_in = 2
     with pytest.raises(OSError, match="No space left"):
         force(disk)
 
 
-# The others -----------------------------------------------------------------------------------
-def forced(here):
-    return bootstrap(replace(here.config, force_new_cluster=True), here.folder, NO_TLS)
+# Other members --------------------------------------------------------------------------------
+def forced(m1):
+    return bootstrap(replace(m1.config, force_new_cluster=True), m1.folder, NO_TLS)
 
 
 async def formed(tmp_path):
     """The folder of m1, which has formed a cluster of two with m2."""
-    here = Situation(tmp_path)
-    here.close(await here.begin())
-    here.folder = DataFolder(tmp_path / "m1")
-    return here
+    m1 = StartingMember(tmp_path)
+    m1.close(await m1.start())
+    m1.folder = DataFolder(tmp_path / "m1")
+    return m1
 
 
-def test_a_member_whose_other_is_gone_stands_alone(tmp_path, logged):
+def test_an_unreachable_peer_is_removed(tmp_path, logged):
     async def scenario():
-        here = await formed(tmp_path)
-        started = await forced(here)
+        m1 = await formed(tmp_path)
+        started = await forced(m1)
         last = started.recovered.entries[-1]
-        assert started.recovered.hard_state == HardState(2, here.first.member_id, last.index)
+        assert started.recovered.hard_state == HardState(2, m1.initial.member_id, last.index)
         assert ConfigChange.FromString(last.data).kind == ConfigChange.REMOVE
-        here.close(started)
-        here.folder = DataFolder(tmp_path / "m1")
-        again = await here.begin()
-        assert again.recovered.hard_state == started.recovered.hard_state, "it was written"
-        assert again.recovered.entries == started.recovered.entries
-        here.close(again)
+        m1.close(started)
+        m1.folder = DataFolder(tmp_path / "m1")
+        restarted = await m1.start()
+        assert restarted.recovered.hard_state == started.recovered.hard_state, "it was written"
+        assert restarted.recovered.entries == started.recovered.entries
+        m1.close(restarted)
 
     run(scenario)
     assert any(message == "forcing restart member" for _, message, _ in logged)
 
 
-def test_it_is_refused_while_another_member_runs(tmp_path):
+def test_the_flag_is_refused_while_another_member_runs(tmp_path):
     async def scenario():
-        here = await formed(tmp_path)
-        async with peer_that_says(here.urls["m2"], here.description(started=("m1", "m2"))):
-            with pytest.raises(BootstrapError, match=f"answers at {here.urls['m2']}.*omit the flag"):
-                await forced(here)
-        here.folder.release()
-        here.folder = DataFolder(tmp_path / "m1")
-        # At that address there is a member of another cluster by now: it does not matter.
-        async with peer_that_says(here.urls["m2"], here.description(cluster_id=5)):
-            here.close(await forced(here))
+        m1 = await formed(tmp_path)
+        async with fake_peer(m1.urls["m2"], m1.description(started=("m1", "m2"))):
+            with pytest.raises(BootstrapError, match=f"answers at {m1.urls['m2']}.*omit the flag"):
+                await forced(m1)
+        m1.folder.release()
+        m1.folder = DataFolder(tmp_path / "m1")
+        # A member of another cluster at that address is ignored.
+        async with fake_peer(m1.urls["m2"], m1.description(cluster_id=5)):
+            m1.close(await forced(m1))
 
     run(scenario)
 
 
 def test_an_empty_folder_is_refused(tmp_path):
     async def scenario():
-        here = Situation(tmp_path)
-        with pytest.raises(BootstrapError, match=f"there is no log in {here.folder.wal}"):
-            await forced(here)
-        here.close()
+        m1 = StartingMember(tmp_path)
+        with pytest.raises(BootstrapError, match=f"there is no log in {m1.folder.wal}"):
+            await forced(m1)
+        m1.close()
 
     run(scenario)
 
 
-def test_another_address_is_told(tmp_path, logged):
+def test_a_changed_peer_url_is_logged_with_the_fix(tmp_path, logged):
     async def scenario():
-        here = await formed(tmp_path)
-        here.config = replace(here.config, initial_advertise_peer_urls=("http://127.0.0.9:1",))
-        here.close(await forced(here))
+        m1 = await formed(tmp_path)
+        m1.config = replace(m1.config, initial_advertise_peer_urls=("http://127.0.0.9:1",))
+        m1.close(await forced(m1))
         fixes = [fields.get("fix") for _, _, fields in logged]
-        assert f"etcdctl member update {here.first.member_id:x} --peer-urls=http://127.0.0.9:1" in fixes
+        assert f"etcdctl member update {m1.initial.member_id:x} --peer-urls=http://127.0.0.9:1" in fixes
 
     run(scenario)

@@ -57,13 +57,13 @@ class GatewayProcess:
 
 @contextlib.contextmanager
 def gateway(folder, *flags):
-    made = GatewayProcess(folder, *flags)
+    proxy = GatewayProcess(folder, *flags)
     try:
-        made.wait_for("ready to proxy client requests")
-        yield made
+        proxy.wait_for("ready to proxy client requests")
+        yield proxy
     finally:
-        made.process.kill()
-        made.process.wait()
+        proxy.process.kill()
+        proxy.process.wait()
 
 
 def etcdctl(address, *words):
@@ -72,15 +72,15 @@ def etcdctl(address, *words):
     return done.out.decode()
 
 
-def test_etcdctl_reaches_the_real_etcd_through_it(tmp_path):
-    with running_etcd(tmp_path) as endpoint, gateway(tmp_path, f"--endpoints=http://{endpoint}") as passing:
-        assert etcdctl(passing.address, "put", "a", "b") == "OK\n"
-        assert etcdctl(passing.address, "get", "a") == "a\nb\n"
+def test_etcdctl_reaches_the_real_etcd_through_the_gateway(tmp_path):
+    with running_etcd(tmp_path) as endpoint, gateway(tmp_path, f"--endpoints=http://{endpoint}") as proxy:
+        assert etcdctl(proxy.address, "put", "a", "b") == "OK\n"
+        assert etcdctl(proxy.address, "get", "a") == "a\nb\n"
         watching = subprocess.Popen(
-            [*_etcdctl_command(), "--endpoints", passing.address, "watch", "w"], stdout=subprocess.PIPE
+            [*_etcdctl_command(), "--endpoints", proxy.address, "watch", "w"], stdout=subprocess.PIPE
         )
         try:
-            # Not seen before the watch is there: put again until it is.
+            # The watch misses puts made before it is created, so keep putting.
             stop = threading.Event()
             thread = threading.Thread(target=_put_until, args=(endpoint, stop))
             thread.start()
@@ -92,8 +92,8 @@ def test_etcdctl_reaches_the_real_etcd_through_it(tmp_path):
             watching.kill()
             watching.wait()
             watching.stdout.close()
-        passing.process.send_signal(signal.SIGTERM)
-        assert passing.process.wait(PATIENCE_SECONDS) == 0
+        proxy.process.send_signal(signal.SIGTERM)
+        assert proxy.process.wait(PATIENCE_SECONDS) == 0
 
 
 def _etcdctl_command():
@@ -107,7 +107,7 @@ def _put_until(endpoint, stop):
         run_real("--endpoints", endpoint, "put", "w", "seen")
 
 
-def test_members_that_go_are_passed_over_and_come_back(tmp_path):
+def test_a_stopped_member_is_skipped_until_it_returns(tmp_path):
     with Processes(tmp_path) as processes:
         members = [processes.new(name) for name in ("n1", "n2", "n3")]
         for member in members:
@@ -115,22 +115,22 @@ def test_members_that_go_are_passed_over_and_come_back(tmp_path):
         for member in members:
             until(member.status, f"{member.name} is up")
         endpoints = ",".join(member.client for member in members)
-        with gateway(tmp_path, f"--endpoints={endpoints}", "--retry-delay=500ms") as passing:
+        with gateway(tmp_path, f"--endpoints={endpoints}", "--retry-delay=500ms") as proxy:
             for number in range(3):
-                etcdctl(passing.address, "put", f"key{number}", "value")
+                etcdctl(proxy.address, "put", f"key{number}", "value")
             members[0].kill()
             until(lambda: members[1].status().leader not in (0, None), "there is a leader")
             for number in range(6):  # whichever endpoint's turn it is
-                etcdctl(passing.address, "get", f"key{number % 3}")
-            assert "deactivated endpoint" in passing.messages()
+                etcdctl(proxy.address, "get", f"key{number % 3}")
+            assert "deactivated endpoint" in proxy.messages()
             members[0].start(initial_cluster(*members))
             until(members[0].status, "n1 is back")
 
             def is_called_again():
-                etcdctl(passing.address, "get", "key0")
-                return "activated" in passing.messages()
+                etcdctl(proxy.address, "get", "key0")
+                return "activated" in proxy.messages()
 
-            until(is_called_again, "the endpoint has its turn again")
+            until(is_called_again, "the endpoint is reactivated")
 
 
 @pytest.mark.parametrize(
@@ -149,19 +149,19 @@ def test_members_that_go_are_passed_over_and_come_back(tmp_path):
         (["--discovery-srv=a..b"], "dns lookup errors"),
     ],
 )
-def test_what_cannot_be_is_told(flags, words):
+def test_invalid_flags_are_reported(flags, words):
     command = [sys.executable, "-m", "miniraft", "gateway", "start", *flags]
     done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
     assert done.returncode == 1
     assert words in done.stderr
 
 
-def test_bytes_go_through_whole_and_an_end_at_either_side_is_passed_on(tmp_path):
+def test_data_and_closes_are_forwarded_in_both_directions(tmp_path):
     content = os.urandom(4 << 20)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         endpoint = f"127.0.0.1:{listener.getsockname()[1]}"
-        with gateway(tmp_path, f"--endpoints={endpoint}") as passing:
-            host, port = passing.address.split(":")
+        with gateway(tmp_path, f"--endpoints={endpoint}") as proxy:
+            host, port = proxy.address.split(":")
             for ends in ("client", "server"):
                 client = socket.create_connection((host, int(port)), timeout=PATIENCE_SECONDS)
                 server, _ = listener.accept()
@@ -186,21 +186,21 @@ def _received(connection, size):
     return bytes(found)
 
 
-def test_a_client_is_let_go_when_no_endpoint_is_there(tmp_path):
-    with gateway(tmp_path, f"--endpoints=127.0.0.1:{free_port()}") as passing:
-        host, port = passing.address.split(":")
+def test_a_client_is_disconnected_if_no_endpoint_is_reachable(tmp_path):
+    with gateway(tmp_path, f"--endpoints=127.0.0.1:{free_port()}") as proxy:
+        host, port = proxy.address.split(":")
         client = socket.create_connection((host, int(port)), timeout=PATIENCE_SECONDS)
         with client, contextlib.suppress(ConnectionResetError):
             assert client.recv(1) == b""
-        assert "deactivated endpoint" in passing.messages()
+        assert "deactivated endpoint" in proxy.messages()
 
 
-def test_little_is_taken_before_the_endpoint_is_there_and_nothing_is_lost(monkeypatch):
-    """Whoever sends on meanwhile is made to wait by the network."""
+def test_buffering_is_bounded_and_lossless_while_the_endpoint_connects(monkeypatch):
+    """TCP flow control blocks a client that keeps sending."""
     flood = os.urandom(1 << 20) * 64
 
     async def scenario():
-        connect, is_full, over = asyncio.open_connection, asyncio.Event(), asyncio.Event()
+        connect, is_full, finished = asyncio.open_connection, asyncio.Event(), asyncio.Event()
 
         async def connect_late(*address):
             await is_full.wait()
@@ -212,13 +212,13 @@ def test_little_is_taken_before_the_endpoint_is_there_and_nothing_is_lost(monkey
             await writer.wait_closed()
 
         async def serve(reader, writer):
-            await passing.serve(reader, writer)
+            await proxy.serve(reader, writer)
             await writer.wait_closed()
-            over.set()
+            finished.set()
 
         back = await asyncio.start_server(endpoint, "127.0.0.1", 0)
         port = back.sockets[0].getsockname()[1]
-        passing = Gateway(Balancer([Target("", "127.0.0.1", port, 0, 0)], random.Random(1)), 1.0)
+        proxy = Gateway(Balancer([Target("", "127.0.0.1", port, 0, 0)], random.Random(1)), 1.0)
         front = await asyncio.start_server(serve, "127.0.0.1", 0)
         monkeypatch.setattr(asyncio, "open_connection", connect_late)
         _, writer = await connect(*front.sockets[0].getsockname())
@@ -228,7 +228,7 @@ def test_little_is_taken_before_the_endpoint_is_there_and_nothing_is_lost(monkey
         is_full.set()
         writer.close()
         async with asyncio.timeout(PATIENCE_SECONDS):
-            await over.wait()
+            await finished.wait()
         await writer.wait_closed()
         front.close()
         back.close()
@@ -238,40 +238,40 @@ def test_little_is_taken_before_the_endpoint_is_there_and_nothing_is_lost(monkey
     assert found == [flood]
 
 
-# Which endpoint ---------------------------------------------------------------------------------
+# Choosing an endpoint ---------------------------------------------------------------------------
 def target(host, priority=0, weight=0):
     return Target("", host, 1, priority, weight)
 
 
-def picked(choice, count, tried=()):
-    return collections.Counter(choice.next(tried, 0.0).target.host for _ in range(count))
+def picked(balancer, count, tried=()):
+    return collections.Counter(balancer.next(tried, 0.0).target.host for _ in range(count))
 
 
 def test_endpoints_take_turns():
-    choice = Balancer([target("a"), target("b"), target("c")], random.Random(1))
-    assert picked(choice, 30) == {"a": 10, "b": 10, "c": 10}
+    balancer = Balancer([target("a"), target("b"), target("c")], random.Random(1))
+    assert picked(balancer, 30) == {"a": 10, "b": 10, "c": 10}
 
 
-def test_the_lowest_priority_first_and_there_by_weight():
+def test_endpoints_are_chosen_by_lowest_priority_then_by_weight():
     targets = [target("a", 1, 3), target("b", 1, 1), target("zero", 1), target("later", 2, 9)]
-    choice = Balancer(targets, random.Random(1))
-    counts = picked(choice, 4000)
+    balancer = Balancer(targets, random.Random(1))
+    counts = picked(balancer, 4000)
     assert counts["later"] == 0
     assert 2700 < counts["a"] < 3300
     assert 0 < counts["zero"] < 100
-    assert picked(choice, 10, tried=choice.endpoints[:3]) == {"later": 10}
+    assert picked(balancer, 10, tried=balancer.endpoints[:3]) == {"later": 10}
 
 
-def test_those_that_were_not_there_come_last():
-    choice = Balancer([target("a"), target("b")], random.Random(1))
-    choice.endpoints[0].inactive_until_seconds = 10.0
-    assert picked(choice, 4) == {"b": 4}
-    assert choice.next(choice.endpoints[1:], 0.0) is choice.endpoints[0]
-    assert choice.next(choice.endpoints, 0.0) is None
-    assert {choice.next((), 10.0).target.host for _ in range(2)} == {"a", "b"}
+def test_deactivated_endpoints_are_tried_last():
+    balancer = Balancer([target("a"), target("b")], random.Random(1))
+    balancer.endpoints[0].inactive_until_seconds = 10.0
+    assert picked(balancer, 4) == {"b": 4}
+    assert balancer.next(balancer.endpoints[1:], 0.0) is balancer.endpoints[0]
+    assert balancer.next(balancer.endpoints, 0.0) is None
+    assert {balancer.next((), 10.0).target.host for _ in range(2)} == {"a", "b"}
 
 
-def test_endpoints_as_people_write_them():
+def test_endpoints_are_parsed_with_or_without_a_scheme():
     assert parse_endpoint("10.0.0.1:2379").address == "10.0.0.1:2379"
     assert parse_endpoint("https://n1.example:2379").address == "n1.example:2379"
     assert parse_endpoint("[::1]:2379").address == "[::1]:2379"
@@ -281,7 +281,7 @@ def test_endpoints_as_people_write_them():
 
 
 # Endpoints in the DNS ---------------------------------------------------------------------------
-def test_discovered_endpoints_must_show_a_certificate_for_the_domain(tmp_path, monkeypatch):
+def test_discovered_endpoints_must_present_a_certificate_for_the_domain(tmp_path, monkeypatch):
     authority = Authority(tmp_path / "ca")
     right, wrong = authority.issue("right", ("etcd.test",)), authority.issue("wrong", ("localhost",))
 
@@ -292,14 +292,14 @@ def test_discovered_endpoints_must_show_a_certificate_for_the_domain(tmp_path, m
                 "_etcd-client._tcp.etcd.test": [(0, 0, 1, "localhost.")],
             }
             with dns_records(monkeypatch, records):
-                asked = Discovery("etcd.test", trusted_ca_file=authority.cert_file)
-                assert [found.port for found in await discover(asked)] == [good]
-                everything = await discover(asked._replace(insecure=True))
+                options = Discovery("etcd.test", trusted_ca_file=authority.cert_file)
+                assert [found.port for found in await discover(options)] == [good]
+                everything = await discover(options._replace(insecure=True))
                 assert sorted(found.port for found in everything) == sorted((good, bad, 1))
-                itself = asked._replace(trusted_ca_file=right.cert_file)  # as Go: whatever is named counts
-                assert [found.port for found in await discover(itself)] == [good]
+                pinned = options._replace(trusted_ca_file=right.cert_file)  # as in Go, it need not be a CA
+                assert [found.port for found in await discover(pinned)] == [good]
                 with pytest.raises(DiscoveryError, match=r"open /nowhere: .*: correct --trusted-ca-file"):
-                    await discover(asked._replace(trusted_ca_file="/nowhere"))
+                    await discover(options._replace(trusted_ca_file="/nowhere"))
 
     asyncio.run(scenario())
 
@@ -311,12 +311,12 @@ async def tls_server(issued):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(issued.cert_file, issued.key_file)
 
-    async def taken(reader, writer):
+    async def handle(reader, writer):
         with contextlib.suppress(OSError):
             await reader.read()
         writer.close()
 
-    server = await asyncio.start_server(taken, "127.0.0.1", 0, ssl=context)
+    server = await asyncio.start_server(handle, "127.0.0.1", 0, ssl=context)
     try:
         yield server.sockets[0].getsockname()[1]
     finally:

@@ -1,4 +1,4 @@
-"""A member that starts without its keyspace, beside members that run: in one process, over real gRPC."""
+"""A member that starts without its keyspace fetches a copy from a peer: in one process, over real gRPC."""
 
 import asyncio
 
@@ -21,7 +21,7 @@ async def stop_without_keyspace(cluster, name):
     (cluster.folder / name / "member" / "snap" / "db").unlink()
 
 
-def test_members_that_trust_each_other_by_certificate_send_copies(tmp_path):
+def test_a_copy_is_fetched_over_mutual_tls(tmp_path):
     async def scenario():
         ca = Authority(tmp_path / "ca")
         issued = ca.issue("member")
@@ -42,7 +42,7 @@ def test_members_that_trust_each_other_by_certificate_send_copies(tmp_path):
     run(scenario)
 
 
-def test_who_was_removed_meanwhile_is_told_so(tmp_path):
+def test_a_member_that_was_removed_meanwhile_is_refused(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, strict_reconfig_check=False) as cluster:
             await put(cluster.servers["m1"], "a", "1")
@@ -56,7 +56,7 @@ def test_who_was_removed_meanwhile_is_told_so(tmp_path):
     run(scenario)
 
 
-def test_it_waits_until_somebody_has_a_copy(tmp_path):
+def test_the_member_waits_until_a_peer_is_up(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, count=2) as cluster:
             await put(cluster.servers["m1"], "a", "1")
@@ -64,7 +64,7 @@ def test_it_waits_until_somebody_has_a_copy(tmp_path):
             await stop_without_keyspace(cluster, "m2")
             await cluster.stop("m1")
             starting = asyncio.create_task(cluster.start("m2"))
-            await asyncio.sleep(0.5)  # it may ask in vain
+            await asyncio.sleep(0.5)  # time for a failed attempt
             assert not starting.done()
             await cluster.start("m1")
             assert get(await starting, "a") == "1"

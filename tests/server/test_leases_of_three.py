@@ -1,4 +1,4 @@
-"""Leases over three whole members: asked of any of them, and kept over a change of leader."""
+"""Leases in a cluster of three: any member answers for them, and they survive a change of leader."""
 
 import asyncio
 import time
@@ -13,10 +13,10 @@ from tests.support.peer_ends import eventually
 from tests.support.servers import TestCluster, asked, get
 
 
-def run(test):
+def run(scenario):
     async def body():
         async with asyncio.timeout(PATIENCE_SECONDS):
-            await test
+            await scenario
 
     asyncio.run(body())
 
@@ -27,7 +27,7 @@ async def put_on_lease(server, key, lease):
 
 
 def test_any_member_answers_for_the_leader(tmp_path):
-    async def test():
+    async def scenario():
         async with TestCluster(tmp_path) as cluster:
             leader = await cluster.wait_for_leader()
             one, two = (cluster.servers[name].node for name in cluster.followers())
@@ -49,11 +49,11 @@ def test_any_member_answers_for_the_leader(tmp_path):
             assert [renewal.granted_ttl_seconds for renewal in renewals] == [30] * 500
             assert cluster.servers[leader].node.member.lease_counters.renewed == 506
 
-    run(test())
+    run(scenario())
 
 
-def test_the_next_leader_keeps_what_was_left(tmp_path):
-    async def test():
+def test_the_next_leader_keeps_the_remaining_ttl(tmp_path):
+    async def scenario():
         async with TestCluster(tmp_path) as cluster:
             first = await cluster.wait_for_leader()
             await asked(cluster.servers[first].node.service.grant_lease(7, 20))
@@ -69,23 +69,23 @@ def test_the_next_leader_keeps_what_was_left(tmp_path):
             left = (
                 await asked(follower.node.service.lease_time_to_live(7, with_keys=False))
             ).remaining_ttl_seconds
-            exactly = 20 - (time.monotonic() - granted)
-            # At most: a twentieth of its time, an election, and a second for rounding, twice.
-            assert exactly - 1 <= left <= exactly + 1 + leaderless + 2
+            expected = 20 - (time.monotonic() - granted)
+            # The excess is at most a twentieth of the TTL, the election, and two roundings of a second.
+            assert expected - 1 <= left <= expected + 1 + leaderless + 2
             assert get(follower, "k") == "v"
 
-    run(test())
+    run(scenario())
 
 
-def test_a_lease_ends_on_all_members_and_a_late_renewal_learns_of_it(tmp_path):
-    async def test():
+def test_a_lease_expires_on_all_members_and_a_late_renewal_fails(tmp_path):
+    async def scenario():
         async with TestCluster(tmp_path) as cluster:
             await cluster.wait_for_leader()
             follower = cluster.servers[cluster.followers()[0]]
             granted = await asked(follower.node.service.grant_lease(0, 0))
             assert granted.ttl_seconds == 1
             await put_on_lease(follower, "k", granted.lease_id)
-            # The leader's clock stands still while its process does: on a busy machine this may come in time.
+            # The leader's clock stops while it is stalled, so on a busy machine a renewal may succeed.
             answer = granted
             while answer is not None:
                 await asyncio.sleep(1.05)
@@ -94,11 +94,11 @@ def test_a_lease_ends_on_all_members_and_a_late_renewal_learns_of_it(tmp_path):
                 await eventually(lambda server=server: get(server, "k") is None)
                 assert list(server.node.member.leases()) == []
 
-    run(test())
+    run(scenario())
 
 
 def test_a_renewal_outlasts_an_election(tmp_path):
-    async def test():
+    async def scenario():
         async with TestCluster(tmp_path) as cluster:
             first = await cluster.wait_for_leader()
             follower = cluster.servers[cluster.followers()[0]]
@@ -109,11 +109,11 @@ def test_a_renewal_outlasts_an_election(tmp_path):
             for (renewal,) in await asyncio.gather(*renewals):
                 assert renewal.granted_ttl_seconds == 20
 
-    run(test())
+    run(scenario())
 
 
-def test_without_a_leader_the_client_is_told_so(tmp_path):
-    async def test():
+def test_a_renewal_fails_without_a_leader(tmp_path):
+    async def scenario():
         async with TestCluster(tmp_path) as cluster:
             await cluster.wait_for_leader()
             follower = cluster.servers[cluster.followers()[0]]
@@ -125,13 +125,13 @@ def test_without_a_leader_the_client_is_told_so(tmp_path):
                 await asked(follower.node.service.renew_leases([7]))
             assert caught.value.message == "etcdserver: no leader"
 
-    run(test())
+    run(scenario())
 
 
-def test_a_snapshot_brings_the_leases_along(tmp_path):
-    """A member that was away comes back behind the log, and gets leases and keys with the snapshot."""
+def test_a_snapshot_includes_the_leases(tmp_path):
+    """A member returns after the log was compacted, and gets leases and keys from the snapshot."""
 
-    async def test():
+    async def scenario():
         async with TestCluster(tmp_path, snapshot_count=50, snapshot_catchup_entries=5) as cluster:
             leader = await cluster.wait_for_leader()
             away = cluster.followers()[0]
@@ -149,4 +149,4 @@ def test_a_snapshot_brings_the_leases_along(tmp_path):
             assert len(lease.keys) == 8
             await asked(node.node.service.renew_leases([7]))
 
-    run(test())
+    run(scenario())

@@ -1,4 +1,4 @@
-"""The client listener: addresses, what is served where, pings, an orderly end."""
+"""The client listener: addresses, what is served where, pings, graceful shutdown."""
 
 import os
 import socket
@@ -41,7 +41,7 @@ def test_port_taken_names_url_flag_and_remedy():
     assert "--listen-client-urls" in text
 
 
-def test_a_failed_bind_gives_back_what_it_had_taken():
+def test_a_failed_bind_releases_the_ports_already_bound():
     with socket.create_server(("127.0.0.1", 0)) as other:
         taken = other.getsockname()[1]
         with socket.create_server(("127.0.0.1", 0)) as probe:
@@ -89,7 +89,7 @@ def test_several_addresses(tmp_path):
     assert api.service.revision == 1 + 5
 
 
-def test_unix_socket_left_behind_is_taken_over_and_a_used_one_is_not(tmp_path):
+def test_a_stale_unix_socket_is_replaced_but_one_in_use_is_not(tmp_path):
     path = tmp_path / "socket"
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(path))
@@ -134,29 +134,29 @@ def test_a_listener_for_monitoring_serves_nothing_else():
         thread.run(serving.stop())
 
 
-def test_a_request_that_holds_up_the_others_is_named():
+def test_a_request_that_blocks_the_loop_is_reported():
     class Slow(MonitoringApi):
         def open_exchange(self, exchange):
             time.sleep(0.15)
             super().open_exchange(exchange)
 
-    told = []
+    reports = []
     with LoopThread() as thread:
         serving = Listener(Slow(MemoryService(), Metrics()), ["http://127.0.0.1:0"])
-        serving.on_blocking_request = lambda seconds, request: told.append((seconds, request))
+        serving.on_blocking_request = lambda seconds, request: reports.append((seconds, request))
         thread.run(serving.start())
         assert fetch(serving.urls[0].removeprefix("http://"), "GET", "/health").status == 200
-        wait_until(lambda: told)
+        wait_until(lambda: reports)
         thread.run(serving.stop())
-    seconds, name = told[0]
+    seconds, name = reports[0]
     assert seconds >= 0.15
     assert name.startswith("/health of 127.0.0.1:")
 
 
 # Pings ----------------------------------------------------------------------------------------
 @pytest.mark.parametrize("shortest_gap_ms", [0, 5000])
-def test_who_pings_more_often_than_is_allowed_is_sent_away(monkeypatch, shortest_gap_ms):
-    """Five seconds are etcd's default, and it does the same."""
+def test_a_client_that_pings_too_often_gets_a_goaway(monkeypatch, shortest_gap_ms):
+    """etcd does the same; five seconds is its default."""
     monkeypatch.setattr(connections, "_CHECK_INTERVAL_SECONDS", 0.01)
     settings = Http2Settings(min_ping_gap_ms=shortest_gap_ms)
     with served(MemoryService(), http2=settings) as api, Connection(api.address) as connection:
@@ -171,7 +171,7 @@ def test_who_pings_more_often_than_is_allowed_is_sent_away(monkeypatch, shortest
         assert connection.goaway == ("too_many_pings" if shortest_gap_ms else "")
 
 
-# Start and end --------------------------------------------------------------------------------
+# Start and stop -------------------------------------------------------------------------------
 def test_nothing_is_answered_between_bind_and_start():
     with LoopThread() as thread:
         bound = listener("http://127.0.0.1:0")

@@ -32,7 +32,7 @@ BIG = "x" * 20_000
 
 
 async def compact(server):
-    """Drops all history, after what there is has got into the file."""
+    """Commits the store to its file, then compacts all history."""
     await asked(server.node.hash_store())
     request = CompactionRequest(revision=server.node.service.revision, physical=True)
     return await asked(server.node.service.propose(RequestKind.COMPACT, request.SerializeToString()))
@@ -42,7 +42,7 @@ def run(work):
     return asyncio.run(asyncio.wait_for(work, PATIENCE_SECONDS))
 
 
-def test_defragmentation_gives_space_back_while_writes_go_on(tmp_path):
+def test_defragmentation_frees_space_while_writes_continue(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
         node = server.node
@@ -64,17 +64,17 @@ def test_defragmentation_gives_space_back_while_writes_go_on(tmp_path):
         await eventually(lambda: len(acknowledged) > more)
         writing.cancel()
         await server.stop()
-        again = await start_server(single_config(tmp_path))
+        restarted = await start_server(single_config(tmp_path))
         from tests.support.servers import get
 
-        assert [key for key in acknowledged if get(again, key) != "v"] == []
-        assert get(again, "k") == BIG
-        await again.stop()
+        assert [key for key in acknowledged if get(restarted, key) != "v"] == []
+        assert get(restarted, "k") == BIG
+        await restarted.stop()
 
     run(scenario())
 
 
-def test_a_client_that_gives_up_does_not_leave_a_defragmentation_half_way(tmp_path):
+def test_defragmentation_completes_even_if_the_client_cancels(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
         for _ in range(50):
@@ -85,14 +85,14 @@ def test_a_client_that_gives_up_does_not_leave_a_defragmentation_half_way(tmp_pa
         await eventually(lambda: server.node.member.status().db_size_bytes < before / 4)
         asked(server.node.defragment())
         await server.stop()  # waits for it
-        again = await start_server(single_config(tmp_path))
-        await put(again, "after", "v")
-        await again.stop()
+        restarted = await start_server(single_config(tmp_path))
+        await put(restarted, "after", "v")
+        await restarted.stop()
 
     run(scenario())
 
 
-def test_defragmentation_at_the_start_when_it_is_worth_it(tmp_path):
+def test_defragmentation_runs_at_startup_above_the_threshold(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
         for _ in range(150):
@@ -127,7 +127,7 @@ def test_a_large_keyspace_is_hashed_in_slices_with_the_same_result(tmp_path, mon
         hashing = asked(hash_keyspace(node.service, revision))
         await put(server, "in between", "v")
         assert (await hashing)[:3] == expected
-        # A compaction in the midst of it: begun again, with what holds then.
+        # A concurrent compaction restarts the hashing, which then finds its revision compacted.
         compacted = Future()
         monkeypatch.setattr(node.service, "turns", SimpleNamespace(next=lambda: compacted))
         hashing = asked(hash_keyspace(node.service, revision))
@@ -164,41 +164,41 @@ def test_a_snapshot_holds_what_was_acknowledged_just_before(tmp_path):
     run(scenario())
 
 
-def test_one_that_differs_is_found_and_named(tmp_path):
+def test_a_corrupt_member_is_identified(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, 3) as cluster:
             leader_name = await cluster.wait_for_leader()
             leader = cluster.servers[leader_name]
-            wrong = cluster.servers[cluster.followers()[0]]
+            corrupt = cluster.servers[cluster.followers()[0]]
             for number in range(5):
                 await put(leader, f"k{number}", "v")
-            await eventually(lambda: wrong.node.service.revision == leader.node.service.revision)
+            await eventually(lambda: corrupt.node.service.revision == leader.node.service.revision)
             assert await asked(check_once(leader.node.service)) == frozenset()
-            theirs = await asked(ask_hash(leader.node.service, wrong.node.member.member_id, 0))
+            theirs = await asked(ask_hash(leader.node.service, corrupt.node.member.member_id, 0))
             assert theirs == await asked(hash_keyspace(leader.node.service, 0))
-            behind = HashQuestion(revision=999, committed_index=999).SerializeToString()
-            refusal = HashAnswer.FromString(await asked(answer_hash(wrong.node.service, behind)))
+            too_new = HashQuestion(revision=999, committed_index=999).SerializeToString()
+            refusal = HashAnswer.FromString(await asked(answer_hash(corrupt.node.service, too_new)))
             assert "future revision" in refusal.error
             # Somebody's disk forgot a bit.
-            store = wrong.node.member.store
+            store = corrupt.node.member.store
             place, pair = next(store.scan(Bucket.KEY))
             store.put(Bucket.KEY, place, pair.replace(b"v", b"w"))
-            assert await asked(check_once(leader.node.service)) == {wrong.node.member.member_id}
-            assert leader.node.member.alarms.all() == (Alarm(wrong.node.member.member_id, CORRUPT),)
+            assert await asked(check_once(leader.node.service)) == {corrupt.node.member.member_id}
+            assert leader.node.member.alarms.all() == (Alarm(corrupt.node.member.member_id, CORRUPT),)
             with pytest.raises(EtcdError, match="corrupt cluster"):
                 await put(leader, "k", "v")
             with pytest.raises(CorruptDataError, match="remove member/snap/db"):
-                await asked(check_before_serving(wrong.node.service))
-            name = next(name for name, server in cluster.servers.items() if server is wrong)
+                await asked(check_before_serving(corrupt.node.service))
+            name = next(name for name, server in cluster.servers.items() if server is corrupt)
             await cluster.stop(name)
             (tmp_path / name / "member" / "snap" / "db").unlink()
-            again = await cluster.start(name)
-            assert await asked(check_before_serving(again.node.service)) == 2
+            restarted = await cluster.start(name)
+            assert await asked(check_before_serving(restarted.node.service)) == 2
 
     run(scenario())
 
 
-def test_one_that_has_more_revisions_from_the_same_entries_is_found(tmp_path):
+def test_a_member_with_extra_revisions_at_the_same_index_is_identified(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, 3) as cluster:
             leader = cluster.servers[await cluster.wait_for_leader()]
@@ -216,24 +216,25 @@ def test_one_that_has_more_revisions_from_the_same_entries_is_found(tmp_path):
     run(scenario())
 
 
-def test_the_check_runs_by_itself_when_asked_for(tmp_path):
+def test_the_check_runs_periodically_when_enabled(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, 3, corrupt_check_time_seconds=0.1) as cluster:
             leader = cluster.servers[await cluster.wait_for_leader()]
-            wrong = cluster.servers[cluster.followers()[0]]
+            corrupt = cluster.servers[cluster.followers()[0]]
             await put(leader, "k", "v")
-            await eventually(lambda: wrong.node.service.revision == 2)
-            store = wrong.node.member.store
+            await eventually(lambda: corrupt.node.service.revision == 2)
+            store = corrupt.node.member.store
             place, pair = next(store.scan(Bucket.KEY))
             store.put(Bucket.KEY, place, pair.replace(b"v", b"w"))
             await eventually(
-                lambda: leader.node.member.alarms.all() == (Alarm(wrong.node.member.member_id, CORRUPT),), 10
+                lambda: leader.node.member.alarms.all() == (Alarm(corrupt.node.member.member_id, CORRUPT),),
+                10,
             )
 
     run(scenario())
 
 
-def test_a_member_that_differs_does_not_start_to_serve(tmp_path):
+def test_a_corrupt_member_fails_the_initial_check(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, 3) as cluster:
             await cluster.wait_for_leader()
@@ -255,9 +256,9 @@ def hashed(value, compact_revision=-1):
     return RevisionHash(value, compact_revision, 5)
 
 
-def test_the_majority_says_who_is_wrong():
+def test_the_majority_decides_which_member_is_corrupt():
     assert find_corrupt(1, {1: hashed(7), 2: hashed(7), 3: hashed(8)}) == {3}
     assert find_corrupt(1, {1: hashed(8), 2: hashed(7), 3: hashed(7)}) == {1}
-    assert find_corrupt(1, {1: hashed(7), 2: hashed(8)}) == {2}, "the leader's word counts among two"
+    assert find_corrupt(1, {1: hashed(7), 2: hashed(8)}) == {2}, "the leader wins a tie"
     assert find_corrupt(1, {1: hashed(7), 2: hashed(8, 3), 3: hashed(7)}) == frozenset()
     assert find_corrupt(1, {1: hashed(7)}) == frozenset()

@@ -1,4 +1,4 @@
-"""What members ask each other beside the streams: who may ask, and what comes of it."""
+"""Unary calls between members, and agreement on the cluster version."""
 
 import asyncio
 
@@ -13,7 +13,7 @@ def run(work):
     return asyncio.run(asyncio.wait_for(work, 300))
 
 
-def test_whom_nobody_knows_is_not_asked(tmp_path):
+def test_a_call_to_an_unknown_member_fails(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
         with pytest.raises(PeerUnreachableError, match="member 4d is not a member"):
@@ -23,7 +23,7 @@ def test_whom_nobody_knows_is_not_asked(tmp_path):
     run(scenario())
 
 
-def test_one_that_does_not_answer_is_named(tmp_path):
+def test_the_error_names_the_url_of_an_unreachable_member(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, 3) as cluster:
             await cluster.wait_for_leader()
@@ -35,7 +35,7 @@ def test_one_that_does_not_answer_is_named(tmp_path):
     run(scenario())
 
 
-def test_the_cluster_agrees_on_what_its_oldest_member_understands(tmp_path):
+def test_the_cluster_version_is_the_lowest_member_version(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, 3) as cluster:
             leader = cluster.servers[await cluster.wait_for_leader()]

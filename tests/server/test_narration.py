@@ -1,4 +1,4 @@
-"""An election told line by line."""
+"""The log lines that describe an election."""
 
 import errno
 
@@ -24,13 +24,13 @@ from miniraft.server.narration import disk_failure
 NAMES = {1: "m1", 2: "m2", 3: "m3"}
 
 
-def narrator():
+def new_narrator():
     return Narrator(1, 100, lambda member_id: NAMES.get(member_id, f"{member_id:x}"))
 
 
 def messages(*observations):
-    telling = narrator()
-    return [telling.describe(seen, 1000 + 50 * number).message for number, seen in enumerate(observations)]
+    narrator = new_narrator()
+    return [narrator.describe(seen, 1000 + 50 * number).message for number, seen in enumerate(observations)]
 
 
 def test_an_election_won():
@@ -56,25 +56,25 @@ def test_an_election_won():
     ]
 
 
-def test_the_first_leader_has_none_before_it():
+def test_the_first_election_mentions_no_previous_leader():
     assert messages(ElectionStarted(2, True, 10, "timeout"), LeaderElected(2)) == [
         "no message from a leader for 1000 ms: requesting pre-votes",
         "elected leader of term 2, 50 ms after the election started",
     ]
 
 
-def test_a_leader_that_closed_its_connection_fell_silent_then():
-    telling = narrator()
-    telling.describe(LeaderChanged(2, 3, 0), 1000)
-    telling.leader_disconnected(5000)
-    telling.describe(ElectionStarted(3, True, 12, "disconnected"), 5150)
-    message = telling.describe(LeaderElected(3), 5190).message
+def test_the_outage_is_measured_from_when_the_leader_closed_its_connection():
+    narrator = new_narrator()
+    narrator.describe(LeaderChanged(2, 3, 0), 1000)
+    narrator.leader_disconnected(5000)
+    narrator.describe(ElectionStarted(3, True, 12, "disconnected"), 5150)
+    message = narrator.describe(LeaderElected(3), 5190).message
     assert message.endswith(
         "40 ms after the election started and 190 ms after the previous leader closed its connection"
     )
 
 
-def test_a_connection_closes_once_however_often_the_others_are_asked():
+def test_a_closed_connection_is_mentioned_only_for_the_first_attempt():
     assert messages(
         ElectionStarted(3, True, 4, "disconnected"),
         ElectionStarted(3, True, 16, "disconnected"),
@@ -84,15 +84,15 @@ def test_a_connection_closes_once_however_often_the_others_are_asked():
     ]
 
 
-def test_attempts_in_vain_are_told_ever_more_rarely():
-    telling = narrator()
+def test_failed_attempts_are_logged_with_exponential_backoff():
+    narrator = new_narrator()
 
-    def told(*observations):
-        return [telling.describe(seen, 0).level == "info" for seen in observations]
+    def are_logged(*observations):
+        return [narrator.describe(seen, 0).level == "info" for seen in observations]
 
     attempts = range(15, 600, 15)
     seen = [
-        told(ElectionStarted(3, True, ticks, "timeout"), VoteReceived(3, 1, True, True, 0, 1, 0, 2))
+        are_logged(ElectionStarted(3, True, ticks, "timeout"), VoteReceived(3, 1, True, True, 0, 1, 0, 2))
         for ticks in attempts
     ]
     assert [ticks for ticks, both in zip(attempts, seen, strict=True) if all(both)] == [
@@ -104,14 +104,16 @@ def test_attempts_in_vain_are_told_ever_more_rarely():
         480,
     ]
     assert seen.count([False, False]) == len(seen) - 6
-    assert told(ElectionStarted(3, False, 600, "timeout"), VoteReceived(3, 1, True, False, 0, 1, 0, 2)) == [
+    assert are_logged(
+        ElectionStarted(3, False, 600, "timeout"), VoteReceived(3, 1, True, False, 0, 1, 0, 2)
+    ) == [
         True,
         True,
     ]
-    assert told(LeaderChanged(3, 2, 0), ElectionStarted(4, True, 12, "timeout")) == [True, True]
+    assert are_logged(LeaderChanged(3, 2, 0), ElectionStarted(4, True, 12, "timeout")) == [True, True]
 
 
-def test_a_voter_tells_for_whom_and_why_not():
+def test_a_voter_logs_its_votes_and_reasons_for_refusal():
     assert messages(
         VoteCast(3, 2, True, False, 0),
         VoteCast(3, 3, False, False, RejectReason.ALREADY_VOTED),
@@ -125,7 +127,7 @@ def test_a_voter_tells_for_whom_and_why_not():
     ]
 
 
-def test_the_rest_is_told_too():
+def test_step_downs_truncations_snapshots_and_transfers_are_logged():
     assert messages(
         SteppedDown(3, "leader", "quorum lost"),
         LogTruncated(4, 10, 12),
@@ -145,8 +147,8 @@ def test_the_rest_is_told_too():
     ]
 
 
-def test_fields_carry_the_figures():
-    event = narrator().describe(VoteReceived(3, 2, False, False, RejectReason.LOG_BEHIND, 1, 1, 2), 0)
+def test_fields_contain_the_vote_counts():
+    event = new_narrator().describe(VoteReceived(3, 2, False, False, RejectReason.LOG_BEHIND, 1, 1, 2), 0)
     assert event.fields["voter"] == "m2"
     assert (event.fields["granted_count"], event.fields["rejected_count"], event.fields["quorum"]) == (
         1,
@@ -161,17 +163,17 @@ def test_fields_carry_the_figures():
     [kind for kind in vars(observation).values() if hasattr(kind, "_fields")],
     ids=lambda kind: kind.__name__,
 )
-def test_nothing_that_raft_tells_is_left_out(kind):
+def test_every_observation_has_a_message(kind):
     values = ["x" if hint == "str" else 1 for hint in kind.__annotations__.values()]
-    assert narrator().describe(kind(*values), 0).message
+    assert new_narrator().describe(kind(*values), 0).message
 
 
-def test_a_reason_of_a_newer_version_is_told_as_a_number():
+def test_an_unknown_reason_is_logged_as_a_number():
     assert messages(VoteCast(3, 2, False, False, 99)) == ["refused its vote to m2 for term 3: reason 99"]
 
 
-def test_a_full_disk_is_called_full():
-    """Also where the error's own text is that of an I/O error, as LMDB has it."""
-    told = disk_failure("keyspace", OSError(errno.ENOSPC, "the store failed: Input/output error", "db"))
-    assert told.endswith("'db'; the disk is full: free some space, then start the member again")
+def test_a_full_disk_is_reported_as_full():
+    """Even if the error's text is that of an I/O error, as LMDB's is."""
+    message = disk_failure("keyspace", OSError(errno.ENOSPC, "the store failed: Input/output error", "db"))
+    assert message.endswith("'db'; the disk is full: free some space, then start the member again")
     assert "; check the disk, then" in disk_failure("log", OSError(errno.EIO, "Input/output error"))

@@ -1,4 +1,4 @@
-"""Self-made certificates: when they are made, what goes before them, and what they replace."""
+"""Self-signed certificates: when they are created, and how they interact with other TLS flags."""
 
 import asyncio
 import shutil
@@ -37,20 +37,22 @@ def certificate(path):
 
 
 def test_the_certificate_names_the_hosts_listened_on(tmp_path):
-    made = with_self_signed(config(tmp_path), tmp_path)
-    names = certificate(made.cert_file).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    effective = with_self_signed(config(tmp_path), tmp_path)
+    names = (
+        certificate(effective.cert_file).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    )
     assert [str(address) for address in names.get_values_for_type(x509.IPAddress)] == ["127.0.0.1", "::1"]
     assert names.get_values_for_type(x509.DNSName) == ["localhost"]
-    assert made.peer_cert_file == str(tmp_path / "fixtures" / "peer" / "cert.pem")
+    assert effective.peer_cert_file == str(tmp_path / "fixtures" / "peer" / "cert.pem")
 
 
-def test_given_certificates_go_before(tmp_path, logged):
+def test_given_certificates_take_precedence(tmp_path, logged):
     issued = Authority(tmp_path / "ca").issue("given")
     files = {"cert_file": issued.cert_file, "key_file": issued.key_file}
     files |= {f"peer_{name}": file for name, file in files.items()}
-    made = with_self_signed(config(tmp_path, **files), tmp_path)
-    assert {name: getattr(made, name) for name in files} == files
-    assert not made.peer_auto_tls, "members with real certificates check each other's"
+    effective = with_self_signed(config(tmp_path, **files), tmp_path)
+    assert {name: getattr(effective, name) for name in files} == files
+    assert not effective.peer_auto_tls, "members with real certificates check each other's"
     assert not (tmp_path / "fixtures").exists()
     assert [message for _, message, _ in logged] == [
         "ignoring peer auto TLS since certs given",
@@ -58,29 +60,29 @@ def test_given_certificates_go_before(tmp_path, logged):
     ]
 
 
-def test_asking_for_certificates_has_no_effect_beside_it_and_that_is_said(tmp_path, logged):
-    asking = config(
+def test_certificate_checks_are_ignored_with_a_warning(tmp_path, logged):
+    strict = config(
         tmp_path, client_cert_auth=True, trusted_ca_file="/ca.pem", peer_cert_allowed_cn=("member",)
     )
-    made = with_self_signed(asking, tmp_path)
-    assert not made.client_certificates_required
-    assert not made.peer_certificates_required
-    assert not made.peer_cert_allowed_cn
-    said = [fields["flags"] for _, message, fields in logged if message.startswith("flags without effect")]
-    assert said == [["--peer-cert-allowed-cn"], ["--trusted-ca-file", "--client-cert-auth"]]
+    effective = with_self_signed(strict, tmp_path)
+    assert not effective.client_certificates_required
+    assert not effective.peer_certificates_required
+    assert not effective.peer_cert_allowed_cn
+    ignored = [fields["flags"] for _, message, fields in logged if message.startswith("flags without effect")]
+    assert ignored == [["--peer-cert-allowed-cn"], ["--trusted-ca-file", "--client-cert-auth"]]
 
 
-def test_half_a_pair_is_made_anew(tmp_path):
-    made = with_self_signed(config(tmp_path), tmp_path)
-    before = certificate(made.cert_file)
+def test_a_missing_key_causes_a_new_pair_to_be_created(tmp_path):
+    effective = with_self_signed(config(tmp_path), tmp_path)
+    before = certificate(effective.cert_file)
     (tmp_path / "fixtures" / "client" / "key.pem").unlink()
     again = with_self_signed(config(tmp_path), tmp_path)
     assert certificate(again.cert_file) != before
-    assert again.cert_file == made.cert_file
+    assert again.cert_file == effective.cert_file
 
 
-def test_files_that_are_no_good_name_the_remedy(tmp_path):
-    made = with_self_signed(config(tmp_path), tmp_path)
+def test_invalid_files_are_reported_with_the_remedy(tmp_path):
+    effective = with_self_signed(config(tmp_path), tmp_path)
     peer_key = (tmp_path / "fixtures" / "peer" / "key.pem").read_bytes()
     key_file = tmp_path / "fixtures" / "client" / "key.pem"
     for content, words in ((b"garbage", "cannot be read"), (peer_key, "is not the key of")):
@@ -90,7 +92,7 @@ def test_files_that_are_no_good_name_the_remedy(tmp_path):
         assert f"remove {tmp_path / 'fixtures' / 'client'}" in str(caught.value)
     with pytest.raises(StartError, match="is not the key of"):
         asyncio.run(start_server(config(tmp_path, data_dir=str(tmp_path))))
-    assert made.key_file == str(key_file)
+    assert effective.key_file == str(key_file)
 
 
 def test_an_expired_certificate_is_used_with_a_warning(tmp_path, logged):
@@ -104,7 +106,7 @@ def test_an_expired_certificate_is_used_with_a_warning(tmp_path, logged):
     assert (level, "expired" in message, str(folder) in fields["fix"]) == ("warn", True, True)
 
 
-def test_flags_in_words(tmp_path, monkeypatch):
+def test_auto_tls_flags_are_validated(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     words = ["--auto-tls", "--listen-client-urls=https://127.0.0.1:1"]
     words += ["--advertise-client-urls=https://127.0.0.1:1"]
@@ -113,7 +115,7 @@ def test_flags_in_words(tmp_path, monkeypatch):
     for years, text in (("0", "selfSignedCertValidity is invalid"), ("5000", "is more than 1000 years")):
         with pytest.raises(ConfigError, match=text):
             load([*words, f"--self-signed-cert-validity={years}"], {})
-    assert load(["--self-signed-cert-validity=0"], {}).config, "nothing is made, so it does not matter"
+    assert load(["--self-signed-cert-validity=0"], {}).config, "ignored without auto TLS"
     (warning,) = load(["--peer-auto-tls"], {}).warnings
     assert warning.message.startswith("scheme is http or unix while TLS flags are present")
     assert warning.fields["flags"] == "--peer-auto-tls"

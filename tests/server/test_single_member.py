@@ -1,4 +1,4 @@
-"""A cluster of one, end to end but for the wire to its clients."""
+"""A complete single-member cluster, in this process and as a subprocess."""
 
 import asyncio
 import json
@@ -27,7 +27,7 @@ def run(scenario):
     asyncio.run(scenario())
 
 
-def test_what_was_put_is_there_and_stays_over_a_restart(tmp_path):
+def test_a_put_is_readable_and_survives_a_restart(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
         result = await put(server, "a", "1")
@@ -81,10 +81,10 @@ def test_many_writes_at_once_are_all_answered(tmp_path):
     run(scenario)
 
 
-def test_who_waits_when_the_member_stops_is_told(tmp_path):
+def test_pending_requests_fail_when_the_member_stops(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
-        server.node._log_writer._on_durable = lambda _sequence: None  # so the request cannot be done before
+        server.node._log_writer._on_durable = lambda _sequence: None  # so the request stays pending
         request = PutRequest(key=b"a", value=b"1").SerializeToString()
         waiting = asked(server.node.service.propose(RequestKind.PUT, request))
         await server.stop()
@@ -96,7 +96,7 @@ def test_who_waits_when_the_member_stops_is_told(tmp_path):
     run(scenario)
 
 
-def test_a_client_that_gave_up_does_no_harm(tmp_path):
+def test_a_cancelled_request_does_not_affect_later_ones(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
         request = PutRequest(key=b"a", value=b"1").SerializeToString()
@@ -122,7 +122,7 @@ def test_a_log_that_cannot_be_written_stops_the_member_and_nothing_is_acknowledg
         assert "Input/output error" in server.node.stopped.result()
         await server.stop()
         server = await start_server(single_config(tmp_path))
-        await put(server, "b", "1")  # it starts again, whatever became of the write of 2
+        await put(server, "b", "1")  # whether or not the failed write survived
         await server.stop()
 
     run(scenario)
@@ -185,7 +185,7 @@ class Process:
             return json.load(answer)
 
 
-def test_killed_outright_it_comes_back_with_all_it_acknowledged(tmp_path):
+def test_acknowledged_writes_survive_sigkill(tmp_path):
     ports = free_ports(2)
     first = Process(tmp_path, *ports)
     key = b64encode(b"a").decode()

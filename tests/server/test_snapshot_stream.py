@@ -1,4 +1,4 @@
-"""The pieces that a client of a running member gets."""
+"""The snapshot stream that a running member sends to a client."""
 
 import asyncio
 import hashlib
@@ -18,12 +18,12 @@ from tests.support.peer_ends import eventually
 
 
 def committer_of(store):
-    place = SnapshotMetadata(1, 1, ConfigState((1,)))
-    return StoreCommitter(store, lambda: place, lambda _: None, pytest.fail, CommitPolicy())
+    position = SnapshotMetadata(1, 1, ConfigState((1,)))
+    return StoreCommitter(store, lambda: position, lambda _: None, pytest.fail, CommitPolicy())
 
 
 def run(folder, scenario, **filling):
-    """Runs a scenario, given the committer of a store and where the export is to go."""
+    """Runs `scenario(committer, export_path)` on a filled store."""
 
     async def with_committer():
         async with asyncio.timeout(PATIENCE_SECONDS):
@@ -45,7 +45,7 @@ def names(folder):
 
 
 def pairs_of(path):
-    """All pairs in the bucket `key` of a snapshot that is whole."""
+    """Verifies a snapshot's hash and returns the pairs in its bucket `key`."""
     contents = BoltContents(path)
     contents.verify_hash(lambda *_: None)
     buckets = {
@@ -71,11 +71,11 @@ def test_blobs_are_a_database_and_its_hash(tmp_path):
     assert names(tmp_path) == {"db"}
 
 
-def test_it_is_the_state_when_it_was_asked_for_however_the_store_goes_on(tmp_path):
-    """It has what had not been committed by then, and is made while the store is changed everywhere."""
+def test_a_snapshot_contains_the_state_at_the_time_of_the_request(tmp_path):
+    """It includes writes that were still uncommitted, and none of those made while it is streamed."""
     before = []
 
-    async def write_on(committer, export):
+    async def keep_writing(committer, export):
         store, data = committer.store, b""
         store.put(Bucket.KEY, b"%017d" % 1, b"not committed yet")
         before.extend(store.scan(Bucket.KEY))
@@ -87,11 +87,11 @@ def test_it_is_the_state_when_it_was_asked_for_however_the_store_goes_on(tmp_pat
                 await committer.flush()
         return data
 
-    (tmp_path / "got").write_bytes(run(tmp_path, write_on, keys=3000, value=bytes(2000)))
+    (tmp_path / "got").write_bytes(run(tmp_path, keep_writing, keys=3000, value=bytes(2000)))
     assert pairs_of(tmp_path / "got") == before
 
 
-def test_the_store_is_defragmented_meanwhile(tmp_path):
+def test_the_store_can_be_defragmented_during_a_snapshot(tmp_path):
     before = []
 
     async def defragment(committer, export):
@@ -128,7 +128,7 @@ def test_a_client_that_goes_away_leaves_no_files(tmp_path):
     assert names(tmp_path) == {"db"}
 
 
-def test_cancelled_while_it_is_made(tmp_path, monkeypatch):
+def test_cancelling_kills_the_export_process(tmp_path, monkeypatch):
     program = tmp_path / "program"
     program.write_text(f"#!/bin/sh\necho $$ > {tmp_path}/started\nexec sleep 60\n")
     program.chmod(0o700)
@@ -149,7 +149,7 @@ def test_cancelled_while_it_is_made(tmp_path, monkeypatch):
 
 
 def test_a_store_that_is_damaged_ends_the_stream_with_an_error(tmp_path):
-    """As much as was sent by then has no hash, and is shorter than was promised."""
+    """The data sent before the error has no hash and is shorter than announced."""
     value = b"a value that is found again"
 
     async def read(committer, export):

@@ -15,7 +15,7 @@ def test_a_taken_port_names_its_holder():
     assert port_holder(port) == ""
 
 
-def test_the_outgoing_certificate_may_be_another():
+def test_a_separate_peer_client_certificate_can_be_configured():
     config = ServerConfig(peer_cert_file="a", peer_key_file="b")
     assert (peer_tls(config).client_cert_file, peer_tls(config).client_key_file) == ("a", "b")
     config = ServerConfig(
@@ -24,7 +24,7 @@ def test_the_outgoing_certificate_may_be_another():
     assert (peer_tls(config).client_cert_file, peer_tls(config).client_key_file) == ("c", "d")
 
 
-def test_systemd_is_told_when_it_asks(tmp_path, monkeypatch):
+def test_systemd_is_notified_through_notify_socket(tmp_path, monkeypatch):
     path = str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(path)
@@ -33,7 +33,7 @@ def test_systemd_is_told_when_it_asks(tmp_path, monkeypatch):
         assert systemd.recv(100) == b"READY=1"
 
 
-def test_nobody_is_told_otherwise(monkeypatch):
+def test_a_missing_notify_socket_is_ignored(monkeypatch):
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
     notify_systemd("READY=1")
     monkeypatch.setenv("NOTIFY_SOCKET", "/nowhere/at/all")

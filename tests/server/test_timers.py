@@ -1,4 +1,4 @@
-"""Ticks come at their interval; those missed are left out, not made up for."""
+"""Ticks follow their interval; missed ticks are skipped."""
 
 import asyncio
 
@@ -7,7 +7,7 @@ from tests.support.peer_ends import eventually
 
 
 class FakeLoop:
-    """A loop whose clock the test turns."""
+    """A loop whose clock the test advances."""
 
     def __init__(self):
         self.now = 100.0
@@ -52,7 +52,7 @@ def test_ticks_do_not_drift_though_each_is_a_little_late():
     assert ticker.missed == 0
 
 
-def test_a_stall_gives_one_tick_and_one_word():
+def test_a_stall_causes_one_tick_and_one_report():
     loop, ticker, ticks, stalls = ticking()
     loop.run_until(103.05)
     assert len(ticks) == 1
@@ -65,7 +65,7 @@ def test_a_stall_gives_one_tick_and_one_word():
     assert ticker.missed == 0
 
 
-def test_a_short_delay_is_not_worth_a_word():
+def test_a_short_delay_is_not_reported():
     loop, _, ticks, stalls = ticking()
     loop.run_until(100.45)
     assert (len(ticks), stalls) == (1, [])

@@ -1,4 +1,4 @@
-"""Watches on real members: over followers, a snapshot, a lost leader and a restart."""
+"""Watches on real members: on followers, and across a snapshot, a lost leader and a restart."""
 
 import asyncio
 import contextlib
@@ -54,7 +54,7 @@ class Watch:
         return found
 
 
-def test_every_member_tells_the_same_events_in_the_same_order(tmp_path):
+def test_every_member_sends_the_same_events_in_the_same_order(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path) as cluster, contextlib.AsyncExitStack() as stack:
             watches = [await stack.enter_async_context(Watch(s)) for s in cluster.servers.values()]
@@ -62,9 +62,9 @@ def test_every_member_tells_the_same_events_in_the_same_order(tmp_path):
                 await watch.create(b"k", b"l")
             servers = list(cluster.servers.values())
             await asyncio.gather(*(put(servers[n % 3], f"k{n:03}", "v") for n in range(300)))
-            told = [await watch.keys(300) for watch in watches]
-            assert told[0] == told[1] == told[2]
-            assert len(set(told[0])) == 300
+            received = [await watch.keys(300) for watch in watches]
+            assert received[0] == received[1] == received[2]
+            assert len(set(received[0])) == 300
 
     run(scenario)
 
@@ -89,34 +89,34 @@ def test_no_event_comes_before_a_read_on_that_member_sees_it(tmp_path):
     run(scenario)
 
 
-def test_a_watch_goes_on_over_an_installed_snapshot_and_skips_nothing(tmp_path):
+def test_a_watch_continues_across_an_installed_snapshot_without_gaps(tmp_path):
     async def scenario():
         small = {"snapshot_count": 50, "snapshot_catchup_entries": 5, "backend_batch_interval_seconds": 0.01}
         async with TestCluster(tmp_path, **small) as cluster:
             await cluster.wait_for_leader()
             name = cluster.followers()[0]
-            behind = cluster.servers[name]
-            async with Watch(behind) as watch:
+            lagging = cluster.servers[name]
+            async with Watch(lagging) as watch:
                 await watch.create(b"k", b"l", prev_kv=True)
-                # Deaf, but running: what it misses reaches it as a snapshot.
-                member = behind.node.member
+                # The follower drops all messages until it needs a snapshot.
+                member = lagging.node.member
                 receive, member.receive = member.receive, lambda messages: None
                 others = [s for n, s in cluster.servers.items() if n != name]
                 for number in range(300):
                     await put(others[0], f"k{number:03}", "v")
                 leader = cluster.servers[await cluster.wait_for_leader()]
                 await eventually(lambda: leader.node.member.raft.first_index > 200)
-                installed = behind.node.member.keyspace
+                installed = lagging.node.member.keyspace
                 member.receive = receive
                 assert await watch.keys(300) == [b"k%03d" % number for number in range(300)]
-                assert behind.node.member.keyspace is not installed  # it did come as a snapshot
+                assert lagging.node.member.keyspace is not installed  # it did come as a snapshot
                 await put(others[0], "k300", "v")
                 assert await watch.keys(1) == [b"k300"]
 
     run(scenario)
 
 
-def test_streams_that_ask_for_a_leader_end_without_one(tmp_path):
+def test_streams_that_require_a_leader_end_without_one(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path) as cluster:
             leader = await cluster.wait_for_leader()
@@ -140,7 +140,7 @@ def test_streams_that_ask_for_a_leader_end_without_one(tmp_path):
     run(scenario)
 
 
-def test_history_is_watched_over_a_restart(tmp_path):
+def test_history_can_be_watched_after_a_restart(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
         for number in range(50):
@@ -157,9 +157,7 @@ def test_history_is_watched_over_a_restart(tmp_path):
     run(scenario)
 
 
-def test_a_million_revisions_are_replayed_beside_puts(tmp_path):
-    """Fewer than a million here; what counts is that each put is answered meanwhile."""
-
+def test_replaying_a_long_history_does_not_block_puts(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path, unsafe_no_fsync=True))
         for start in range(0, 30_000, 500):
@@ -172,7 +170,7 @@ def test_a_million_revisions_are_replayed_beside_puts(tmp_path):
                 await put(server, "during", "v")
                 puts += 1
             assert len(await reader) >= 30_000
-            assert puts > 10, "they waited for the history"
+            assert puts > 10, "the puts were blocked by the replay"
         await server.stop()
 
     run(scenario)

@@ -59,7 +59,7 @@ class GrpcClient:
             return next(responses)
 
     def responses(self, name, requests, token=None):
-        """Sends requests on a stream; yields what comes back until it ends, a Failure at last."""
+        """Sends requests on a stream; yields the responses, then a Failure if the stream fails."""
         method = ALL_METHODS[name]
         call = self.channel.stream_stream(
             method.path, lambda request: request.SerializeToString(), method.response.FromString
@@ -82,7 +82,7 @@ class GrpcClient:
 
 
 class JsonClient:
-    """The same by JSON. What comes back must be written and framed as etcd's gateway does."""
+    """Calls RPCs as JSON, and checks that responses are encoded and framed as by etcd's gateway."""
 
     def __init__(self, address, context=None, *, other_spelling=False):
         """`other_spelling`: requests in lowerCamelCase, with numbers for integers and enums."""
@@ -127,7 +127,7 @@ class JsonClient:
             return next(responses)
 
     def responses(self, name, requests, token=None):
-        """Sends requests on a stream; yields what comes back until it ends, a Failure at last."""
+        """Sends requests on a stream; yields the responses, then a Failure if the stream fails."""
         method, body = ALL_METHODS[name], "".join(map(self._spell, requests))
         with contextlib.closing(self._connect()) as connection:
             connection.request("POST", _json_path(method), body, self._headers(token))
@@ -137,9 +137,9 @@ class JsonClient:
                 message = json.loads(line)
                 if "error" in message:
                     fault = Failure(*read_stream_fault(message))
-                    # By then the status of a stream with responses is long sent.
+                    # After the first response, the HTTP status has already been sent.
                     assert response.status == (200 if number else HTTP_STATUS[Code(fault.code)])
-                    assert response.headers["WWW-Authenticate"] is None  # that is for unary calls
+                    assert response.headers["WWW-Authenticate"] is None  # only unary calls have it
                     yield fault
                     return
                 assert response.headers["Grpc-Metadata-Content-Type"] == "application/grpc"
@@ -168,12 +168,12 @@ def _failure(response, fault):
     code, message = fault.pop("code"), fault.pop("message")
     assert response.status == HTTP_STATUS[Code(code)]
     assert (response.headers["WWW-Authenticate"] == message) == (code == Code.UNAUTHENTICATED)
-    assert fault in ({}, {"error": message})  # the second as before etcd 3.6: ours serve both kinds of client
+    assert fault in ({}, {"error": message})  # "error" is for clients written before etcd 3.6
     return Failure(code, message)
 
 
 def _lines(response):
-    """Yields the lines of a stream; no chunk of the transfer holds more than one."""
+    """Yields the lines of a stream, and checks that no HTTP chunk contains more than one."""
     line = b""
     while piece := response.read1():  # at most one chunk, perhaps a part of one
         assert b"\n" not in piece[:-1]
@@ -185,7 +185,7 @@ def _lines(response):
 
 
 def tls_context(certificate, authority):
-    """An http.client context that shows a certificate."""
+    """An http.client context that presents a client certificate."""
     context = ssl.create_default_context(cafile=authority)
     context.check_hostname = False
     context.load_cert_chain(certificate.cert_file, certificate.key_file)

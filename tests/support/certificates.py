@@ -1,4 +1,4 @@
-"""Certificates for tests, made on the spot."""
+"""Generates certificates for tests."""
 
 import datetime as dt
 import ipaddress
@@ -61,7 +61,7 @@ class Authority:
         builder = (
             _builder(subject, self._name, key.public_key(), valid_days, started_days_ago)
             .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
-            .add_extension(authority, critical=False)  # Python 3.13 wants one
+            .add_extension(authority, critical=False)  # Python 3.13 requires it
         )
         if hosts:
             names = x509.SubjectAlternativeName([_general_name(host) for host in hosts])
@@ -80,7 +80,7 @@ class Authority:
         return Issued(str(cert_file), str(key_file))
 
     def revoke(self, path: Path, *revoked: Issued, valid_days=30, encoding=serialization.Encoding.PEM):
-        """Writes the list of revoked certificates; returns its file name."""
+        """Writes a certificate revocation list; returns its file name."""
         builder = (
             x509.CertificateRevocationListBuilder()
             .issuer_name(self._name)

@@ -67,7 +67,7 @@ class LoopThread:
 
 
 class ServedApi:
-    """What a test gets: ways to call the API, and a look at what is behind it."""
+    """A running API: methods to call it, and to inspect the member that serves it."""
 
     def __init__(self, thread, listener, application, service, metrics):
         self.thread = thread
@@ -79,18 +79,18 @@ class ServedApi:
         self.address = self.url.partition("://")[2]
         self._paths = {path.rpartition(".")[2]: path for path in application.context.endpoints}
 
-    # By gRPC; operations are named like `KV/Put`
+    # Over gRPC; operations are named like `KV/Put`
     def channel(self, **options):
-        """Returns a channel of its own, which may still share its connection with others."""
+        """Returns a new channel, which may still share its connection with others."""
         return grpc.insecure_channel(self.address, options=list(options.items()))
 
     @functools.cached_property
     def own_channel(self):
-        """The one that `call` and its like use."""
+        """The channel that `begin`, `call` and `responses` use."""
         return self.channel(**{"grpc.max_receive_message_length": -1})
 
     def begin(self, name, request, timeout=PATIENCE_SECONDS, metadata=()):
-        """Begins a unary call; returns its future."""
+        """Starts a unary call; returns its future."""
         path = self._paths[name]
         response = self.application.context.endpoints[path].operation.response
         method = self.own_channel.unary_unary(path, type(request).SerializeToString, response.FromString)
@@ -101,7 +101,7 @@ class ServedApi:
         return self.begin(name, request, **options).result()
 
     def failure(self, name, request, **options):
-        """Returns (the code's name, the text) of a unary call that must fail."""
+        """Returns (code name, message) of a unary call that must fail."""
         return failure_of(self.begin(name, request, **options))
 
     def responses(self, name, *requests, timeout=PATIENCE_SECONDS):
@@ -111,9 +111,9 @@ class ServedApi:
         method = self.own_channel.stream_stream(path, response_deserializer=response.FromString)
         return method((request.SerializeToString() for request in requests), timeout=timeout)
 
-    # By HTTP/1.1
+    # Over HTTP/1.1
     def connect(self):
-        """Returns a socket that is connected, for what no well-behaved client does."""
+        """Returns a connected socket, for tests that act as a misbehaving client."""
         host, _, port = self.address.rpartition(":")
         return socket.create_connection((host.strip("[]"), int(port)), PATIENCE_SECONDS)
 
@@ -126,11 +126,11 @@ class ServedApi:
         return self.fetch("GET", path, headers=headers)
 
     def post(self, path, value=None, headers=None):
-        """POSTs a JSON value, or bytes as they are."""
+        """POSTs a JSON value, or raw bytes."""
         return http_client.post(self.address, path, value, headers)
 
     def enable_users(self, *names):
-        """Switches authentication on; returns tokens of root and of these users, who have no role."""
+        """Enables authentication; returns tokens of root and of these users, who have no role."""
         for name in ("root", *names):
             self.post("/v3/auth/user/add", {"name": name, "password": "secret"})
         self.post("/v3/auth/role/add", {"name": "root"})
@@ -139,9 +139,9 @@ class ServedApi:
         logins = [{"name": name, "password": "secret"} for name in ("root", *names)]
         return [self.post("/v3/auth/authenticate", login).json["token"] for login in logins]
 
-    # Behind the API
+    # Direct access to the member
     def do(self, function, *arguments):
-        """Calls a function where the API runs, between two of its requests."""
+        """Calls a function on the API's thread, between two requests."""
         return self.thread.call(function, *arguments)
 
     def put(self, key, value=b"", count=1):
@@ -150,17 +150,17 @@ class ServedApi:
         self.do(lambda: [keyspace.put(PutRequest(key=key, value=value)) for _ in range(count)])
 
     def keys(self):
-        """Returns every key there is."""
+        """Returns all keys."""
         every = RangeRequest(key=b"\0", range_end=b"\0")
         result = self.do(self.service.member.keyspace.range, every)
         return [KeyValue.FromString(pair).key for pair in result.kvs]
 
     def watches(self, figure):
-        """Returns a figure of the watches, such as `stream_count`."""
+        """Returns a counter of the watch hub, such as `stream_count`."""
         return self.do(getattr, self.service.member.watches, figure)
 
     def waiting_count(self):
-        """How many calls wait for something just now."""
+        """Returns the number of calls that are currently waiting."""
         return self.do(lambda: len(self.application.context.waiting))
 
     def close(self):
@@ -169,7 +169,7 @@ class ServedApi:
 
 
 def failure_of(future):
-    """Returns (the code's name, the text) of a call that must fail."""
+    """Returns (code name, message) of a call that must fail."""
     with pytest.raises(grpc.RpcError) as raised:
         future.result()
     return raised.value.code().name, raised.value.details()
@@ -188,7 +188,7 @@ def served(
 ):
     """Serves `service`; yields a ServedApi. Stops the listener at the end.
 
-    The test fails when something went wrong on the event loop that nobody was told of.
+    The test fails if there was an unhandled exception on the event loop.
     """
     metrics = metrics or Metrics()
     application = ClientApi(service, metrics, api, operations)

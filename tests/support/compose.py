@@ -1,4 +1,4 @@
-"""Drives a project of Docker Compose on the local engine, and talks to its members."""
+"""Runs a Docker Compose project on the local engine, and sends requests to its members."""
 
 import base64
 import contextlib
@@ -19,7 +19,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def docker_available():
-    """Whether an engine answers and Compose 2 is there."""
+    """Whether an engine answers and Compose 2 is installed."""
     if shutil.which("docker") is None:
         return False
     for command in (["docker", "info"], ["docker", "compose", "version"]):
@@ -34,21 +34,21 @@ def require_docker():
 
 
 class NotAcknowledged(Exception):
-    """A request got no good answer: what it wrote may or may not be there."""
+    """A request failed or timed out: a write may or may not have been applied."""
 
 
 class ComposeCluster:
-    """One project of members named n1, n2, ...; always ended with its volumes.
+    """A Compose project with members n1, n2, ...; `destroy` also removes its volumes.
 
-    Docker does not look after their health: that would take more of the machine than the members do.
+    Docker's health checks are disabled, because they would use more processor time than the members.
     """
 
     def __init__(self, project, files, ports, folder):
         self.project = project
-        unwatched = folder / "unwatched.json"
+        override = folder / "no-healthchecks.json"
         services = {name: {"healthcheck": {"disable": True}} for name in ports}
-        unwatched.write_text(json.dumps({"services": services}))
-        self.files = [*(ROOT / file for file in files), unwatched]
+        override.write_text(json.dumps({"services": services}))
+        self.files = [*(ROOT / file for file in files), override]
         self.ports = ports  # member name -> port on 127.0.0.1
         self.folder = folder
         self.environment = dict(os.environ)
@@ -87,9 +87,9 @@ class ComposeCluster:
         self._wait_for_all()
 
     def resume(self):
-        """Starts what is stopped and waits until each member serves.
+        """Starts the stopped members and waits until all serve.
 
-        Not by Compose: it would have the certificates looked at each time, by a Python of their own.
+        Bypasses Compose, which would start another Python each time to check the certificates.
         """
         self.docker("start", *map(self.container, self.members))
         self._wait_for_all()
@@ -124,7 +124,7 @@ class ComposeCluster:
         context.load_cert_chain(str(self.folder / "client.crt"), str(self.folder / "client.key"))
         self.context = context
 
-    # Talking to one member ----------------------------------------------------------------
+    # Requests to members ------------------------------------------------------------------
     def call(self, name, path, body, timeout_seconds=20.0):
         request = urllib.request.Request(
             f"https://localhost:{self.ports[name]}{path}", data=json.dumps(body).encode()
@@ -167,7 +167,7 @@ class ComposeCluster:
         return wait_for(lambda: self.leader(among), f"a leader among {among or self.members}")
 
     def put_soon(self, names, key, value):
-        """Puts through whichever member takes it."""
+        """Tries a put on these members in turn until one acknowledges it."""
         limit = time.monotonic() + PATIENCE_SECONDS
         while time.monotonic() < limit:
             for name in names:

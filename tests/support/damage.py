@@ -1,8 +1,8 @@
-"""Disks that change what is on them."""
+"""Simulates corruption on disk."""
 
 
 def damage_value(path, value):
-    """Changes a byte of a value wherever it stands in a file, which may be in use."""
+    """Flips a bit in every occurrence of a value in a file, which may be in use."""
     with path.open("r+b") as file:
         while (offset := file.read().find(value)) >= 0:
             file.seek(offset)

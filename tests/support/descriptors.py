@@ -1,11 +1,11 @@
-"""What this process holds open."""
+"""The open file descriptors of this process."""
 
 import contextlib
 from pathlib import Path
 
 
 def open_sockets():
-    """Returns how many descriptors of sockets there are."""
+    """Returns the number of open sockets."""
     count = 0
     for entry in Path("/dev/fd").iterdir():
         with contextlib.suppress(OSError):

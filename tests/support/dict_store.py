@@ -1,4 +1,4 @@
-"""The smallest Store there can be: sorted dicts, everything durable at once, copyable."""
+"""A minimal Store made of sorted dicts, in which every write is immediately durable."""
 
 from sortedcontainers import SortedDict
 
@@ -6,7 +6,7 @@ from miniraft.storage.store import Bucket, StoreDamaged
 
 
 class DictStore:
-    """Buckets of bytes. `operations` counts writes, `copy` is the disk after a crash just now."""
+    """Buckets of bytes. `operations` counts writes, `copy` returns what a crash would leave."""
 
     def __init__(self):
         self.buckets = {bucket: SortedDict() for bucket in Bucket}

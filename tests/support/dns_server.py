@@ -64,7 +64,7 @@ class DnsServer:
 
 @contextlib.contextmanager
 def dns_records(monkeypatch, records):
-    """Has the code under test ask a server with these records."""
+    """Makes the code under test query a server with these records."""
     server = DnsServer(records)
     monkeypatch.setattr(srv, "make_resolver", server.resolver)
     try:

@@ -1,4 +1,4 @@
-"""Runs etcdctl-py inside the test's process, and the real etcdctl beside it."""
+"""Runs etcdctl-py inside the test's process, and the real etcdctl for comparison."""
 
 import contextlib
 import io
@@ -23,13 +23,13 @@ _ENVIRONMENT = {"PYTHONPATH": str(ROOT)}
 
 
 def last_error(text):
-    """The last line, but for the indented hints that belong to it."""
+    """Returns the last line, ignoring the indented hints after it."""
     return next((line for line in reversed(text.strip().splitlines()) if not line.startswith("  ")), "")
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """What a run left behind."""
+    """The exit code and output of a command."""
 
     code: int
     out: bytes
@@ -37,7 +37,7 @@ class Outcome:
 
     @property
     def last_error(self):
-        """The last line of standard error, but for hints."""
+        """The last line of standard error, ignoring hints."""
         return last_error(self.error_text)
 
     @property
@@ -47,7 +47,7 @@ class Outcome:
 
 
 def arguments_of(words):
-    """Arguments as the program's main function hands them on."""
+    """Converts arguments as the program's main function does."""
     return [to_text(os.fsencode(word) if isinstance(word, str) else word) for word in words]
 
 
@@ -59,7 +59,7 @@ def run_ours(*words, stdin=b"", environment=None):
 
 
 def run_process(*words, stdin=b"", environment=None, timeout_s=PATIENCE_SECONDS):
-    """Runs etcdctl-py as a process of its own."""
+    """Runs etcdctl-py as a subprocess."""
     return _run([sys.executable, "-m", "etcdctl_py", *words], stdin, environment, timeout_s)
 
 
@@ -94,7 +94,7 @@ class Running:
         return self._err.read_bytes()
 
     def wait_for(self, text, times=1):
-        """Waits until the output holds a text so many times."""
+        """Waits until `text` occurs in the output at least `times` times."""
         deadline = time.monotonic() + PATIENCE_SECONDS
         while (self.out + self.err).count(text) < times:
             assert time.monotonic() < deadline, (self.out, self.err)
@@ -109,7 +109,7 @@ class Running:
 
 @contextlib.contextmanager
 def running(folder, *words, real=False, **more):
-    """Runs one of the two programs in the background, and ends it."""
+    """Runs etcdctl-py or the real etcdctl in the background; kills it on exit."""
     command = [str(real_binary("etcdctl"))] if real else [sys.executable, "-m", "etcdctl_py"]
     run = Running(folder, [*command, *words], **more)
     try:
@@ -130,21 +130,21 @@ def post(address, path, body):
 
 
 def without_program_name(text):
-    """Error texts name the program: ours is called etcdctl-py."""
+    """Replaces our program name in an error message with etcdctl's."""
     return text.replace("etcdctl-py", "etcdctl")
 
 
-# What etcd and etcdctl show since 3.6, such as miniraft and etcdctl-py, and 3.5 does not.
+# Output added in etcd 3.6: miniraft and etcdctl-py print it, 3.5 does not.
 _SINCE_3_6 = re.compile(
     # Fields of `endpoint`'s answers
     rb',"(?:hash_revision":\d+|storageVersion":"[^"]*"|dbSizeQuota":\d+|downgradeInfo":{[^}]*})'
-    # That the role root may read and write everything
+    # The permission of the role root to read and write everything
     rb'|,"perm":\[{"permType":2,"range_end":"AA=="}\]|\t\[, <open ended> \(prefix \)\n'
 )
 
 
 def as_in_3_5(outcome):
-    """Takes out of an outcome what 3.5 does not show."""
+    """Removes the output that 3.5 does not print."""
     return replace(outcome, out=_SINCE_3_6.sub(b"", outcome.out))
 
 
@@ -158,9 +158,10 @@ def until(condition, limit_s=PATIENCE_SECONDS):
 
 
 class ComparedServers:
-    """Three servers with one history: what the real etcdctl tells of the reference, an etcd, is right.
+    """Three servers that receive the same commands.
 
-    etcdctl-py works on another etcd and on a member of ours, and has to tell the same of both.
+    The real etcdctl on `reference`, an etcd, gives the expected output. etcdctl-py must print the same on
+    a second etcd and on miniraft.
     """
 
     def __init__(self, reference, etcd, miniraft):
@@ -169,13 +170,13 @@ class ComparedServers:
         self.miniraft = miniraft
 
     def prepare(self, *words, stdin=b""):
-        """Changes all in the same way, without comparing how that is told."""
+        """Runs a command on all servers without comparing the output."""
         for address in (self.reference, self.etcd, self.miniraft):
             ours = run_ours("--endpoints", address, *words, stdin=stdin)
             assert ours.code == 0, ours.error_text
 
     def compare(self, *words, stdin=b"", errors=True):
-        """Runs the same on all; output and exit code must be equal. Returns our outcome."""
+        """Runs a command on all servers; output and exit code must be equal. Returns our outcome."""
         real, on_etcd, on_miniraft = (
             _without_address(address, run("--endpoints", address, *words, stdin=stdin))
             for run, address in (
@@ -195,7 +196,7 @@ def _without_address(address, outcome):
 
 
 def assert_equal(real, ours, words, errors=True):
-    """Standard output and exit code are equal, and after a failure the last line of stderr."""
+    """Compares stdout, the exit code and, after a failure, the last line of stderr."""
     shown = " ".join(map(str, words))
     assert ours.out == real.out, f"{shown}: {ours.error_text}"
     assert ours.code == real.code, f"{shown}: {ours.error_text}"

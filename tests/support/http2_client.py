@@ -13,7 +13,7 @@ from tests.support.patience import PATIENCE_SECONDS
 
 @dataclass
 class Answer:
-    """A response; `trailers` is empty when everything stood in the headers."""
+    """A response; `trailers` is empty for a trailers-only response."""
 
     headers: dict = field(default_factory=dict)
     body: bytes = b""
@@ -30,10 +30,10 @@ class Answer:
 
 
 class Connection:
-    """One connection with many streams, each of them read or left unread.
+    """One connection with many streams, each of which is either read or left unread.
 
-    What comes in is always taken off the wire; a stream that is left unread is given no more
-    leave to send, as by a client whose application does not read it.
+    The socket is always read, but an unread stream gets no window updates, as with a client whose
+    application has stopped reading.
     """
 
     def __init__(self, address):
@@ -46,7 +46,7 @@ class Connection:
         self._unread_bytes = {}  # of the streams left unread
         self._ended = set()
         self.unanswered_pings = 0
-        self.goaway = ""  # what the server has said on taking its leave
+        self.goaway = ""  # the debug data of the server's GOAWAY
         self._h2.initiate_connection()
         self._flush()
 
@@ -57,7 +57,7 @@ class Connection:
         self._transport.close()
 
     def open(self, path, *pieces, content_type="application/grpc", headers=(), end=False, reads=False):
-        """Begins a POST, each piece in frames of its own; returns the number of its stream."""
+        """Starts a POST, with each piece in separate frames; returns the stream id."""
         stream = self._h2.get_next_available_stream_id()
         self._answers[stream] = Answer(body=bytearray())
         if not reads:
@@ -69,11 +69,11 @@ class Connection:
         self._h2.send_headers(stream, all_headers)
         for piece in pieces:
             rest = piece
-            while len(rest) > (room := self._room(stream)):
+            while len(rest) > (room := self._sendable_bytes(stream)):
                 self._h2.send_data(stream, rest[:room])
                 rest = rest[room:]
                 self._flush()
-                self._take()
+                self._receive()
             self._h2.send_data(stream, rest)
             self._flush()
         if end:
@@ -82,7 +82,7 @@ class Connection:
         return stream
 
     def reset(self, stream):
-        """Gives a request up."""
+        """Cancels a request."""
         self._h2.reset_stream(stream, h2.errors.ErrorCodes.CANCEL)
         self._flush()
 
@@ -91,14 +91,14 @@ class Connection:
         self._h2.ping(b"how long")
         self._flush()
 
-    def _room(self, stream):
+    def _sendable_bytes(self, stream):
         return min(self._h2.local_flow_control_window(stream), self._h2.max_outbound_frame_size)
 
     def send(self, stream, content):
-        """Sends as much of the content as the server gives leave for; returns how much."""
-        self._take(block=False)
+        """Sends as much of the content as flow control allows; returns the number of bytes sent."""
+        self._receive(block=False)
         sent = 0
-        while sent < len(content) and (room := self._room(stream)):
+        while sent < len(content) and (room := self._sendable_bytes(stream)):
             piece = content[sent : sent + room]
             self._h2.send_data(stream, piece)
             self._flush()
@@ -110,11 +110,11 @@ class Connection:
         return self.whole(self.open(path, content, content_type=content_type, end=True, reads=True))
 
     def answer(self, stream):
-        """Returns what has come so far."""
+        """Returns the part of the Answer received so far."""
         return self._answers[stream]
 
     def read(self, stream):
-        """Reads a stream from now on; returns its Answer, which grows."""
+        """Starts reading a stream; returns its Answer, which grows as data arrives."""
         unread_bytes = self._unread_bytes.pop(stream, 0)
         if unread_bytes and stream not in self._ended:
             self._h2.increment_flow_control_window(unread_bytes, stream)
@@ -122,21 +122,21 @@ class Connection:
         return self._answers[stream]
 
     def whole(self, stream):
-        """Returns the Answer of a stream that has come to its end."""
+        """Reads a stream to its end and returns its Answer."""
         answer = self.read(stream)
         while stream not in self._ended:
-            self._take()
+            self._receive()
         return answer
 
     def until(self, condition):
-        """Takes in what comes until the condition holds."""
+        """Receives frames until the condition holds."""
         while not condition():
-            self._take()
+            self._receive()
 
     def _flush(self):
         self._transport.sendall(self._h2.data_to_send())
 
-    def _take(self, *, block=True):
+    def _receive(self, *, block=True):
         self._transport.settimeout(PATIENCE_SECONDS if block else 0.05)
         try:
             data = self._transport.recv(1 << 20)
@@ -152,10 +152,10 @@ class Connection:
             self._handle(event)
         for event in events:
             if isinstance(event, h2.events.DataReceived) and event.flow_controlled_length:
-                self._give_leave(event.stream_id, event.flow_controlled_length)
+                self._update_windows(event.stream_id, event.flow_controlled_length)
         self._flush()
 
-    def _give_leave(self, stream, size):
+    def _update_windows(self, stream, size):
         self._h2.increment_flow_control_window(size)
         if stream in self._unread_bytes:
             self._unread_bytes[stream] += size
@@ -181,13 +181,13 @@ class Connection:
 
 
 def framed(message):
-    """Returns a message, or what stands in its place, as gRPC sends it."""
+    """Returns a message, or raw bytes, with gRPC's length prefix."""
     raw = message if isinstance(message, bytes) else message.SerializeToString()
     return b"\0" + len(raw).to_bytes(4) + raw
 
 
 def messages(body, kind):
-    """Returns the whole messages at the beginning of a gRPC body, and what is left of it."""
+    """Returns the complete messages at the start of a gRPC body, and the remaining bytes."""
     found, rest = [], memoryview(bytes(body))
     while len(rest) >= (end := 5 + int.from_bytes(rest[1:5])):
         found.append(kind.FromString(rest[5:end]))
@@ -196,7 +196,7 @@ def messages(body, kind):
 
 
 def request(address, path, pieces, headers=(), content_type="application/grpc", end=True):
-    """POSTs `pieces` over a connection of its own; returns the Answer."""
+    """POSTs `pieces` over a new connection; returns the Answer."""
     with Connection(address) as connection:
         stream = connection.open(
             path, *pieces, headers=headers, content_type=content_type, end=end, reads=True

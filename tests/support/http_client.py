@@ -26,7 +26,7 @@ class Answer:
 
 
 def fetch(address, method, path, body=None, headers=None):
-    """Sends one request over a connection of its own."""
+    """Sends one request over a new connection."""
     host, port = address.rsplit(":", 1)
     connection = http.client.HTTPConnection(host, int(port), timeout=PATIENCE_SECONDS)
     try:
@@ -39,11 +39,11 @@ def fetch(address, method, path, body=None, headers=None):
 
 
 def post(address, path, value=None, headers=None):
-    """POSTs a JSON value, or bytes as they are."""
+    """POSTs a JSON value, or raw bytes."""
     body = value if isinstance(value, bytes) else json_module.dumps({} if value is None else value).encode()
     return fetch(address, "POST", path, body, headers)
 
 
 def encoded(raw):
-    """Returns bytes as the gateway takes and gives them."""
+    """Returns bytes in base64, as the gateway encodes them."""
     return base64.b64encode(raw).decode()

@@ -1,4 +1,4 @@
-"""Messages as etcd's JSON gateway writes them, read strictly, and as clients may spell them."""
+"""Strict parsing of the JSON gateway's responses, and both spellings of requests."""
 
 import base64
 import json
@@ -12,10 +12,10 @@ from miniraft.errors import Code
 
 
 def read_message(value, message_type):
-    """Returns the message in a JSON text (or in what was read from one).
+    """Returns the message in a JSON text or a parsed JSON value.
 
-    There is one way to write it: field names as in the .proto files, integers of 64 bits as
-    strings, bytes in base64, enums by name, and nothing that has its default.
+    Only etcd's encoding is accepted: field names as in the .proto files, 64-bit integers as strings,
+    bytes in base64, enums by name, and no fields with default values.
     """
     value = json.loads(value) if isinstance(value, str | bytes) else value
     message = json_format.ParseDict(value, message_type())
@@ -34,7 +34,7 @@ def read_stream_fault(line):
         "http_status": HTTPStatus(status).phrase if status != 499 else "",
         "details": [],
     }
-    assert error in ({}, as_before_etcd_3_6)  # ours serve both kinds of client
+    assert error in ({}, as_before_etcd_3_6)  # miniraft supports both old and new clients
     return code, message
 
 

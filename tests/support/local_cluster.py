@@ -1,4 +1,4 @@
-"""`miniraft cluster` as a process, printing lines."""
+"""Runs `miniraft cluster` as a subprocess, with plain line output."""
 
 import contextlib
 import json
@@ -32,7 +32,7 @@ def miniraft(folder, *words, check=True):
 
 
 class Running:
-    """A cluster that prints lines."""
+    """A `miniraft cluster` process whose output goes to a file."""
 
     def __init__(self, folder, *words):
         self.folder = folder

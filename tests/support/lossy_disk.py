@@ -1,12 +1,11 @@
-"""A `Disk` in memory that fails as real ones do.
+"""An in-memory `Disk` that fails as real ones do.
 
-Power loss: of what was not synced, any subset of the sectors is kept; the others hold what was
-there before, or zeros. Of the creations and renames that `sync_folder` has not confirmed the
-first few have happened, of the removals any. A write can fail in the middle (a full disk), and power
-can go inside any call.
+After a power loss, any subset of the unsynced sectors survives; the others contain their old data, or
+zeros. Without `sync_folder`, a prefix of the creations and renames survives, and any subset of the
+removals. A write can fail halfway (a full disk), and power can be lost during any call.
 
-A sync that fails writes nothing, and forgets, as Linux does, that there was something to write: the
-next one succeeds without it, and what the files seem to hold is gone when the power fails.
+A failed sync writes nothing and, as on Linux, marks the sectors as clean. The next sync succeeds without
+writing them, so their data can be read until a power loss, but not after it.
 """
 
 import errno
@@ -15,7 +14,7 @@ SECTOR = 512
 
 
 class PowerLost(Exception):
-    """The power went inside a call."""
+    """Power was lost during a call."""
 
 
 class _File:
@@ -94,8 +93,10 @@ class LossyDisk:
 
     # Faults -------------------------------------------------------------------------------
     def after_power_loss(self, keep):
-        """Returns the disk as it is found afterwards. `keep()` says of each unsynced sector and
-        of each folder change in turn whether it had reached the disk."""
+        """Returns the disk after a power loss.
+
+        `keep()` is called for each unsynced sector and folder change, and decides whether it survives.
+        """
         after = LossyDisk(
             reserve=self.reserve, ignore_sync=self.ignore_sync, ignore_folder_sync=self.ignore_folder_sync
         )

@@ -1,4 +1,4 @@
-"""Members as processes of their own, and a client that writes to them all the while."""
+"""Members as separate processes, and a client that writes to them continuously."""
 
 import contextlib
 import os
@@ -77,7 +77,7 @@ class MemberProcess:
         return response_type.FromString(raw)
 
     def fails(self, method, request):
-        """Returns code and text of the error that a request ends with."""
+        """Returns (code name, message) of a request that must fail."""
         try:
             self.channel.unary_unary(f"/etcdserverpb.{method}")(
                 request.SerializeToString(), timeout=PATIENCE_SECONDS, wait_for_ready=True
@@ -95,24 +95,24 @@ class MemberProcess:
         ).members
 
     def hash_kv(self, revision):
-        """The hash of all that the member holds at a revision, once it has got there."""
+        """Waits until the member reaches a revision; returns its hash there and the compact revision."""
         until(lambda: self.status().header.revision >= revision, f"{self.name} at revision {revision}")
         request = HashKVRequest(revision=revision)
         answer = self.call("Maintenance/HashKV", request, HashKVResponse)
         return answer.hash, answer.compact_revision
 
     def pairs(self, serializable=False):
-        """Every pair there is."""
+        """Returns all KeyValues."""
         request = RangeRequest(key=b"\0", range_end=b"\0", serializable=serializable)
         return self.call("KV/Range", request, RangeResponse).kvs
 
     def keys(self, serializable=False):
-        """Every key with its value."""
+        """Returns a dict of all keys and their values."""
         return {pair.key: pair.value for pair in self.pairs(serializable)}
 
 
 class Processes:
-    """Makes members and ends what still runs."""
+    """Creates members, and kills those that are still running on exit."""
 
     def __init__(self, folder):
         self.folder = folder
@@ -151,7 +151,7 @@ def until(condition, what, seconds=PATIENCE_SECONDS):
 
 
 class Writer:
-    """Puts a fresh key again and again, at any member, and remembers what was acknowledged."""
+    """Keeps putting new keys through the members in turn, and records the acknowledged writes."""
 
     def __init__(self, members, prefix=b"key"):
         self.members = list(members)
@@ -184,7 +184,7 @@ class Writer:
             time.sleep(0.002)
 
     def assert_nothing_lost(self, member, serializable=False):
-        """Nor applied twice: no key is written again, so each has its first version."""
+        """Also checks that no write was applied twice: each key is put once, so its version must be 1."""
         pairs = [pair for pair in member.pairs(serializable) if pair.key.startswith(self.prefix + b"-")]
         found = {pair.key: pair.value for pair in pairs}
         lost = [key for key, value in self.acknowledged.copy().items() if found.get(key) != value]

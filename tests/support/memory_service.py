@@ -1,7 +1,7 @@
-"""A member of one behind the client API, in memory: the real keyspace, and no log or peers.
+"""An in-memory single member for testing the client API: the real keyspace, but no log or peers.
 
-Writes are applied at once by the real commands, and answered through futures as the real member's
-are. Tests turn its knobs: no leader, a learner, writes that never finish, a delay, alarms, no space.
+Writes are applied immediately by the real commands, and answered through futures as in a real member.
+Tests can simulate a lost leader, a learner, writes that never finish, delays, alarms and a full quota.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ class LoopHost:
 
 
 class VirtualHost(LoopHost):
-    """The same without an event loop: time passes when a test says so."""
+    """A `Host` without an event loop: time advances only in `pass_time`."""
 
     def __init__(self):
         super().__init__()
@@ -117,7 +117,7 @@ class VirtualHost(LoopHost):
 
 
 class MemoryChanges:
-    """Changes the list of members, without asking anybody."""
+    """Changes the member list directly, without consensus."""
 
     def __init__(self, member):
         self._member = member
@@ -145,7 +145,7 @@ class MemoryChanges:
 
 
 class MemoryMember:
-    """What the API looks at of a `Member`."""
+    """The parts of a `Member` that the API uses."""
 
     def __init__(self, limits, commands):
         self.cluster_id = CLUSTER_ID
@@ -207,7 +207,7 @@ class MemoryMember:
 
 
 class MemoryService(Service):
-    """The real service, but for what would go through the log or to other members."""
+    """The real service, with fakes for everything that needs the log or other members."""
 
     def __init__(self, limits=None, commands=COMMANDS, host=None):
         settings = ServiceSettings(CredentialSettings(bcrypt_cost=4))
@@ -225,7 +225,7 @@ class MemoryService(Service):
         self.read_error = None  # what a read index fails with
 
     def lose_leader(self):
-        """No leader, and for too long."""
+        """Simulates having had no leader for too long."""
         self.member.raft.leader = 0
         for callback in self.when_leaderless:
             callback()
@@ -234,7 +234,7 @@ class MemoryService(Service):
         self.propose(RequestKind.ALARM, alarm_request(member_id, alarm))
 
     def fail_reads_with(self, error):
-        """Every read of the keyspace raises this: a bug in the server, or an answer of its own."""
+        """Makes every read of the keyspace raise `error`: an unexpected exception or an etcd error."""
 
         def fail(_request):
             raise error
@@ -280,7 +280,7 @@ class MemoryService(Service):
         return self.propose(RequestKind.LEASE_GRANT, request.SerializeToString(), header)
 
     async def renew_leases(self, lease_ids):
-        """No time passes here, but for what the test says."""
+        """Answers after `renewal_delay_ms`. Leases never expire here."""
         await self.host.sleep(self.renewal_delay_ms)
         return [await self.lease_time_to_live(lease_id, with_keys=False) for lease_id in lease_ids]
 

@@ -1,3 +1,3 @@
-"""How long tests wait for what they expect, before they give up: long, for machines are busy."""
+"""The timeout for anything that a test expects to happen. It is long because machines may be busy."""
 
 PATIENCE_SECONDS = 60.0

@@ -1,4 +1,4 @@
-"""PostgreSQL kept available by Patroni, whose consensus is kept by the cluster under test."""
+"""PostgreSQL managed by Patroni, which uses the cluster under test as its configuration store."""
 
 import contextlib
 import json
@@ -22,7 +22,7 @@ from tests.support.venvs import plain_environment, venv_python
 REQUIREMENTS = ("patroni[etcd3]==4.1.5", "psycopg[binary]>=3.2")
 SCOPE = "miniraft-test"
 LEADER_KEY = f"/service/{SCOPE}/leader"
-LEASE_TTL_S = 20  # the shortest that Patroni takes
+LEASE_TTL_S = 20  # the shortest that Patroni accepts
 
 _REMEDY = "install PostgreSQL (Debian: postgresql)"
 _PASSWORD = "only-for-this-test"
@@ -40,7 +40,7 @@ def postgres_programs() -> Path:
 
 
 class Account:
-    """Who PostgreSQL runs as: it refuses root, so root becomes the user of the package."""
+    """The user that PostgreSQL runs as. It refuses to run as root, so root switches to `postgres`."""
 
     def __init__(self):
         self._is_root = os.geteuid() == 0
@@ -60,7 +60,7 @@ class Account:
         return [*user, *(str(word) for word in words)]
 
     def give(self, path):
-        """Gives a file or folder to that user."""
+        """Makes that user the owner of a file or folder."""
         if self._is_root:
             shutil.chown(path, self.name, self.name)
 
@@ -136,7 +136,7 @@ class Instance:
         return self.folder / f"{self.name}.log"
 
     def status(self):
-        """What Patroni says of itself, or an empty object while it says nothing."""
+        """Returns the status from Patroni's REST API, or an empty dict if it does not answer."""
         try:
             with urllib.request.urlopen(f"http://127.0.0.1:{self.rest_port}/patroni", timeout=2) as answer:
                 return json.loads(answer.read())
@@ -169,16 +169,16 @@ class Instance:
         return done.stdout.strip()
 
     def kill(self):
-        """Kills Patroni, and its PostgreSQL with all that belongs to it, as a power cut would."""
+        """Kills Patroni and all its PostgreSQL processes, as a power cut would."""
         self.process.kill()
         self.process.wait()
         with contextlib.suppress(OSError, ValueError):
             postmaster = int((self.data / "postmaster.pid").read_text().split("\n", 1)[0])
-            os.kill(postmaster, signal.SIGQUIT)  # immediately: no checkpoint, no good-bye
+            os.kill(postmaster, signal.SIGQUIT)  # immediate shutdown, without a checkpoint
             _wait_gone(postmaster)
 
     def close(self):
-        """Ends whatever still runs."""
+        """Kills the processes, if they were started."""
         if self.process is not None:
             self.kill()
 

@@ -1,4 +1,4 @@
-"""Real ends of the peer API on loopback, with events that only record."""
+"""Real peer transports and servers on loopback, which record events instead of running Raft."""
 
 import asyncio
 import time
@@ -30,7 +30,7 @@ async def eventually(condition, timeout_seconds=PATIENCE_SECONDS):
 
 
 def member(member_id, *urls):
-    """A member as the member list has it."""
+    """Returns an entry of the member list."""
     return MemberInfo(member_id, f"m{member_id}", urls, (), False)
 
 
@@ -39,7 +39,7 @@ _event = log.event
 
 
 def _record(level, message, **fields):
-    """Tells every end that is there what any of them logs."""
+    """Records a log event in every running End, regardless of which one logged it."""
     for end in _ends:
         end.log_lines.append((level, message, fields))
     _event(level, message, **fields)
@@ -56,7 +56,7 @@ class End:
         self.messages, self.batches, self.unreachable, self.snapshots, self.sent = [], [], [], [], []
         self.disconnected, self.removals, self.questions = [], [], []
         self.log_lines = []
-        self.is_lost = False
+        self.is_leaderless = False
         self.leader = 0
 
     async def start(self, url="http://127.0.0.1:0", **options):
@@ -77,7 +77,7 @@ class End:
         return member(self.local.member_id, self.url)
 
     def logged(self, text):
-        """The log lines that hold `text` in message or fields."""
+        """Returns the log lines that contain `text` in message or fields."""
         return [line for line in self.log_lines if text in str(line)]
 
     async def close(self):
@@ -90,7 +90,7 @@ class End:
 
     # PeerEvents
     def trusts(self, member_id):
-        return self.is_lost or self.leader == member_id
+        return self.is_leaderless or self.leader == member_id
 
     def on_messages(self, messages):
         self.batches.append(messages)

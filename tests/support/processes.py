@@ -1,7 +1,7 @@
-"""Members as processes of their own, without what the start of a Python costs.
+"""Starts member processes by forking, to avoid Python's startup time.
 
-A new one needs half a second of processor time until it serves, a fork of one that has loaded the code 40 ms.
-From `__main__` on both do the same. Tests of how the program is started start it as users do.
+A new interpreter needs half a second of processor time until it serves; a fork with the code already loaded
+needs 40 ms. From `__main__` on, both run the same code. Tests of startup itself do not use this.
 """
 
 import atexit
@@ -17,7 +17,7 @@ MINIRAFT = (sys.executable, "-m", "miniraft")
 
 
 def start(command, log, environment):
-    """Starts a member that writes to an open log file. Returns a Popen, or what does the same for tests."""
+    """Starts a member that writes to an open log file. Returns a Popen, or an object that acts like one."""
     if tuple(command[:3]) == MINIRAFT:
         return _ForkedMember(command[3:], log.name)
     return subprocess.Popen(command, stdout=log, stderr=log, env=environment)
@@ -25,7 +25,7 @@ def start(command, log, environment):
 
 @functools.cache
 def fork_server(program="miniraft"):
-    """The one of this process. It ends, with all members, when we do."""
+    """Returns this process's fork server. It exits with this process, and so do its members."""
     server = ForkServer(program)
     atexit.register(server.close)
     return server
@@ -33,7 +33,7 @@ def fork_server(program="miniraft"):
 
 class _ForkedMember:
     def __init__(self, flags, log_file):
-        self._server = fork_server()  # there are two if threads ask for the first at once
+        self._server = fork_server()  # kept, because concurrent first calls may create two servers
         self.pid = self._server.start(flags, log_file)
 
     @property

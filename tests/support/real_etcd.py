@@ -1,4 +1,4 @@
-"""The real etcd, to compare with: where its programs are, and one running for a test."""
+"""Finds and runs the real etcd, for comparison."""
 
 import contextlib
 import os
@@ -29,7 +29,7 @@ def real_binary(name: str, old: bool = False) -> Path:
             return found.resolve()
     elif not old and (on_path := shutil.which(name)):
         return Path(on_path)
-    text = f"the real {name}{' of 3.4' if old else ''} is not here: {_REMEDY}"
+    text = f"the real {name}{' of 3.4' if old else ''} is not available: {_REMEDY}"
     if os.environ.get("MINIRAFT_REQUIRE_ALL") == "1":
         pytest.fail(text)
     pytest.skip(text)
@@ -39,7 +39,7 @@ def real_binary(name: str, old: bool = False) -> Path:
 def running_etcd(folder: Path, *flags: str):
     """Runs a single etcd with its data and log in `folder`; yields `host:port` once it serves.
 
-    It does not sync its disk: what is compared is answers, not durability.
+    It does not sync its disk: the tests compare responses, not durability.
     """
     program = real_binary("etcd")
     client, peer = f"127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
@@ -49,7 +49,7 @@ def running_etcd(folder: Path, *flags: str):
         *("--listen-client-urls", f"http://{client}", "--advertise-client-urls", f"http://{client}"),
         *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
         *("--initial-cluster", f"real={peer}", "--log-level", "warn"),
-        *("--heartbeat-interval", "10", "--election-timeout", "50"),  # to be there at once
+        *("--heartbeat-interval", "10", "--election-timeout", "50"),  # for a fast start
         *flags,
     ]
     log_path = folder / "etcd.log"
@@ -70,7 +70,7 @@ def running_etcd(folder: Path, *flags: str):
 
 def _wait_until_ready(process: subprocess.Popen, address: str, log_path: Path) -> None:
     deadline = time.monotonic() + PATIENCE_SECONDS
-    # Not a second until gRPC tries again: the first attempts come before the server listens.
+    # The first attempts precede the listener, and gRPC's default backoff is a second.
     options = [("grpc.initial_reconnect_backoff_ms", 50), ("grpc.max_reconnect_backoff_ms", 50)]
     options.append(("grpc.min_reconnect_backoff_ms", 50))
     with grpc.insecure_channel(address, options=options) as channel:
@@ -79,7 +79,7 @@ def _wait_until_ready(process: subprocess.Popen, address: str, log_path: Path) -
             try:
                 read(b"\x0a\x01k", timeout=5.0, wait_for_ready=True)
             except grpc.RpcError as error:
-                if error.code() != grpc.StatusCode.INVALID_ARGUMENT:  # that: it serves, but only users
+                if error.code() != grpc.StatusCode.INVALID_ARGUMENT:  # it serves, but requires a login
                     continue
             return
     end = log_path.read_text(errors="replace")[-2000:]

@@ -1,4 +1,4 @@
-"""What a test needs of the machine: skip on a user's machine, fail where all must run."""
+"""Prerequisites of tests: a missing one skips the test, or fails it where all tests must run."""
 
 import os
 
@@ -6,7 +6,7 @@ import pytest
 
 
 def require(available: bool, what: str, remedy: str) -> None:
-    """Skips the test when `what` is not there; fails it when MINIRAFT_REQUIRE_ALL is set."""
+    """Skips the test when `what` is missing; fails it when MINIRAFT_REQUIRE_ALL is set."""
     if available:
         return
     text = f"{what} is not available: {remedy}"

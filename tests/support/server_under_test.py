@@ -16,7 +16,7 @@ from tests.support.real_etcd import real_binary
 
 @dataclass(frozen=True)
 class Tls:
-    """The files a server listens with; `authority` also asks clients for certificates."""
+    """A server's TLS files. With `authority`, it also requires client certificates."""
 
     cert_file: str
     key_file: str
@@ -48,7 +48,7 @@ def running_server(
 ):
     """Runs one member with its data and log in `folder`; yields `127.0.0.1:port` once it serves.
 
-    Further `flags` come last and so win over the ones here; `own_flags` are what only some programs know.
+    `flags` come last and so override the defaults. `own_flags` are those that not every program supports.
     """
     folder.mkdir(parents=True, exist_ok=True)
     address = f"127.0.0.1:{free_port()}"
@@ -71,7 +71,7 @@ def running_server(
         _wait_until_ready(process, address, tls, log_path)
         yield address
     finally:
-        process.kill()  # an orderly stop would wait for streams; nothing of this server is kept
+        process.kill()  # a graceful stop would wait for open streams
         process.wait()
 
 
@@ -79,14 +79,14 @@ def _wait_until_ready(process, address, tls, log_path):
     deadline = time.monotonic() + PATIENCE_SECONDS
     while time.monotonic() < deadline and process.poll() is None:
         with contextlib.suppress(OSError, http.client.HTTPException):
-            if _ask(address, tls) in (200, 400):  # 400: it serves, but only users
+            if _range_status(address, tls) in (200, 400):  # 400: it serves, but requires a login
                 return
         time.sleep(0.02)
     end = log_path.read_text(errors="replace")[-2000:]
     raise RuntimeError(f"the server did not become ready at {address}; the end of {log_path}:\n{end}")
 
 
-def _ask(address, tls):
+def _range_status(address, tls):
     host, port = address.split(":")
     connection = http.client.HTTPConnection(host, int(port), timeout=10)
     if tls:

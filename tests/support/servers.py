@@ -1,4 +1,4 @@
-"""Whole members in this process: real log, keyspace, peer API and client listener on loopback."""
+"""Complete members in this process: real log, keyspace, peer API and client listener on loopback."""
 
 import asyncio
 
@@ -94,12 +94,12 @@ async def put(server, key, value):
 
 
 def get(server, key):
-    """Reads what one member has, as it is there."""
+    """Reads a value from the member's local keyspace."""
     result = server.node.member.keyspace.range(RangeRequest(key=key.encode()))
     return KeyValue.FromString(result.kvs[0]).value.decode() if result.kvs else None
 
 
 async def linearizable_get(server, key):
-    """Reads what the cluster has."""
+    """Reads a value after a read index round."""
     await asyncio.wait_for(asked(server.node.service.read_index()), PATIENCE_SECONDS)
     return get(server, key)

@@ -1,4 +1,4 @@
-"""Programs in a terminal of their own, driven as a person or pexpect does: expect a text, type a line."""
+"""Runs programs in a pseudo-terminal and drives them like pexpect: wait for a text, type a line."""
 
 import contextlib
 import os
@@ -9,7 +9,7 @@ import time
 
 from tests.support.patience import PATIENCE_SECONDS
 
-# Makes standard input the terminal that Control-C reaches this session by, and becomes the program.
+# Makes standard input the controlling terminal, so that Control-C works, then executes the program.
 IN_TERMINAL = """
 import fcntl, os, sys, termios
 fcntl.ioctl(0, termios.TIOCSCTTY, 0)
@@ -18,7 +18,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 
 
 class Terminal:
-    """One program in a pseudo-terminal; `text` is all it has shown, with plain line feeds."""
+    """One program in a pseudo-terminal; `text` is its output so far, with plain line feeds."""
 
     def __init__(self, *command, environment=None, folder=None):
         self._ours, theirs = os.openpty()
@@ -47,7 +47,7 @@ class Terminal:
         os.close(self._ours)
 
     def expect(self, wanted, seconds=PATIENCE_SECONDS):
-        """Waits until `wanted` is shown, after what was expected before; returns what came up to it."""
+        """Waits until `wanted` appears after the previous match; returns the text between the two."""
         deadline = time.monotonic() + seconds
         while (found := self.text.find(wanted, self._expected_up_to)) < 0:
             left = deadline - time.monotonic()
@@ -73,7 +73,7 @@ class Terminal:
         return self.process.wait(max(0.1, deadline - time.monotonic()))
 
     def _read(self, seconds):
-        """Reads what is there; returns False at the end or when nothing came in time."""
+        """Reads the available output; returns False at its end or on timeout."""
         if not select.select([self._ours], [], [], seconds)[0]:
             return False
         data = b""

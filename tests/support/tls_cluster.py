@@ -122,7 +122,7 @@ class TlsCluster:
         return result.stdout if check else result
 
     def leader(self, program, names=NAMES):
-        """Returns the leader's name as `endpoint status` tells it."""
+        """Returns the leader's name according to `endpoint status`, or None."""
         for name in names:
             result = self.run(program, "endpoint", "status", "-w", "json", names=[name], check=False)
             if result.returncode == 0:

@@ -1,8 +1,8 @@
-"""Virtual environments for programs that are tested as they come, kept between test runs.
+"""Virtual environments for unmodified third-party programs, cached between test runs.
 
-Client libraries want other versions of protobuf than we do, or none of ours beside them. They
-live in $XDG_CACHE_HOME/miniraft-tests (as root in /var/cache/miniraft-tests, where programs that
-run as another user can read them), by what was asked for.
+Client libraries need other versions of protobuf, or conflict with our packages. The environments are keyed
+by their requirements and stored in $XDG_CACHE_HOME/miniraft-tests (for root in /var/cache/miniraft-tests,
+so that programs that run as another user can read them).
 """
 
 import fcntl
@@ -45,9 +45,9 @@ def venv_python(name: str, *requirements: str) -> Path:
 
 
 def _make(python: Path, folder: Path, requirements: tuple[str, ...]) -> str:
-    """Returns what went wrong, or an empty text."""
+    """Creates the environment; returns an error message, or "" on success."""
     shutil.rmtree(folder, ignore_errors=True)
-    # Our own pip: to install another one takes longer than most of what the tests want.
+    # Uses our own pip, because installing another takes longer than most of the requirements.
     pip = [sys.executable, "-m", "pip", "--python", folder / "bin" / "python", "--disable-pip-version-check"]
     make = [python, "-m", "venv", "--without-pip", folder]
     for command in (make, [*pip, "install", "--quiet", *requirements]):
@@ -71,7 +71,7 @@ def _base_python() -> Path:
 
 
 def plain_environment() -> dict[str, str]:
-    """The environment without what would send a client elsewhere or let it trust others."""
+    """Returns the environment without variables that change a client's endpoints, proxies or trusted CAs."""
     prefixes = ("ETCD", "PATRONI", "PG", "PYTHON")
     authorities = ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "SSL_CERT_FILE", "SSL_CERT_DIR")
     return {

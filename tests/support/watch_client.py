@@ -33,7 +33,7 @@ class _Watches:
         raise NotImplementedError
 
     def create(self, key, range_end=b"", **options):
-        """Asks for a watch and returns the answer."""
+        """Creates a watch and returns the response."""
         self.ask(key, range_end, **options)
         return self.next()
 
@@ -88,7 +88,7 @@ class WatchClient(_Watches):
             self.start_reading()
 
     def start_reading(self):
-        """A client made with `reads=False` leaves everything with the server until this."""
+        """Starts reading responses. A client created with `reads=False` reads none before this call."""
         self._reader = threading.Thread(target=self._read, daemon=True)
         self._reader.start()
 
@@ -114,7 +114,7 @@ class WatchClient(_Watches):
 
 
 class JsonWatchClient(_Watches):
-    """A stream over a WebSocket: the only way by which requests and responses overlap in JSON."""
+    """A stream over a WebSocket: the only way to interleave requests and responses in JSON."""
 
     def __init__(self, address, spelled):
         """`spelled` turns a request into JSON."""
@@ -150,7 +150,7 @@ class JsonWatchClient(_Watches):
             await socket.send_str(self._spelled(await self._requests.get()))
 
     def next(self, timeout=PATIENCE_SECONDS):
-        """Returns the next response, or None at the end. Raises what is wrong with a response."""
+        """Returns the next response, or None at the end. Raises if the response is malformed."""
         response = super().next(timeout)
         if isinstance(response, Exception):
             raise response

@@ -1,4 +1,4 @@
-"""Users and roles: what changes, what is refused, and how it is kept."""
+"""Users and roles: changes, refusals, and the storage format."""
 
 import struct
 
@@ -24,7 +24,7 @@ def auth(store):
     return AuthStore(store)
 
 
-def refused(error, function, *arguments, **options):
+def assert_refused(error, function, *arguments, **options):
     with pytest.raises(EtcdError) as caught:
         function(*arguments, **options)
     assert caught.value.message == error.message
@@ -35,11 +35,11 @@ def add_root(auth):
     auth.grant_role("root", "root")
 
 
-def test_it_is_off_at_first_and_needs_root_to_be_switched_on(auth):
+def test_authentication_is_off_by_default_and_enabling_it_needs_root(auth):
     assert (auth.enabled, auth.revision) == (False, 1)
-    refused(errors.RootUserMissing, auth.enable)
+    assert_refused(errors.RootUserMissing, auth.enable)
     auth.add_user("root", b"", no_password=True)
-    refused(errors.RootRoleNotGranted, auth.enable)
+    assert_refused(errors.RootRoleNotGranted, auth.enable)
     auth.grant_role("root", "root")  # the role itself need not exist
     revision = auth.revision
     auth.enable()
@@ -50,7 +50,7 @@ def test_it_is_off_at_first_and_needs_root_to_be_switched_on(auth):
     assert (auth.enabled, auth.revision) == (False, revision + 1)
 
 
-def test_every_change_moves_the_revision_and_a_grant_that_is_there_does_not(auth):
+def test_every_change_increments_the_revision_but_a_repeated_grant_does_not(auth):
     changes = [
         lambda: auth.add_user("u", b"hash", no_password=False),
         lambda: auth.add_role("r"),
@@ -72,43 +72,43 @@ def test_every_change_moves_the_revision_and_a_grant_that_is_there_does_not(auth
     assert auth.revision == revision
 
 
-def test_what_is_refused_changes_nothing(auth, store):
+def test_a_refused_request_changes_nothing(auth, store):
     add_root(auth)
     auth.add_role("r")
     auth.enable()
     before, revision = dict(store.scan(Bucket.AUTH_USERS)), auth.revision
-    refused(errors.UserNameEmpty, auth.add_user, "", b"", no_password=False)
-    refused(errors.UserExists, auth.add_user, "root", b"", no_password=False)
-    refused(errors.UserNotFound, auth.delete_user, "u")
-    refused(errors.UserNotFound, auth.change_password, "u", b"")
-    refused(errors.UserNotFound, auth.grant_role, "u", "nothing")
-    refused(errors.RoleNotFound, auth.grant_role, "root", "nothing")
-    refused(errors.UserNotFound, auth.revoke_role, "u", "r")
-    refused(errors.RoleNotGranted, auth.revoke_role, "root", "r")
-    refused(errors.RoleNameEmpty, auth.add_role, "")
-    refused(errors.RoleExists, auth.add_role, "r")
-    refused(errors.RoleNotFound, auth.delete_role, "nothing")
-    refused(errors.RoleNotFound, auth.role_permissions, "nothing")
-    refused(errors.PermissionNotGiven, auth.grant_permission, "nothing", None)
+    assert_refused(errors.UserNameEmpty, auth.add_user, "", b"", no_password=False)
+    assert_refused(errors.UserExists, auth.add_user, "root", b"", no_password=False)
+    assert_refused(errors.UserNotFound, auth.delete_user, "u")
+    assert_refused(errors.UserNotFound, auth.change_password, "u", b"")
+    assert_refused(errors.UserNotFound, auth.grant_role, "u", "nothing")
+    assert_refused(errors.RoleNotFound, auth.grant_role, "root", "nothing")
+    assert_refused(errors.UserNotFound, auth.revoke_role, "u", "r")
+    assert_refused(errors.RoleNotGranted, auth.revoke_role, "root", "r")
+    assert_refused(errors.RoleNameEmpty, auth.add_role, "")
+    assert_refused(errors.RoleExists, auth.add_role, "r")
+    assert_refused(errors.RoleNotFound, auth.delete_role, "nothing")
+    assert_refused(errors.RoleNotFound, auth.role_permissions, "nothing")
+    assert_refused(errors.PermissionNotGiven, auth.grant_permission, "nothing", None)
     for key, end in ((b"", b""), (b"b", b"a"), (b"b", b"b")):
         broken = Permission(permType=READ, key=key, range_end=end)
-        refused(errors.InvalidAuthManagement, auth.grant_permission, "r", broken)
-    refused(errors.RoleNotFound, auth.grant_permission, "nothing", Permission(key=b"a"))
-    refused(errors.PermissionNotGranted, auth.revoke_permission, "r", b"a", b"")
-    refused(errors.InvalidAuthManagement, auth.delete_user, "root")
-    refused(errors.InvalidAuthManagement, auth.revoke_role, "root", "root")
-    refused(errors.InvalidAuthManagement, auth.delete_role, "root")
+        assert_refused(errors.InvalidAuthManagement, auth.grant_permission, "r", broken)
+    assert_refused(errors.RoleNotFound, auth.grant_permission, "nothing", Permission(key=b"a"))
+    assert_refused(errors.PermissionNotGranted, auth.revoke_permission, "r", b"a", b"")
+    assert_refused(errors.InvalidAuthManagement, auth.delete_user, "root")
+    assert_refused(errors.InvalidAuthManagement, auth.revoke_role, "root", "root")
+    assert_refused(errors.InvalidAuthManagement, auth.delete_role, "root")
     assert (dict(store.scan(Bucket.AUTH_USERS)), auth.revision) == (before, revision)
 
 
-def test_root_can_be_taken_apart_while_authentication_is_off(auth):
+def test_root_can_be_deleted_while_authentication_is_off(auth):
     add_root(auth)
     auth.revoke_role("root", "root")
     auth.delete_user("root")
     assert auth.users() == []
 
 
-def test_names_longer_than_a_key_are_refused_and_say_how_long_they_may_be(auth):
+def test_too_long_names_are_refused_with_the_limit_in_the_message(auth):
     with pytest.raises(EtcdError, match="at most 511"):
         auth.add_user("é" * 256, b"", no_password=True)
     with pytest.raises(EtcdError, match="at most 511"):
@@ -135,14 +135,14 @@ def test_a_permission_on_the_same_range_is_replaced_and_keys_ascend(auth):
     ]
 
 
-def test_the_role_root_shows_everything_once_it_exists(auth):
-    refused(errors.RoleNotFound, auth.role_permissions, "root")
+def test_the_role_root_lists_all_permissions_once_it_exists(auth):
+    assert_refused(errors.RoleNotFound, auth.role_permissions, "root")
     auth.add_role("root")
     (everything,) = auth.role_permissions("root")
     assert (everything.permType, everything.key, everything.range_end) == (READWRITE, b"", b"\0")
 
 
-def test_a_role_that_is_deleted_is_taken_from_all_users(auth):
+def test_a_deleted_role_is_revoked_from_all_users(auth):
     for name in ("a", "b"):
         auth.add_role(name)
     for user in ("u", "v"):
@@ -173,13 +173,13 @@ def test_permissions_are_the_union_of_all_roles_and_follow_every_change(auth):
     assert auth.permissions("u") is None
 
 
-def test_a_user_without_a_password_stays_so(auth):
+def test_a_no_password_user_cannot_be_given_a_password(auth):
     auth.add_user("u", b"", no_password=True)
     auth.change_password("u", b"hash")
     assert (auth.user("u").password, auth.user("u").options.no_password) == (b"", True)
 
 
-def test_it_is_kept_as_etcd_keeps_it(auth, store):
+def test_the_storage_format_matches_etcd(auth, store):
     add_root(auth)
     auth.add_user("u", b"$2a$", no_password=False)
     auth.add_role("r")
@@ -199,21 +199,21 @@ def test_it_is_kept_as_etcd_keeps_it(auth, store):
     assert store.get(Bucket.AUTH, b"authEnabled") == b"\x00"
 
 
-def test_it_is_found_again(auth, store):
+def test_users_and_roles_are_loaded_from_the_store(auth, store):
     add_root(auth)
     auth.add_role("r")
     auth.grant_permission("r", Permission(permType=READ, key=b"a"))
     auth.add_user("u", b"hash", no_password=False)
     auth.grant_role("u", "r")
     auth.enable()
-    again = AuthStore(store)
-    assert (again.enabled, again.revision) == (True, auth.revision)
-    assert again.users() == ["root", "u"]
-    assert again.roles() == ["r"]
-    assert again.permissions("u").may_read(b"a", b"")
+    reloaded = AuthStore(store)
+    assert (reloaded.enabled, reloaded.revision) == (True, auth.revision)
+    assert reloaded.users() == ["root", "u"]
+    assert reloaded.roles() == ["r"]
+    assert reloaded.permissions("u").may_read(b"a", b"")
 
 
-def test_a_revision_that_cannot_be_read_is_said(store):
+def test_a_malformed_revision_is_reported(store):
     store.put(Bucket.AUTH, b"authRevision", b"abc")
     with pytest.raises(ValueError, match="auth/authRevision holds 3 bytes"):
         AuthStore(store)

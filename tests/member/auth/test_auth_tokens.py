@@ -15,7 +15,7 @@ NOW = 1_700_000_000.0
 
 
 # Simple tokens --------------------------------------------------------------------------------
-def test_a_token_lives_as_long_as_it_is_used():
+def test_using_a_token_renews_its_ttl():
     tokens = SimpleTokens(ttl_ms=1000)
     used, unused = tokens.create("a", 1, "ann"), tokens.create("b", 2, "bob")
     tokens.advance(900)
@@ -30,7 +30,7 @@ def test_a_token_lives_as_long_as_it_is_used():
     assert len(tokens) == 0
 
 
-def test_a_token_is_the_letters_and_the_index():
+def test_a_token_consists_of_letters_and_a_log_index():
     assert SimpleTokens(1).create("letters", 42, "ann") == "letters.42"
     assert index_of("letters.42") == 42
     for broken in ("", "letters", ".42", "letters.", "letters.x", "letters.-1", "a." + "9" * 30, "a.٣"):
@@ -82,20 +82,20 @@ KEYS = {
 SECRET = b"0123456789abcdef" * 4
 
 
-def refused(function, *arguments):
+def error_message(function, *arguments):
     with pytest.raises(EtcdError) as caught:
         function(*arguments)
     return caught.value.message
 
 
 @pytest.mark.parametrize("method", KEYS)
-def test_what_one_member_signs_another_verifies_with_the_public_key(method):
+def test_a_token_is_verified_with_only_the_public_key(method):
     signing = JwtTokens(JwtOptions(method, 60.0, private_key=pem(KEYS[method])))
     verifying = JwtTokens(JwtOptions(method, 60.0, public_key=public_pem(KEYS[method])))
     token = signing.sign(ANN, NOW)
     assert signing.verify(token, NOW) == ANN
     assert verifying.verify(token, NOW) == ANN
-    assert refused(verifying.sign, ANN, NOW) == "auth: token signing attempted with verify-only key"
+    assert error_message(verifying.sign, ANN, NOW) == "auth: token signing attempted with verify-only key"
 
 
 @pytest.mark.parametrize("method", ["HS256", "HS384", "HS512"])
@@ -110,20 +110,20 @@ def test_the_claims_are_etcds():
     assert claims == {"username": "ann", "revision": 7, "exp": int(NOW) + 60}
 
 
-def test_a_token_ends_at_its_time_also_when_it_was_seen_before():
+def test_a_token_expires_even_if_it_was_verified_before():
     tokens = JwtTokens(JwtOptions("HS256", 60.0, private_key=SECRET))
     token = tokens.sign(ANN, NOW)
     assert tokens.verify(token, NOW + 59) == ANN
-    assert refused(tokens.verify, token, NOW + 60) == "etcdserver: invalid auth token"
+    assert error_message(tokens.verify, token, NOW + 60) == "etcdserver: invalid auth token"
 
 
-def test_what_is_forged_or_malformed_is_refused():
+def test_forged_and_malformed_tokens_are_refused():
     tokens = JwtTokens(JwtOptions("RS256", 60.0, private_key=pem(RSA_KEY)))
     good = {"username": "root", "revision": 1, "exp": NOW + 60}
     other_key = rsa.generate_private_key(65537, 2048)
     forged = [
         jwt.encode(good, other_key, algorithm="RS256"),
-        jwt.encode(good, RSA_KEY, algorithm="RS512"),  # another method than the one agreed on
+        jwt.encode(good, RSA_KEY, algorithm="RS512"),  # not the configured method
         jwt.encode(good, "0123456789abcdef" * 4, algorithm="HS256"),
         jwt.encode(good, None, algorithm="none"),
         jwt.encode({**good, "username": 5}, RSA_KEY, algorithm="RS256"),
@@ -137,7 +137,7 @@ def test_what_is_forged_or_malformed_is_refused():
         "x" * 10_000,
     ]
     for token in forged:
-        assert refused(tokens.verify, token, NOW) == "etcdserver: invalid auth token"
+        assert error_message(tokens.verify, token, NOW) == "etcdserver: invalid auth token"
     assert tokens.verify(jwt.encode(good, RSA_KEY, algorithm="RS256"), NOW) == Caller("root", 1)
 
 
@@ -156,6 +156,6 @@ def test_what_is_forged_or_malformed_is_refused():
         ),
     ],
 )
-def test_keys_that_cannot_be_used(options, text):
+def test_unusable_keys_are_refused(options, text):
     with pytest.raises(ValueError, match=text):
         JwtTokens(options)

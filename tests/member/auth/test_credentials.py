@@ -1,4 +1,4 @@
-"""Tokens of the future, passwords in threads, and what --auth-token may say."""
+"""Tokens from entries not yet applied, password hashing in threads, and parsing of --auth-token."""
 
 import asyncio
 import threading
@@ -18,10 +18,10 @@ from tests.support.memory_service import LoopHost
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import asked
 
-NONE = CredentialSettings(issues_tokens=False, bcrypt_cost=4)
+NO_TOKENS = CredentialSettings(issues_tokens=False, bcrypt_cost=4)
 
 
-class Setting:
+class FakeMember:
     """Credentials over an authorization that has applied up to `index`."""
 
     def __init__(self, settings=None):
@@ -32,12 +32,12 @@ class Setting:
 
 
 @pytest.fixture
-def setting():
-    return Setting()
+def member():
+    return FakeMember()
 
 
 def run(work):
-    """Runs what the member's coroutines do, and returns its result."""
+    """Runs one of the member's coroutines on an event loop and returns its result."""
 
     async def main():
         return await asked(work)
@@ -45,83 +45,83 @@ def run(work):
     return asyncio.run(main())
 
 
-def refused(coroutine):
+def error_message(coroutine):
     with pytest.raises(EtcdError) as caught:
         run(coroutine)
     return caught.value.message
 
 
-def test_a_token_that_is_known_names_its_user_as_of_now(setting):
-    token = setting.authorization.tokens.create("a", 5, "ann")
-    setting.authorization.users.add_role("r")
-    assert run(setting.credentials.identify(token.encode())) == Caller("ann", 2)
+def test_a_known_token_identifies_its_user_at_the_current_auth_revision(member):
+    token = member.authorization.tokens.create("a", 5, "ann")
+    member.authorization.users.add_role("r")
+    assert run(member.credentials.identify(token.encode())) == Caller("ann", 2)
 
 
 @pytest.mark.parametrize("token", [b"", b"x", b"x.3", b"\xff\xfe", b"x.y"])
-def test_one_that_cannot_come_any_more_is_refused_at_once(setting, token):
+def test_a_token_that_no_later_entry_can_create_is_refused_immediately(member, token):
     async def scenario():
         with pytest.raises(EtcdError, match="invalid auth token"):
-            setting.credentials.identify(token).send(None)  # to wait, it would have to yield
+            member.credentials.identify(token).send(None)  # to wait, it would have to yield
 
     asyncio.run(scenario())
 
 
-def test_one_from_an_entry_to_come_waits_for_it(setting):
+def test_a_token_from_an_unapplied_entry_waits_for_that_entry(member):
     async def scenario():
-        waiting = asked(setting.credentials.identify(b"letters.12"))
+        waiting = asked(member.credentials.identify(b"letters.12"))
         await asyncio.sleep(0.03)
         assert not waiting.done()
-        setting.authorization.tokens.create("letters", 12, "ann")
-        setting.index = 12
+        member.authorization.tokens.create("letters", 12, "ann")
+        member.index = 12
         return await waiting
 
     assert asyncio.run(scenario()) == Caller("ann", 1)
 
 
-def test_but_not_for_ever(setting):
+def test_waiting_for_the_entry_of_a_token_times_out(member):
     began = time.monotonic()
-    assert refused(setting.credentials.identify(b"letters.99999")) == "etcdserver: invalid auth token"
+    assert error_message(member.credentials.identify(b"letters.99999")) == "etcdserver: invalid auth token"
     assert time.monotonic() - began >= 0.2
 
 
-def test_passwords_are_hashed_as_etcd_does(setting):
+def test_passwords_are_hashed_as_etcd_does(member):
     async def scenario():
-        hashed = await asked(setting.credentials.hash_password("pä"))
+        hashed = await asked(member.credentials.hash_password("pä"))
         assert hashed.startswith(b"$2a$04$")
-        assert await asked(setting.credentials.is_password("pä", hashed))
-        assert not await asked(setting.credentials.is_password("p", hashed))
-        assert not await asked(setting.credentials.is_password("", b""))
-        assert not await asked(setting.credentials.is_password("p", b"no hash"))
-        # A hash of a longer password, by an older etcd, counts 72 bytes.
+        assert await asked(member.credentials.is_password("pä", hashed))
+        assert not await asked(member.credentials.is_password("p", hashed))
+        assert not await asked(member.credentials.is_password("", b""))
+        assert not await asked(member.credentials.is_password("p", b"no hash"))
+        # Older versions of etcd hashed only the first 72 bytes of a longer password.
         old = bcrypt.hashpw(b"x" * 72, bcrypt.gensalt(4))
-        assert await asked(setting.credentials.is_password("x" * 80, old))
+        assert await asked(member.credentials.is_password("x" * 80, old))
 
     asyncio.run(scenario())
     too_long = "bcrypt: password length exceeds 72 bytes"
-    assert refused(setting.credentials.hash_password("x" * 73)) == too_long
+    assert error_message(member.credentials.hash_password("x" * 73)) == too_long
 
 
-def test_the_event_loop_goes_on_while_a_password_is_hashed(monkeypatch):
-    setting, loop_went_on = Setting(), threading.Event()
+def test_hashing_a_password_does_not_block_the_event_loop(monkeypatch):
+    member, loop_has_run = FakeMember(), threading.Event()
     monkeypatch.setattr(
-        module, "_hash", lambda *_: b"hashed" if loop_went_on.wait(PATIENCE_SECONDS) else b"alone"
+        module, "_hash", lambda *_: b"hashed" if loop_has_run.wait(PATIENCE_SECONDS) else b"alone"
     )
 
     async def scenario():
-        hashing = asked(setting.credentials.hash_password("p"))
+        hashing = asked(member.credentials.hash_password("p"))
         for _ in range(10):
             await asyncio.sleep(0)
-        loop_went_on.set()
+        loop_has_run.set()
         return await hashing
 
     assert asyncio.run(scenario()) == b"hashed"
 
 
-def test_only_so_many_passwords_wait(setting, monkeypatch):
+def test_the_hashing_queue_is_bounded(member, monkeypatch):
     monkeypatch.setattr(module, "_MAX_WAITING", 2)
 
     async def scenario():
-        hashing = [asked(setting.credentials.hash_password("p")) for _ in range(4)]
+        hashing = [asked(member.credentials.hash_password("p")) for _ in range(4)]
         return await asyncio.gather(*hashing, return_exceptions=True)
 
     outcomes = asyncio.run(scenario())
@@ -129,19 +129,19 @@ def test_only_so_many_passwords_wait(setting, monkeypatch):
     assert outcomes[-1].message == "etcdserver: too many requests"
 
 
-def test_letters_are_sixteen_and_differ(setting):
-    drawn = {setting.credentials.token_letters() for _ in range(100)}
+def test_tokens_have_sixteen_random_letters(member):
+    drawn = {member.credentials.token_letters() for _ in range(100)}
     assert len(drawn) == 100
     assert all(len(letters) == 16 and letters.isascii() and letters.isalpha() for letters in drawn)
 
 
-def test_without_tokens_nobody_logs_in():
-    setting = Setting(NONE)
+def test_login_fails_if_tokens_are_disabled():
+    member = FakeMember(NO_TOKENS)
     with pytest.raises(EtcdError, match="authentication failed"):
-        setting.credentials.signed_token(Caller("ann", 1))
+        member.credentials.signed_token(Caller("ann", 1))
 
 
-def test_what_the_flag_says(tmp_path):
+def test_the_auth_token_flag_is_parsed(tmp_path):
     key = tmp_path / "secret"
     key.write_bytes(b"s" * 64)
     assert read_token_options("simple").kind == "simple"

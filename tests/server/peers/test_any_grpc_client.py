@@ -1,4 +1,4 @@
-"""Another program can be a member: grpcio does what peer.proto says, and nothing else."""
+"""The peer API is standard gRPC: grpcio can act as a member by following peer.proto."""
 
 import asyncio
 import hashlib
@@ -12,11 +12,11 @@ from miniraft.server.peers.codec import MessageEncoder, decode_batch, encode_ech
 from tests.support.peer_ends import CLUSTER_ID, End, connected, eventually, member
 
 PEER = "/miniraft.peer.Peer/"
-KEY = b"whatever this call is to be known by"
+KEY = b"an arbitrary key for this call"
 
 
 class GrpcioMember(grpc.GenericRpcHandler):
-    """Member 2, as far as others call it."""
+    """The server side of member 2."""
 
     def __init__(self):
         self.batches = []
@@ -29,7 +29,7 @@ class GrpcioMember(grpc.GenericRpcHandler):
                 peer_pb2.ConfirmReply.SerializeToString,
             )
         return grpc.stream_stream_rpc_method_handler(
-            self.take_messages,
+            self.receive_messages,
             None,
             peer_pb2.MessageStreamReply.SerializeToString,
         )
@@ -37,7 +37,7 @@ class GrpcioMember(grpc.GenericRpcHandler):
     async def confirm(self, request, _call):
         return peer_pb2.ConfirmReply(is_own=request.call_key == KEY)
 
-    async def take_messages(self, batches, call):
+    async def receive_messages(self, batches, call):
         async for batch in batches:
             if not self.batches:
                 assert peer_pb2.Hello.FromString(batch).receiver_id == 2
@@ -51,8 +51,8 @@ def hello():
 
 def test_grpcio_as_a_member(tmp_path):
     async def scenario():
-        server, them = grpc.aio.server(), GrpcioMember()
-        server.add_generic_rpc_handlers((them,))
+        server, grpcio_member = grpc.aio.server(), GrpcioMember()
+        server.add_generic_rpc_handlers((grpcio_member,))
         url = f"http://127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
         await server.start()
         async with (
@@ -64,7 +64,7 @@ def test_grpcio_as_a_member(tmp_path):
             heartbeat = Heartbeat(1, 2, 3, 0)
             one.transport.send([heartbeat])
             await eventually(
-                lambda: [heartbeat] in [decode_batch(batch, 1, 2)[0] for batch in them.batches[1:]]
+                lambda: [heartbeat] in [decode_batch(batch, 1, 2)[0] for batch in grpcio_member.batches[1:]]
             )
 
             stream = channel.stream_stream(
@@ -107,7 +107,7 @@ async def install_snapshot(channel, data):
     assert (await call.read()).is_durable
 
 
-def test_whoever_is_no_member_is_told_so(tmp_path):
+def test_a_non_member_may_only_call_describe(tmp_path):
     async def scenario():
         async with End(tmp_path / "1", 1) as one, End(tmp_path / "2", 2) as two:
             address = one.url.removeprefix("http://")

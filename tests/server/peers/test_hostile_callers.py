@@ -1,4 +1,4 @@
-"""What somebody can do who can open the peer port: nothing that the members notice."""
+"""An attacker who can connect to the peer port cannot disturb the members."""
 
 import asyncio
 import contextlib
@@ -36,7 +36,7 @@ def run(scenario):
 
 @contextlib.asynccontextmanager
 async def intruder(url):
-    """A connection to the peer port, by somebody who knows how members speak."""
+    """A connection to the peer port, from an attacker who knows the peer protocol."""
     connection = await connect("127.0.0.1", int(url.rpartition(":")[2]), None, PEER_HTTP2, 1 << 20)
     try:
         yield connection
@@ -51,7 +51,7 @@ def hello(member_id, receiver_id, cluster_id=CLUSTER_ID, **changes):
     )
 
 
-def disturbance(sender, receiver, term):
+def forged_batch(sender, receiver, term):
     """A batch that makes any member follow `sender` in a later term."""
     pieces = []
     for message in (
@@ -63,22 +63,24 @@ def disturbance(sender, receiver, term):
     return b"".join(pieces)
 
 
-async def disturb(url, greeting, term=1 << 40):
-    """Tries to have Raft hear something; returns why not."""
+async def send_forged_batch(url, greeting, term=1 << 40):
+    """Tries to deliver forged messages to Raft; returns the reason for the refusal."""
     async with intruder(url) as connection:
         call = Call(connection.http, SERVICE + MESSAGES)
         call.send_message(greeting.SerializeToString())
-        call.send_message(disturbance(greeting.member_id, greeting.receiver_id, term))
+        call.send_message(forged_batch(greeting.member_id, greeting.receiver_id, term))
         with pytest.raises(CallError) as refused:
             await call.read()
         return refused.value.message
 
 
-def test_the_ids_of_a_member_are_not_enough_to_speak_for_it(tmp_path):
+def test_the_ids_of_a_member_are_not_enough_to_impersonate_it(tmp_path):
     async def scenario():
         async with pair(tmp_path) as (one, two):
-            assert "did not make the call" in await disturb(one.url, hello(2, 1))
-            assert "as a member of cluster" in await disturb(one.url, hello(STRANGER, 1, peer_urls=[two.url]))
+            assert "did not make the call" in await send_forged_batch(one.url, hello(2, 1))
+            assert "as a member of cluster" in await send_forged_batch(
+                one.url, hello(STRANGER, 1, peer_urls=[two.url])
+            )
             assert one.messages == []
             assert connected(two, one)
             two.transport.send([Heartbeat(2, 1, 3, 0)])
@@ -86,45 +88,45 @@ def test_the_ids_of_a_member_are_not_enough_to_speak_for_it(tmp_path):
             one_listens_at, stopped = one.url, two.close()
             await stopped
             await eventually(lambda: not connected(one, two))
-            assert "cannot be asked" in await disturb(one_listens_at, hello(2, 1))
+            assert "cannot be asked" in await send_forged_batch(one_listens_at, hello(2, 1))
             assert [message.term for message in one.messages] == [3]
             await two.start()
 
     run(scenario)
 
 
-def test_a_leader_leads_on_whatever_strangers_say(tmp_path):
+def test_forged_messages_do_not_depose_the_leader(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path) as cluster:
             leader = cluster.servers[await cluster.wait_for_leader()]
             term = leader.node.member.raft.term
             for name, url in cluster.peer_urls.items():
-                told = await describe_peer(url, TlsOptions(), 3000)  # anybody may ask this
-                others = [known.id for known in told.members if known.id != told.member_id]
+                description = await describe_peer(url, TlsOptions(), 3000)  # needs no verification
+                others = [known.id for known in description.members if known.id != description.member_id]
                 for sender in (*others, STRANGER):
                     own_url = ["http://127.0.0.1:1"]
-                    greeting = hello(sender, told.member_id, told.cluster_id, peer_urls=own_url)
-                    await disturb(url, greeting)
+                    greeting = hello(sender, description.member_id, description.cluster_id, peer_urls=own_url)
+                    await send_forged_batch(url, greeting)
                 await put(cluster.servers[name], name, "written")
             assert leader.node.service.leads
             assert {server.node.member.raft.term for server in cluster.servers.values()} == {term}
             assert all(not server.node.stopped.done() for server in cluster.servers.values())
-            # Its own disk may be the last of the three to have it.
+            # The leader's disk may be the last of the three to sync the entry.
             await eventually(lambda: get(leader, "m3") == "written")
 
     run(scenario)
 
 
-def test_nobody_but_a_listed_member_can_say_that_this_one_was_removed(tmp_path):
-    """A lost member looks where a caller says it is; what it hears there must not end it."""
+def test_only_a_listed_member_can_report_a_removal(tmp_path):
+    """A leaderless member dials the address that a caller gives; the reply must not make it stop."""
 
     async def scenario():
-        async with End(tmp_path / "1", 1) as one, End(tmp_path / "9", 9) as false:
-            false.local.is_removed = {1}.__contains__
-            one.is_lost = True
+        async with End(tmp_path / "1", 1) as one, End(tmp_path / "9", 9) as impostor:
+            impostor.local.is_removed = {1}.__contains__
+            one.is_leaderless = True
             async with intruder(one.url) as connection:
                 call = Call(connection.http, SERVICE + MESSAGES)
-                greeting = hello(9, 1, peer_urls=[false.url])
+                greeting = hello(9, 1, peer_urls=[impostor.url])
                 call.send_message(greeting.SerializeToString())
                 await eventually(lambda: one.logged("has been removed"))
             assert one.removals == []
@@ -133,7 +135,7 @@ def test_nobody_but_a_listed_member_can_say_that_this_one_was_removed(tmp_path):
 
 
 @pytest.mark.parametrize("method", [MESSAGES, INSTALL_SNAPSHOT, HASH_KEYSPACE, DESCRIBE])
-def test_a_stranger_can_send_little(tmp_path, method):
+def test_an_unverified_caller_cannot_send_large_messages(tmp_path, method):
     async def scenario():
         async with pair(tmp_path) as (one, _), intruder(one.url) as connection:
             call = Call(connection.http, SERVICE + method)
@@ -148,25 +150,25 @@ def test_a_stranger_can_send_little(tmp_path, method):
     run(scenario)
 
 
-@pytest.mark.parametrize("is_lost", [False, True])
-def test_strangers_leave_nothing_behind(tmp_path, monkeypatch, is_lost):
+@pytest.mark.parametrize("is_leaderless", [False, True])
+def test_unverified_callers_cause_bounded_state_and_logging(tmp_path, monkeypatch, is_leaderless):
     monkeypatch.setattr(link, "CONNECT_TIMEOUT_SECONDS", 0.05)
 
     async def scenario():
         async with pair(tmp_path) as (one, _):
-            one.is_lost = is_lost
+            one.is_leaderless = is_leaderless
             for number in range(100, 130):
-                await disturb(one.url, hello(number, 1, peer_urls=["http://127.0.0.1:1"]))
-                await disturb(one.url, hello(number, 1, 7, member_name="x" * 5000))
-            assert len(one.transport.statistics) <= 1 + 16 * is_lost
-            assert len(one.transport._links) <= 1 + 16 * is_lost
+                await send_forged_batch(one.url, hello(number, 1, peer_urls=["http://127.0.0.1:1"]))
+                await send_forged_batch(one.url, hello(number, 1, 7, member_name="x" * 5000))
+            assert len(one.transport.statistics) <= 1 + 16 * is_leaderless
+            assert len(one.transport._links) <= 1 + 16 * is_leaderless
             warnings = [line for line in one.log_lines if line[0] in ("warn", "error")]
-            assert len(warnings) < 20, "they cannot fill the log"
+            assert len(warnings) < 20, "callers must not be able to flood the log"
 
     run(scenario)
 
 
-def test_questions_of_a_stranger_end_its_connection(tmp_path):
+def test_too_many_calls_close_an_unverified_connection(tmp_path):
     async def scenario():
         async with pair(tmp_path) as (one, two), intruder(one.url) as connection:
             calls = [Call(connection.http, SERVICE + DESCRIBE) for _ in range(60)]
@@ -182,7 +184,7 @@ def test_questions_of_a_stranger_end_its_connection(tmp_path):
     run(scenario)
 
 
-def test_members_find_room_whoever_holds_connections_open(tmp_path):
+def test_members_can_connect_despite_many_idle_connections(tmp_path):
     async def scenario():
         async with pair(tmp_path) as (one, two), contextlib.AsyncExitStack() as stack:
             address = ("127.0.0.1", int(one.url.rpartition(":")[2]))
@@ -196,8 +198,8 @@ def test_members_find_room_whoever_holds_connections_open(tmp_path):
     run(scenario)
 
 
-@pytest.mark.parametrize("said", [b"", b"\x16\x03\x01"])
-def test_silent_handshakes_hold_up_no_member(tmp_path, said):
+@pytest.mark.parametrize("sent", [b"", b"\x16\x03\x01"])
+def test_stalled_tls_handshakes_do_not_block_members(tmp_path, sent):
     issued = Authority(tmp_path / "ca").issue("one")
     tls = TlsOptions(issued.cert_file, issued.key_file)
 
@@ -207,7 +209,7 @@ def test_silent_handshakes_hold_up_no_member(tmp_path, said):
         with contextlib.ExitStack() as stack:
             port = int(one.url.rpartition(":")[2])
             for _ in range(200):
-                stack.enter_context(socket.create_connection(("127.0.0.1", port))).sendall(said)
+                stack.enter_context(socket.create_connection(("127.0.0.1", port))).sendall(sent)
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
             context.set_alpn_protocols(["h2"])
@@ -226,7 +228,7 @@ def test_silent_handshakes_hold_up_no_member(tmp_path, said):
     "garbage",
     [b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", b"\x16\x03\x01" * 100, b"\0" * 1000, b"PRI * HTTP/2.0\r\n"],
 )
-def test_what_is_no_call_is_hung_up_on(tmp_path, garbage):
+def test_a_connection_that_sends_garbage_is_closed(tmp_path, garbage):
     async def scenario():
         async with pair(tmp_path) as (one, _):
             reader, writer = await asyncio.open_connection("127.0.0.1", int(one.url.rpartition(":")[2]))
@@ -253,7 +255,7 @@ def test_a_member_that_sends_garbage_loses_its_stream(tmp_path):
     run(scenario)
 
 
-def test_one_stream_of_a_member_is_served(tmp_path):
+def test_a_newer_stream_of_a_member_replaces_the_older_one(tmp_path):
     async def scenario():
         async with pair(tmp_path) as (one, two):
             with one.local.calling(2) as greeting:
@@ -271,6 +273,6 @@ def test_a_member_without_urls_is_never_called(tmp_path):
     async def scenario():
         async with End(tmp_path / "1", 1) as one:
             one.transport.set_members([member(2)])
-            assert "has no peer URL" in await disturb(one.url, hello(2, 1))
+            assert "has no peer URL" in await send_forged_batch(one.url, hello(2, 1))
 
     run(scenario)

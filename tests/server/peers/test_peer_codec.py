@@ -39,7 +39,7 @@ from miniraft.server.peers.codec import (
 
 U64 = st.integers(0, 2**64 - 1)
 REASONS = st.sampled_from(RejectReason)
-ENDS = (st.just(1), st.just(2), U64)  # sender, receiver and term
+HEADER = (st.just(1), st.just(2), U64)  # sender, receiver and term
 
 
 @st.composite
@@ -55,7 +55,7 @@ def entries(draw):
 
 @st.composite
 def appends(draw):
-    """What a leader can send."""
+    """A valid AppendEntries with at least one entry."""
     log = draw(entries())
     previous_term = draw(st.integers(0, log[0].term))
     term = draw(st.integers(log[-1].term, 2**64 - 1))
@@ -64,20 +64,20 @@ def appends(draw):
 
 MESSAGES = st.one_of(
     appends(),
-    st.builds(AppendEntries, *ENDS, U64, U64, U64, st.just([])),
-    st.builds(AppendEntriesReply, *ENDS, U64),
-    st.builds(AppendEntriesRejection, *ENDS, U64, REASONS, U64, U64),
-    st.builds(CommitNotice, *ENDS, U64, U64),
-    st.builds(Heartbeat, *ENDS, U64, U64),
-    st.builds(HeartbeatReply, *ENDS, U64),
-    st.builds(RequestVote, *ENDS, U64, U64, st.booleans(), st.booleans()),
-    st.builds(RequestVoteReply, *ENDS, U64, st.booleans(), REASONS, U64, U64),
-    st.builds(TimeoutNow, *ENDS),
-    st.builds(ForwardProposals, *ENDS, U64, U64, U64, st.just([]) | entries()),
-    st.builds(ReadIndex, *ENDS, U64),
-    st.builds(ReadIndexReply, *ENDS, U64, st.integers(-1, 2**63 - 1)),
-    st.builds(ForwardRefusal, *ENDS, U64, U64),
-    st.builds(TransferLeadership, *ENDS, U64),
+    st.builds(AppendEntries, *HEADER, U64, U64, U64, st.just([])),
+    st.builds(AppendEntriesReply, *HEADER, U64),
+    st.builds(AppendEntriesRejection, *HEADER, U64, REASONS, U64, U64),
+    st.builds(CommitNotice, *HEADER, U64, U64),
+    st.builds(Heartbeat, *HEADER, U64, U64),
+    st.builds(HeartbeatReply, *HEADER, U64),
+    st.builds(RequestVote, *HEADER, U64, U64, st.booleans(), st.booleans()),
+    st.builds(RequestVoteReply, *HEADER, U64, st.booleans(), REASONS, U64, U64),
+    st.builds(TimeoutNow, *HEADER),
+    st.builds(ForwardProposals, *HEADER, U64, U64, U64, st.just([]) | entries()),
+    st.builds(ReadIndex, *HEADER, U64),
+    st.builds(ReadIndexReply, *HEADER, U64, st.integers(-1, 2**63 - 1)),
+    st.builds(ForwardRefusal, *HEADER, U64, U64),
+    st.builds(TransferLeadership, *HEADER, U64),
 )
 
 
@@ -90,18 +90,18 @@ def encode(messages):
 
 
 @given(st.lists(MESSAGES, max_size=4))
-def test_messages_come_out_as_they_went_in(messages):
+def test_messages_round_trip(messages):
     assert decode_batch(encode(messages), 1, 2) == (messages, 0)
 
 
-def test_every_message_has_a_layout_but_the_one_that_travels_with_its_data():
+def test_every_message_except_install_snapshot_has_a_layout():
     messages = {one for one in vars(message).values() if isinstance(one, type) and issubclass(one, Message)}
     assert messages - {Message} == {*LAYOUTS, InstallSnapshot}
     assert len({number for number, _ in LAYOUTS.values()}) == len(LAYOUTS)
 
 
 @given(st.builds(SnapshotMetadata, U64, U64, st.builds(ConfigState, st.tuples(U64, U64), st.tuples(U64))))
-def test_the_metadata_of_a_snapshot_comes_out_as_it_went_in(metadata):
+def test_snapshot_metadata_round_trips(metadata):
     assert snapshot_from_pb(snapshot_to_pb(metadata)) == metadata
 
 
@@ -116,30 +116,30 @@ def test_entries_with_a_gap_are_refused():
         decode_batch(encode([message]), 1, 2)
 
 
-def test_an_echo_may_be_asked_for_with_the_messages():
+def test_a_batch_may_include_an_echo_request():
     heartbeat = Heartbeat(1, 2, 3, 4)
     batch = encode([heartbeat]) + encode_echo_request(123)
     assert decode_batch(batch, 1, 2) == ([heartbeat], 123)
 
 
-def test_a_kind_of_a_newer_version_is_left_out():
+def test_an_unknown_message_kind_is_skipped():
     heartbeat = Heartbeat(1, 2, 3, 4)
     newer = struct.pack("<BI", 99, 3) + b"new"
     assert decode_batch(newer + encode([heartbeat]), 1, 2) == ([heartbeat], 0)
 
 
 @given(st.lists(MESSAGES, min_size=1, max_size=3), st.data())
-def test_what_is_cut_off_is_an_error(messages, data):
+def test_a_truncated_batch_is_an_error(messages, data):
     encoded = encode(messages)
-    whole = {len(encode(messages[:count])) for count in range(len(messages))}
-    end = data.draw(st.integers(1, len(encoded) - 1).filter(lambda end: end not in whole))
+    boundaries = {len(encode(messages[:count])) for count in range(len(messages))}
+    end = data.draw(st.integers(1, len(encoded) - 1).filter(lambda end: end not in boundaries))
     with pytest.raises(ValueError, match="cut off"):
         decode_batch(encoded[:end], 1, 2)
 
 
 @pytest.mark.parametrize("count", [0, 2, 1000, 2**32 - 1])
-def test_a_count_of_entries_that_is_not_true_is_an_error(count):
-    """And takes no memory for what is not there."""
+def test_a_wrong_entry_count_is_an_error(count):
+    """The decoder must not allocate memory for the claimed count."""
     run = struct.pack("<QQBII", 1, 1, 0, count, 3) + b"abc"
     batch = struct.pack("<BIQQQQ", 1, 32 + len(run), 1, 0, 0, 0) + run
     with pytest.raises(ValueError, match="cut off"):
@@ -154,7 +154,7 @@ def test_the_same_entries_are_encoded_once():
     assert first == encode_entries(log[1:4])
 
 
-def test_other_entries_are_encoded_anew():
+def test_different_entries_are_not_served_from_the_cache():
     log = [Entry(1, index, 0, b"data") for index in range(1, 6)]
     encoder = MessageEncoder()
     encoder.encode_entries(log[1:4])

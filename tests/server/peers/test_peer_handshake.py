@@ -1,4 +1,4 @@
-"""Who may open a stream, and what those who may not are told."""
+"""Which callers may open a stream, and the errors that the others get."""
 
 import asyncio
 
@@ -30,7 +30,7 @@ def refusal(check, *arguments, **options):
     return refused.value
 
 
-def test_a_member_of_the_cluster_is_let_in():
+def test_a_member_of_the_cluster_is_accepted():
     check_caller(LOCAL, hello(), is_trusted=False)
 
 
@@ -48,7 +48,7 @@ def test_each_mismatch_names_both_ends_and_what_to_do():
         assert all(word in refused.message for word in words), refused.message
 
 
-def test_a_member_of_another_cluster_is_refused_and_told_why(tmp_path):
+def test_a_member_of_another_cluster_is_refused_with_the_reason(tmp_path):
     async def scenario():
         async with End(tmp_path / "1", 1) as one, End(tmp_path / "2", 2, cluster_id=0xBAD) as two:
             one.transport.set_members([two.member])
@@ -68,7 +68,7 @@ def test_a_member_of_another_cluster_is_refused_and_told_why(tmp_path):
     asyncio.run(scenario())
 
 
-def test_one_that_is_not_known_is_let_in_by_a_lost_member_if_it_can_be_answered():
+def test_a_leaderless_member_accepts_an_unknown_caller_that_gives_its_urls():
     urls = ["http://127.0.0.1:1"]
     check_caller(LOCAL, hello(member_id=0xF5, peer_urls=urls), is_trusted=True)
     unknown = refusal(check_caller, hello(member_id=0xF5, peer_urls=urls), is_trusted=False)
@@ -77,22 +77,22 @@ def test_one_that_is_not_known_is_let_in_by_a_lost_member_if_it_can_be_answered(
     assert removed.kind == "removed-member"
 
 
-def test_a_member_not_known_yet_is_heard_and_answered(tmp_path):
-    """Added while this one was away, it may be the leader that has the news of it."""
+def test_a_leaderless_member_exchanges_messages_with_an_unknown_member(tmp_path):
+    """A member that was added while this one was down may be the current leader."""
 
     async def scenario():
         async with End(tmp_path / "1", 1) as one, End(tmp_path / "2", 2) as two:
             two.local.peer_urls = (two.url,)
             two.transport.set_members([one.member])
             await eventually(lambda: two.logged("does not know"))
-            one.is_lost = True
+            one.is_leaderless = True
             await eventually(lambda: connected(two, one) and connected(one, two))
-            one.is_lost, one.leader = False, 2
+            one.is_leaderless, one.leader = False, 2
             two.transport.send([Heartbeat(2, 1, 3, 0)])
             await eventually(lambda: one.messages)
             one.transport.send([HeartbeatReply(1, 2, 3)])
             await eventually(lambda: two.messages)
-            one.transport.set_members([])  # the log tells of another change first
+            one.transport.set_members([])  # an earlier membership change is applied first
             one.transport.send([HeartbeatReply(1, 2, 4)])
             await eventually(lambda: [message.term for message in two.messages] == [3, 4])
             one.local.is_removed = {2}.__contains__
@@ -103,11 +103,11 @@ def test_a_member_not_known_yet_is_heard_and_answered(tmp_path):
     asyncio.run(scenario())
 
 
-def test_a_member_that_has_moved_is_answered_where_it_says_it_is(tmp_path):
+def test_a_member_that_has_moved_is_dialed_at_the_url_it_gives(tmp_path):
     async def scenario():
         async with End(tmp_path / "1", 1) as one, End(tmp_path / "2", 2) as two:
             two.local.peer_urls = (two.url,)
-            one.is_lost = True
+            one.is_leaderless = True
             one.transport.set_members([member(2, "http://127.0.0.1:1")])
             two.transport.set_members([one.member])
             await eventually(lambda: connected(one, two) and connected(two, one))
@@ -115,7 +115,7 @@ def test_a_member_that_has_moved_is_answered_where_it_says_it_is(tmp_path):
     asyncio.run(scenario())
 
 
-def test_of_callers_that_nobody_knows_only_some_are_answered(tmp_path, monkeypatch):
+def test_the_number_of_unlisted_peers_is_bounded(tmp_path, monkeypatch):
     monkeypatch.setattr(transport, "_MAX_UNLISTED_PEERS", 1)
 
     async def scenario():
@@ -124,7 +124,7 @@ def test_of_callers_that_nobody_knows_only_some_are_answered(tmp_path, monkeypat
             End(tmp_path / "2", 2) as two,
             End(tmp_path / "3", 3) as three,
         ):
-            one.is_lost = True
+            one.is_leaderless = True
             for guest in (two, three):
                 guest.local.peer_urls = (guest.url,)
                 guest.transport.set_members([one.member])
@@ -134,7 +134,7 @@ def test_of_callers_that_nobody_knows_only_some_are_answered(tmp_path, monkeypat
     asyncio.run(scenario())
 
 
-def test_a_member_that_does_not_say_where_it_is_gets_in_once_it_is_known(tmp_path):
+def test_a_caller_without_urls_is_accepted_once_it_is_listed(tmp_path):
     async def scenario():
         async with End(tmp_path / "1", 1) as one, End(tmp_path / "2", 2) as two:
             two.transport.set_members([one.member])

@@ -1,4 +1,4 @@
-"""Messages between two real ends on loopback."""
+"""Messages between two real peer transports on loopback."""
 
 import asyncio
 import os
@@ -35,7 +35,7 @@ def test_messages_arrive_in_order_in_both_directions(tmp_path):
     asyncio.run(scenario())
 
 
-def test_what_waits_travels_together(tmp_path):
+def test_messages_sent_together_form_one_batch(tmp_path):
     async def scenario():
         async with pair(tmp_path) as (one, two):
             one.transport.send([append(1, 2, index) for index in range(1, 101)])
@@ -45,7 +45,7 @@ def test_what_waits_travels_together(tmp_path):
     asyncio.run(scenario())
 
 
-def test_what_the_network_does_not_take_at_once_keeps_its_order(tmp_path):
+def test_buffered_messages_keep_their_order(tmp_path):
     async def scenario():
         async with pair(tmp_path) as (one, two):
             sent = [append(1, 2, index, b"%d" % index * 300_000) for index in range(1, 31)]
@@ -57,7 +57,7 @@ def test_what_the_network_does_not_take_at_once_keeps_its_order(tmp_path):
     asyncio.run(scenario())
 
 
-def test_a_batch_leaves_within_the_call_that_sends_it(tmp_path):
+def test_a_batch_is_written_before_send_returns(tmp_path):
     async def scenario():
         async with pair(tmp_path) as (one, _):
             socket_transport = one.transport._links[2]._connection.transport
@@ -98,7 +98,7 @@ def test_round_trips_are_measured_but_not_for_every_batch(tmp_path):
     asyncio.run(scenario())
 
 
-def test_round_trips_are_measured_when_there_is_nothing_to_say(tmp_path, monkeypatch):
+def test_round_trips_are_measured_on_an_idle_connection(tmp_path, monkeypatch):
     monkeypatch.setattr(link, "_ECHO_SECONDS", 0.005)
 
     async def scenario():
@@ -125,20 +125,20 @@ def test_a_restarted_peer_is_reconnected_and_its_loss_reported(tmp_path, monkeyp
             await eventually(lambda: not connected(one, two))
             assert one.unreachable == [2]
             assert one.disconnected == [2]
-            one.transport.send([append(1, 2, 1)])  # dropped: nobody is there
-            again = End(tmp_path / "2", 2)
-            await again.start(two.url)
-            again.transport.set_members([one.member])
-            await eventually(lambda: connected(one, again))
+            one.transport.send([append(1, 2, 1)])  # dropped: the peer is down
+            restarted = End(tmp_path / "2", 2)
+            await restarted.start(two.url)
+            restarted.transport.set_members([one.member])
+            await eventually(lambda: connected(one, restarted))
             one.transport.send([append(1, 2, 2)])
-            await eventually(lambda: again.messages)
-            assert [message.previous_index + 1 for message in again.messages] == [2]
-            await again.close()
+            await eventually(lambda: restarted.messages)
+            assert [message.previous_index + 1 for message in restarted.messages] == [2]
+            await restarted.close()
 
     asyncio.run(scenario())
 
 
-def test_what_a_peer_does_not_take_is_bounded_and_its_loss_reported_once(tmp_path, monkeypatch):
+def test_the_send_buffer_is_bounded_and_overflow_is_reported_once(tmp_path, monkeypatch):
     monkeypatch.setattr(link, "_MAX_BUFFERED_BYTES", 3_500_000)
 
     async def scenario():
@@ -155,11 +155,11 @@ def test_what_a_peer_does_not_take_is_bounded_and_its_loss_reported_once(tmp_pat
     asyncio.run(scenario())
 
 
-def test_a_peer_that_takes_the_connection_and_stays_silent_is_given_up(tmp_path, monkeypatch):
+def test_connecting_to_a_silent_peer_times_out(tmp_path, monkeypatch):
     monkeypatch.setattr(link, "CONNECT_TIMEOUT_SECONDS", 0.2)
 
     async def scenario():
-        # Connections wait in the backlog: TCP is there, and nobody ever answers.
+        # Connections stay in the backlog: the TCP handshake succeeds, but nothing answers.
         with socket.create_server(("127.0.0.1", 0)) as silent:
             url = f"http://127.0.0.1:{silent.getsockname()[1]}"
             async with End(tmp_path / "1", 1) as one:
@@ -170,7 +170,7 @@ def test_a_peer_that_takes_the_connection_and_stays_silent_is_given_up(tmp_path,
     asyncio.run(scenario())
 
 
-def test_members_that_need_longer_than_usual_meet_all_the_same(tmp_path, monkeypatch):
+def test_members_connect_even_if_dialing_exceeds_the_initial_timeout(tmp_path, monkeypatch):
     monkeypatch.setattr(link, "CONNECT_TIMEOUT_SECONDS", 0.05)
     dial = link.dial
 
@@ -212,7 +212,7 @@ asyncio.run(run())
             child.send_signal(signal.SIGSTOP)
             await eventually(lambda: one.unreachable)
             assert one.logged("does not answer pings")
-            assert one.disconnected == []  # it may wake again
+            assert one.disconnected == []  # it may resume
             child.send_signal(signal.SIGCONT)
             await eventually(lambda: one.transport.connected_since_ms(2) is not None)
         child.kill()
@@ -234,7 +234,7 @@ def test_the_next_url_is_tried(tmp_path):
     asyncio.run(scenario())
 
 
-def test_a_peer_taken_off_the_list_is_disconnected_on_both_ends(tmp_path):
+def test_a_removed_peer_is_disconnected_on_both_ends(tmp_path):
     async def scenario():
         async with pair(tmp_path) as (one, two):
             one.local.is_removed = {2}.__contains__

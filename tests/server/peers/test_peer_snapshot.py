@@ -1,4 +1,4 @@
-"""Snapshots between two real ends: whole and checked, or gone."""
+"""Snapshot transfers between two real peer transports: a file arrives verified, or is removed."""
 
 import asyncio
 import hashlib
@@ -32,7 +32,7 @@ def data_file(folder, size_bytes):
 
 
 @pytest.mark.parametrize("size_bytes", [0, 1, 128 * 1024, 5_000_000])
-def test_a_snapshot_arrives_whole(tmp_path, size_bytes):
+def test_a_snapshot_arrives_intact(tmp_path, size_bytes):
     async def scenario():
         async with pair(tmp_path) as (one, two):
             path = data_file(tmp_path, size_bytes)
@@ -65,7 +65,7 @@ def test_a_large_snapshot_does_not_fill_the_memory(tmp_path):
     asyncio.run(scenario())
 
 
-def test_messages_pass_a_snapshot_that_a_slow_follower_does_not_take(tmp_path, monkeypatch):
+def test_a_stalled_snapshot_transfer_does_not_block_messages(tmp_path, monkeypatch):
     may_write, add = threading.Event(), snapshots._SnapshotWriter.add
 
     def add_slowly(writer, encoded):
@@ -91,7 +91,7 @@ def test_messages_pass_a_snapshot_that_a_slow_follower_does_not_take(tmp_path, m
     asyncio.run(scenario())
 
 
-def test_a_transfer_to_an_end_that_closes_fails_and_leaves_nothing(tmp_path, monkeypatch):
+def test_a_transfer_to_a_peer_that_stops_fails_and_leaves_no_file(tmp_path, monkeypatch):
     monkeypatch.setattr(snapshots, "_CHUNK_BYTES", 1024)
 
     async def scenario():
@@ -107,11 +107,11 @@ def test_a_transfer_to_an_end_that_closes_fails_and_leaves_nothing(tmp_path, mon
     asyncio.run(scenario())
 
 
-def test_a_transfer_that_ends_while_its_file_is_synced_leaves_nothing(tmp_path, monkeypatch):
-    is_whole, may_finish, finish = threading.Event(), threading.Event(), snapshots._SnapshotWriter.finish
+def test_a_transfer_aborted_during_the_sync_leaves_no_file(tmp_path, monkeypatch):
+    is_received, may_finish, finish = threading.Event(), threading.Event(), snapshots._SnapshotWriter.finish
 
     def finish_slowly(writer):
-        is_whole.set()
+        is_received.set()
         may_finish.wait(PATIENCE_SECONDS)
         finish(writer)
 
@@ -120,7 +120,7 @@ def test_a_transfer_that_ends_while_its_file_is_synced_leaves_nothing(tmp_path, 
     async def scenario():
         async with pair(tmp_path) as (one, two):
             one.transport.send_snapshot(snapshot_message(), data_file(tmp_path, 1000))
-            await eventually(is_whole.is_set)
+            await eventually(is_received.is_set)
             await two.listener.stop(0)
             may_finish.set()
             await eventually(lambda: not list(two.folder.iterdir()))
@@ -129,7 +129,7 @@ def test_a_transfer_that_ends_while_its_file_is_synced_leaves_nothing(tmp_path, 
     asyncio.run(scenario())
 
 
-def test_a_newer_transfer_takes_the_place_of_the_earlier(tmp_path, monkeypatch):
+def test_a_newer_transfer_replaces_the_earlier_one(tmp_path, monkeypatch):
     monkeypatch.setattr(snapshots, "_CHUNK_BYTES", 1024)
 
     async def scenario():

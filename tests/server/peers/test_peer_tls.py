@@ -1,4 +1,4 @@
-"""Members that speak TLS to each other, and what they say when they cannot."""
+"""TLS between members, and the error messages when it fails."""
 
 import asyncio
 import logging
@@ -21,7 +21,7 @@ from tests.support.real_etcd import running_etcd
 HTTPS = "https://127.0.0.1:0"
 
 
-def mutual(authority, name, **options):
+def mutual_tls(authority, name, **options):
     hosts = options.pop("hosts", ("127.0.0.1", "localhost"))
     issued = authority.issue(name, hosts)
     files = {
@@ -36,13 +36,13 @@ def mutual(authority, name, **options):
     return TlsOptions(**{**files, **options})
 
 
-def self_made(folder):
+def self_signed(folder):
     """As with --peer-auto-tls."""
     config = ServerConfig(peer_auto_tls=True, listen_peer_urls=(HTTPS,))
     return peer_tls(with_self_signed(config, folder))
 
 
-async def two_ends(folder, tls_one, tls_two, until, url_one=HTTPS, url_two=HTTPS, mutually=True):
+async def run_two_peers(folder, tls_one, tls_two, until, url_one=HTTPS, url_two=HTTPS, mutually=True):
     """Runs members 1 and 2 until `until(one, two)` holds."""
     one, two = End(folder / "1", 1, tls=tls_one), End(folder / "2", 2, tls=tls_two)
     await one.start(url_one)
@@ -72,50 +72,50 @@ def fails_with(*words):
 
 def test_mutual_tls(tmp_path):
     ca = Authority(tmp_path / "ca")
-    asyncio.run(two_ends(tmp_path, mutual(ca, "one"), mutual(ca, "two"), both_connected))
+    asyncio.run(run_two_peers(tmp_path, mutual_tls(ca, "one"), mutual_tls(ca, "two"), both_connected))
 
 
-def test_members_with_self_made_certificates_do_not_check_each_other(tmp_path):
-    tls_one, tls_two = self_made(tmp_path / "one"), self_made(tmp_path / "two")
-    asyncio.run(two_ends(tmp_path, tls_one, tls_two, both_connected))
+def test_members_with_self_signed_certificates_do_not_check_each_other(tmp_path):
+    tls_one, tls_two = self_signed(tmp_path / "one"), self_signed(tmp_path / "two")
+    asyncio.run(run_two_peers(tmp_path, tls_one, tls_two, both_connected))
 
 
-def test_self_made_and_other_certificates_do_not_mix(tmp_path):
+def test_self_signed_and_other_certificates_do_not_mix(tmp_path):
     ca = Authority(tmp_path / "ca")
-    tls_one, tls_two = self_made(tmp_path / "one"), mutual(ca, "two")
+    tls_one, tls_two = self_signed(tmp_path / "one"), mutual_tls(ca, "two")
     expected = fails_with("--peer-auto-tls uses self-signed ones")
-    asyncio.run(two_ends(tmp_path, tls_one, tls_two, expected, mutually=False))
+    asyncio.run(run_two_peers(tmp_path, tls_one, tls_two, expected, mutually=False))
     expected = fails_with("O=etcd", "not trusted by")
-    asyncio.run(two_ends(tmp_path, tls_two, tls_one, expected, mutually=False))
+    asyncio.run(run_two_peers(tmp_path, tls_two, tls_one, expected, mutually=False))
 
 
-def test_another_authority_is_named(tmp_path):
-    tls_one = mutual(Authority(tmp_path / "ca1", "first ca"), "one")
-    tls_two = mutual(Authority(tmp_path / "ca2", "second ca"), "two")
+def test_the_error_names_an_untrusted_ca(tmp_path):
+    tls_one = mutual_tls(Authority(tmp_path / "ca1", "first ca"), "one")
+    tls_two = mutual_tls(Authority(tmp_path / "ca2", "second ca"), "two")
     expected = fails_with("second ca", "--peer-trusted-ca-file", tls_one.trusted_ca_file)
-    asyncio.run(two_ends(tmp_path, tls_one, tls_two, expected))
+    asyncio.run(run_two_peers(tmp_path, tls_one, tls_two, expected))
 
 
 def test_a_certificate_for_another_host_lists_its_names(tmp_path):
     ca = Authority(tmp_path / "ca")
-    tls_two = mutual(ca, "two", hosts=("10.9.8.7", "two.example"))
+    tls_two = mutual_tls(ca, "two", hosts=("10.9.8.7", "two.example"))
     expected = fails_with("DNS:two.example, IP:10.9.8.7", "does not cover the host 127.0.0.1")
-    asyncio.run(two_ends(tmp_path, mutual(ca, "one"), tls_two, expected))
+    asyncio.run(run_two_peers(tmp_path, mutual_tls(ca, "one"), tls_two, expected))
 
 
-def test_without_a_client_certificate_the_remedy_is_told(tmp_path):
+def test_the_error_for_a_missing_client_certificate_names_the_flag(tmp_path):
     ca = Authority(tmp_path / "ca")
     issued = ca.issue("one")
     bare = TlsOptions(issued.cert_file, issued.key_file, ca.cert_file)
     expected = fails_with("does not accept this member's certificate", "--peer-cert-file")
-    asyncio.run(two_ends(tmp_path, bare, mutual(ca, "two"), expected, mutually=False))
+    asyncio.run(run_two_peers(tmp_path, bare, mutual_tls(ca, "two"), expected, mutually=False))
 
 
 def test_http_to_an_https_peer(tmp_path):
     ca = Authority(tmp_path / "ca")
 
     async def scenario():
-        two = End(tmp_path / "2", 2, tls=mutual(ca, "two"))
+        two = End(tmp_path / "2", 2, tls=mutual_tls(ca, "two"))
         await two.start(HTTPS)
         async with End(tmp_path / "1", 1) as one:
             wrong = two.url.replace("https", "http")
@@ -133,7 +133,7 @@ def test_https_to_an_http_peer(tmp_path):
         async with End(tmp_path / "2", 2) as two:
             wrong = two.url.replace("http", "https")
             with pytest.raises(PeerUnreachableError, match="does not speak TLS"):
-                await describe_peer(wrong, mutual(ca, "one"), 3000)
+                await describe_peer(wrong, mutual_tls(ca, "one"), 3000)
 
     asyncio.run(scenario())
 
@@ -146,49 +146,49 @@ def test_a_member_of_etcd_cannot_be_joined(tmp_path):
 
 def test_the_common_name_must_be_allowed(tmp_path):
     ca = Authority(tmp_path / "ca")
-    tls_two = mutual(ca, "two", allowed_common_names=("member",))
+    tls_two = mutual_tls(ca, "two", allowed_common_names=("member",))
 
     def refused(one, two):
         return one.logged("common name 'one' is not among --peer-cert-allowed-cn=member")
 
-    asyncio.run(two_ends(tmp_path, mutual(ca, "one"), tls_two, refused))
-    tls_two = mutual(ca, "two", allowed_common_names=("two", "one"))
-    asyncio.run(two_ends(tmp_path, mutual(ca, "one"), tls_two, both_connected))
+    asyncio.run(run_two_peers(tmp_path, mutual_tls(ca, "one"), tls_two, refused))
+    tls_two = mutual_tls(ca, "two", allowed_common_names=("two", "one"))
+    asyncio.run(run_two_peers(tmp_path, mutual_tls(ca, "one"), tls_two, both_connected))
 
 
 def test_a_called_member_must_have_an_allowed_name_too(tmp_path):
     """As in etcd the rule holds for both ends of a connection."""
     ca = Authority(tmp_path / "ca")
-    strict = mutual(ca, "one", allowed_common_names=("one",))
+    strict = mutual_tls(ca, "one", allowed_common_names=("one",))
     expected = fails_with("is not allowed for a member", "common name 'two'", "--peer-cert-allowed-cn=one")
-    asyncio.run(two_ends(tmp_path, strict, mutual(ca, "two"), expected, mutually=False))
-    strict = mutual(ca, "one", allowed_hostnames=("members.example",))
+    asyncio.run(run_two_peers(tmp_path, strict, mutual_tls(ca, "two"), expected, mutually=False))
+    strict = mutual_tls(ca, "one", allowed_hostnames=("members.example",))
     expected = fails_with("is not allowed for a member", "--peer-cert-allowed-hostname=members.example")
-    asyncio.run(two_ends(tmp_path, strict, mutual(ca, "two"), expected, mutually=False))
+    asyncio.run(run_two_peers(tmp_path, strict, mutual_tls(ca, "two"), expected, mutually=False))
 
 
-def test_a_revoked_member_finds_the_connection_closed(tmp_path, caplog):
+def test_a_member_with_a_revoked_certificate_is_refused(tmp_path, caplog):
     ca = Authority(tmp_path / "ca")
-    tls_one = mutual(ca, "one")
+    tls_one = mutual_tls(ca, "one")
     crl_file = tmp_path / "crl.pem"
-    tls_two = mutual(ca, "two", crl_file=ca.revoke(crl_file))
-    asyncio.run(two_ends(tmp_path, tls_one, tls_two, both_connected))
+    tls_two = mutual_tls(ca, "two", crl_file=ca.revoke(crl_file))
+    asyncio.run(run_two_peers(tmp_path, tls_one, tls_two, both_connected))
     ca.revoke(crl_file, Issued(tls_one.cert_file, tls_one.key_file))
 
     def refused(one, two):
-        told = one.logged("its --peer-crl-file must not list it")
-        return told and "transport: certificate serial" in caplog.text and not connected(one, two)
+        has_hint = one.logged("its --peer-crl-file must not list it")
+        return has_hint and "transport: certificate serial" in caplog.text and not connected(one, two)
 
-    asyncio.run(two_ends(tmp_path, tls_one, tls_two, refused))
+    asyncio.run(run_two_peers(tmp_path, tls_one, tls_two, refused))
 
 
-def test_a_list_of_revoked_members_is_read_for_every_connection(tmp_path, caplog):
+def test_the_crl_is_read_for_every_connection(tmp_path, caplog):
     caplog.set_level(logging.DEBUG, "miniraft.listener")
     ca = Authority(tmp_path / "ca")
-    tls_one, crl_file = mutual(ca, "one"), tmp_path / "crl.pem"
+    tls_one, crl_file = mutual_tls(ca, "one"), tmp_path / "crl.pem"
 
     async def scenario():
-        two = End(tmp_path / "2", 2, tls=mutual(ca, "two", crl_file=ca.revoke(crl_file)))
+        two = End(tmp_path / "2", 2, tls=mutual_tls(ca, "two", crl_file=ca.revoke(crl_file)))
         await two.start(HTTPS)
         await describe_peer(two.url, tls_one, 3000)
         ca.revoke(crl_file, Issued(tls_one.cert_file, tls_one.key_file))
@@ -231,9 +231,9 @@ AES128, AES256 = (f"TLS_ECDHE_ECDSA_WITH_AES_{size}" for size in ("128_GCM_SHA25
         ),
     ],
 )
-def test_versions_and_cipher_suites_hold_at_both_ends(tmp_path, caplog, limits_one, limits_two, agreed):
+def test_version_and_cipher_suite_limits_apply_at_both_ends(tmp_path, caplog, limits_one, limits_two, agreed):
     ca = Authority(tmp_path / "ca")
-    tls_one, tls_two = mutual(ca, "one", limits=limits_one), mutual(ca, "two", limits=limits_two)
+    tls_one, tls_two = mutual_tls(ca, "one", limits=limits_one), mutual_tls(ca, "two", limits=limits_two)
 
     async def scenario():
         two = End(tmp_path / "2", 2, tls=tls_two)
@@ -256,41 +256,41 @@ def test_versions_and_cipher_suites_hold_at_both_ends(tmp_path, caplog, limits_o
 
 def test_the_host_name_must_be_allowed(tmp_path):
     ca = Authority(tmp_path / "ca")
-    tls_two = mutual(ca, "two", allowed_hostnames=("members.example",))
+    tls_two = mutual_tls(ca, "two", allowed_hostnames=("members.example",))
 
     def refused(one, two):
         return one.logged("--peer-cert-allowed-hostname=members.example")
 
-    asyncio.run(two_ends(tmp_path, mutual(ca, "one"), tls_two, refused))
+    asyncio.run(run_two_peers(tmp_path, mutual_tls(ca, "one"), tls_two, refused))
     hosts = ("127.0.0.1", "members.example")
-    tls_one = mutual(ca, "one", hosts=hosts)
-    tls_two = mutual(ca, "two", hosts=hosts, allowed_hostnames=("members.example",))
-    asyncio.run(two_ends(tmp_path, tls_one, tls_two, both_connected))
+    tls_one = mutual_tls(ca, "one", hosts=hosts)
+    tls_two = mutual_tls(ca, "two", hosts=hosts, allowed_hostnames=("members.example",))
+    asyncio.run(run_two_peers(tmp_path, tls_one, tls_two, both_connected))
 
 
 def test_the_caller_must_come_from_an_address_its_certificate_names(tmp_path):
     ca = Authority(tmp_path / "ca")
     elsewhere = ca.issue("elsewhere", ("10.1.2.3",))
     outgoing = {"client_cert_file": elsewhere.cert_file, "client_key_file": elsewhere.key_file}
-    tls_one = mutual(ca, "one", **outgoing)
+    tls_one = mutual_tls(ca, "one", **outgoing)
 
     def refused(one, two):
         return one.logged("peer IP 127.0.0.1")
 
-    asyncio.run(two_ends(tmp_path, tls_one, mutual(ca, "two"), refused))
-    lenient = mutual(ca, "two", checks_source=False)
-    asyncio.run(two_ends(tmp_path, tls_one, lenient, both_connected))
+    asyncio.run(run_two_peers(tmp_path, tls_one, mutual_tls(ca, "two"), refused))
+    lenient = mutual_tls(ca, "two", checks_source=False)
+    asyncio.run(run_two_peers(tmp_path, tls_one, lenient, both_connected))
 
 
-def test_renewed_certificates_are_taken_up_without_a_restart(tmp_path, caplog):
+def test_renewed_certificates_are_used_without_a_restart(tmp_path, caplog):
     caplog.set_level(logging.INFO, "miniraft.listener")
     old, new = Authority(tmp_path / "old", "old ca"), Authority(tmp_path / "new", "new ca")
-    tls_two = mutual(old, "two")
+    tls_two = mutual_tls(old, "two")
 
     async def scenario():
         two = End(tmp_path / "2", 2, tls=tls_two)
         await two.start(HTTPS, certificate_check_seconds=0.01)
-        await describe_peer(two.url, mutual(old, "one"), 3000)
+        await describe_peer(two.url, mutual_tls(old, "one"), 3000)
         renewed = new.issue("two")
         files = (
             (renewed.cert_file, tls_two.cert_file),
@@ -300,7 +300,7 @@ def test_renewed_certificates_are_taken_up_without_a_restart(tmp_path, caplog):
         for source, target in files:
             shutil.copyfile(source, target)
         await eventually(lambda: "serving with the changed certificate files" in caplog.text)
-        reply = await describe_peer(two.url, mutual(new, "one"), 3000)
+        reply = await describe_peer(two.url, mutual_tls(new, "one"), 3000)
         assert reply.member_name == "m2"
         await two.close()
 

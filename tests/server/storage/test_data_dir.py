@@ -25,12 +25,12 @@ def test_the_log_may_live_elsewhere(tmp_path):
     folder.release()
 
 
-def test_a_start_that_came_to_nothing_removes_what_it_made_and_nothing_else(tmp_path):
+def test_an_aborted_start_removes_only_what_it_created(tmp_path):
     log_elsewhere = DataFolder(tmp_path / "before", tmp_path / "log")
     (log_elsewhere.wal / "0000000000000000-0000000000000002.wal").touch()
     log_elsewhere.store_file.write_text("the keyspace")
     log_elsewhere.release()
-    for root, was_there in ((tmp_path / "data", False), (log_elsewhere.root, True)):
+    for root, existed in ((tmp_path / "data", False), (log_elsewhere.root, True)):
         for has_log in (True, False):
             folder = DataFolder(root)
             if has_log:
@@ -38,8 +38,8 @@ def test_a_start_that_came_to_nothing_removes_what_it_made_and_nothing_else(tmp_
                 folder.discard()
             folder.release()
             assert not list(root.rglob("*.wal"))
-            assert folder.store_file.exists() is was_there
-            assert (root / "member").exists() is was_there
+            assert folder.store_file.exists() is existed
+            assert (root / "member").exists() is existed
     DataFolder(log_elsewhere.root, log_elsewhere.wal).release()
     assert log_elsewhere.store_file.exists()
 
@@ -52,16 +52,16 @@ def test_a_member_whose_log_was_lost_keeps_its_keyspace(tmp_path):
     assert folder.store_file.exists()
 
 
-def test_certificates_of_a_start_that_came_to_nothing_go_with_it(tmp_path):
-    for were_there in (False, True):
+def test_an_aborted_start_removes_the_certificates_it_created(tmp_path):
+    for certificates_existed in (False, True):
         folder = DataFolder(tmp_path)
         (tmp_path / "fixtures" / "peer").mkdir(parents=True, exist_ok=True)
         folder.release()
-        assert (tmp_path / "fixtures").exists() is were_there
+        assert (tmp_path / "fixtures").exists() is certificates_existed
         (tmp_path / "fixtures").mkdir(exist_ok=True)
 
 
-def test_a_folder_in_use_is_refused_with_the_holder(tmp_path):
+def test_a_folder_in_use_is_refused_with_the_pid_of_its_owner(tmp_path):
     folder = DataFolder(tmp_path)
     with pytest.raises(DataFolderError, match=r"another process \(pid \d+\).*--data-dir"):
         DataFolder(tmp_path)
@@ -89,7 +89,7 @@ def test_files_of_unknown_origin_are_refused(tmp_path):
         DataFolder(tmp_path)
 
 
-def test_a_copy_that_was_cut_short_is_refused(tmp_path):
+def test_an_incomplete_copy_is_refused(tmp_path):
     (tmp_path / "member").mkdir()
     (tmp_path / "member" / "format").touch()
     with pytest.raises(DataFolderError, match="is incomplete"):
@@ -103,7 +103,7 @@ def test_a_newer_layout_is_refused(tmp_path):
         DataFolder(tmp_path)
 
 
-def test_what_a_crash_left_half_done_is_removed(tmp_path):
+def test_temporary_files_left_by_a_crash_are_removed(tmp_path):
     before = DataFolder(tmp_path)
     (before.wal / "0000000000000000-0000000000000002.wal").touch()
     before.release()
@@ -119,7 +119,7 @@ def test_what_a_crash_left_half_done_is_removed(tmp_path):
     folder.release()
 
 
-def test_a_received_snapshot_takes_the_stores_place(tmp_path):
+def test_a_received_snapshot_replaces_the_store(tmp_path):
     folder = DataFolder(tmp_path)
     metadata = SnapshotMetadata(5, 1, ConfigState((1,)))
     incoming = folder.snapshots / "incoming-01-1.snapshot.tmp"

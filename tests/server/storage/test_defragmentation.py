@@ -1,4 +1,4 @@
-"""Giving a store's unused pages back, with writes going on."""
+"""Defragmentation frees a store's unused pages while writes continue."""
 
 import shutil
 
@@ -52,9 +52,9 @@ def test_the_file_shrinks_and_nothing_else_changes(store, path):
     store.put(Bucket.KEY, b"new", b"value")
     commit(store)
     store.close()
-    again = LmdbStore(path)
-    assert again.get(Bucket.KEY, b"new") == b"value"
-    again.close()
+    reopened = LmdbStore(path)
+    assert reopened.get(Bucket.KEY, b"new") == b"value"
+    reopened.close()
     assert [file.name for file in path.parent.iterdir()] == ["db"]
 
 
@@ -62,29 +62,29 @@ def test_writes_in_between_are_kept_and_commits_wait(store, path):
     store.put(Bucket.KEY, b"before", b"1")
     store.write_defragmented()
     store.put(Bucket.KEY, b"between", b"2")
-    assert store.begin_commit() is None, "a commit would go to the file that is no longer there"
+    assert store.begin_commit() is None, "a commit would go to the replaced file"
     assert store.get(Bucket.KEY, b"before") == b"1"
     old = store.use_defragmented()
     assert store.get(Bucket.KEY, b"between") == b"2"
     commit(store)
     old.close()
     store.close()
-    again = LmdbStore(path)
-    assert again.get(Bucket.KEY, b"before") == b"1"
-    assert again.get(Bucket.KEY, b"between") == b"2"
-    again.close()
+    reopened = LmdbStore(path)
+    assert reopened.get(Bucket.KEY, b"before") == b"1"
+    assert reopened.get(Bucket.KEY, b"between") == b"2"
+    reopened.close()
 
 
 def test_a_crash_between_the_two_steps_leaves_what_was_committed(store, path):
     store.write_defragmented()
     store.put(Bucket.KEY, b"lost", b"the log has it")
-    again = LmdbStore(shutil.copy(path, path.with_name("after the crash")))
-    assert keys(again) == [b"%04d" % number for number in range(490, 500)]
-    assert again.get(Bucket.KEY, b"lost") is None
-    again.close()
+    reopened = LmdbStore(shutil.copy(path, path.with_name("after the crash")))
+    assert keys(reopened) == [b"%04d" % number for number in range(490, 500)]
+    assert reopened.get(Bucket.KEY, b"lost") is None
+    reopened.close()
 
 
-def test_a_file_left_over_from_a_crash_is_in_nobodys_way(store, path):
+def test_a_temporary_file_left_by_a_crash_is_replaced(store, path):
     leftover = path.with_name("db.defragmented.tmp")
     leftover.write_bytes(b"half a copy")
     store.write_defragmented()
@@ -92,7 +92,7 @@ def test_a_file_left_over_from_a_crash_is_in_nobodys_way(store, path):
     assert not leftover.exists()
 
 
-def test_it_is_not_begun_while_a_commit_runs(store):
+def test_defragmentation_is_refused_while_a_commit_runs(store):
     store.put(Bucket.KEY, b"k", b"v")
     running = store.begin_commit()
     with pytest.raises(ValueError, match="while a commit is running"):
@@ -102,7 +102,7 @@ def test_it_is_not_begun_while_a_commit_runs(store):
     assert store.get(Bucket.KEY, b"k") == b"v"
 
 
-def test_the_hash_is_of_the_contents_and_not_of_the_place_in_the_log(store):
+def test_the_hash_covers_the_contents_but_not_the_applied_index(store):
     first = store.committed_state().hash()
     store.write_defragmented()
     store.use_defragmented().close()

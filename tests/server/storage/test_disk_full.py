@@ -1,4 +1,4 @@
-"""A full disk, a real one: it is an OSError, and nothing acknowledged is lost."""
+"""A real file system that fills up: writes raise OSError, and nothing acknowledged is lost."""
 
 import errno
 import os
@@ -14,7 +14,7 @@ from miniraft.storage.store import Bucket
 from tests.storage.log.log_building import BOOTSTRAP, METADATA, entries
 from tests.support.requirements import require
 
-SIZE = 4 << 20
+DISK_BYTES = 4 << 20
 
 
 @pytest.fixture
@@ -24,20 +24,22 @@ def small_disk(tmp_path):
     folder = tmp_path / "small"
     folder.mkdir()
     mounted = subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", f"size={SIZE}", "tmpfs", str(folder)], capture_output=True, text=True
+        ["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "tmpfs", str(folder)],
+        capture_output=True,
+        text=True,
     )
     require(mounted.returncode == 0, f"mounting a tmpfs ({mounted.stderr.strip()})", "allow it here")
     yield folder
     subprocess.run(["umount", "-l", str(folder)], check=True)
 
 
-def fill(folder, leave):
-    """Fills the disk up but for `leave` bytes."""
+def fill(folder, free_bytes):
+    """Fills the disk until only `free_bytes` are left."""
     free = os.statvfs(folder)
-    (folder / "filler").write_bytes(bytes(max(0, free.f_bavail * free.f_bsize - leave)))
+    (folder / "filler").write_bytes(bytes(max(0, free.f_bavail * free.f_bsize - free_bytes)))
 
 
-def test_no_room_for_a_new_log(small_disk):
+def test_no_space_for_a_new_log(small_disk):
     disk = RealDisk(small_disk / "wal")
     with pytest.raises(OSError, match=r"cannot reserve 8388608 bytes.*Free some space") as raised:
         create_log(disk, METADATA, BOOTSTRAP, segment_bytes=8 << 20)
@@ -46,7 +48,7 @@ def test_no_room_for_a_new_log(small_disk):
     create_log(disk, METADATA, BOOTSTRAP, segment_bytes=1 << 20)
 
 
-def test_no_room_for_the_next_segment(small_disk):
+def test_no_space_for_the_next_segment(small_disk):
     disk = RealDisk(small_disk / "wal")
     log = create_log(disk, METADATA, BOOTSTRAP, segment_bytes=1 << 20)
     fill(small_disk, 100_000)
@@ -57,7 +59,7 @@ def test_no_room_for_the_next_segment(small_disk):
             log.sync()
             acknowledged = index
     assert raised.value.errno == errno.ENOSPC
-    assert acknowledged >= 100  # the segment had its space
+    assert acknowledged >= 100  # the first segment was preallocated
     with pytest.raises(WalError, match="no more writes"):
         log.append(None, entries(acknowledged + 1, 1))
     log.close()
@@ -69,8 +71,8 @@ def test_no_room_for_the_next_segment(small_disk):
     log.sync()
 
 
-def test_no_room_in_the_middle_of_a_write(small_disk, monkeypatch):
-    """Where the file system reserves nothing, a write itself can meet the full disk."""
+def test_no_space_in_the_middle_of_a_write(small_disk, monkeypatch):
+    """Without preallocation, the write itself can hit the full disk."""
     monkeypatch.delattr(os, "posix_fallocate")
     disk = RealDisk(small_disk / "wal")
     log = create_log(disk, METADATA, BOOTSTRAP, segment_bytes=64 << 20)
@@ -89,7 +91,7 @@ def test_no_room_in_the_middle_of_a_write(small_disk, monkeypatch):
     assert len(open_log(disk)[1].entries) == 11
 
 
-def test_no_room_for_a_commit_or_a_copy(small_disk):
+def test_no_space_for_a_commit_or_a_copy(small_disk):
     path = small_disk / "db"
     store = LmdbStore(path)
     for number in range(100):
@@ -102,7 +104,7 @@ def test_no_room_for_a_commit_or_a_copy(small_disk):
     with pytest.raises(OSError, match="the store failed") as raised:
         store.committed_state().copy_to(small_disk / "copy")
     assert raised.value.errno == errno.ENOSPC
-    assert list(store.scan(Bucket.KEY)) == before  # a failed copy is no failed commit
+    assert list(store.scan(Bucket.KEY)) == before  # the store is still usable after a failed copy
     for number in range(100, 300):
         store.put(Bucket.KEY, number.to_bytes(8, "big"), b"v" * 5000)
     commit = store.begin_commit()

@@ -1,8 +1,7 @@
-"""Whole members on disks that fail, hang, fill up and lose what was not synced.
+"""Complete members on disks that fail, hang, fill up and lose unsynced data.
 
-The log lies on a LossyDisk. The keyspace's file is a real one; what a power failure leaves of it is the
-last commit that was reported durable, or the one that was being written (test_power_loss.py shows that it
-is one of the two).
+The log is on a LossyDisk. The keyspace is in a real file. After a power loss, that file contains either the
+last commit that was reported durable or the one that was being written (see test_power_loss.py).
 """
 
 import asyncio
@@ -39,8 +38,8 @@ class Machine:
         self.folder = folder
         self.log = LossyDisk(reserve=False)
         self.store_file = folder / "m1" / "member" / "snap" / "db"
-        self.store = None  # what is surely on disk
-        self.store_fault = lambda: None  # called when a commit is to be written
+        self.store = None  # the durable contents of the store file
+        self.store_fault = lambda: None  # called before each commit is written
         self.server = None
         write = LmdbCommit.write
 
@@ -57,15 +56,15 @@ class Machine:
         return self.server
 
     async def lose_power(self, keep):
-        """Ends the member; `keep` as in LossyDisk.after_power_loss."""
+        """Stops the member; `keep` as in LossyDisk.after_power_loss."""
         log, store = self.log.after_power_loss(keep), self.store
-        self.server.node.fail("the power went")
+        self.server.node.fail("power loss")
         await self.server.stop(hand_over=False)
         self.log = log
         self.store_file.write_bytes(store)
 
     async def crash(self):
-        """Ends the member as kill -9 does: what it wrote is in the system's cache."""
+        """Stops the member as kill -9 does: what it wrote stays in the page cache."""
         self.server.node.fail("killed")
         await self.server.stop(hand_over=False)
         self.log = self.log.after_kill()
@@ -81,7 +80,7 @@ def run(scenario):
 
 
 class Writers:
-    """Clients that write without end, and remember what was acknowledged."""
+    """Clients that write continuously and record the acknowledged values."""
 
     def __init__(self, server, name):
         self.acknowledged = {}
@@ -144,19 +143,19 @@ def test_nothing_acknowledged_is_lost_however_often_the_machine_fails(machine, s
     run(scenario())
 
 
-def test_a_log_that_hangs_holds_up_writes_and_nothing_else(machine, monkeypatch):
+def test_a_hanging_log_blocks_only_writes(machine, monkeypatch):
     async def scenario():
         server = await machine.start()
         await put(server, "a", "1")
-        go_on = threading.Event()
+        resume = threading.Event()
         sync = LossyFile.sync
-        monkeypatch.setattr(LossyFile, "sync", lambda file: (go_on.wait(PATIENCE_SECONDS), sync(file)))
+        monkeypatch.setattr(LossyFile, "sync", lambda file: (resume.wait(PATIENCE_SECONDS), sync(file)))
         writing = [asyncio.create_task(put(server, "a", str(number))) for number in range(2, 20)]
         ticks = server.node._ticks
-        await eventually(lambda: server.node._ticks > ticks + 5)  # the loop is not held up
+        await eventually(lambda: server.node._ticks > ticks + 5)  # the loop is not blocked
         assert get(server, "a") == "1"
         assert not any(task.done() for task in writing)
-        go_on.set()
+        resume.set()
         await asyncio.gather(*writing)
         assert get(server, "a") == "19"
         await server.stop()
@@ -164,18 +163,18 @@ def test_a_log_that_hangs_holds_up_writes_and_nothing_else(machine, monkeypatch)
     run(scenario())
 
 
-def test_a_keyspace_file_that_hangs_holds_up_nobody_and_loses_nothing(machine):
+def test_a_hanging_keyspace_file_blocks_no_request_and_loses_nothing(machine):
     async def scenario():
         server = await machine.start()
-        go_on, hangs = threading.Event(), threading.Event()
-        machine.store_fault = lambda: (hangs.set(), go_on.wait(PATIENCE_SECONDS))
+        resume, hangs = threading.Event(), threading.Event()
+        machine.store_fault = lambda: (hangs.set(), resume.wait(PATIENCE_SECONDS))
         await put(server, "a", "0")
         assert await asyncio.to_thread(hangs.wait, PATIENCE_SECONDS)
         for number in range(1, 100):
-            await put(server, "a", str(number))  # more than a log is kept for
+            await put(server, "a", str(number))  # more than snapshot_count
         assert get(server, "a") == "99"
         log, store = machine.log.after_power_loss(lambda: False), machine.store
-        go_on.set()
+        resume.set()
         await server.stop()
         machine.log, machine.store_fault = log, lambda: None
         machine.store_file.write_bytes(store)
@@ -186,7 +185,7 @@ def test_a_keyspace_file_that_hangs_holds_up_nobody_and_loses_nothing(machine):
     run(scenario())
 
 
-def test_a_full_disk_under_the_keyspace_ends_the_member_and_loses_nothing(machine):
+def test_a_full_disk_under_the_keyspace_stops_the_member_and_loses_nothing(machine):
     async def scenario():
         server = await machine.start()
         await put(server, "a", "1")
@@ -210,14 +209,14 @@ def test_a_full_disk_under_the_keyspace_ends_the_member_and_loses_nothing(machin
     run(scenario())
 
 
-def test_a_damaged_keyspace_ends_the_member_with_what_to_do(machine):
+def test_a_damaged_keyspace_stops_the_member_with_recovery_instructions(machine):
     async def scenario():
         server = await machine.start()
         await put(server, "a", "the value")
         await eventually(lambda: machine.store is not None and b"the value" in machine.store)
         await eventually(lambda: server.node.member.store._commit is None)
         damage_value(machine.store_file, b"the value")
-        with pytest.raises(EtcdError, match="server stopped"):  # whoever hashes it finds it first
+        with pytest.raises(EtcdError, match="server stopped"):  # hashing detects the damage
             await asked(hash_keyspace(server.node.service, 0))
         with pytest.raises(OSError, match="the keyspace is damaged"):
             get(server, "a")
@@ -230,8 +229,8 @@ def test_a_damaged_keyspace_ends_the_member_with_what_to_do(machine):
 
 
 # Snapshots between members ----------------------------------------------------------------
-async def far_behind(cluster):
-    """Leaves one follower out until it needs a snapshot; returns the leader and the follower's name."""
+async def make_follower_lag(cluster):
+    """Keeps one follower down until it needs a snapshot; returns the leader and the follower's name."""
     await cluster.wait_for_leader()
     name = cluster.followers()[0]
     await cluster.stop(name)
@@ -243,15 +242,15 @@ async def far_behind(cluster):
 
 
 def fail_once(monkeypatch, owner, name, *, after=False):
-    """Has the disk fail once in a method; `after`: when its work is done already."""
-    whole = getattr(owner, name)
+    """Makes a method raise ENOSPC once; with `after`, only after it has done its work."""
+    original = getattr(owner, name)
     failures = []
 
     def failing(*arguments, **options):
         if failures:
-            return whole(*arguments, **options)
+            return original(*arguments, **options)
         if after:
-            whole(*arguments, **options)
+            original(*arguments, **options)
         failures.append(arguments)
         raise NO_SPACE
 
@@ -259,10 +258,10 @@ def fail_once(monkeypatch, owner, name, *, after=False):
     return failures
 
 
-def test_a_copy_that_fails_is_made_again(tmp_path, monkeypatch):
+def test_a_failed_copy_is_retried(tmp_path, monkeypatch):
     async def scenario():
         async with TestCluster(tmp_path, **SMALL) as cluster:
-            leader, name = await far_behind(cluster)
+            leader, name = await make_follower_lag(cluster)
             failures = fail_once(monkeypatch, CommittedState, "copy_to")
             server = await cluster.start(name)
             await eventually(lambda: get(server, "k99") == "v-99-")
@@ -272,7 +271,7 @@ def test_a_copy_that_fails_is_made_again(tmp_path, monkeypatch):
     run(scenario())
 
 
-def test_a_copy_that_the_disk_damages_on_arrival_is_replaced_by_another(tmp_path, monkeypatch):
+def test_a_snapshot_damaged_after_arrival_is_replaced(tmp_path, monkeypatch):
     keep, damaged = DataFolder.keep_received, []
 
     def keep_and_damage(folder, *arguments):
@@ -284,10 +283,10 @@ def test_a_copy_that_the_disk_damages_on_arrival_is_replaced_by_another(tmp_path
 
     async def scenario():
         async with TestCluster(tmp_path, **SMALL) as cluster:
-            _, name = await far_behind(cluster)
+            _, name = await make_follower_lag(cluster)
             monkeypatch.setattr(DataFolder, "keep_received", keep_and_damage)
             with pytest.raises(StartError, match="the keyspace is damaged"):
-                await cluster.start(name)  # the process would begin anew
+                await cluster.start(name)  # the process would restart
             server = await cluster.start(name)
             assert damaged
             assert get(server, "k50") == "v-50-"
@@ -295,10 +294,10 @@ def test_a_copy_that_the_disk_damages_on_arrival_is_replaced_by_another(tmp_path
     run(scenario())
 
 
-def test_a_leader_that_finds_its_keyspace_damaged_sends_it_to_nobody(tmp_path):
+def test_a_leader_does_not_send_a_damaged_keyspace(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, **SMALL) as cluster:
-            leader, name = await far_behind(cluster)
+            leader, name = await make_follower_lag(cluster)
             damage_value(tmp_path / cluster.leader() / "member" / "snap" / "db", b"v-50-")
             server = await cluster.start(name)
             assert "the checksum of" in str(leader.node.damage)
@@ -310,12 +309,12 @@ def test_a_leader_that_finds_its_keyspace_damaged_sends_it_to_nobody(tmp_path):
 
 @pytest.mark.parametrize("after", [False, True], ids=["before", "after"])
 @pytest.mark.parametrize("step", ["keep_received", "put_in_place"])
-def test_a_snapshot_that_a_failing_disk_interrupts_is_installed_in_the_end(
+def test_a_snapshot_installation_interrupted_by_a_disk_error_succeeds_after_a_restart(
     tmp_path, monkeypatch, step, after
 ):
     async def scenario():
         async with TestCluster(tmp_path, **SMALL) as cluster:
-            _, name = await far_behind(cluster)
+            _, name = await make_follower_lag(cluster)
             failures = fail_once(monkeypatch, DataFolder, step, after=after)
             with pytest.raises(StartError, match="cannot install the snapshot"):
                 await cluster.start(name)

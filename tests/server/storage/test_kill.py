@@ -1,4 +1,4 @@
-"""kill -9 at random moments: everything reported durable is there afterwards."""
+"""kill -9 at random moments: everything reported durable survives."""
 
 import os
 import random
@@ -18,8 +18,8 @@ from tests.support.patience import PATIENCE_SECONDS
 ROOT = Path(__file__).parents[3]
 SEGMENT_BYTES = 200_000
 
-# Appends as fast as it can and prints each sequence that is durable. Now and then entries are
-# overridden, as after a change of leader, and the log is purged behind a snapshot.
+# Appends as fast as it can and prints each sequence that is durable. From time to time it
+# records a snapshot, which purges the log.
 CHILD = """
 import asyncio, os, random, sys
 from pathlib import Path

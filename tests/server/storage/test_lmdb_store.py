@@ -1,4 +1,4 @@
-"""What only the store on disk has: its file, its limits and its errors."""
+"""Behaviour specific to the LMDB store: its file, its limits and its errors."""
 
 import errno
 import os
@@ -38,7 +38,7 @@ def filled(path, count=2000, **options):
     return store
 
 
-def test_loads_more_than_a_transaction_takes(tmp_path, monkeypatch):
+def test_a_load_may_span_several_transactions(tmp_path, monkeypatch):
     monkeypatch.setattr(lmdb_store, "_LOAD_BYTES", 10_000)
     keys = [number.to_bytes(8, "big") for number in range(500)]
     values = [bytes(number) for number in range(500)]
@@ -47,7 +47,7 @@ def test_loads_more_than_a_transaction_takes(tmp_path, monkeypatch):
     store.load(iter([*runs, (Bucket.LEASE, ([b"a"], [b"b"]))]))
     assert list(store.scan(Bucket.KEY)) == list(zip(keys, values, strict=True))
     assert store.get(Bucket.LEASE, b"a") == b"b"
-    with pytest.raises(OSError, match="only 0 of 7 pairs"):  # they have to follow what is there
+    with pytest.raises(OSError, match="only 0 of 7 pairs"):  # keys must sort after the existing ones
         store.load(iter(runs[:1]))
     store.close()
 
@@ -70,9 +70,9 @@ def test_the_file_is_made_for_its_owner_only_and_without_leftovers(tmp_path):
         (lambda content: content[: len(content) // 2], "it was truncated to"),
         (lambda content: content[:8192], "it was truncated to 8192 bytes"),
     ],
-    ids=["empty", "text", "zeros", "half", "heads only"],
+    ids=["empty", "text", "zeros", "half", "meta pages only"],
 )
-def test_a_file_that_is_damaged_is_refused_and_left_as_it_is(tmp_path, damage, reason):
+def test_a_damaged_file_is_refused_and_left_unchanged(tmp_path, damage, reason):
     path = tmp_path / "db"
     filled(path).close()
     damaged = damage(path.read_bytes())
@@ -148,7 +148,7 @@ def test_a_full_map_is_a_full_disk_and_loses_nothing_committed(tmp_path, monkeyp
     store.close()
 
 
-def test_little_address_space_gets_a_smaller_map(tmp_path):
+def test_a_limited_address_space_gets_a_smaller_map(tmp_path):
     script = (
         "import resource, sys; from pathlib import Path\n"
         "from miniraft.server.storage.lmdb_store import LmdbStore\n"
@@ -190,8 +190,8 @@ def test_a_file_size_limit_in_a_commit_is_an_error_and_nothing_committed_is_lost
     store.close()
 
 
-def test_a_large_batch_leaves_the_loop_after_its_budget(tmp_path):
-    """What does not fit is put in the thread: the whole is one commit all the same."""
+def test_a_large_batch_moves_to_the_thread_when_the_time_budget_is_spent(tmp_path):
+    """The thread makes the remaining puts, as part of the same commit."""
     store = LmdbStore(tmp_path / "db", unsafe_no_fsync=True)
     for number in range(20_000):
         store.put(Bucket.KEY, number.to_bytes(8, "big"), b"v")
@@ -201,7 +201,7 @@ def test_a_large_batch_leaves_the_loop_after_its_budget(tmp_path):
         thread.submit(commit.open).result()
         commit.fill(budget_s=0.0002)
         writing = thread.submit(commit.write)
-        while not writing.done():  # reads go on meanwhile, and see everything
+        while not writing.done():  # concurrent reads see everything
             assert store.get(Bucket.KEY, (19_999).to_bytes(8, "big")) == b"v"
         writing.result()
     commit.finish()
@@ -209,12 +209,12 @@ def test_a_large_batch_leaves_the_loop_after_its_budget(tmp_path):
     store.close()
 
 
-def test_the_loop_is_held_up_for_its_budget_only(tmp_path, monkeypatch):
+def test_the_loop_is_blocked_only_for_the_time_budget(tmp_path, monkeypatch):
     made = []
-    whole = lmdb_store._make_changes
+    original = lmdb_store._make_changes
 
     def counted(*arguments):
-        for step in whole(*arguments):
+        for step in original(*arguments):
             made.append(step)
             yield step
 
@@ -236,7 +236,7 @@ def test_the_loop_is_held_up_for_its_budget_only(tmp_path, monkeypatch):
 
 
 def test_reads_are_stable_while_commits_reuse_pages(tmp_path):
-    """A reader of commit N while N+1 is written, many times over, with a model beside it."""
+    """Repeatedly reads commit N while N+1 is written, and compares with a model."""
     random_ = random.Random(1)
     store = filled(tmp_path / "db", count=500)
     model = {number.to_bytes(8, "big"): b"v" * 200 for number in range(500)}
@@ -287,7 +287,7 @@ def test_closing_waits_for_a_running_commit_and_abandons_one_not_written(tmp_pat
 
 
 def test_a_flipped_bit_is_never_served_as_data(tmp_path):
-    """Whatever bit of the file it is: what is read is what was written, or an error that says what to do."""
+    """For any flipped bit, a read returns the written data or an error with recovery instructions."""
     path = tmp_path / "db"
     store = LmdbStore(path, unsafe_no_fsync=True)
     keyspace = Keyspace(store)
@@ -297,12 +297,12 @@ def test_a_flipped_bit_is_never_served_as_data(tmp_path):
     request = RangeRequest(key=b"\0", range_end=b"\0")
     expected = keyspace.range(request)
     store.close()
-    whole = path.read_bytes()
+    intact = path.read_bytes()
     random_ = random.Random(1)
     errors = []
     for _ in range(100):
-        damaged = bytearray(whole)
-        damaged[random_.randrange(len(whole))] ^= 1 << random_.randrange(8)
+        damaged = bytearray(intact)
+        damaged[random_.randrange(len(intact))] ^= 1 << random_.randrange(8)
         path.write_bytes(damaged)
         store = None
         try:
@@ -332,7 +332,7 @@ def test_a_damaged_store_refuses_further_use(tmp_path):
     store.close()
 
 
-def test_a_copy_is_a_whole_store_for_its_owner_only(tmp_path):
+def test_a_copy_is_a_valid_store_readable_only_by_its_owner(tmp_path):
     store = filled(tmp_path / "db")
     store.committed_state().copy_to(tmp_path / "copy")
     assert (tmp_path / "copy").stat().st_mode & 0o777 == 0o600
@@ -342,8 +342,8 @@ def test_a_copy_is_a_whole_store_for_its_owner_only(tmp_path):
     store.close()
 
 
-def test_commits_go_on_while_a_copy_is_made(tmp_path, monkeypatch):
-    """The copy holds what was committed when it was begun, however many pages are used again meanwhile."""
+def test_commits_continue_during_a_copy(tmp_path, monkeypatch):
+    """The copy contains the state at its start, even if later commits reuse pages."""
     store = filled(tmp_path / "db")
     before = list(store.scan(Bucket.KEY))
     store.put(Bucket.META, b"a", b"1")
@@ -368,7 +368,7 @@ def test_commits_go_on_while_a_copy_is_made(tmp_path, monkeypatch):
     store.close()
 
 
-def test_the_map_does_not_grow_under_a_copy(tmp_path):
+def test_the_map_does_not_grow_during_a_copy(tmp_path):
     store = filled(tmp_path / "db", map_bytes=SMALLEST_MAP_BYTES)
     state = store.committed_state()
     for number in range(20):
@@ -400,21 +400,21 @@ def hide_an_entry(page):
     struct.pack_into("<H", page, 12, end - 2)
 
 
-def show_one_twice(page):
-    """Has the second place of the list lead to the first entry."""
+def duplicate_an_entry(page):
+    """Makes the second slot of the list point to the first entry."""
     page[18:20] = page[16:18]
 
 
-@pytest.mark.parametrize("harm", [hide_an_entry, show_one_twice])
-def test_a_page_that_hides_an_entry_is_found_though_all_checksums_are_right(tmp_path, harm):
+@pytest.mark.parametrize("damage", [hide_an_entry, duplicate_an_entry])
+def test_a_page_that_hides_an_entry_is_found_though_all_checksums_are_right(tmp_path, damage):
     """A hidden entry may be the newest revision of a key: the one before would be served in its place."""
     path = tmp_path / "db"
     filled(path).close()
     content = bytearray(path.read_bytes())
-    place = content.index(b"v" * 200) // PAGE_BYTES * PAGE_BYTES
-    page = content[place : place + PAGE_BYTES]
-    harm(page)
-    path.write_bytes(content[:place] + page + content[place + PAGE_BYTES :])
+    offset = content.index(b"v" * 200) // PAGE_BYTES * PAGE_BYTES
+    page = content[offset : offset + PAGE_BYTES]
+    damage(page)
+    path.write_bytes(content[:offset] + page + content[offset + PAGE_BYTES :])
     store = LmdbStore(path)
     with pytest.raises(StoreDamaged, match=r"out of order|entries, but \d+ were written"):
         list(store.scan(Bucket.KEY))

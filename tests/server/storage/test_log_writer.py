@@ -1,4 +1,4 @@
-"""The thread that writes the log: order, grouping, snapshots, failure and the end."""
+"""The thread that writes the log: order, grouping, snapshots, failure and shutdown."""
 
 import asyncio
 import errno
@@ -50,8 +50,8 @@ class GatedLog:
         self.log.close()
 
 
-class Run:
-    """A LogWriter on a LossyDisk with what it reported."""
+class Harness:
+    """A LogWriter on a LossyDisk and a record of its callbacks."""
 
     def __init__(self, **options):
         self.loop = asyncio.get_running_loop()
@@ -86,64 +86,64 @@ def persist(sequence, new=(), hard_state=None):
 
 def test_persists_are_durable_when_reported():
     async def scenario():
-        run = Run()
-        run.log.gate.release()
-        run.writer.submit(persist(1, entries(1, 2), HardState(1, 1, 0)))
-        await run.until(lambda: run.durable == [1])
-        recovered = open_log(run.disk.after_power_loss(lambda: False))[1]
+        harness = Harness()
+        harness.log.gate.release()
+        harness.writer.submit(persist(1, entries(1, 2), HardState(1, 1, 0)))
+        await harness.until(lambda: harness.durable == [1])
+        recovered = open_log(harness.disk.after_power_loss(lambda: False))[1]
         assert recovered.entries == entries(1, 2)
         assert recovered.hard_state == HardState(1, 1, 0)
-        await run.stop()
+        await harness.stop()
 
     asyncio.run(scenario())
 
 
-def test_what_waits_is_written_and_synced_as_one():
+def test_queued_writes_share_one_append_and_one_sync():
     async def scenario():
-        run = Run()
-        run.writer.submit(persist(1, entries(1, 1)))
-        assert await run.loop.run_in_executor(None, run.log.syncing.wait, 10)
+        harness = Harness()
+        harness.writer.submit(persist(1, entries(1, 1)))
+        assert await harness.loop.run_in_executor(None, harness.log.syncing.wait, 10)
         for sequence in range(2, 11):
-            run.writer.submit(persist(sequence, entries(sequence, 1), HardState(1, 1, sequence - 1)))
-        run.log.gate.release(2)
-        await run.until(lambda: run.durable[-1:] == [10])
-        assert run.durable == [1, 10]
-        assert run.log.calls == [
+            harness.writer.submit(persist(sequence, entries(sequence, 1), HardState(1, 1, sequence - 1)))
+        harness.log.gate.release(2)
+        await harness.until(lambda: harness.durable[-1:] == [10])
+        assert harness.durable == [1, 10]
+        assert harness.log.calls == [
             ("append", None, entries(1, 1), None),
             ("sync",),
             ("append", HardState(1, 1, 9), entries(2, 9), None),
             ("sync",),
         ]
-        await run.stop()
+        await harness.stop()
 
     asyncio.run(scenario())
 
 
-def test_a_snapshot_is_durable_before_the_log_is_purged_and_keeps_its_place():
+def test_a_snapshot_is_written_in_order_and_is_durable_before_the_purge():
     async def scenario():
-        run = Run(keep_segments=1)
-        run.log.gate.release(1000)
+        harness = Harness(keep_segments=1)
+        harness.log.gate.release(1000)
         for index in range(1, 30):
-            run.writer.submit(persist(index, entries(index, 1, data=b"x" * 1000)))
-            await run.until(lambda: run.durable and run.durable[-1] == index)  # noqa: B023
-        before = run.disk.list()
-        run.log.calls.clear()
+            harness.writer.submit(persist(index, entries(index, 1, data=b"x" * 1000)))
+            await harness.until(lambda: harness.durable and harness.durable[-1] == index)  # noqa: B023
+        before = harness.disk.list()
+        harness.log.calls.clear()
         snapshot = SnapshotMetadata(25, 1, CONFIG)
-        run.writer.submit(persist(30, entries(30, 1)))
-        run.writer.submit_snapshot(snapshot, run.report(run.done))
-        run.writer.submit(persist(31, entries(31, 1)))
-        await run.until(lambda: run.durable[-1] == 31)
-        removed = run.done[0]
+        harness.writer.submit(persist(30, entries(30, 1)))
+        harness.writer.submit_snapshot(snapshot, harness.report(harness.done))
+        harness.writer.submit(persist(31, entries(31, 1)))
+        await harness.until(lambda: harness.durable[-1] == 31)
+        removed = harness.done[0]
         assert removed == before[: len(removed)]
         assert len(removed) > 1
-        calls = [call for call in run.log.calls if call[0] != "append" or call[3] or call[2]]
+        calls = [call for call in harness.log.calls if call[0] != "append" or call[3] or call[2]]
         snapshot_at = calls.index(("append", None, [], snapshot))
         assert calls[snapshot_at + 1 : snapshot_at + 3] == [("sync",), ("purge", 25, 1)]
         assert calls[snapshot_at - 1] == ("sync",)
-        recovered = open_log(run.disk.after_power_loss(lambda: False))[1]
+        recovered = open_log(harness.disk.after_power_loss(lambda: False))[1]
         assert recovered.snapshot == snapshot
         assert recovered.entries[-1].index == 31
-        await run.stop()
+        await harness.stop()
 
     asyncio.run(scenario())
 
@@ -151,56 +151,56 @@ def test_a_snapshot_is_durable_before_the_log_is_purged_and_keeps_its_place():
 @pytest.mark.parametrize("job", ["persist", "snapshot"])
 def test_a_failure_is_reported_once_and_nothing_after_it_is_durable(job):
     async def scenario():
-        run = Run()
-        run.log.gate.release(1000)
-        run.writer.submit(persist(1, entries(1, 1)))
-        await run.until(lambda: run.durable == [1])
-        run.disk.fails_in = 0
+        harness = Harness()
+        harness.log.gate.release(1000)
+        harness.writer.submit(persist(1, entries(1, 1)))
+        await harness.until(lambda: harness.durable == [1])
+        harness.disk.fails_in = 0
         if job == "persist":
-            run.writer.submit(persist(2, entries(2, 1)))
+            harness.writer.submit(persist(2, entries(2, 1)))
         else:
-            run.writer.submit_snapshot(SnapshotMetadata(1, 1, CONFIG), run.report(run.done))
-        run.writer.submit(persist(3, entries(3, 1)))
-        await run.until(lambda: run.failures)
-        run.disk.fails_in = None
-        run.writer.submit(persist(4, entries(4, 1)))
-        await run.stop()
-        assert [failure.errno for failure in run.failures] == [errno.ENOSPC]
-        assert run.durable == [1]
-        assert run.done == []
-        assert open_log(run.disk.after_power_loss(lambda: True))[1].entries == entries(1, 1)
+            harness.writer.submit_snapshot(SnapshotMetadata(1, 1, CONFIG), harness.report(harness.done))
+        harness.writer.submit(persist(3, entries(3, 1)))
+        await harness.until(lambda: harness.failures)
+        harness.disk.fails_in = None
+        harness.writer.submit(persist(4, entries(4, 1)))
+        await harness.stop()
+        assert [failure.errno for failure in harness.failures] == [errno.ENOSPC]
+        assert harness.durable == [1]
+        assert harness.done == []
+        assert open_log(harness.disk.after_power_loss(lambda: True))[1].entries == entries(1, 1)
 
     asyncio.run(scenario())
 
 
 def test_stop_writes_what_was_submitted_and_closes_the_log():
     async def scenario():
-        run = Run()
+        harness = Harness()
         for sequence in range(1, 6):
-            run.writer.submit(persist(sequence, entries(sequence, 1)))
-        await run.stop()
-        assert run.durable[-1] == 5
-        assert run.log.calls[-1] == ("close",)
-        assert len(open_log(run.disk.after_power_loss(lambda: False))[1].entries) == 5
+            harness.writer.submit(persist(sequence, entries(sequence, 1)))
+        await harness.stop()
+        assert harness.durable[-1] == 5
+        assert harness.log.calls[-1] == ("close",)
+        assert len(open_log(harness.disk.after_power_loss(lambda: False))[1].entries) == 5
 
     asyncio.run(scenario())
 
 
-def test_figures_for_metrics():
+def test_writes_and_syncs_are_measured():
     async def scenario():
         seconds, figures = [], StorageFigures()
-        run = Run(observe_sync_s=seconds.append, figures=figures)
-        run.log.gate.release(1000)
-        run.writer.submit(persist(1, entries(1, 1, data=b"x" * 1000)))
-        await run.until(lambda: run.durable == [1])
-        run.writer.submit_snapshot(SnapshotMetadata(1, 1, CONFIG), run.report(run.done))
-        await run.until(lambda: run.done)
-        await run.stop()
+        harness = Harness(observe_sync_s=seconds.append, figures=figures)
+        harness.log.gate.release(1000)
+        harness.writer.submit(persist(1, entries(1, 1, data=b"x" * 1000)))
+        await harness.until(lambda: harness.durable == [1])
+        harness.writer.submit_snapshot(SnapshotMetadata(1, 1, CONFIG), harness.report(harness.done))
+        await harness.until(lambda: harness.done)
+        await harness.stop()
         assert len(seconds) == figures.log_sync_seconds.count == 2
         assert 0 <= seconds[0] < 10
         assert sum(seconds) == figures.log_sync_seconds.sum
         assert figures.log_write_seconds.count == 2
-        assert figures.log_written_bytes == run.log.bytes_written > 1000
+        assert figures.log_written_bytes == harness.log.bytes_written > 1000
         assert figures.snapshot_sync_seconds.count == figures.snapshot_save_seconds.count == 1
         assert figures.snapshot_sync_seconds.sum <= figures.snapshot_save_seconds.sum
 
@@ -208,8 +208,8 @@ def test_figures_for_metrics():
 
 
 # On a real disk ---------------------------------------------------------------------------
-class RealRun(Run):
-    """A LogWriter on a folder, with as many segments as it takes."""
+class RealDiskHarness(Harness):
+    """A LogWriter on a real folder, with small segments."""
 
     def __init__(self, folder):
         self.loop = asyncio.get_running_loop()
@@ -225,28 +225,28 @@ class RealRun(Run):
 
 def test_only_what_may_block_is_written_in_the_thread(tmp_path, monkeypatch):
     in_thread = []
-    whole = LogWriter._in_thread
+    original = LogWriter._in_thread
     monkeypatch.setattr(
-        LogWriter, "_in_thread", lambda self, work: (in_thread.append(work), whole(self, work))
+        LogWriter, "_in_thread", lambda self, work: (in_thread.append(work), original(self, work))
     )
 
     async def scenario():
-        run = RealRun(tmp_path)
+        harness = RealDiskHarness(tmp_path)
         for sequence in range(1, 60):
-            run.writer.submit(persist(sequence, entries(sequence, 1, data=b"x" * 500)))
+            harness.writer.submit(persist(sequence, entries(sequence, 1, data=b"x" * 500)))
             if sequence == 30:
-                run.writer.submit_snapshot(SnapshotMetadata(20, 1, CONFIG), run.report(run.done))
+                harness.writer.submit_snapshot(SnapshotMetadata(20, 1, CONFIG), harness.report(harness.done))
             if sequence % 3 == 0:
-                await run.until(lambda: run.durable and run.durable[-1] == sequence)  # noqa: B023
-        run.writer.submit(persist(60, entries(60, 1, data=bytes(_LARGE_BYTES + 1))))
-        await run.stop()
-        assert run.durable == sorted(run.durable)
-        assert run.durable[-1] == 60
-        assert len(run.done) == 1
-        recovered = open_log(run.disk)[1]
+                await harness.until(lambda: harness.durable and harness.durable[-1] == sequence)  # noqa: B023
+        harness.writer.submit(persist(60, entries(60, 1, data=bytes(_LARGE_BYTES + 1))))
+        await harness.stop()
+        assert harness.durable == sorted(harness.durable)
+        assert harness.durable[-1] == 60
+        assert len(harness.done) == 1
+        recovered = open_log(harness.disk)[1]
         assert recovered.snapshot.index == 20
         assert [entry.index for entry in recovered.entries] == list(range(21, 61))
-        # The snapshot, the large entry, and the first group of each segment: the others took no thread.
+        # The snapshot, the large entry, and the first group of each segment: the others ran on the loop.
         assert 2 <= len(in_thread) <= 12
 
     asyncio.run(scenario())
@@ -265,22 +265,22 @@ def test_a_sync_that_fails_is_final(tmp_path, monkeypatch):
     monkeypatch.setattr(Syncs, "start", failing)
 
     async def scenario():
-        run = RealRun(tmp_path)
+        harness = RealDiskHarness(tmp_path)
         for sequence in range(1, 4):
-            run.writer.submit(persist(sequence, entries(sequence, 1)))
-            await run.until(lambda: run.durable[-1:] == [sequence] or run.failures)  # noqa: B023
-        run.writer.submit(persist(4, entries(4, 1)))
-        run.writer.submit_snapshot(SnapshotMetadata(1, 1, CONFIG), run.report(run.done))
+            harness.writer.submit(persist(sequence, entries(sequence, 1)))
+            await harness.until(lambda: harness.durable[-1:] == [sequence] or harness.failures)  # noqa: B023
+        harness.writer.submit(persist(4, entries(4, 1)))
+        harness.writer.submit_snapshot(SnapshotMetadata(1, 1, CONFIG), harness.report(harness.done))
         await asyncio.sleep(0)
-        await run.stop()
-        assert (run.durable, run.done) == ([1, 2], [])
-        assert [failure.errno for failure in run.failures] == [errno.EIO]
-        assert len(open_log(run.disk)[1].entries) == 3
+        await harness.stop()
+        assert (harness.durable, harness.done) == ([1, 2], [])
+        assert [failure.errno for failure in harness.failures] == [errno.EIO]
+        assert len(open_log(harness.disk)[1].entries) == 3
 
     asyncio.run(scenario())
 
 
-def test_merging_is_what_writing_one_after_another_would_leave():
+def test_merging_is_equivalent_to_writing_in_sequence():
     persists = [
         persist(1, entries(1, 5, term=1), HardState(1, 1, 0)),
         persist(2, entries(6, 2, term=1)),
@@ -292,4 +292,4 @@ def test_merging_is_what_writing_one_after_another_would_leave():
     assert merge(persists[:1]) == (1, HardState(1, 1, 0), entries(1, 5, term=1))
     assert merge([*persists, persist(5, entries(1, 1, term=3))]).entries == entries(1, 1, term=3)
     assert isinstance(persists[0].entries[0], Entry)
-    assert len(persists[0].entries) == 5  # the submitted ones are left alone
+    assert len(persists[0].entries) == 5  # the submitted ones are not modified

@@ -1,9 +1,9 @@
-"""Power loss and the LMDB store: after any commit the file holds that commit or the one before.
+"""Power loss during a commit leaves the LMDB file with that commit or the previous one.
 
-LMDB writes the pages of a commit, syncs them, and then writes the head that names them, synced
-too. The first test watches it do so. Hence what a power failure can leave: with the old head,
-any mix of old and new pages; with the new head, all new pages. Every such file is opened here.
-The last test shows why syncing is not turned off: new head and some old pages is a broken file.
+LMDB writes the data pages of a commit and syncs them, then writes and syncs the meta page that refers to
+them; a test confirms this with strace. So a power loss leaves either the old meta page with any mix of old
+and new data pages, or the new meta page with all new data pages. The tests open such files. One shows why
+syncing is needed: the new meta page with some old data pages is a corrupt file.
 """
 
 import random
@@ -21,8 +21,8 @@ from miniraft.storage.store import Bucket
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
 
-PAGE = 4096
-HEADS = (0, 1)
+PAGE_BYTES = 4096
+META_PAGES = (0, 1)
 
 
 def flat(store):
@@ -30,7 +30,7 @@ def flat(store):
 
 
 def pages_of(content):
-    return [content[start : start + PAGE] for start in range(0, len(content), PAGE)]
+    return [content[start : start + PAGE_BYTES] for start in range(0, len(content), PAGE_BYTES)]
 
 
 class CommitImages:
@@ -43,23 +43,25 @@ class CommitImages:
         self.before += [None] * (length - len(self.before))
         self.after += [None] * (length - len(self.after))
         changed = [number for number in range(length) if self.before[number] != self.after[number]]
-        self.heads = [number for number in changed if number in HEADS]
-        self.data = [number for number in changed if number not in HEADS]
+        self.meta = [number for number in changed if number in META_PAGES]
+        self.data = [number for number in changed if number not in META_PAGES]
 
-    def image(self, new_pages, new_head, short=False):
-        """Returns a file with these pages new. Pages that are not there read as zeros, or the
-        file ends before them (`short`)."""
+    def image(self, new_pages, new_meta, short=False):
+        """Returns the file as it is if only `new_pages` reached the disk.
+
+        Pages that were never written read as zeros; with `short`, trailing ones are cut off.
+        """
         pages = [
             self.after[number]
             if number in new_pages
-            or (new_head and number in HEADS)
+            or (new_meta and number in META_PAGES)
             or self.before[number] == self.after[number]
             else self.before[number]
             for number in range(len(self.after))
         ]
         while short and pages and pages[-1] is None:
             pages.pop()
-        return b"".join(page or bytes(PAGE) for page in pages)
+        return b"".join(page or bytes(PAGE_BYTES) for page in pages)
 
 
 def history(path, seed, commits=12):
@@ -80,7 +82,7 @@ def history(path, seed, commits=12):
                 store.delete(Bucket.KEY, number.to_bytes(8, "big"))
         store.put(Bucket.META, b"applied", revision.to_bytes(8, "big"))
         commit = store.begin_commit()
-        assert path.read_bytes() == before  # all of a commit's writing is in its `write`
+        assert path.read_bytes() == before  # only `write` changes the file
         commit.write()
         after = path.read_bytes()
         commit.finish()
@@ -103,25 +105,25 @@ def test_every_mix_of_pages_holds_the_last_commit_or_the_one_before(tmp_path, se
     random_ = random.Random(seed)
     reused = 0
     for images in history(tmp_path / "db", seed):
-        assert len(images.heads) == 1
+        assert len(images.meta) == 1
         reused += sum(images.before[number] is not None for number in images.data)
         subsets = [set(), set(images.data), set(images.data[:1]), set(images.data[1:])]
         subsets += [{number for number in images.data if random_.random() < odds} for odds in (0.1, 0.5, 0.9)]
         for subset in subsets:
             for short in (False, True):
-                image = images.image(subset, new_head=False, short=short)
+                image = images.image(subset, new_meta=False, short=short)
                 assert_holds(tmp_path / "mixed", image, images.state_before)
-        assert_holds(tmp_path / "mixed", images.image(set(images.data), new_head=True), images.state_after)
-    assert reused > 20  # or nothing was shown about pages that are used again
+        assert_holds(tmp_path / "mixed", images.image(set(images.data), new_meta=True), images.state_after)
+    assert reused > 20  # otherwise page reuse was not tested
 
 
-def test_the_store_goes_on_from_any_such_file(tmp_path):
-    """What a lost commit left behind does not get in the way of the next ones."""
+def test_the_store_is_writable_after_a_lost_commit(tmp_path):
+    """Pages left by a lost commit do not affect later commits."""
     random_ = random.Random(5)
     for number, images in enumerate(history(tmp_path / "db", seed=9, commits=6)):
         subset = {page for page in images.data if random_.random() < 0.5}
         path = tmp_path / f"mixed{number}"
-        path.write_bytes(images.image(subset, new_head=False))
+        path.write_bytes(images.image(subset, new_meta=False))
         store = LmdbStore(path)
         for key in range(50):
             store.put(Bucket.KEY, b"again%d" % key, bytes(500))
@@ -134,12 +136,12 @@ def test_the_store_goes_on_from_any_such_file(tmp_path):
 
 
 def test_with_syncing_off_a_power_failure_can_break_the_file(tmp_path):
-    """Without the sync between pages and head the new head may come first: not what we do."""
+    """Without a sync between them, the meta page may reach the disk before the data pages."""
     broken = total = 0
     for images in history(tmp_path / "db", seed=3, commits=6):
         for missing in images.data[:20]:
             path = tmp_path / "mixed"
-            path.write_bytes(images.image(set(images.data) - {missing}, new_head=True))
+            path.write_bytes(images.image(set(images.data) - {missing}, new_meta=True))
             total += 1
             broken += bool(verify_store(path))
     assert broken > total // 2
@@ -165,8 +167,11 @@ store.close()
 
 
 def trace(path, mode):
-    """Returns what was done to the file, in order: "open", "pages", "sync", "head" (a synced
-    write to the head), "unsynced head", "rename" and "folder sync"."""
+    """Returns the operations on the file, in order.
+
+    They are "pages", "sync", "meta" (a synced write of a meta page), "unsynced meta", "rename" and
+    "folder sync".
+    """
     require(shutil.which("strace") is not None, "strace", "install the package strace")
     calls = "trace=pwrite64,pwritev,writev,write,fdatasync,fsync,msync,openat,rename"
     finished = subprocess.run(
@@ -191,19 +196,19 @@ def trace(path, mode):
             elif match := re.search(r"f(?:data)?sync\((\d+)<([^>]*)>", line):
                 events.append("sync" if match[2] != str(path.parent) else "folder sync")
             elif match := re.search(r"pwrite64\((\d+)<.*, 120, \d+\)", line):
-                events.append("head" if match[1] in synced_descriptors else "unsynced head")
+                events.append("meta" if match[1] in synced_descriptors else "unsynced meta")
             elif "write" in line and events[-1:] != ["pages"]:
                 events.append("pages")
     return events
 
 
-def test_lmdb_syncs_pages_before_the_head_that_names_them(tmp_path):
-    commit = ["pages", "sync", "head"]
+def test_lmdb_syncs_data_pages_before_it_writes_the_meta_page(tmp_path):
+    commit = ["pages", "sync", "meta"]
     events = trace(tmp_path / "db", "safe")
     assert events == [*commit, "rename", "folder sync", *commit * 4]
 
 
 def test_the_trace_shows_when_nothing_is_synced(tmp_path):
     events = trace(tmp_path / "db", "unsafe")
-    assert events[-1:] == ["unsynced head"]
+    assert events[-1:] == ["unsynced meta"]
     assert "sync" not in events[events.index("folder sync") :]

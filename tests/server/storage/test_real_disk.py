@@ -53,7 +53,7 @@ def test_files_are_listed_read_renamed_and_removed(disk):
         disk.read("a")
 
 
-def test_appending_goes_on_at_the_end_or_where_it_was_cut(disk):
+def test_appending_continues_at_the_end_or_at_the_truncation_point(disk):
     file = disk.create("a")
     file.append(b"0123456789")
     file.close()
@@ -66,7 +66,7 @@ def test_appending_goes_on_at_the_end_or_where_it_was_cut(disk):
     assert disk.read("a").rstrip(b"\0") == b"0123cd"
 
 
-def test_reserved_space_is_there_and_need_not_be_read(disk, tmp_path):
+def test_space_is_preallocated_and_need_not_be_read(disk, tmp_path):
     file = disk.create("a", 1 << 20)
     path = tmp_path / "member" / "wal" / "a"
     assert path.stat().st_blocks * 512 >= 1 << 20
@@ -81,7 +81,7 @@ def test_reserved_space_is_there_and_need_not_be_read(disk, tmp_path):
     file.close()
 
 
-def test_a_file_system_that_is_wrong_about_holes_costs_no_record(disk, monkeypatch):
+def test_no_record_is_lost_if_the_file_system_misreports_holes(disk, monkeypatch):
     monkeypatch.setattr(disk_module, "_end_of_data", lambda _descriptor: 10)
     file = disk.create("a", 1 << 20)
     written = b"record" * 50_000
@@ -89,7 +89,7 @@ def test_a_file_system_that_is_wrong_about_holes_costs_no_record(disk, monkeypat
     assert disk.read("a").rstrip(b"\0") == written
 
 
-def test_a_write_that_is_cut_short_is_an_error_in_the_end(disk):
+def test_a_write_that_cannot_be_completed_is_an_error(disk):
     file = disk.create("a")
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (10_000, limits[1]))
@@ -103,8 +103,8 @@ def test_a_write_that_is_cut_short_is_an_error_in_the_end(disk):
 
 
 def test_short_writes_are_completed(disk, monkeypatch):
-    whole = os.pwrite
-    monkeypatch.setattr(os, "pwrite", lambda descriptor, data, offset: whole(descriptor, data[:7], offset))
+    pwrite = os.pwrite
+    monkeypatch.setattr(os, "pwrite", lambda descriptor, data, offset: pwrite(descriptor, data[:7], offset))
     file = disk.create("a")
     file.append(bytes(range(100)))
     file.append(b"end")
@@ -154,7 +154,7 @@ def syncs(folder, mode):
     return found
 
 
-def test_every_sync_of_the_log_is_one_of_the_disk(tmp_path):
+def test_every_sync_of_the_log_makes_a_system_call(tmp_path):
     created = ["pwrite64", "fsync", "rename", "folder sync"]
     appended = ["pwrite64", "fdatasync"]
     opened = ["ftruncate", "pwrite64", "fsync", "folder sync"]
@@ -162,7 +162,7 @@ def test_every_sync_of_the_log_is_one_of_the_disk(tmp_path):
     assert set(syncs(tmp_path / "unsafe", "unsafe")) == {"pwrite64", "rename"}
 
 
-def test_a_log_on_the_real_disk_comes_back_and_goes_on(disk):
+def test_a_log_on_a_real_disk_can_be_reopened_and_appended_to(disk):
     log = create_log(disk, METADATA, BOOTSTRAP, segment_bytes=20_000)
     for index in range(1, 200):
         log.append(None, entries(index, 1, data=b"x" * 300))
@@ -188,7 +188,7 @@ def test_a_folder_has_one_owner_at_a_time(tmp_path):
     FolderLock(tmp_path / "data").release()
 
 
-def test_the_lock_goes_with_its_process(tmp_path):
+def test_the_lock_is_released_when_its_process_dies(tmp_path):
     script = (
         "import sys, time; from pathlib import Path\n"
         "from miniraft.server.storage.disk import FolderLock\n"

@@ -16,7 +16,7 @@ from tests.support.peer_ends import eventually
 
 
 class Owner:
-    """What a node is to a committer."""
+    """Stands in for the node that owns a committer."""
 
     def __init__(self, path, **policy):
         self.store = LmdbStore(path)
@@ -39,7 +39,7 @@ def run(scenario):
     asyncio.run(asyncio.wait_for(scenario(), PATIENCE_SECONDS))
 
 
-def test_what_gathers_is_committed_together_after_the_interval(tmp_path):
+def test_pending_writes_are_committed_together_after_the_interval(tmp_path):
     async def scenario():
         owner = Owner(tmp_path / "db", interval_ms=30)
         for _ in range(10):
@@ -55,7 +55,7 @@ def test_what_gathers_is_committed_together_after_the_interval(tmp_path):
     run(scenario)
 
 
-def test_much_is_committed_before_the_interval(tmp_path):
+def test_reaching_the_operation_limit_commits_before_the_interval(tmp_path):
     async def scenario():
         owner = Owner(tmp_path / "db", interval_ms=600_000, operation_limit=5)
         for number in range(5):
@@ -67,7 +67,7 @@ def test_much_is_committed_before_the_interval(tmp_path):
     run(scenario)
 
 
-def test_what_comes_while_one_is_written_goes_with_the_next(tmp_path):
+def test_a_write_during_a_commit_is_part_of_the_next_commit(tmp_path):
     async def scenario():
         owner = Owner(tmp_path / "db", interval_ms=1)
         owner.write()
@@ -133,7 +133,7 @@ def test_a_disk_that_fails_is_reported(tmp_path):
     run(scenario)
 
 
-def test_a_copy_holds_the_last_commit_and_says_so(tmp_path):
+def test_a_copy_contains_the_last_commit_and_reports_its_index(tmp_path):
     async def scenario():
         owner = Owner(tmp_path / "db", interval_ms=1)
         owner.write()
@@ -152,9 +152,9 @@ def test_a_copy_holds_the_last_commit_and_says_so(tmp_path):
 
 
 def test_a_disk_that_hangs_does_not_fill_the_memory(tmp_path, monkeypatch):
-    go_on = threading.Event()
+    resume = threading.Event()
     write = LmdbCommit.write
-    monkeypatch.setattr(LmdbCommit, "write", lambda commit: (go_on.wait(PATIENCE_SECONDS), write(commit)))
+    monkeypatch.setattr(LmdbCommit, "write", lambda commit: (resume.wait(PATIENCE_SECONDS), write(commit)))
 
     async def scenario():
         owner = Owner(tmp_path / "db", operation_limit=1, max_pending_bytes=100_000)
@@ -164,19 +164,19 @@ def test_a_disk_that_hangs_does_not_fill_the_memory(tmp_path, monkeypatch):
             owner.write(b"%d" % number)
         assert 100_000 < owner.store.pending_bytes() < 101_000
         assert "the disk hangs" in str(owner.failures[0])
-        go_on.set()
+        resume.set()
         await owner.committer.close()
         owner.store.close()
 
     run(scenario)
 
 
-def test_commits_go_on_while_a_copy_is_made(tmp_path, monkeypatch):
-    go_on = threading.Event()
+def test_commits_continue_during_a_copy(tmp_path, monkeypatch):
+    resume = threading.Event()
     copy = CommittedState.copy_to
 
     def slow_copy(state, path, **options):
-        go_on.wait(PATIENCE_SECONDS)
+        resume.wait(PATIENCE_SECONDS)
         copy(state, path, **options)
 
     monkeypatch.setattr(CommittedState, "copy_to", slow_copy)
@@ -191,7 +191,7 @@ def test_commits_go_on_while_a_copy_is_made(tmp_path, monkeypatch):
             owner.write()
             await eventually(lambda: owner.committed[-1].index == number)  # noqa: B023
         assert not copying.done()
-        go_on.set()
+        resume.set()
         assert (await copying).index == 1
         copy = LmdbStore(tmp_path / "copy")
         assert copy.get(Bucket.META, b"k") == b"1"

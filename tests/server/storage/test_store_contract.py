@@ -1,4 +1,4 @@
-"""What every Store keeps, shown on all of them against a plain dict."""
+"""The contract of Store, tested on both implementations and against a dict as the model."""
 
 import errno
 import threading
@@ -68,7 +68,7 @@ def _operation_count(commit):
 
 
 def write_in_thread(commit):
-    """Writes a commit. On disk every other one is filled here, as on the loop, the rest in the thread."""
+    """Writes a commit in a thread. About half of the LMDB commits are filled here first, as on the loop."""
     with ThreadPoolExecutor(1) as thread:
         if isinstance(commit, LmdbCommit) and _operation_count(commit) % 2:
             thread.submit(commit.open).result()
@@ -88,7 +88,7 @@ def content(store):
     return {bucket: list(store.scan(bucket)) for bucket in Bucket}
 
 
-def test_keys_that_are_put_together_may_stand_before_others(store):
+def test_appended_keys_may_sort_before_existing_ones(store):
     store.put(Bucket.KEY, b"c", b"1")
     store.append(Bucket.KEY, [b"a", b"b"], [b"2", b"3"])
     assert list(store.scan(Bucket.KEY)) == [(b"a", b"2"), (b"b", b"3"), (b"c", b"1")]
@@ -106,7 +106,7 @@ def test_a_write_is_seen_at_once_and_survives_a_crash_only_when_committed(kind, 
     after.close()
 
 
-def test_a_commit_holds_what_was_there_when_it_began(kind, store):
+def test_a_commit_contains_the_state_at_its_start(kind, store):
     store.put(Bucket.KEY, b"a", b"old")
     store.put(Bucket.KEY, b"b", b"old")
     assert store.pending_operations() == 2
@@ -124,7 +124,7 @@ def test_a_commit_holds_what_was_there_when_it_began(kind, store):
     after.close()
 
 
-def test_one_commit_at_a_time_and_none_of_nothing(store):
+def test_commits_do_not_overlap_and_are_never_empty(store):
     assert store.begin_commit() is None
     store.put(Bucket.KEY, b"a", b"1")
     commit = store.begin_commit()
@@ -152,7 +152,7 @@ def test_a_commit_is_finished_once_and_only_after_it_was_written(store):
         commit.finish()
 
 
-def test_a_scan_merges_gathering_committing_and_committed(store):
+def test_a_scan_merges_pending_committing_and_committed_changes(store):
     for key in (b"a", b"b", b"c", b"d"):
         store.put(Bucket.LEASE, key, b"disk")
     commit_all(store)
@@ -215,7 +215,7 @@ def test_a_copy_has_the_last_commit_and_no_more(kind, store):
     copied.close()
 
 
-def test_size_grows_with_data_and_in_use_shrinks_when_it_goes(store):
+def test_size_grows_with_puts_and_size_in_use_shrinks_with_deletes(store):
     empty = store.size_bytes(), store.size_in_use_bytes()
     for number in range(3000):
         store.put(Bucket.KEY, number.to_bytes(8, "big"), b"v" * 1000)

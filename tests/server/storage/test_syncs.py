@@ -1,4 +1,4 @@
-"""Syncs by the kernel and by a thread, and which is taken."""
+"""Syncs by the kernel and by a thread, and the choice between them."""
 
 import asyncio
 import errno
@@ -28,14 +28,14 @@ def kernel_sync():
         require(False, f"asynchronous syncs by the kernel ({error})", "use Linux, and allow io_setup")
 
 
-async def sync(by, descriptor):
+async def sync(syncer, descriptor):
     done = asyncio.get_running_loop().create_future()
-    by.start(descriptor, done.set_result)
+    syncer.start(descriptor, done.set_result)
     async with asyncio.timeout(PATIENCE_SECONDS):
         return await done
 
 
-def test_the_kernel_tells_of_each_sync(file):
+def test_the_kernel_reports_each_completed_sync(file):
     async def scenario():
         kernel = kernel_sync()
         assert [await sync(kernel, file) for _ in range(20)] == [None] * 20
@@ -44,7 +44,7 @@ def test_the_kernel_tells_of_each_sync(file):
     asyncio.run(scenario())
 
 
-def test_the_kernel_does_not_take_what_is_no_file():
+def test_the_kernel_refuses_descriptors_that_are_not_files():
     async def scenario():
         kernel = kernel_sync()
         reading, writing = os.pipe()
@@ -60,14 +60,14 @@ def test_the_kernel_does_not_take_what_is_no_file():
 
 
 @pytest.mark.parametrize("has_kernel", [True, False])
-def test_an_error_is_told(monkeypatch, has_kernel):
+def test_an_error_is_reported(monkeypatch, has_kernel):
     async def scenario():
         if not has_kernel:
             monkeypatch.setattr(syncs, "KernelSync", refuse)
         worker = Worker(asyncio.get_running_loop())
         both = Syncs(asyncio.get_running_loop(), worker)
         for _ in range(5):
-            assert (await sync(both, 999)).errno == errno.EBADF  # what the kernel refuses, the thread tries
+            assert (await sync(both, 999)).errno == errno.EBADF  # falls back to the thread
         both.close()
         worker.stop()
 
@@ -79,18 +79,18 @@ def refuse(loop):
 
 
 @pytest.mark.parametrize("slow", ["kernel", "thread"])
-def test_the_quicker_way_is_taken_and_the_other_tried_now_and_then(monkeypatch, file, slow):
+def test_the_faster_method_is_used_and_the_other_is_probed_occasionally(monkeypatch, file, slow):
     class Clock:
         now = 0.0
 
-    taken = []
+    used = []
 
     class FakeKernel:
         def __init__(self, loop):
             self.loop = loop
 
         def start(self, descriptor, done):
-            taken.append("kernel")
+            used.append("kernel")
             Clock.now += 0.003 if slow == "kernel" else 0.001
             self.loop.call_soon(done, None)
             return True
@@ -99,7 +99,7 @@ def test_the_quicker_way_is_taken_and_the_other_tried_now_and_then(monkeypatch, 
             pass
 
     def fdatasync(descriptor):
-        taken.append("thread")
+        used.append("thread")
         Clock.now += 0.003 if slow == "thread" else 0.001
 
     monkeypatch.setattr(syncs, "KernelSync", FakeKernel)
@@ -115,28 +115,28 @@ def test_the_quicker_way_is_taken_and_the_other_tried_now_and_then(monkeypatch, 
         worker.stop()
 
     asyncio.run(scenario())
-    assert 10 <= taken.count(slow) <= 100
+    assert 10 <= used.count(slow) <= 100
 
 
-def test_the_thread_does_one_thing_after_another_and_tells_on_the_loop():
+def test_the_worker_runs_jobs_in_order_and_reports_on_the_loop():
     async def scenario():
         worker = Worker(asyncio.get_running_loop())
-        told, here = [], threading.current_thread()
+        reports, loop_thread = [], threading.current_thread()
         ended = asyncio.Event()
 
-        def tell(result, error):
-            told.append((result, error, threading.current_thread() is here))
-            if len(told) == 3:
+        def report(result, error):
+            reports.append((result, error, threading.current_thread() is loop_thread))
+            if len(reports) == 3:
                 ended.set()
 
-        worker.do(lambda: 1, tell)
-        worker.do(lambda: int("no number"), tell)
-        worker.do(lambda: threading.current_thread() is here, tell)
+        worker.do(lambda: 1, report)
+        worker.do(lambda: int("no number"), report)
+        worker.do(lambda: threading.current_thread() is loop_thread, report)
         async with asyncio.timeout(PATIENCE_SECONDS):
             await ended.wait()
         worker.stop()
-        assert [result for result, _, _ in told] == [1, None, False]
-        assert isinstance(told[1][1], ValueError)
-        assert all(is_here for _, _, is_here in told)
+        assert [result for result, _, _ in reports] == [1, None, False]
+        assert isinstance(reports[1][1], ValueError)
+        assert all(is_on_loop for _, _, is_on_loop in reports)
 
     asyncio.run(scenario())

@@ -1,4 +1,4 @@
-"""TLS of the client port: who gets in, files that change, handshakes that never end."""
+"""TLS on the client port: access control, certificate reloading, and stalled handshakes."""
 
 import contextlib
 import logging
@@ -36,7 +36,7 @@ def files(issued):
 
 
 def served_to_clients_of(authority, **rules):
-    """Serves those who show a certificate of the authority's."""
+    """Serves only clients with a certificate issued by `authority`."""
     tls = TlsOptions(
         *files(authority.issue("server")),
         trusted_ca_file=authority.cert_file,
@@ -61,8 +61,8 @@ def put(channel, timeout=PATIENCE_SECONDS):
     return call(PutRequest(key=b"k", value=b"v").SerializeToString(), timeout=timeout)
 
 
-def may(api, authority, client):
-    """Whether a client with this certificate gets in."""
+def is_accepted(api, authority, client):
+    """Whether a client with this certificate is accepted."""
     with secure_channel(api.url, authority, client) as channel:
         try:
             return bool(put(channel))
@@ -71,7 +71,7 @@ def may(api, authority, client):
 
 
 def trusts(url, authority):
-    """Whether the certificate that is shown is one of the authority's."""
+    """Whether the server's certificate was issued by `authority`."""
     context = ssl.create_default_context(cafile=authority.cert_file)
     try:
         with urllib.request.urlopen(f"{url}/version", context=context, timeout=PATIENCE_SECONDS):
@@ -80,7 +80,7 @@ def trusts(url, authority):
         return False
 
 
-# Who gets in ----------------------------------------------------------------------------------
+# Access control -------------------------------------------------------------------------------
 def test_with_and_without_tls_side_by_side(authority, tmp_path):
     urls = ["http://127.0.0.1:0", "https://127.0.0.1:0", f"unixs://{tmp_path}/socket"]
     tls = TlsOptions(*files(authority.issue("server")))
@@ -99,9 +99,9 @@ def test_with_and_without_tls_side_by_side(authority, tmp_path):
 def test_mutual_tls(authority, tmp_path):
     client, stranger = authority.issue("client"), Authority(tmp_path / "b", "others").issue("client")
     with served_to_clients_of(authority) as api:
-        assert may(api, authority, client)
-        assert not may(api, authority, None)
-        assert not may(api, authority, stranger)
+        assert is_accepted(api, authority, client)
+        assert not is_accepted(api, authority, None)
+        assert not is_accepted(api, authority, stranger)
         context = ssl.create_default_context(cafile=authority.cert_file)
         context.load_cert_chain(*files(client))
         with urllib.request.urlopen(
@@ -111,31 +111,31 @@ def test_mutual_tls(authority, tmp_path):
         assert api.service.revision == 2
 
 
-def test_a_revoked_certificate_and_a_list_that_is_renewed(authority, tmp_path, caplog):
+def test_changes_to_the_crl_take_effect_immediately(authority, tmp_path, caplog):
     good, bad = authority.issue("good"), authority.issue("bad")
     crl_file = tmp_path / "crl.pem"
     with served_to_clients_of(authority, crl_file=authority.revoke(crl_file)) as api:
-        assert may(api, authority, good)
-        assert may(api, authority, bad)
-        authority.revoke(crl_file, bad, valid_days=-1)  # out of date, and it counts all the same
-        assert may(api, authority, good)
-        assert not may(api, authority, bad)
+        assert is_accepted(api, authority, good)
+        assert is_accepted(api, authority, bad)
+        authority.revoke(crl_file, bad, valid_days=-1)  # an expired CRL still applies
+        assert is_accepted(api, authority, good)
+        assert not is_accepted(api, authority, bad)
         authority.revoke(crl_file, good, encoding=serialization.Encoding.DER)
-        assert may(api, authority, bad)
-        assert not may(api, authority, good)
+        assert is_accepted(api, authority, bad)
+        assert not is_accepted(api, authority, good)
         crl_file.unlink()
-        assert not may(api, authority, bad), "without the list nobody can tell"
+        assert not is_accepted(api, authority, bad), "without the CRL, every client is refused"
     assert "rejected connection on client endpoint: transport: certificate serial" in caplog.text
     assert f"open {crl_file}: no such file or directory" in caplog.text
 
 
-def test_the_log_says_in_plain_words_why_nobody_got_in(authority, tmp_path, caplog):
+def test_rejected_connections_are_logged_with_a_readable_reason(authority, tmp_path, caplog):
     caplog.set_level(logging.DEBUG, "miniraft.listener")
     others = Authority(tmp_path / "b", "others")
     with served_to_clients_of(authority) as api:
-        assert not may(api, authority, None)
+        assert not is_accepted(api, authority, None)
         wait_until(lambda: "endpoint: no certificate was presented, but one is required (from" in caplog.text)
-        assert not may(api, authority, others.issue("client"))
+        assert not is_accepted(api, authority, others.issue("client"))
         wait_until(lambda: "endpoint: certificate verification failed: " in caplog.text)
         assert not trusts(api.url, others)
         wait_until(lambda: "does not know the CA of this member's certificate" in caplog.text)
@@ -154,14 +154,14 @@ def test_the_host_name_in_a_clients_certificate_must_be_allowed(authority):
             (("127.0.0.1",), False),
             ((), False),
         ):
-            assert may(api, authority, authority.issue("client", hosts)) is passes
+            assert is_accepted(api, authority, authority.issue("client", hosts)) is passes
 
 
 def test_versions_and_cipher_suites(authority):
     server = files(authority.issue("server"))
 
-    def agreed(limits, highest=ssl.TLSVersion.MAXIMUM_SUPPORTED):
-        """What a client and the listener agree on."""
+    def negotiated(limits, highest=ssl.TLSVersion.MAXIMUM_SUPPORTED):
+        """Returns the negotiated version and cipher suite."""
         context = ssl.create_default_context(cafile=authority.cert_file)
         context.maximum_version = highest
         tls = TlsOptions(*server, limits=limits)
@@ -172,15 +172,15 @@ def test_versions_and_cipher_suites(authority):
                 return connection.version(), connection.cipher()[0]
 
     suites = ("TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384", "TLS_RSA_WITH_AES_128_GCM_SHA256")
-    assert agreed(TlsLimits(max_version="TLS1.2", cipher_suites=suites)) == (
+    assert negotiated(TlsLimits(max_version="TLS1.2", cipher_suites=suites)) == (
         "TLSv1.2",
         "ECDHE-ECDSA-AES256-GCM-SHA384",
     )
-    assert agreed(TlsLimits(cipher_suites=suites))[0] == "TLSv1.3", "the suites of TLS 1.3 are always on"
-    assert agreed(TlsLimits(min_version="TLS1.3"))[0] == "TLSv1.3"
+    assert negotiated(TlsLimits(cipher_suites=suites))[0] == "TLSv1.3", "the suites of TLS 1.3 are always on"
+    assert negotiated(TlsLimits(min_version="TLS1.3"))[0] == "TLSv1.3"
     for limits in (TlsLimits(min_version="TLS1.3"), TlsLimits(cipher_suites=("TLS_AES_128_GCM_SHA256",))):
         with pytest.raises(ssl.SSLError):
-            agreed(limits, highest=ssl.TLSVersion.TLSv1_2)
+            negotiated(limits, highest=ssl.TLSVersion.TLSv1_2)
 
 
 # Files ----------------------------------------------------------------------------------------
@@ -189,7 +189,7 @@ def replace_files(old, new):
         Path(getattr(new, name)).rename(getattr(old, name))
 
 
-def test_changed_certificates_are_served_and_open_streams_live_on(tmp_path):
+def test_changed_certificates_are_served_and_open_streams_survive(tmp_path):
     old, new = Authority(tmp_path / "old"), Authority(tmp_path / "new")
     server = old.issue("server")
     tls = TlsOptions(*files(server))
@@ -201,7 +201,7 @@ def test_changed_certificates_are_served_and_open_streams_live_on(tmp_path):
             wait_until(lambda: trusts(api.url, new))
             assert not trusts(api.url, old)
             assert put(before).header.revision == 2
-            assert not stream.done(), "a stream under the old certificate goes on"
+            assert not stream.done(), "a stream under the old certificate stays open"
             stream.cancel()
         with secure_channel(api.url, new) as after:
             assert put(after).header.revision == 3
@@ -217,20 +217,20 @@ def test_a_broken_certificate_does_not_replace_a_good_one(authority, caplog):
         assert server.key_file in caplog.text
         assert trusts(api.url, authority)
         time.sleep(0.1)
-        assert caplog.text.count("changed certificate files are not used") == 1, "said once, not every time"
+        assert caplog.text.count("changed certificate files are not used") == 1, "logged only once"
         replace_files(server, authority.issue("again"))
         wait_until(lambda: "serving with the changed certificate files" in caplog.text)
         assert trusts(api.url, authority)
 
 
 def refusal(tls):
-    """Returns why nothing can be served so."""
+    """Returns the listener's error message for invalid TLS options."""
     with pytest.raises(ListenError) as raised:
         Listener(None, URLS, tls)
     return str(raised.value)
 
 
-def test_files_that_are_no_good_are_named(authority, tmp_path):
+def test_invalid_files_are_named_in_the_error(authority, tmp_path):
     cert, key = files(authority.issue("server"))
     other = authority.issue("other")
     garbage = tmp_path / "garbage"
@@ -244,7 +244,7 @@ def test_files_that_are_no_good_are_named(authority, tmp_path):
     assert "correct --trusted-ca-file" in garbled
 
 
-def test_an_encrypted_key_is_refused_with_the_command_that_helps(authority):
+def test_an_encrypted_key_is_refused_with_the_command_to_decrypt_it(authority):
     cert, key = files(authority.issue("server"))
     loaded = serialization.load_pem_private_key(Path(key).read_bytes(), None)
     Path(key).write_bytes(
@@ -285,7 +285,7 @@ def client_hello():
 
 
 def is_closed(connection):
-    """Whether the server has closed; what it says before that is read."""
+    """Whether the server has closed the connection. Discards any data received."""
     while select.select([connection], [], [], 0)[0]:
         try:
             if not connection.recv(4096):
@@ -296,20 +296,20 @@ def is_closed(connection):
 
 
 HELLO = client_hello()
-BEGINNINGS = {"nothing": b"", "half a ClientHello": HELLO[: len(HELLO) // 2], "a ClientHello": HELLO}
+PARTIAL_HANDSHAKES = {"nothing": b"", "half a ClientHello": HELLO[: len(HELLO) // 2], "a ClientHello": HELLO}
 
 
-@pytest.mark.parametrize("said", BEGINNINGS.values(), ids=BEGINNINGS)
-def test_clients_that_never_finish_hold_up_no_other(api, authority, said):
+@pytest.mark.parametrize("sent", PARTIAL_HANDSHAKES.values(), ids=PARTIAL_HANDSHAKES)
+def test_stalled_handshakes_do_not_block_other_clients(api, authority, sent):
     with contextlib.ExitStack() as stack:
         for _ in range(100):
-            stack.enter_context(api.connect()).sendall(said)
+            stack.enter_context(api.connect()).sendall(sent)
         with secure_channel(api.url, authority) as channel:
             put(channel, timeout=listener_module.HANDSHAKE_SECONDS / 2)
 
 
-@pytest.mark.parametrize("said", BEGINNINGS.values(), ids=BEGINNINGS)
-def test_clients_that_never_finish_are_sent_away(api, authority, said, monkeypatch):
+@pytest.mark.parametrize("sent", PARTIAL_HANDSHAKES.values(), ids=PARTIAL_HANDSHAKES)
+def test_stalled_handshakes_time_out(api, authority, sent, monkeypatch):
     with secure_channel(api.url, authority) as channel, contextlib.ExitStack() as stack:
         stream = channel.unary_stream("/grpc.health.v1.Health/Watch")(b"")
         next(stream)
@@ -317,7 +317,7 @@ def test_clients_that_never_finish_are_sent_away(api, authority, said, monkeypat
         monkeypatch.setattr(listener_module, "HANDSHAKE_SECONDS", 0.1)
         silent = [stack.enter_context(api.connect()) for _ in range(10)]
         for connection in silent:
-            connection.sendall(said)
+            connection.sendall(sent)
         wait_until(lambda: all(map(is_closed, silent)))
         for connection in silent:
             connection.close()
@@ -327,7 +327,7 @@ def test_clients_that_never_finish_are_sent_away(api, authority, said, monkeypat
         stream.cancel()
 
 
-def test_a_slow_handshake_within_the_time_is_served(api, authority):
+def test_a_slow_handshake_within_the_timeout_is_served(api, authority):
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     context = ssl.create_default_context(cafile=authority.cert_file)
     client = context.wrap_bio(incoming, outgoing, server_hostname="127.0.0.1")
@@ -337,10 +337,10 @@ def test_a_slow_handshake_within_the_time_is_served(api, authority):
                 client.do_handshake()
                 break
             except ssl.SSLWantReadError:
-                said = outgoing.read()
-                connection.sendall(said[:100])
+                sent = outgoing.read()
+                connection.sendall(sent[:100])
                 time.sleep(0.05)
-                connection.sendall(said[100:])
+                connection.sendall(sent[100:])
                 incoming.write(connection.recv(65536))
         client.write(b"GET /version HTTP/1.1\r\nhost: x\r\n\r\n")
         connection.sendall(outgoing.read())

@@ -1,4 +1,4 @@
-"""Certificates that OpenSSL is content with and the rules are not."""
+"""Certificates that OpenSSL accepts but CertificateRules refuse."""
 
 import asyncio
 import contextlib
@@ -24,8 +24,8 @@ def authority(tmp_path):
 
 
 @contextlib.contextmanager
-def echoing(authority, rules, highest=ssl.TLSVersion.MAXIMUM_SUPPORTED):
-    """A server on loopback that sends one byte to who gets in; yields its address and what it refused."""
+def tls_server(authority, rules, highest=ssl.TLSVersion.MAXIMUM_SUPPORTED):
+    """Runs a server that sends one byte to each accepted client; yields its address and its refusals."""
     issued = authority.issue("server")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(issued.cert_file, issued.key_file)
@@ -35,7 +35,7 @@ def echoing(authority, rules, highest=ssl.TLSVersion.MAXIMUM_SUPPORTED):
     enforce_rules(context, rules)
     refused = []
 
-    async def take(accepted):
+    async def serve(accepted):
         try:
             transport, _ = await loop.connect_accepted_socket(asyncio.Protocol, accepted, ssl=context)
             transport.write(b"x")
@@ -45,7 +45,7 @@ def echoing(authority, rules, highest=ssl.TLSVersion.MAXIMUM_SUPPORTED):
     async def accept():
         while True:
             accepted, _ = await loop.sock_accept(listener)
-            await take(accepted)
+            await serve(accepted)
 
     async def main():
         with contextlib.suppress(asyncio.CancelledError):
@@ -66,8 +66,8 @@ def echoing(authority, rules, highest=ssl.TLSVersion.MAXIMUM_SUPPORTED):
         listener.close()
 
 
-def last_of(refused, count):
-    """The refusal with this number, which the server may come to a moment after the client."""
+def nth_refusal(refused, count):
+    """Waits for refusal number `count`, which the server may record after the client has seen it."""
     deadline = time.monotonic() + PATIENCE_SECONDS
     while len(refused) < count:
         assert time.monotonic() < deadline, "nobody was refused"
@@ -76,7 +76,7 @@ def last_of(refused, count):
 
 
 def call(address, authority, client, session=None, context=None):
-    """Returns whether the server took us, and the session to come back with."""
+    """Returns whether the server accepted the client, and the TLS session for resumption."""
     context = context or client_context(authority, client)
     with socket.create_connection(address, timeout=PATIENCE_SECONDS) as raw:
         try:
@@ -99,52 +99,52 @@ def test_each_rule_must_hold(authority, tmp_path):
         CertificateRules(allowed_hostnames=("127.0.0.1",)),
         CertificateRules(authority.revoke(tmp_path / "crl.pem", wrong)),
     ):
-        with echoing(authority, rules) as (address, refused):
+        with tls_server(authority, rules) as (address, refused):
             assert call(address, authority, good)[0]
             assert not call(address, authority, wrong)[0]
-            error = last_of(refused, 1)
+            error = nth_refusal(refused, 1)
         assert isinstance(error, HandshakeRefused)
     serial = x509.load_pem_x509_certificate(Path(wrong.cert_file).read_bytes()).serial_number
     assert str(error) == f"transport: certificate serial {serial:x} revoked"
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-def test_a_revoked_client_does_not_come_back_by_an_old_session(authority, tmp_path, version):
+def test_a_revoked_client_cannot_resume_a_session(authority, tmp_path, version):
     client = authority.issue("client")
     crl_file = authority.revoke(tmp_path / "crl.pem")
-    with echoing(authority, CertificateRules(crl_file), version) as (address, refused):
+    with tls_server(authority, CertificateRules(crl_file), version) as (address, refused):
         context = client_context(authority, client)
-        taken, session = call(address, authority, client, context=context)
-        assert taken
+        is_accepted, session = call(address, authority, client, context=context)
+        assert is_accepted
         authority.revoke(tmp_path / "crl.pem", client)
         assert not call(address, authority, client, session, context)[0]
-        assert "revoked" in str(last_of(refused, 1))
+        assert "revoked" in str(nth_refusal(refused, 1))
 
 
-def test_an_authority_between_may_be_revoked_too(authority, tmp_path):
-    """The client shows its certificate and that of the authority which signed it."""
-    between = Authority(tmp_path / "between", "between")
-    signed = _sign(authority, between)
-    Path(between.cert_file).write_bytes(signed)
-    client = between.issue("client")
+def test_an_intermediate_ca_can_be_revoked(authority, tmp_path):
+    """The client presents its own certificate and that of the intermediate CA."""
+    intermediate = Authority(tmp_path / "intermediate", "intermediate")
+    signed = _sign(authority, intermediate)
+    Path(intermediate.cert_file).write_bytes(signed)
+    client = intermediate.issue("client")
     chain = Path(client.cert_file).read_bytes() + signed
     Path(client.cert_file).write_bytes(chain)
     crl_file = authority.revoke(tmp_path / "crl.pem")
-    with echoing(authority, CertificateRules(crl_file)) as (address, refused):
+    with tls_server(authority, CertificateRules(crl_file)) as (address, refused):
         assert call(address, authority, client)[0]
-        authority.revoke(tmp_path / "crl.pem", Issued(between.cert_file, ""))
+        authority.revoke(tmp_path / "crl.pem", Issued(intermediate.cert_file, ""))
         assert not call(address, authority, client)[0]
-        assert "revoked" in str(last_of(refused, 1))
+        assert "revoked" in str(nth_refusal(refused, 1))
 
 
-def _sign(authority, between):
-    """The certificate of `between`, signed by `authority`, in PEM."""
+def _sign(authority, intermediate):
+    """The certificate of `intermediate`, signed by `authority`, in PEM."""
     now = dt.datetime.now(dt.UTC)
     return (
         x509.CertificateBuilder()
-        .subject_name(between._name)
+        .subject_name(intermediate._name)
         .issuer_name(authority._name)
-        .public_key(between._key.public_key())
+        .public_key(intermediate._key.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - dt.timedelta(days=1))
         .not_valid_after(now + dt.timedelta(days=1))
@@ -154,12 +154,12 @@ def _sign(authority, between):
     )
 
 
-def test_a_list_that_is_none_lets_nobody_in(authority, tmp_path):
+def test_an_unreadable_crl_refuses_all_clients(authority, tmp_path):
     client, crl_file = authority.issue("client"), tmp_path / "crl.pem"
     crl_file.write_text("-----BEGIN nonsense")
-    with echoing(authority, CertificateRules(str(crl_file))) as (address, refused):
+    with tls_server(authority, CertificateRules(str(crl_file))) as (address, refused):
         assert not call(address, authority, client)[0]
-        assert "holds no certificate revocation list" in str(last_of(refused, 1))
+        assert "holds no certificate revocation list" in str(nth_refusal(refused, 1))
         crl_file.unlink()
         assert not call(address, authority, client)[0]
-        assert str(last_of(refused, 2)).startswith(f"open {crl_file}: no such file or directory")
+        assert str(nth_refusal(refused, 2)).startswith(f"open {crl_file}: no such file or directory")

@@ -1,4 +1,4 @@
-"""Which limits make sense, in etcd's words; what they do is tested on the listeners."""
+"""Validation of TLS versions and cipher suites, with etcd's messages. Listener tests cover their effect."""
 
 import ssl
 
@@ -22,7 +22,7 @@ from miniraft.server.tls.context import CIPHER_SUITES, TLS13_SUITES, TlsLimits, 
         (TlsLimits(max_version="TLS1.2", cipher_suites=TLS13_SUITES), "has only TLS 1.3 suites"),
     ],
 )
-def test_limits_nobody_could_keep(limits, words):
+def test_invalid_limits_are_refused(limits, words):
     with pytest.raises(ValueError, match=words):
         check_limits(limits)
 
@@ -37,7 +37,7 @@ def test_openssl_knows_every_suite(suite):
     assert named == [CIPHER_SUITES[suite]]
 
 
-def test_suites_of_tls_1_3_alone_leave_nothing_else():
+def test_listing_only_tls_1_3_suites_disables_older_versions():
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     apply_limits(context, TlsLimits(cipher_suites=TLS13_SUITES))
     assert context.minimum_version is ssl.TLSVersion.TLSv1_3
