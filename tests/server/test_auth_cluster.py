@@ -115,8 +115,7 @@ def test_a_restarted_member_enforces_the_same_permissions_as_the_others(tmp_path
     async def scenario(cluster, members):
         await set_up(members)
         for member in list(cluster.servers):
-            await asyncio.sleep(0.2)  # its store is committed: nothing of users is replayed
-            await cluster.stop(member)
+            await cluster.stop(member)  # commits its store, so the users are loaded and not replayed
             await cluster.start(member)
             await cluster.wait_for_leader()
             for through in cluster.servers:

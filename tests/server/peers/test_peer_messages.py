@@ -24,7 +24,7 @@ def test_messages_arrive_in_order_in_both_directions(tmp_path):
             sent = [append(1, 2, index, b"d" * index) for index in range(1, 500)]
             for message in sent:
                 one.transport.send([message])
-                if message.previous_index + 1 % 50 == 0:
+                if (message.previous_index + 1) % 50 == 0:
                     await asyncio.sleep(0)
             two.transport.send([AppendEntriesReply(2, 1, 1, 7)])
             await eventually(lambda: len(two.messages) == len(sent) and one.messages)

@@ -1,6 +1,5 @@
 """kill -9 at random moments: everything reported durable survives."""
 
-import os
 import random
 import signal
 import subprocess
@@ -13,7 +12,6 @@ from miniraft.raft.state import HardState
 from miniraft.server.storage.disk import RealDisk
 from miniraft.storage.log.write_ahead_log import create_log, open_log
 from tests.storage.log.log_building import BOOTSTRAP, METADATA
-from tests.support.patience import PATIENCE_SECONDS
 
 ROOT = Path(__file__).parents[3]
 SEGMENT_BYTES = 200_000
@@ -86,14 +84,13 @@ def test_everything_reported_durable_survives_kill(tmp_path, seed):
             stderr=subprocess.PIPE,
             cwd=ROOT,
         )
-        lines = random_.randrange(1, 400)
-        for _ in range(lines):
-            assert child.stdout.readline(), child.stderr.read()
-        os.kill(child.pid, signal.SIGKILL)
-        rest, errors = child.communicate(timeout=PATIENCE_SECONDS)
-        assert not errors
-        reported = [line for line in rest.split(b"\n")[:-1] if line]
-        durable_index = int(reported[-1].split()[1]) if reported else 0
+        with child:
+            reported = [child.stdout.readline() for _ in range(random_.randrange(1, 400))]
+            child.kill()
+            reported += child.stdout.readlines()
+            assert not child.stderr.read()
+        assert child.returncode == -signal.SIGKILL
+        durable_index = int(reported[-1].split()[1])
         log, recovered = open_log(RealDisk(folder), METADATA, segment_bytes=SEGMENT_BYTES)
         log.close()
         assert recovered.entries[-1].index >= durable_index

@@ -67,13 +67,24 @@ def test_reaching_the_operation_limit_commits_before_the_interval(tmp_path):
     run(scenario)
 
 
-def test_a_write_during_a_commit_is_part_of_the_next_commit(tmp_path):
+def test_a_write_during_a_commit_is_part_of_the_next_commit(tmp_path, monkeypatch):
+    is_writing, resume, write = threading.Event(), threading.Event(), LmdbCommit.write
+
+    def slow_write(commit):
+        is_writing.set()
+        resume.wait(PATIENCE_SECONDS)
+        write(commit)
+
+    monkeypatch.setattr(LmdbCommit, "write", slow_write)
+
     async def scenario():
         owner = Owner(tmp_path / "db", interval_ms=1)
         owner.write()
-        await asyncio.sleep(0.002)
+        await eventually(is_writing.is_set)
         owner.write(b"other")
+        resume.set()
         await eventually(lambda: owner.committed and owner.committed[-1].index == 2)
+        assert [snapshot.index for snapshot in owner.committed] == [1, 2]
         await owner.committer.close()
         owner.store.close()
 
