@@ -140,10 +140,8 @@ def test_unary_calls_check_permissions(client, member, name):
     answer = client.call(name, request_for(name), member.ann)
     if name in FOR_ANY_USER:
         assert not isinstance(answer, Failure)
-    elif name == "LeaseLeases":
-        assert answer == DENIED  # a key on one of the leases is not hers
     else:
-        assert answer == DENIED
+        assert answer == DENIED  # LeaseLeases too: one lease has a key that is not hers
 
 
 @pytest.mark.parametrize("name", ["RangeStream", "Snapshot", "LeaseKeepAlive"])

@@ -21,6 +21,7 @@ from miniraft.storage.store import Bucket
 from miniraft.urls import parse_initial_cluster
 from tests.support.free_ports import free_ports
 from tests.support.servers import single_config
+from tests.support.store_commits import commit_all
 
 NO_TLS = TlsOptions()
 
@@ -53,10 +54,12 @@ class StartingMember:
     async def start(self):
         return await bootstrap(self.config, self.folder, NO_TLS)
 
-    def description(self, *, started=(), **changes):
+    def description(self, *, started=(), without="", **changes):
         fields = {"bootstrapped": True, "cluster_id": self.initial.cluster_id, "member_name": "m2"}
         reply = peer_pb2.DescribeReply(**{**fields, **changes})
         for member in self.initial.members:
+            if member.name == without:
+                continue
             urls = ["http://127.0.0.1:1"] if member.name in started else []
             reply.members.add(id=member.id, name=member.name, peer_urls=member.peer_urls, client_urls=urls)
         return reply
@@ -176,10 +179,7 @@ def test_a_member_left_out_of_a_restore_is_refused_and_its_folder_stays_empty(tm
 def test_a_member_that_was_removed_is_refused(tmp_path):
     async def scenario():
         m1 = StartingMember(tmp_path)
-        reply = m1.description()
-        kept = [member for member in reply.members if member.name != "m1"]
-        del reply.members[:]
-        reply.members.extend(kept)
+        reply = m1.description(without="m1")
         async with fake_peer(m1.urls["m2"], reply):
             with pytest.raises(BootstrapError, match="has been removed from cluster"):
                 await m1.start()
@@ -213,10 +213,7 @@ def test_joining_takes_the_ids_from_the_others(tmp_path):
 def test_joining_without_being_added_suggests_member_add(tmp_path):
     async def scenario():
         m1 = StartingMember(tmp_path, initial_cluster_state="existing")
-        reply = m1.description()
-        kept = [member for member in reply.members if member.name != "m1"]
-        del reply.members[:]
-        reply.members.extend(kept)
+        reply = m1.description(without="m1")
         async with fake_peer(m1.urls["m2"], reply):
             with pytest.raises(BootstrapError, match="etcdctl member add m1"):
                 await m1.start()
@@ -232,11 +229,7 @@ def test_joining_asks_the_next_peer_if_one_has_not_applied_the_addition(tmp_path
         url = f"http://127.0.0.1:{port}"
         initial_cluster = f"m1={m1.urls['m1']},m2={m1.urls['m2']},m3={url}"
         m1.config = dataclasses.replace(m1.config, initial_cluster=initial_cluster)
-        current, lagging = m1.description(), m1.description()
-        for reply in (current, lagging):
-            kept = [member for member in reply.members if member.name != "m1"]
-            del reply.members[:]
-            reply.members.extend(kept)
+        current, lagging = m1.description(without="m1"), m1.description(without="m1")
         current.members.add(id=0x123, peer_urls=[m1.urls["m1"]])
         async with fake_peer(m1.urls["m2"], lagging), fake_peer(url, current):
             started = await m1.start()
@@ -272,7 +265,7 @@ def test_a_keyspace_without_its_log_is_refused(tmp_path):
         m1 = StartingMember(tmp_path)
         store = LmdbStore(m1.folder.store_file)
         store_position(store, 7, 2)
-        commit(store)
+        commit_all(store)
         store.close()
         with pytest.raises(BootstrapError, match=r"up to log entry 7, but there is no log.*--wal-dir"):
             await m1.start()
@@ -295,7 +288,7 @@ def test_a_snapshot_installation_interrupted_by_a_crash_is_completed(tmp_path):
         store_config(received, config)
         store_position(received, 9, 3)
         received.put(Bucket.KEY, b"k", b"v")
-        commit(received)
+        commit_all(received)
         received.close()
         m1.close(started)
 
@@ -307,9 +300,3 @@ def test_a_snapshot_installation_interrupted_by_a_crash_is_completed(tmp_path):
         m1.close(restarted)
 
     run(scenario)
-
-
-def commit(store):
-    running = store.begin_commit()
-    running.write()
-    running.finish()

@@ -30,7 +30,7 @@ def log_line(note):
     ("kind", "member", "before", "after", "level", "message"),
     [
         (
-            ConfigChangeKind.ADD_VOTER, NEW, (N1,), (N1, NEW), "info",
+            ConfigChangeKind.ADD_VOTER, NEW, (N1,), (N1, NEW), "warn",
             "added http://h9:2380: quorum 1→2 of 2 voters: no majority until http://h9:2380 has started",
         ),
         (
@@ -67,10 +67,7 @@ def log_line(note):
     ],
 )  # fmt: skip
 def test_membership_changes_are_logged_with_the_quorum(kind, member, before, after, level, message):
-    found_level, found = log_line(MembersChanged(kind, member, before, after))
-    assert found == message
-    # A cluster of two that waits for its second member can do nothing: that is worth a warning.
-    assert found_level == ("warn" if "no majority" in message else level)
+    assert log_line(MembersChanged(kind, member, before, after)) == (level, message)
 
 
 def test_an_alarm_is_logged_with_the_steps_to_clear_it():

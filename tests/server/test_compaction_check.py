@@ -10,7 +10,7 @@ from miniraft.member.commands import RequestKind
 from miniraft.member.comparison import UNKNOWN_MEMBER, CompactionCheck, ask_hash, find_suspects
 from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.server.config.values import DEFAULT_FEATURES
-from miniraft.storage.store import Bucket
+from tests.support.damage import corrupt_revision
 from tests.support.peer_ends import eventually
 from tests.support.servers import TestCluster, asked, put
 
@@ -46,16 +46,6 @@ async def write(cluster, count):
     for number in range(count):
         await put(leader, f"k{number % 3}", f"v{number}")
     return leader.node.service.revision
-
-
-def corrupt_revision(server, revision):
-    store = server.node.member.store
-    place, pair = next(
-        (place, pair)
-        for place, pair in store.scan(Bucket.KEY)
-        if int.from_bytes(place[:8], "big") == revision
-    )
-    store.put(Bucket.KEY, place, pair.replace(b"v", b"w"))
 
 
 async def wait_for_revision(cluster, revision):

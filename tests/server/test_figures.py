@@ -3,7 +3,6 @@
 import asyncio
 import time
 
-from miniraft.server import node as node_module
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import eventually
 from tests.support.servers import TestCluster, put, single_config, start_server
@@ -25,12 +24,7 @@ def test_the_leader_counts_late_heartbeats(tmp_path):
     run(scenario())
 
 
-def test_slow_applies_are_logged_at_most_once_a_second(tmp_path, monkeypatch):
-    lines = []
-    monkeypatch.setattr(
-        node_module.log, "event", lambda level, message, **fields: lines.append((message, fields))
-    )
-
+def test_slow_applies_are_logged_at_most_once_a_second(tmp_path, logged):
     async def scenario():
         server = await start_server(single_config(tmp_path, warning_apply_duration_seconds=0.0))
         try:
@@ -41,7 +35,7 @@ def test_slow_applies_are_logged_at_most_once_a_second(tmp_path, monkeypatch):
             await server.stop()
 
     run(scenario())
-    warnings = [fields for message, fields in lines if message == "apply request took too long"]
+    warnings = [fields for _, message, fields in logged if message == "apply request took too long"]
     assert 1 <= len(warnings) < 20
     assert warnings[0]["expected_seconds"] == 0.0
     assert warnings[0]["took_seconds"] >= 0

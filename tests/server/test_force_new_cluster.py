@@ -10,7 +10,6 @@ from miniraft.member.bootstrap import BootstrapError, plan_new_cluster
 from miniraft.member.config import MemberConfig
 from miniraft.member.restore import restore_member
 from miniraft.raft.state import ConfigState, HardState, RaftConfig
-from miniraft.server import log
 from miniraft.server.bootstrap import bootstrap, write_new_cluster
 from miniraft.server.storage.data_dir import DataFolder
 from miniraft.server.tls.context import TlsOptions
@@ -20,17 +19,6 @@ from tests.server.test_bootstrap_decisions import StartingMember, fake_peer, run
 from tests.support.lossy_disk import LossyDisk, PowerLost
 
 NO_TLS = TlsOptions()
-
-
-@pytest.fixture
-def logged(monkeypatch):
-    events = []
-
-    def event(level, message, **fields):
-        events.append((level, message, fields))
-
-    monkeypatch.setattr(log, "event", event)
-    return events
 
 
 # Crashes --------------------------------------------------------------------------------------

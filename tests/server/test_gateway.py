@@ -8,6 +8,7 @@ import os
 import random
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import threading
@@ -24,7 +25,7 @@ from tests.support.etcdctl import run_real
 from tests.support.free_ports import free_port
 from tests.support.member_processes import Processes, initial_cluster, until
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.real_etcd import running_etcd
+from tests.support.real_etcd import real_binary, running_etcd
 
 
 # As a process -----------------------------------------------------------------------------------
@@ -77,7 +78,7 @@ def test_etcdctl_reaches_the_real_etcd_through_the_gateway(tmp_path):
         assert etcdctl(proxy.address, "put", "a", "b") == "OK\n"
         assert etcdctl(proxy.address, "get", "a") == "a\nb\n"
         watching = subprocess.Popen(
-            [*_etcdctl_command(), "--endpoints", proxy.address, "watch", "w"], stdout=subprocess.PIPE
+            [real_binary("etcdctl"), "--endpoints", proxy.address, "watch", "w"], stdout=subprocess.PIPE
         )
         try:
             # The watch misses puts made before it is created, so keep putting.
@@ -94,12 +95,6 @@ def test_etcdctl_reaches_the_real_etcd_through_the_gateway(tmp_path):
             watching.stdout.close()
         proxy.process.send_signal(signal.SIGTERM)
         assert proxy.process.wait(PATIENCE_SECONDS) == 0
-
-
-def _etcdctl_command():
-    from tests.support.real_etcd import real_binary
-
-    return [str(real_binary("etcdctl"))]
 
 
 def _put_until(endpoint, stop):
@@ -306,8 +301,6 @@ def test_discovered_endpoints_must_present_a_certificate_for_the_domain(tmp_path
 
 @contextlib.asynccontextmanager
 async def tls_server(issued):
-    import ssl
-
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(issued.cert_file, issued.key_file)
 

@@ -22,11 +22,11 @@ from miniraft.member.comparison import (
 from miniraft.pb.peer_pb2 import HashAnswer, HashQuestion
 from miniraft.pb.rpc_pb2 import CompactionRequest, PutRequest
 from miniraft.storage.keyspace.hashes import RevisionHash
-from miniraft.storage.store import Bucket
 from miniraft.tasks import Future
+from tests.support.damage import corrupt_revision
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import eventually
-from tests.support.servers import TestCluster, asked, put, single_config, start_server
+from tests.support.servers import TestCluster, asked, get, put, single_config, start_server
 
 BIG = "x" * 20_000
 
@@ -65,8 +65,6 @@ def test_defragmentation_frees_space_while_writes_continue(tmp_path):
         writing.cancel()
         await server.stop()
         restarted = await start_server(single_config(tmp_path))
-        from tests.support.servers import get
-
         assert [key for key in acknowledged if get(restarted, key) != "v"] == []
         assert get(restarted, "k") == BIG
         await restarted.stop()
@@ -179,10 +177,7 @@ def test_a_corrupt_member_is_identified(tmp_path):
             too_new = HashQuestion(revision=999, committed_index=999).SerializeToString()
             refusal = HashAnswer.FromString(await asked(answer_hash(corrupt.node.service, too_new)))
             assert "future revision" in refusal.error
-            # Somebody's disk forgot a bit.
-            store = corrupt.node.member.store
-            place, pair = next(store.scan(Bucket.KEY))
-            store.put(Bucket.KEY, place, pair.replace(b"v", b"w"))
+            corrupt_revision(corrupt, 2)
             assert await asked(check_once(leader.node.service)) == {corrupt.node.member.member_id}
             assert leader.node.member.alarms.all() == (Alarm(corrupt.node.member.member_id, CORRUPT),)
             with pytest.raises(EtcdError, match="corrupt cluster"):
@@ -223,9 +218,7 @@ def test_the_check_runs_periodically_when_enabled(tmp_path):
             corrupt = cluster.servers[cluster.followers()[0]]
             await put(leader, "k", "v")
             await eventually(lambda: corrupt.node.service.revision == 2)
-            store = corrupt.node.member.store
-            place, pair = next(store.scan(Bucket.KEY))
-            store.put(Bucket.KEY, place, pair.replace(b"v", b"w"))
+            corrupt_revision(corrupt, 2)
             await eventually(
                 lambda: leader.node.member.alarms.all() == (Alarm(corrupt.node.member.member_id, CORRUPT),),
                 10,
@@ -240,9 +233,7 @@ def test_a_corrupt_member_fails_the_initial_check(tmp_path):
             await cluster.wait_for_leader()
             follower = cluster.followers()[0]
             await put(cluster.servers[follower], "k", "v")
-            store = cluster.servers[follower].node.member.store
-            place, pair = next(store.scan(Bucket.KEY))
-            store.put(Bucket.KEY, place, pair.replace(b"v", b"w"))
+            corrupt_revision(cluster.servers[follower], 2)
             await cluster.stop(follower)
             gates = cluster.config(follower).feature_gates | {"InitialCorruptCheck"}
             with pytest.raises(Exception, match="the data of this member differs from that of"):

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from miniraft.server import log
 from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import load
 from miniraft.server.server import StartError, start_server
@@ -17,15 +16,6 @@ from tests.support.certificates import Authority
 from tests.support.servers import single_config
 
 HTTPS = ("https://127.0.0.1:0", "https://[::1]:0", "https://localhost:0")
-
-
-@pytest.fixture
-def logged(monkeypatch):
-    events = []
-    monkeypatch.setattr(
-        log, "event", lambda level, message, **fields: events.append((level, message, fields))
-    )
-    return events
 
 
 def config(tmp_path, **changes):

@@ -8,31 +8,25 @@ import time
 from pathlib import Path
 
 import grpc
-import pytest
 
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import require
 
 _REMEDY = "install etcd, or set MINIRAFT_REAL_ETCD to the folder its programs are in"
 
 
 def real_binary(name: str, old: bool = False) -> Path:
-    """Returns the path of etcd, etcdctl or etcdutl; skips (or fails, see below) without it.
+    """Returns the path of etcd, etcdctl or etcdutl; skips (or fails, see `require`) without it.
 
     Looked for in $MINIRAFT_REAL_ETCD (`old`: 3.4's, in `../old/bin` beside it), else on PATH.
-    With MINIRAFT_REQUIRE_ALL=1 a missing program fails the test instead.
     """
-    folder = os.environ.get("MINIRAFT_REAL_ETCD", "")
-    if folder:
-        found = Path(folder, "..", "old", "bin", name) if old else Path(folder, name)
-        if found.is_file():
-            return found.resolve()
-    elif not old and (on_path := shutil.which(name)):
-        return Path(on_path)
-    text = f"the real {name}{' of 3.4' if old else ''} is not available: {_REMEDY}"
-    if os.environ.get("MINIRAFT_REQUIRE_ALL") == "1":
-        pytest.fail(text)
-    pytest.skip(text)
+    if folder := os.environ.get("MINIRAFT_REAL_ETCD"):
+        path = (Path(folder, "..", "old", "bin", name) if old else Path(folder, name)).resolve()
+    else:
+        path = None if old else shutil.which(name)
+    require(path is not None and Path(path).is_file(), f"the real {name}{' of 3.4' if old else ''}", _REMEDY)
+    return Path(path)
 
 
 @contextlib.contextmanager

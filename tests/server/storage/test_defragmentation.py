@@ -6,6 +6,7 @@ import pytest
 
 from miniraft.server.storage.lmdb_store import LmdbStore
 from miniraft.storage.store import Bucket
+from tests.support.store_commits import commit_all
 
 BIG = b"x" * 4000
 
@@ -21,20 +22,14 @@ def store(path):
     store = LmdbStore(path, unsafe_no_fsync=True)
     for number in range(500):
         store.put(Bucket.KEY, b"%04d" % number, BIG)
-    commit(store)
+    commit_all(store)
     for number in range(490):
         store.delete(Bucket.KEY, b"%04d" % number)
-    commit(store)
+    commit_all(store)
     store.put(Bucket.META, b"after", b"1")
-    commit(store)
+    commit_all(store)
     yield store
     store.close()
-
-
-def commit(store):
-    running = store.begin_commit()
-    running.write()
-    running.finish()
 
 
 def keys(store):
@@ -50,7 +45,7 @@ def test_the_file_shrinks_and_nothing_else_changes(store, path):
     assert path.stat().st_size < file_before / 5
     assert keys(store) == found == [b"%04d" % number for number in range(490, 500)]
     store.put(Bucket.KEY, b"new", b"value")
-    commit(store)
+    commit_all(store)
     store.close()
     reopened = LmdbStore(path)
     assert reopened.get(Bucket.KEY, b"new") == b"value"
@@ -66,7 +61,7 @@ def test_writes_in_between_are_kept_and_commits_wait(store, path):
     assert store.get(Bucket.KEY, b"before") == b"1"
     old = store.use_defragmented()
     assert store.get(Bucket.KEY, b"between") == b"2"
-    commit(store)
+    commit_all(store)
     old.close()
     store.close()
     reopened = LmdbStore(path)
@@ -108,8 +103,8 @@ def test_the_hash_covers_the_contents_but_not_the_applied_index(store):
     store.use_defragmented().close()
     assert store.committed_state().hash() == first
     store.put(Bucket.META, b"consistent_index", b"12345678")
-    commit(store)
+    commit_all(store)
     assert store.committed_state().hash() == first
     store.put(Bucket.LEASE, b"k", b"v")
-    commit(store)
+    commit_all(store)
     assert store.committed_state().hash() != first

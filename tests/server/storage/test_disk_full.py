@@ -13,6 +13,7 @@ from miniraft.storage.log.write_ahead_log import create_log, log_exists, open_lo
 from miniraft.storage.store import Bucket
 from tests.storage.log.log_building import BOOTSTRAP, METADATA, entries
 from tests.support.requirements import require
+from tests.support.store_commits import commit_all
 
 DISK_BYTES = 4 << 20
 
@@ -96,9 +97,7 @@ def test_no_space_for_a_commit_or_a_copy(small_disk):
     store = LmdbStore(path)
     for number in range(100):
         store.put(Bucket.KEY, number.to_bytes(8, "big"), b"v" * 5000)
-    commit = store.begin_commit()
-    commit.write()
-    commit.finish()
+    commit_all(store)
     before = list(store.scan(Bucket.KEY))
     fill(small_disk, 300_000)
     with pytest.raises(OSError, match="the store failed") as raised:
@@ -116,7 +115,5 @@ def test_no_space_for_a_commit_or_a_copy(small_disk):
     store = LmdbStore(path)
     assert list(store.scan(Bucket.KEY)) == before
     store.put(Bucket.KEY, b"again", b"1")
-    commit = store.begin_commit()
-    commit.write()
-    commit.finish()
+    commit_all(store)
     store.close()

@@ -11,6 +11,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import lmdb
 import pytest
 
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
@@ -20,14 +21,9 @@ from miniraft.server.storage.lmdb_store import MAX_LAYER_OPERATIONS, LmdbStore
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.store_commits import commit_all
 
 PAGE_BYTES = 4096
-
-
-def commit_all(store):
-    commit = store.begin_commit()
-    commit.write()
-    commit.finish()
 
 
 def filled(path, count=2000, **options):
@@ -85,8 +81,6 @@ def test_a_damaged_file_is_refused_and_left_unchanged(tmp_path, damage, reason):
 
 
 def test_another_lmdb_file_is_refused(tmp_path):
-    import lmdb
-
     lmdb.open(str(tmp_path / "db"), subdir=False, lock=False).close()
     with pytest.raises(StoreDamaged, match="no readable table key"):
         LmdbStore(tmp_path / "db")

@@ -20,6 +20,7 @@ from miniraft.server.storage.lmdb_store import LmdbStore
 from miniraft.storage.store import Bucket
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
+from tests.support.store_commits import commit_all
 
 PAGE_BYTES = 4096
 META_PAGES = (0, 1)
@@ -127,9 +128,7 @@ def test_the_store_is_writable_after_a_lost_commit(tmp_path):
         store = LmdbStore(path)
         for key in range(50):
             store.put(Bucket.KEY, b"again%d" % key, bytes(500))
-        commit = store.begin_commit()
-        commit.write()
-        commit.finish()
+        commit_all(store)
         expected = images.state_before | {(Bucket.KEY, b"again%d" % key): bytes(500) for key in range(50)}
         store.close()
         assert_holds(path, path.read_bytes(), expected)

@@ -1,8 +1,10 @@
 """The contract of Store, tested on both implementations and against a dict as the model."""
 
 import errno
+import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -291,9 +293,6 @@ class StoreMachine(RuleBasedStateMachine):
 
     @initialize()
     def begin(self):
-        import tempfile
-        from pathlib import Path
-
         self.folder = tempfile.TemporaryDirectory()
         self.kind = self.kind_type(Path(self.folder.name))
         self.store = self.kind.open()
