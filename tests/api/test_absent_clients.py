@@ -15,12 +15,13 @@ from miniraft.member.config import Limits
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.server.tls.context import TlsOptions
 from tests.support.certificates import Authority
-from tests.support.client_api import served, wait_until
+from tests.support.client_api import served
 from tests.support.descriptors import open_sockets
 from tests.support.http2_client import Connection, framed, messages
 from tests.support.http_client import encoded
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 from tests.support.watch_client import WatchClient
 
 KIB = 1024
@@ -61,7 +62,7 @@ def test_a_watch_that_grpcio_leaves_unread(api):
     with WatchClient(api.own_channel, reads=False) as unread, WatchClient(api.own_channel) as read:
         unread.ask(b"large")
         assert read.create(b"small").created
-        wait_until(lambda: api.watches("watcher_count") == 2)
+        until(lambda: api.watches("watcher_count") == 2)
         for number in range(200):
             api.put(b"large", number.to_bytes(2) + b"x" * 64 * KIB)
             api.put(b"small", number.to_bytes(2))
@@ -72,7 +73,7 @@ def test_a_watch_that_grpcio_leaves_unread(api):
         unread.start_reading()
         assert unread.next().created
         assert [int.from_bytes(event.kv.value[:2]) for event in unread.events(200)] == list(range(200))
-        wait_until(lambda: api.watches("slow_watcher_count") == 0)
+        until(lambda: api.watches("slow_watcher_count") == 0)
         api.put(b"large")
         assert len(unread.next().events) == 1
 
@@ -164,24 +165,24 @@ def test_streams_that_are_given_up_are_freed(api):
     both = creation(b"a") + framed(rpc.WatchRequest(create_request={"key": b"a", "progress_notify": True}))
     with Connection(api.address) as connection:
         streams = [connection.open(WATCH, both, reads=True) for _ in range(1000)]
-        wait_until(lambda: api.watches("watcher_count") == 2000)
+        until(lambda: api.watches("watcher_count") == 2000)
         assert api.waiting_count() == 1000
         for stream in streams[:500]:
             connection.reset(stream)
-        wait_until(lambda: api.watches("watcher_count") == 1000)
+        until(lambda: api.watches("watcher_count") == 1000)
         assert (api.waiting_count(), api.watches("stream_count")) == (500, 500)
         put(connection)
-    wait_until(lambda: api.waiting_count() == 0)
+    until(lambda: api.waiting_count() == 0)
     assert [api.watches(f"{what}_count") for what in ("stream", "watcher", "pending_event")] == [0, 0, 0]
 
 
 def test_a_client_that_does_not_read_and_goes_away_is_freed(api):
     with Connection(api.address) as connection:
         connection.open(WATCH, creation(b"a"))
-        wait_until(lambda: api.watches("watcher_count") == 1)
+        until(lambda: api.watches("watcher_count") == 1)
         api.put(b"a", b"x" * 10_000, count=2000)
-        wait_until(lambda: api.watches("slow_watcher_count") == 1)
-    wait_until(lambda: api.watches("stream_count") == 0)
+        until(lambda: api.watches("slow_watcher_count") == 1)
+    until(lambda: api.watches("stream_count") == 0)
     assert (api.waiting_count(), api.watches("pending_event_count")) == (0, 0)
 
 
@@ -257,12 +258,12 @@ def test_who_waits_for_a_lock_and_leaves_gives_up_its_place(taken, leave, has_pl
     with taken.connect() as connection:
         send_request(connection, *LOCK)
         if has_place:
-            wait_until(lambda: taken.keys() == [b"l/1", b"l/a1"])
+            until(lambda: taken.keys() == [b"l/1", b"l/a1"])
         leave(connection)
-        wait_until(lambda: open_sockets() <= before + (leave is end_its_side))
-        wait_until(lambda: taken.service.revision == 4)  # the place was taken in 3, and given up
+        until(lambda: open_sockets() <= before + (leave is end_its_side))
+        until(lambda: taken.service.revision == 4)  # the place was taken in 3, and given up
         assert taken.keys() == [b"l/1"]
-    wait_until(lambda: open_sockets() == before)
+    until(lambda: open_sockets() == before)
     assert (taken.watches("stream_count"), taken.waiting_count()) == (0, 0)
     assert capfd.readouterr().err == "", "the end of a connection is nothing to complain about"
 
@@ -276,11 +277,11 @@ def test_under_tls(tmp_path):
         take(api)
         with context.wrap_socket(api.connect(), server_hostname="127.0.0.1") as connection:
             send_request(connection, *LOCK)
-            wait_until(lambda: api.keys() == [b"l/1", b"l/a1"])
+            until(lambda: api.keys() == [b"l/1", b"l/a1"])
             connection.settimeout(0.01)
             with contextlib.suppress(OSError):
                 connection.unwrap()  # says good-bye in TLS, and stays
-            wait_until(lambda: api.keys() == [b"l/1"])
+            until(lambda: api.keys() == [b"l/1"])
 
 
 @pytest.mark.parametrize(
@@ -294,8 +295,8 @@ def test_under_tls(tmp_path):
 def test_other_long_waits(taken, path, body):
     with taken.connect() as connection:
         send_request(connection, path, body)
-        wait_until(lambda: taken.watches("stream_count") == 1)
-    wait_until(lambda: taken.watches("stream_count") == 0)
+        until(lambda: taken.watches("stream_count") == 1)
+    until(lambda: taken.watches("stream_count") == 0)
     assert taken.waiting_count() == 0
     assert taken.keys() == [b"l/1"]
 
@@ -304,7 +305,7 @@ def test_who_stays_gets_the_lock_and_the_connection_serves_on(taken):
     with taken.connect() as connection, taken.connect() as other:
         connection.settimeout(PATIENCE_SECONDS)
         send_request(connection, *LOCK)
-        wait_until(lambda: taken.keys() == [b"l/1", b"l/a1"])
+        until(lambda: taken.keys() == [b"l/1", b"l/a1"])
         other.close()
         assert taken.post("/v3/kv/deleterange", {"key": encoded(b"l/1")}).status == 200
         assert connection.recv(10_000).startswith(b"HTTP/1.1 200")

@@ -10,10 +10,11 @@ from miniraft.api.application import ApiOptions
 from miniraft.server.tls.context import TlsOptions
 from tests.storage.keyspace.helpers import delete_keys
 from tests.support.certificates import Authority
-from tests.support.client_api import served, wait_until
+from tests.support.client_api import served
 from tests.support.memory_service import CLUSTER_ID, MEMBER_ID, MemoryService
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
+from tests.support.waiting import until
 
 ENVIRONMENT = {"ETCDCTL_API": "3", "PATH": os.environ["PATH"], "HOME": "/nonexistent"}
 
@@ -33,7 +34,7 @@ class Watching:
         self._process.stdin.flush()
 
     def wait_for(self, text):
-        wait_until(lambda: text in self._output.read_text() or self._process.poll() is not None)
+        until(lambda: text in self._output.read_text() or self._process.poll() is not None)
         assert text in self._output.read_text()
 
     def stop(self):

@@ -9,10 +9,11 @@ import pytest
 from miniraft.api.application import ApiOptions
 from miniraft.member.config import Limits
 from tests.storage.keyspace.helpers import compact
-from tests.support.client_api import served, wait_until
+from tests.support.client_api import served
 from tests.support.http_client import encoded
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 KEY, VALUE = encoded(b"key"), encoded(b"value")
 
@@ -181,7 +182,7 @@ def test_a_client_that_goes_away_is_freed_without_a_write(api, has_whole_body):
     assert api.watches("watcher_count") == 20
     for stream in streams:
         stream.socket.close()
-    wait_until(lambda: api.watches("stream_count") == 0)
+    until(lambda: api.watches("stream_count") == 0)
     assert api.waiting_count() == 0
 
 
@@ -236,7 +237,7 @@ def test_a_later_request_that_is_wrong_ends_the_stream_with_an_error_line(api):
         assert "must be an object" in line["error"]["message"]
         assert line["error"]["grpc_code"] == 3
         assert stream.chunk() == b""
-    wait_until(lambda: api.watches("stream_count") == 0)
+    until(lambda: api.watches("stream_count") == 0)
 
 
 def test_requests_before_the_wrong_one_are_answered(api):
@@ -343,7 +344,7 @@ def test_watches_are_made_and_ended_while_events_come(api):
         assert (await answer(socket))["result"]["canceled"] is True
 
     talk(api, "/v3/watch", conversation)
-    wait_until(lambda: api.waiting_count() == 0)
+    until(lambda: api.waiting_count() == 0)
     assert api.watches("stream_count") == 0
 
 

@@ -9,10 +9,11 @@ import pytest
 from miniraft.errors import Code, EtcdError
 from miniraft.member.config import Limits
 from miniraft.pb.rpc_pb2 import PutRequest, PutResponse, RangeRequest, RangeResponse
-from tests.support.client_api import failure_of, served, wait_until
+from tests.support.client_api import failure_of, served
 from tests.support.http2_client import framed, request
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 PUT = "/etcdserverpb.KV/Put"
 FRAME = framed(PutRequest(key=b"k", value=b"v" * 100))
@@ -183,7 +184,7 @@ def test_a_mistake_of_ours_is_logged_and_answered(api, caplog):
 def test_deadline_ends_the_wait_and_frees_the_request(api):
     api.service.hold_writes = True
     assert api.failure("KV/Put", PutRequest(key=b"k"), timeout=0.05)[0] == "DEADLINE_EXCEEDED"
-    wait_until(lambda: api.waiting_count() == 0)
+    until(lambda: api.waiting_count() == 0)
 
 
 def handled(api, path):
@@ -204,9 +205,9 @@ def test_server_keeps_a_deadline_by_itself(api, timeout):
 def test_cancelled_call_is_freed(api):
     api.service.hold_writes = True
     call = api.begin("KV/Put", PutRequest(key=b"k"))
-    wait_until(lambda: api.service.held)
+    until(lambda: api.service.held)
     call.cancel()
-    wait_until(lambda: api.waiting_count() == 0)
+    until(lambda: api.waiting_count() == 0)
     assert handled(api, PUT) == {Code.CANCELLED: 1}
 
 

@@ -8,10 +8,11 @@ from miniraft.pb import election_pb2 as election
 from miniraft.pb import lock_pb2 as lock
 from miniraft.pb.rpc_pb2 import PutRequest
 from tests.storage.keyspace.helpers import compact, delete_keys
-from tests.support.client_api import failure_of, served, wait_until
+from tests.support.client_api import failure_of, served
 from tests.support.http_client import encoded
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 
 class Locks:
@@ -57,7 +58,7 @@ class Locks:
 
     def wait_for_waiting(self, count):
         """Returns when so many wait for their turn."""
-        wait_until(lambda: self.api.watches("stream_count") == count)
+        until(lambda: self.api.watches("stream_count") == count)
 
 
 @pytest.fixture
@@ -103,7 +104,7 @@ def test_the_next_in_line_gets_it_when_it_is_unlocked(api, locks):
     leases = [locks.lease() for _ in range(3)]
     first = locks.lock(b"l", leases[0]).result()
     second = locks.lock(b"l", leases[1])
-    wait_until(lambda: len(api.keys()) == 2)
+    until(lambda: len(api.keys()) == 2)
     third = locks.lock(b"l", leases[2])
     locks.wait_for_waiting(2)
     assert not second.done()
@@ -173,7 +174,7 @@ def test_a_waiter_that_goes_leaves_nothing_behind(api, locks):
     waiting = locks.lock(b"l", two)
     locks.wait_for_waiting(1)
     waiting.cancel()
-    wait_until(lambda: api.keys() == [first.key])
+    until(lambda: api.keys() == [first.key])
     locks.wait_for_waiting(0)
     assert api.waiting_count() == 0
 
@@ -182,7 +183,7 @@ def test_a_deadline_ends_the_wait_and_frees_the_place(api, locks):
     locks.lock(b"l", locks.lease()).result()
     waiting = locks.lock(b"l", locks.lease(), timeout=0.1)
     assert failure_of(waiting)[0] == "DEADLINE_EXCEEDED"
-    wait_until(lambda: api.keys() == [b"l/a1"])
+    until(lambda: api.keys() == [b"l/a1"])
     assert api.watches("stream_count") == 0
 
 
@@ -306,7 +307,7 @@ def test_a_candidate_that_goes_does_not_stand_any_more(api, locks):
     waiting = locks.campaign(b"e", locks.lease(), b"two")
     locks.wait_for_waiting(1)
     waiting.cancel()
-    wait_until(lambda: api.keys() == [won.leader.key])
+    until(lambda: api.keys() == [won.leader.key])
 
 
 def test_observers_see_each_leader_and_each_of_its_values(api, locks):
@@ -331,7 +332,7 @@ def test_observers_see_each_leader_and_each_of_its_values(api, locks):
     api.call("Election/Proclaim", election.ProclaimRequest(leader=won.leader, value=b"more"))
     assert next(early) == (b"more", 3)
     successor = locks.campaign(b"e", two, b"two")
-    wait_until(lambda: len(api.keys()) == 2)
+    until(lambda: len(api.keys()) == 2)
     locks.end_lease(one)
     assert next(early) == (b"two", 5)
     assert next(late) == (b"two", 5)

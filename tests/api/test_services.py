@@ -18,9 +18,10 @@ from miniraft.pb.rpc_pb2 import (
     StatusRequest,
     TxnRequest,
 )
-from tests.support.client_api import served, wait_until
+from tests.support.client_api import served
 from tests.support.memory_service import CLUSTER_ID, MEMBER_ID, MemoryService
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 
 @pytest.fixture
@@ -239,7 +240,7 @@ def test_health_watch_stays_open_until_the_client_leaves(api):
         assert next(stream).status == status
         assert api.waiting_count() == 1
         stream.cancel()
-        wait_until(lambda: api.waiting_count() == 0)
+        until(lambda: api.waiting_count() == 0)
 
 
 # Errors ---------------------------------------------------------------------------------------

@@ -11,9 +11,10 @@ from miniraft.member.config import Limits
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.storage.steps import run
 from tests.storage.keyspace.helpers import compact, delete_operation, put_operation
-from tests.support.client_api import served, wait_until
+from tests.support.client_api import served
 from tests.support.http2_client import Connection, framed
 from tests.support.memory_service import MEMBER_ID, MemoryService
+from tests.support.waiting import until
 from tests.support.watch_client import WatchClient
 
 WATCH = "/etcdserverpb.Watch/Watch"
@@ -160,7 +161,7 @@ def test_progress_is_notified_in_intervals_to_those_who_asked(api):
             notice = client.next()
             assert (notice.watch_id, notice.header.revision, list(notice.events)) == (1, 1, [])
         api.put(b"x")
-        wait_until(lambda: client.next().header.revision == 2)
+        until(lambda: client.next().header.revision == 2)
 
 
 @pytest.mark.parametrize("api", [{"limits": Limits(max_request_bytes=1)}], indirect=True)
@@ -246,4 +247,4 @@ def test_ten_thousand_watches_slow_down_no_write(api):
         connection.until(lambda: sum(connection.answer(s).body.count(b"told") for s in streams) == 200)
     print(f"200 puts took {alone * 1000:.1f} ms alone, {watched * 1000:.1f} ms with 10,000 watches")
     assert watched < 10 * alone + 0.01
-    wait_until(lambda: api.watches("watcher_count") == 0)
+    until(lambda: api.watches("watcher_count") == 0)

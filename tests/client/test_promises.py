@@ -17,6 +17,7 @@ from miniraft.client import (
 from tests.client.clusters import on_each_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
+from tests.support.waiting import until
 
 
 @pytest.mark.parametrize("old", [False, True])
@@ -44,13 +45,6 @@ def in_thread(work, *args):
     thread = threading.Thread(target=run, daemon=True)
     thread.start()
     return join
-
-
-def until(condition, trouble=lambda: ""):
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"waited in vain {trouble()}"
-        time.sleep(0.02)
 
 
 @on_each_cluster

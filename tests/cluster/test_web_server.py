@@ -18,15 +18,9 @@ from miniraft.cluster.web.server import served_page
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import fork_server
+from tests.support.waiting import eventually
 
 STUBS = "tests.cluster.stub_member"
-
-
-async def until(condition, what, timeout_seconds=PATIENCE_SECONDS):
-    deadline = asyncio.get_running_loop().time() + timeout_seconds
-    while not condition():
-        assert asyncio.get_running_loop().time() < deadline, what
-        await asyncio.sleep(0.02)
 
 
 def is_up(supervisor):
@@ -73,7 +67,7 @@ async def page(folder, nodes=3, tls=False):
         await supervisor.start()
         async with aiohttp.ClientSession() as session:
             try:
-                await until(lambda: is_up(supervisor), "all up")
+                await eventually(lambda: is_up(supervisor), "all up")
                 yield Page(supervisor, supervisor.page_url, session)
             finally:
                 await supervisor.shut_down()

@@ -9,7 +9,7 @@ from miniraft.errors import Code
 from miniraft.pb import rpc_pb2 as rpc
 from tests.conformance.server import GRPC, JSON, both_running
 from tests.support.auth_client import Failure
-from tests.support.etcdctl import until
+from tests.support.waiting import until
 
 QUOTA_BYTES = 2_000_000
 FLAGS = ("--quota-backend-bytes", str(QUOTA_BYTES))

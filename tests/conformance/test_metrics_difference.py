@@ -12,9 +12,10 @@ import pytest
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
 from tests.support.auth_client import Failure, GrpcClient
-from tests.support.member_processes import Processes, initial_cluster, until
+from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
+from tests.support.waiting import retry_until
 from tests.support.watch_client import WatchClient
 
 _FLAGS = (
@@ -76,7 +77,7 @@ class Cluster:
 
     def settle(self):
         """Waits for a leader that all know, and puts it in front."""
-        until(self.has_settled, "a leader that all members know")
+        retry_until(self.has_settled, "a leader that all members know")
         leads = [self.scrape(member)["etcd_server_is_leader"] for member in self.members]
         order = sorted(range(3), key=lambda place: -leads[place])
         self.members = [self.members[place] for place in order]
@@ -173,7 +174,7 @@ def work(cluster):
     )
     urllib.request.urlopen(post, timeout=PATIENCE_SECONDS).close()
     ended = "etcd_debugging_server_lease_expired_total"
-    until(lambda: cluster.tell(ROLES[0])[1][ended] == 1, "the lease has ended")
+    retry_until(lambda: cluster.tell(ROLES[0])[1][ended] == 1, "the lease has ended")
 
 
 def write_and_read(call):
@@ -355,7 +356,7 @@ def test_every_metric_of_etcd_is_here(clusters, role):
 @pytest.mark.parametrize("role", ROLES)
 def test_the_same_work_counts_the_same(clusters, role):
     with contextlib.suppress(AssertionError):
-        until(lambda: not differences(clusters, role), "equal counts")  # followers lag a bit
+        retry_until(lambda: not differences(clusters, role), "equal counts")  # followers lag a bit
     assert differences(clusters, role) == {}, "series: (etcd, ours)"
 
 
@@ -372,7 +373,7 @@ def test_no_histogram_that_etcd_feeds_stays_empty(clusters, role):
         }
 
     with contextlib.suppress(AssertionError):
-        until(lambda: not empty(), "round trips have been measured")
+        retry_until(lambda: not empty(), "round trips have been measured")
     assert empty() == set()
     assert len(moved_histograms(clusters[1], role)) > 20
 
@@ -384,13 +385,17 @@ def test_a_leader_that_dies_and_is_sent_a_snapshot(clusters):
         cluster.before[ROLES[0]] = {}
         cluster.members[0].kill()
     for cluster in clusters:
-        until(lambda cluster=cluster: survivors_follow(cluster), "another leader")
+        retry_until(lambda cluster=cluster: survivors_follow(cluster), "another leader")
         for number in range(300):
             assert not isinstance(cluster.call(1, "Put", rpc.PutRequest(key=b"s%d" % number)), Failure)
         cluster.members[0].start(initial_cluster(*cluster.members), "existing", *_FLAGS)
     for cluster in clusters:
-        until(lambda cluster=cluster: has_snapshot(cluster), "the snapshot has been received and installed")
-        until(lambda cluster=cluster: all_see_each_other(cluster), "connections to the one that was gone")
+        retry_until(
+            lambda cluster=cluster: has_snapshot(cluster), "the snapshot has been received and installed"
+        )
+        retry_until(
+            lambda cluster=cluster: all_see_each_other(cluster), "connections to the one that was gone"
+        )
     moved = [snapshot_histograms(cluster) for cluster in clusters]
     assert moved[0] == moved[1]
     assert len(moved[0]) >= 6

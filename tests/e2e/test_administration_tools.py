@@ -10,10 +10,11 @@ import pytest
 
 from miniraft.pb.rpc_pb2 import AlarmRequest, AlarmResponse
 from tests.support.etcdctl import post, run_ours, run_real
-from tests.support.member_processes import Processes, initial_cluster, until
+from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 from tests.support.server_under_test import MINIRAFT, running_server
+from tests.support.waiting import retry_until
 
 TOOLS = {
     "etcdctl 3.5": run_real,
@@ -105,7 +106,7 @@ def test_move_leader_and_alarms_in_a_cluster(tmp_path):
         for member in members:
             member.start(initial_cluster(*members))
         for tool in TOOLS.values():
-            statuses = until(
+            statuses = retry_until(
                 lambda: [s for s in (member.status() for member in members) if s.leader], "all know a leader"
             )
             leader_id = statuses[0].leader

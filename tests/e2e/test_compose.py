@@ -12,9 +12,10 @@ import time
 import pytest
 
 from tests.documentation.clones import ENVIRONMENT, make_clone, type_in
-from tests.support.compose import ComposeCluster, NotAcknowledged, require_docker, wait_for
+from tests.support.compose import ComposeCluster, NotAcknowledged, require_docker
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 
 class Writer(threading.Thread):
@@ -42,7 +43,7 @@ class Writer(threading.Thread):
 
     def __enter__(self):
         self.start()
-        wait_for(lambda: len(self.acknowledged) >= 5, "the first writes")
+        until(lambda: len(self.acknowledged) >= 5, "the first writes")
         return self
 
     def __exit__(self, *_):
@@ -115,7 +116,7 @@ def test_a_paused_leader_is_replaced_and_rejoins(healthy):
         healthy.put_soon(others, "while-paused", "1")
     finally:
         healthy.docker("unpause", healthy.container(leader))
-    wait_for(lambda: _has(healthy, leader, "while-paused", "1"), f"{leader} to catch up")
+    until(lambda: _has(healthy, leader, "while-paused", "1"), f"{leader} to catch up")
 
 
 def test_an_isolated_leader_catches_up_after_reconnecting(healthy):
@@ -129,7 +130,7 @@ def test_an_isolated_leader_catches_up_after_reconnecting(healthy):
         finally:
             healthy.docker("network", "connect", "--alias", leader, network, container)
         inside = ("exec", container, "etcdctl-py", "get", "--print-value-only", "while-cut")
-        wait_for(lambda: healthy.docker(*inside, check=False).stdout == "1\n", f"{leader} to catch up")
+        until(lambda: healthy.docker(*inside, check=False).stdout == "1\n", f"{leader} to catch up")
     # Docker may not restore the member's published port, so check the others. The next test recreates all.
     writer.check_nothing_lost(others)
 
@@ -155,13 +156,13 @@ def test_five_members_tolerate_two_failures_and_report_no_leader_after_three(hea
     assert "received the vote" in log
 
     healthy.docker("kill", healthy.container(alive[0]))
-    wait_for(lambda: healthy.leader(alive[1:]) is None, "the loss to be noticed")
+    until(lambda: healthy.leader(alive[1:]) is None, "the loss to be noticed")
     command = ("exec", healthy.container(alive[1]), "etcdctl-py", "--command-timeout=3s", "put", "after", "3")
-    wait_for(lambda: _fails_without_a_leader(healthy, *command), "a refusal")
+    until(lambda: _fails_without_a_leader(healthy, *command), "a refusal")
     assert healthy.get(alive[1], "after", serializable=True) == "2"
     healthy.docker("start", healthy.container(leader))
     healthy.put_soon(alive[1:], "after", "4")
-    wait_for(lambda: _has(healthy, leader, "after", "4"), f"{leader} to catch up")
+    until(lambda: _has(healthy, leader, "after", "4"), f"{leader} to catch up")
 
 
 def test_a_member_can_be_stopped_while_it_starts(cluster):

@@ -7,9 +7,10 @@ import subprocess
 import pytest
 
 from tests.e2e.test_membership_processes import join
-from tests.support.member_processes import Processes, Writer, initial_cluster, until
+from tests.support.member_processes import Processes, Writer, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
+from tests.support.waiting import retry_until
 
 
 @pytest.fixture
@@ -25,20 +26,15 @@ def etcdctl(member, *words):
     return done.stdout
 
 
-def leader_of(members):
-    leading = [m for m in members if m.status().leader == m.status().header.member_id]
-    return leading[0] if leading else None
-
-
 def test_recovery_after_losing_two_of_three_members(processes):
     members = [processes.new(f"n{number}") for number in (1, 2, 3)]
     for member in members:
         member.start(initial_cluster(*members))
-    leader = until(lambda: leader_of(members), "there is a leader")
+    leader = wait_for_leader(members)
     lost = [member for member in members if member is not leader]
     # Kill all three at the same moment, with writes in progress.
     with Writer([leader]) as writer:
-        until(lambda: len(writer.acknowledged) > 300, "writes are acknowledged")
+        retry_until(lambda: len(writer.acknowledged) > 300, "writes are acknowledged")
         for member in (leader, *lost):
             member.process.kill()
     for member in (leader, *lost):
@@ -50,10 +46,10 @@ def test_recovery_after_losing_two_of_three_members(processes):
 
     # Alone, the member waits for a majority; with the flag it continues without the others.
     leader.start(initial_cluster(*members))
-    until(lambda: "waiting for a majority" in leader.log(), "it waits for the others")
+    retry_until(lambda: "waiting for a majority" in leader.log(), "it waits for the others")
     leader.kill()
     leader.start(initial_cluster(*members), "new", "--force-new-cluster")
-    assert [member.name for member in until(leader.members, "it serves")] == [leader.name]
+    assert [member.name for member in retry_until(leader.members, "it serves")] == [leader.name]
     writer.assert_nothing_lost(leader)
     listed = etcdctl(leader, "member", "list")
     assert listed.count("\n") == 1
@@ -64,7 +60,7 @@ def test_recovery_after_losing_two_of_three_members(processes):
     # Restart without the flag; the lost members rejoin as new ones.
     leader.kill()
     leader.start(initial_cluster(leader))
-    until(leader.members, "it serves without the flag")
+    retry_until(leader.members, "it serves without the flag")
     join(leader, lost[0], [leader])
     join(leader, lost[1], [leader, lost[0]])
     etcdctl(leader, "put", "three", "again")
@@ -82,7 +78,7 @@ def test_recovery_after_losing_two_of_three_members(processes):
     assert leader.process.wait(PATIENCE_SECONDS) == 1
     assert "omit the flag" in leader.log()
     leader.start(initial_cluster(*members), "existing")
-    until(lambda: len(leader.members()) == 3, "the cluster has three members")
+    retry_until(lambda: len(leader.members()) == 3, "the cluster has three members")
 
     # A member restarted with its data from the old cluster finds out that it has been removed.
     lost[0].kill()

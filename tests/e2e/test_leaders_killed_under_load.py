@@ -13,7 +13,8 @@ from miniraft.pb.rpc_pb2 import (
     PutRequest,
     RangeRequest,
 )
-from tests.support.member_processes import PATIENCE_SECONDS, Processes, initial_cluster, until
+from tests.support.member_processes import PATIENCE_SECONDS, Processes, initial_cluster
+from tests.support.waiting import retry_until
 
 KILLS = 5
 LEASE = 7
@@ -68,7 +69,9 @@ class SingleEndpointClient:
 def wait_for_writes(clients, count):
     """Waits until each client has written at least `count` more keys."""
     targets = [(client, client.written + count) for client in clients]
-    until(lambda: all(client.written >= target for client, target in targets), f"{count} more writes by each")
+    retry_until(
+        lambda: all(client.written >= target for client, target in targets), f"{count} more writes by each"
+    )
 
 
 def test_requests_to_followers_survive_the_death_of_the_leader(tmp_path):
@@ -77,12 +80,14 @@ def test_requests_to_followers_survive_the_death_of_the_leader(tmp_path):
         cluster = initial_cluster(*members)
         for member in members:
             member.start(cluster, "new", *DEFAULTS)
-        until(lambda: all(member.status().leader for member in members), "a leader")
+        retry_until(lambda: all(member.status().leader for member in members), "a leader")
         members[0].call("Lease/LeaseGrant", LeaseGrantRequest(ID=LEASE, TTL=3600), LeaseGrantResponse)
         clients = {member.name: load.enter_context(SingleEndpointClient(member)) for member in members}
         for _ in range(KILLS):
-            until(lambda: len({member.status().leader for member in members}) == 1, "all follow one leader")
-            leader = next(one for one in members if one.status().leader == one.status().header.member_id)
+            retry_until(
+                lambda: len({member.status().leader for member in members}) == 1, "all follow one leader"
+            )
+            leader = next(one for one in members if one.is_leader())
             others = [client for name, client in clients.items() if name != leader.name]
             for client in others:
                 client.must_succeed.set()
@@ -92,7 +97,7 @@ def test_requests_to_followers_survive_the_death_of_the_leader(tmp_path):
             for client in others:
                 client.must_succeed.clear()
             leader.start(cluster, "existing", *DEFAULTS)
-            until(lambda: leader.status().leader, "the killed member is back")  # noqa: B023
+            retry_until(lambda: leader.status().leader, "the killed member is back")  # noqa: B023
         load.close()
         assert not [failure for client in clients.values() for failure in client.failed]
         pairs = members[0].pairs()

@@ -13,8 +13,9 @@ from miniraft.pb.rpc_pb2 import (
     MemberRemoveRequest,
     MemberRemoveResponse,
 )
-from tests.support.member_processes import Processes, Writer, initial_cluster, until
+from tests.support.member_processes import Processes, Writer, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import retry_until
 
 
 @pytest.fixture
@@ -34,7 +35,7 @@ def once_healthy(call):
                 return None
             raise AssertionError(error.details()) from error
 
-    return until(attempt, "the change is accepted")
+    return retry_until(attempt, "the change is accepted")
 
 
 def add(contact, joining, *, is_learner=False):
@@ -50,28 +51,24 @@ def remove(contact, member_id):
 def join(contact, joining, others):
     add(contact, joining)
     joining.start(initial_cluster(*others, joining), "existing")
-    until(lambda: all(member.name for member in contact.members()), f"{joining.name} has published its name")
+    retry_until(
+        lambda: all(member.name for member in contact.members()), f"{joining.name} has published its name"
+    )
 
 
 def id_of(contact, wanted):
     return next(member.ID for member in contact.members() if list(member.peerURLs) == [wanted.peer_url])
 
 
-def leader_among(members):
-    for member in members:
-        status = member.status()
-        if status.leader == status.header.member_id:
-            return member
-    return None
-
-
 def test_one_member_grows_to_five_and_shrinks_back_under_load(processes):
     members = [processes.new(f"n{number}") for number in range(1, 6)]
     n1, n2, n3, n4, n5 = members
     n1.start(initial_cluster(n1), "new", "--snapshot-count", "100", "--snapshot-catchup-entries", "50")
-    until(n1.status, "n1 is up")
+    retry_until(n1.status, "n1 is up")
     with Writer([n1]) as writer:
-        until(lambda: len(writer.acknowledged) > 200, "the log is compacted, so joining needs a snapshot")
+        retry_until(
+            lambda: len(writer.acknowledged) > 200, "the log is compacted, so joining needs a snapshot"
+        )
         join(n1, n2, [n1])
         writer.members.append(n2)
         join(n2, n3, [n1, n2])
@@ -80,7 +77,9 @@ def test_one_member_grows_to_five_and_shrinks_back_under_load(processes):
         assert added.isLearner
         assert not added.name
         n4.start(initial_cluster(n1, n2, n3, n4), "existing")
-        until(lambda: id_of(n1, n4) and all(member.name for member in n1.members()), "the learner is up")
+        retry_until(
+            lambda: id_of(n1, n4) and all(member.name for member in n1.members()), "the learner is up"
+        )
         leader = n1.status().leader
         follower = next(m for m in (n1, n2, n3) if m.status().header.member_id != leader)
         promote = MemberPromoteRequest(ID=added.ID)
@@ -88,17 +87,17 @@ def test_one_member_grows_to_five_and_shrinks_back_under_load(processes):
         def promoted():
             return follower.call("Cluster/MemberPromote", promote, MemberPromoteResponse).members
 
-        assert not any(member.isLearner for member in until(promoted, "the learner is in sync"))
+        assert not any(member.isLearner for member in retry_until(promoted, "the learner is in sync"))
         join(n3, n5, [n1, n2, n3, n4])
         writer.members += [n3, n4, n5]
         before = len(writer.acknowledged)
-        until(lambda: len(writer.acknowledged) > before + 200, "five members accept writes")
+        retry_until(lambda: len(writer.acknowledged) > before + 200, "five members accept writes")
         assert len(n5.members()) == 5
 
         # Shrink back to one member, removing the leader each time.
         running = list(members)
         for _ in range(4):
-            leaving = until(lambda: leader_among(running), "there is a leader")
+            leaving = wait_for_leader(running)
             leader_id = leaving.status().header.member_id
             writer.members = [m for m in running if m is not leaving]
             contact = leaving if len(running) == 2 else writer.members[0]
@@ -107,7 +106,7 @@ def test_one_member_grows_to_five_and_shrinks_back_under_load(processes):
             assert leaving.process.wait(PATIENCE_SECONDS) == 1
             assert "permanently removed" in leaving.log() or "has been removed" in leaving.log()
         before = len(writer.acknowledged)
-        until(lambda: len(writer.acknowledged) > before + 20, "the last member accepts writes alone")
+        retry_until(lambda: len(writer.acknowledged) > before + 20, "the last member accepts writes alone")
     (last,) = running
     assert [member.name for member in last.members()] == [last.name]
     writer.assert_nothing_lost(last)
@@ -119,9 +118,9 @@ def test_a_replaced_member_cannot_return_with_its_old_data(processes):
     for member in members:
         member.start(initial_cluster(*members))
     for member in members:
-        until(member.status, f"{member.name} is up")
+        retry_until(member.status, f"{member.name} is up")
     with Writer([n1, n2]) as writer:
-        until(lambda: len(writer.acknowledged) > 50, "writes are acknowledged")
+        retry_until(lambda: len(writer.acknowledged) > 50, "writes are acknowledged")
         old_id = id_of(n1, n3)
         n3.kill()
         saved = n3.data.with_name("n3-saved")
@@ -136,7 +135,7 @@ def test_a_replaced_member_cannot_return_with_its_old_data(processes):
         )
         join(n1, n3, [n1, n2])
         assert id_of(n1, n3) != old_id
-        until(lambda: n3.status().leader, "n3 follows")
+        retry_until(lambda: n3.status().leader, "n3 follows")
         # With its old data it has the removed ID and must exit.
         n3.kill()
         shutil.rmtree(n3.data)
@@ -151,7 +150,7 @@ def test_a_replaced_member_cannot_return_with_its_old_data(processes):
 def test_membership_changes_that_risk_the_quorum_are_refused(processes):
     n1, n2 = processes.new("n1"), processes.new("n2")
     n1.start(initial_cluster(n1))
-    until(n1.status, "n1 is up")
+    retry_until(n1.status, "n1 is up")
     own_id = id_of(n1, n1)
     not_started = ("UNKNOWN", "etcdserver: re-configuration failed due to not enough started members")
     assert n1.fails("Cluster/MemberRemove", MemberRemoveRequest(ID=own_id)) == not_started
@@ -163,7 +162,7 @@ def test_membership_changes_that_risk_the_quorum_are_refused(processes):
     third = MemberAddRequest(peerURLs=["http://127.0.0.1:1"])
     assert n1.fails("Cluster/MemberAdd", third) == not_started
     n2.start(initial_cluster(n1, n2), "existing")
-    until(lambda: all(member.name for member in n1.members()), "n2 is up")
+    retry_until(lambda: all(member.name for member in n1.members()), "n2 is up")
     assert n1.fails("Cluster/MemberAdd", third) == ("UNAVAILABLE", "etcdserver: unhealthy cluster")
     # Learners may be added without a started majority, and removed at any time.
     learner = once_healthy(

@@ -3,8 +3,9 @@
 import pytest
 
 from miniraft.pb.rpc_pb2 import MemberAddRequest, MemberAddResponse, PutRequest, PutResponse
-from tests.support.member_processes import Processes, initial_cluster, until
+from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import retry_until
 
 
 @pytest.mark.parametrize(("scheme", "flags"), [("unix", []), ("unixs", ["--peer-auto-tls"])])
@@ -18,10 +19,10 @@ def test_three_members_on_unix_sockets(tmp_path, monkeypatch, scheme, flags):
         for member in members[:2]:
             member.start(initial_cluster(first, second), "new", *flags)
         first.call("KV/Put", PutRequest(key=b"k", value=b"v"), PutResponse, timeout=PATIENCE_SECONDS)
-        until(lambda: second.keys() == {b"k": b"v"}, "the write on the other member")
+        retry_until(lambda: second.keys() == {b"k": b"v"}, "the write on the other member")
 
         added = MemberAddRequest(peerURLs=[third.peer_url])
         # Refused until the members have been connected for a while.
-        until(lambda: first.call("Cluster/MemberAdd", added, MemberAddResponse), "a third member")
+        retry_until(lambda: first.call("Cluster/MemberAdd", added, MemberAddResponse), "a third member")
         third.start(initial_cluster(*members), "existing", *flags)
-        until(lambda: third.keys(serializable=True) == {b"k": b"v"}, "the write on the new member")
+        retry_until(lambda: third.keys(serializable=True) == {b"k": b"v"}, "the write on the new member")

@@ -5,8 +5,9 @@ import re
 
 import pytest
 
-from tests.support.etcdctl import Outcome, as_in_3_5, post, run_ours, run_real, until
+from tests.support.etcdctl import Outcome, as_in_3_5, post, run_ours, run_real
 from tests.support.server_under_test import running_server
+from tests.support.waiting import until
 
 _TOOK = re.compile(rb"\d+(\.\d+)?(ns|\xc2\xb5s|ms|s)")
 

@@ -13,10 +13,11 @@ import grpc
 import pytest
 
 from tests.support.certificates import Authority
-from tests.support.etcdctl import as_in_3_5, run_ours, run_real, until
+from tests.support.etcdctl import as_in_3_5, run_ours, run_real
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
+from tests.support.waiting import until
 
 PATIENT = ("--dial-timeout", f"{PATIENCE_SECONDS}s", "--command-timeout", f"{PATIENCE_SECONDS}s")
 

@@ -10,7 +10,8 @@ import sys
 
 import pytest
 
-from tests.support.etcdctl import assert_equal, post, run_ours, run_process, run_real, until
+from tests.support.etcdctl import assert_equal, post, run_ours, run_process, run_real
+from tests.support.waiting import until
 
 FORMATS = ("simple", "json", "fields", "protobuf")
 _IDS = itertools.count(0x7000_0000_0000_0001)

@@ -11,9 +11,10 @@ from miniraft.pb.auth_pb2 import Permission
 from tests.conformance.server import Server
 from tests.storage.keyspace.helpers import delete_operation, put_operation
 from tests.support.certificates import Authority
-from tests.support.etcdctl import run_ours, run_real, running, until
+from tests.support.etcdctl import run_ours, run_real, running
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.server_under_test import PROGRAMS, Tls, running_server
+from tests.support.waiting import until
 
 KINDS = ("etcd", "miniraft")
 TOOLS = ("etcdctl", "etcdctl-py")

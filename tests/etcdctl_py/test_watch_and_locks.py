@@ -8,9 +8,10 @@ import time
 
 import pytest
 
-from tests.support.etcdctl import post, run_ours, run_process, run_real, running, until
+from tests.support.etcdctl import post, run_ours, run_process, run_real, running
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 
 def history(address, prefix):

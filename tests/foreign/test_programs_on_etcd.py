@@ -4,7 +4,6 @@ import os
 import shutil
 import signal
 import subprocess
-import time
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
@@ -18,6 +17,7 @@ from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
 from tests.support.tls_cluster import NAMES, PROGRAMS
+from tests.support.waiting import until
 
 ETCDCTL = PROGRAMS["etcdctl-py"]()
 
@@ -54,13 +54,6 @@ def ask(url, body=None, **headers):
             return error.code, error.read()
     except OSError:
         return 0, b""
-
-
-def until(condition):
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 # Traefik --------------------------------------------------------------------------------------

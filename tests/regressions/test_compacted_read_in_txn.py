@@ -20,7 +20,8 @@ from miniraft.pb.rpc_pb2 import (
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.steps import run
-from tests.support.member_processes import Processes, initial_cluster, until
+from tests.support.member_processes import Processes, initial_cluster
+from tests.support.waiting import retry_until
 
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"
 FUTURE = "etcdserver: mvcc: required revision is a future revision"
@@ -79,7 +80,7 @@ def test_all_members_refuse_the_transaction_and_keep_running_18667(tmp_path):
         members = [processes.new(f"m{number}") for number in (1, 2, 3)]
         for member in members:
             member.start(initial_cluster(*members))
-        until(lambda: all(member.status().leader for member in members), "a leader")
+        retry_until(lambda: all(member.status().leader for member in members), "a leader")
         for _ in range(WRITTEN):
             members[0].call("KV/Put", PutRequest(key=b"k", value=b"v"), PutResponse)
         members[0].call("KV/Compact", CompactionRequest(revision=COMPACT_AT), CompactionResponse)

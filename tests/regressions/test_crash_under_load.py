@@ -10,7 +10,8 @@ import shutil
 from miniraft.member.position import load_position
 from miniraft.server.storage.lmdb_store import LmdbStore
 from miniraft.storage.keyspace.keyspace import Keyspace
-from tests.support.member_processes import Processes, Writer, initial_cluster, until
+from tests.support.member_processes import Processes, Writer, initial_cluster
+from tests.support.waiting import retry_until
 
 
 def test_members_killed_under_load_hold_the_same_data_afterwards_13766(tmp_path):
@@ -19,25 +20,27 @@ def test_members_killed_under_load_hold_the_same_data_afterwards_13766(tmp_path)
         cluster = initial_cluster(*members)
         for member in members:
             member.start(cluster)
-        until(lambda: all(member.status().leader for member in members), "a leader")
+        retry_until(lambda: all(member.status().leader for member in members), "a leader")
         with contextlib.ExitStack() as load:
             writers = [load.enter_context(Writer(members, b"load%d" % number)) for number in range(3)]
             written = lambda count: sum(len(writer.acknowledged) for writer in writers) >= count  # noqa: E731
-            until(lambda: written(150), "writes before the first crash")
+            retry_until(lambda: written(150), "writes before the first crash")
             leader = members[0].status().leader
             follower = next(member for member in members if member.status().header.member_id != leader)
             follower.kill()
-            until(lambda: written(300), "writes with two members")
+            retry_until(lambda: written(300), "writes with two members")
             for member in members:
                 member.kill()
         positions = {member.name: index_minus_revision(member, tmp_path) for member in members}
 
         for member in members:
             member.start(cluster, "existing")
-        until(members[0].keys, "a leader again")
+        retry_until(members[0].keys, "a leader again")
         # Wait for the applied index, not the revision: a member that skipped an entry never reaches it.
         index = max(member.status().raftIndex for member in members)
-        until(lambda: all(member.status().raftAppliedIndex >= index for member in members), "all is applied")
+        retry_until(
+            lambda: all(member.status().raftAppliedIndex >= index for member in members), "all is applied"
+        )
         for writer in writers:
             for member in members:
                 writer.assert_nothing_lost(member, serializable=True)

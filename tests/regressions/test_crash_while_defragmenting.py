@@ -18,8 +18,9 @@ from miniraft.pb.rpc_pb2 import (
     PutRequest,
     PutResponse,
 )
-from tests.support.member_processes import Processes, Writer, initial_cluster, until
+from tests.support.member_processes import Processes, Writer, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import retry_until
 
 VALUE = b"x" * 100_000
 OVERWRITTEN = 40
@@ -63,7 +64,7 @@ def test_a_crash_while_defragmenting_loses_nothing_14685(tmp_path, step):
         member.start(cluster)
         make_unused_space(member)
         with Writer([member], b"before") as early:
-            until(lambda: len(early.acknowledged) > 20, "writes")
+            retry_until(lambda: len(early.acknowledged) > 20, "writes")
             with Writer([member], b"during") as late:
                 crash_while_defragmenting(member)
         assert late.acknowledged, "nothing was written during the defragmentation"
@@ -77,7 +78,7 @@ def test_a_crash_while_defragmenting_loses_nothing_14685(tmp_path, step):
             writer.assert_nothing_lost(member)
         assert member.keys()[b"big"] == VALUE + b"%d" % (OVERWRITTEN - 1)
         with Writer([member], b"again") as again:
-            until(lambda: len(again.acknowledged) > 20, "writes")
+            retry_until(lambda: len(again.acknowledged) > 20, "writes")
             for _ in range(3):
                 member.call(
                     "Maintenance/Defragment", DefragmentRequest(), DefragmentResponse, PATIENCE_SECONDS

@@ -7,9 +7,10 @@ from miniraft.server.server import start_server
 from miniraft.server.storage.disk import RealAppendFile
 from miniraft.server.storage.syncs import Syncs
 from tests.member.harness import Wired
-from tests.support.member_processes import Processes, Writer, initial_cluster, until
+from tests.support.member_processes import Processes, Writer, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import get, put, single_config
+from tests.support.waiting import retry_until
 
 
 def test_acknowledged_writes_of_a_single_member_survive_a_crash_14370(tmp_path):
@@ -18,12 +19,12 @@ def test_acknowledged_writes_of_a_single_member_survive_a_crash_14370(tmp_path):
         acknowledged = []
         for life in range(3):
             member.start(initial_cluster(member))
-            until(member.keys if life else member.status, "the member serves")
+            retry_until(member.keys if life else member.status, "the member serves")
             for writer in acknowledged:
                 writer.assert_nothing_lost(member)
             with contextlib.ExitStack() as load:
                 writers = [load.enter_context(Writer([member], b"life%d-%d" % (life, n))) for n in range(4)]
-                until(lambda fresh=writers: all(len(w.acknowledged) >= 25 for w in fresh), "writes")
+                retry_until(lambda fresh=writers: all(len(w.acknowledged) >= 25 for w in fresh), "writes")
                 member.kill()
             acknowledged += writers
         member.start(initial_cluster(member))

@@ -5,8 +5,8 @@ import asyncio
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
 from tests.support.auth_client import Failure, GrpcClient
-from tests.support.peer_ends import eventually
 from tests.support.servers import TestCluster
+from tests.support.waiting import eventually
 
 BAD_TOKEN = Failure(16, "etcdserver: invalid auth token")
 DENIED = Failure(7, "etcdserver: permission denied")

@@ -26,6 +26,7 @@ from tests.support.auth_client import (
 from tests.support.certificates import Authority
 from tests.support.etcdctl import run_ours, run_real
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
+from tests.support.waiting import until
 
 FAST_BCRYPT = ("--bcrypt-cost", "4")
 NO_USER = Failure(3, "etcdserver: user name is empty")
@@ -277,10 +278,7 @@ def test_locks_need_permission_for_their_keys(grpc_client, member):
     assert outcome(b"a/lock", member.ann, timeout=0.2).code == grpc.StatusCode.DEADLINE_EXCEEDED.value[0]
     # The caller that timed out leaves the queue.
     queue = rpc.RangeRequest(key=b"a/lock/", range_end=b"a/lock0")
-    until = time.monotonic() + PATIENCE_SECONDS
-    while grpc_client.call("Range", queue, member.ann).count > 1:
-        assert time.monotonic() < until
-        time.sleep(0.02)
+    until(lambda: grpc_client.call("Range", queue, member.ann).count <= 1)
     grpc_client.call("DeleteRange", rpc.DeleteRangeRequest(key=held.key), member.ann)
 
 

@@ -71,10 +71,6 @@ class StartingMember:
         self.folder.release()
 
 
-def run(scenario):
-    asyncio.run(scenario())
-
-
 def test_a_new_cluster_is_formed_while_no_peer_is_up(tmp_path):
     async def scenario():
         m1 = StartingMember(tmp_path)
@@ -85,7 +81,7 @@ def test_a_new_cluster_is_formed_while_no_peer_is_up(tmp_path):
         assert list(started.unverified_peers.values()) == [(m1.urls["m2"],)]
         m1.close(started)
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_the_own_peer_url_may_be_spelled_differently(tmp_path):
@@ -97,7 +93,7 @@ def test_the_own_peer_url_may_be_spelled_differently(tmp_path):
         assert (started.cluster_id, started.member_id) == (m1.initial.cluster_id, m1.initial.member_id)
         m1.close(started)
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_an_interrupted_bootstrap_is_repeated(tmp_path):
@@ -112,7 +108,7 @@ def test_an_interrupted_bootstrap_is_repeated(tmp_path):
         assert restarted.recovered.snapshot == m1.initial.snapshot
         m1.close(restarted)
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_restart_ignores_the_flags(tmp_path):
@@ -125,7 +121,7 @@ def test_a_restart_ignores_the_flags(tmp_path):
         assert not started.unverified_peers
         changed.close(started)
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_peers_that_are_also_starting_do_not_prevent_bootstrap(tmp_path):
@@ -135,7 +131,7 @@ def test_peers_that_are_also_starting_do_not_prevent_bootstrap(tmp_path):
             started = await m1.start()
         m1.close(started)
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_slow_member_may_still_form_the_cluster_that_the_others_have_formed(tmp_path):
@@ -145,7 +141,7 @@ def test_a_slow_member_may_still_form_the_cluster_that_the_others_have_formed(tm
             started = await m1.start()
         m1.close(started)
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_member_that_was_already_bootstrapped_is_refused(tmp_path):
@@ -161,7 +157,7 @@ def test_a_member_that_was_already_bootstrapped_is_refused(tmp_path):
         assert list(m1.folder.wal.iterdir()) == []
         m1.close()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_member_left_out_of_a_restore_is_refused_and_its_folder_stays_empty(tmp_path):
@@ -173,7 +169,7 @@ def test_a_member_left_out_of_a_restore_is_refused_and_its_folder_stays_empty(tm
         m1.close()
         assert [path.name for path in m1.folder.root.iterdir()] == ["lock"]
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_member_that_was_removed_is_refused(tmp_path):
@@ -185,7 +181,7 @@ def test_a_member_that_was_removed_is_refused(tmp_path):
                 await m1.start()
         m1.close()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_joining_takes_the_ids_from_the_others(tmp_path):
@@ -207,7 +203,7 @@ def test_joining_takes_the_ids_from_the_others(tmp_path):
             assert len(restarted.assumed_members) == 2
         m1.close(restarted)
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_joining_without_being_added_suggests_member_add(tmp_path):
@@ -219,7 +215,7 @@ def test_joining_without_being_added_suggests_member_add(tmp_path):
                 await m1.start()
         m1.close()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_joining_asks_the_next_peer_if_one_has_not_applied_the_addition(tmp_path):
@@ -236,7 +232,7 @@ def test_joining_asks_the_next_peer_if_one_has_not_applied_the_addition(tmp_path
         assert started.member_id == 0x123
         m1.close(started)
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_joining_without_peers_is_refused(tmp_path):
@@ -247,7 +243,7 @@ def test_joining_without_peers_is_refused(tmp_path):
             await m1.start()
         m1.close()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_name_that_is_not_in_the_cluster_is_refused(tmp_path):
@@ -257,7 +253,7 @@ def test_a_name_that_is_not_in_the_cluster_is_refused(tmp_path):
             await m1.start()
         m1.close()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_keyspace_without_its_log_is_refused(tmp_path):
@@ -271,7 +267,7 @@ def test_a_keyspace_without_its_log_is_refused(tmp_path):
             await m1.start()
         m1.close()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_snapshot_installation_interrupted_by_a_crash_is_completed(tmp_path):
@@ -299,4 +295,4 @@ def test_a_snapshot_installation_interrupted_by_a_crash_is_completed(tmp_path):
         assert not m1.folder.received_file(snapshot).exists()
         m1.close(restarted)
 
-    run(scenario)
+    asyncio.run(scenario())

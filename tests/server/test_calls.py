@@ -12,8 +12,7 @@ from miniraft.http.http2 import Http2Settings
 from miniraft.server import connections
 from miniraft.server.calls import Call, CallError, ServedCall, connect
 from miniraft.server.listener import Listener, ListenerOptions
-from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import eventually
+from tests.support.waiting import eventually, run_with_timeout
 
 HTTP2 = Http2Settings()
 MAX_MESSAGE_BYTES = 4 * 1024 * 1024
@@ -81,14 +80,6 @@ async def served(http2=HTTP2):
         await listener.stop(1)
 
 
-def run(scenario):
-    async def bounded():
-        async with asyncio.timeout(PATIENCE_SECONDS):
-            await scenario()
-
-    asyncio.run(bounded())
-
-
 @pytest.mark.parametrize("method", ["/t.T/echo", "/t.T/read_into"])
 def test_messages_go_back_and_forth(method):
     async def scenario():
@@ -104,7 +95,7 @@ def test_messages_go_back_and_forth(method):
             call.end_requests()
             assert await call.read() is None
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_errors_reach_the_caller(caplog):
@@ -123,7 +114,7 @@ def test_errors_reach_the_caller(caplog):
             assert "a mistake" in caplog.text
             assert await connection.ask("/t.T/echo", b"still here", 5000) == b"still here"
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_a_timeout_or_disconnect_cancels_the_handler():
@@ -139,7 +130,7 @@ def test_a_timeout_or_disconnect_cancels_the_handler():
             with pytest.raises(ConnectionError):
                 await call.read()
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_flow_control_blocks_a_sender_until_the_handler_reads():
@@ -165,7 +156,7 @@ def test_flow_control_blocks_a_sender_until_the_handler_reads():
             assert await call.read() is None
             assert application.read_bytes == 100 * len(message)
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_a_silent_server_is_noticed_by_unanswered_pings(monkeypatch):
@@ -185,7 +176,7 @@ def test_a_silent_server_is_noticed_by_unanswered_pings(monkeypatch):
             await eventually(lambda: pinged_ms.add(connection.http._ping_sent_ms) or len(pinged_ms) > 4)
             assert call.status is None, "an idle connection stays open while pings are answered"
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_grpcio_can_call_the_handlers():
@@ -202,7 +193,7 @@ def test_grpcio_can_call_the_handlers():
             assert refused.value.details() == TEXT
             assert dict(refused.value.trailing_metadata()) == {"kind": "wrong"}
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_a_closed_port_or_another_protocol_is_a_connection_error():
@@ -225,4 +216,4 @@ def test_a_closed_port_or_another_protocol_is_a_connection_error():
             await connection.ask("/t.T/echo", b"", 5000)
         server.close()
 
-    run(scenario)
+    run_with_timeout(scenario())

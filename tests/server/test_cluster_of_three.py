@@ -17,12 +17,8 @@ from miniraft.server.server import StartError
 from tests.support.certificates import Authority
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import eventually
-from tests.support.servers import TestCluster, asked, get, linearizable_get, put
-
-
-def run(scenario):
-    asyncio.run(scenario())
+from tests.support.servers import TestCluster, as_asyncio, get, linearizable_get, put
+from tests.support.waiting import eventually
 
 
 async def wait_until_replicated(cluster, key, value):
@@ -51,7 +47,7 @@ def test_a_write_to_any_member_reaches_all(tmp_path):
                 for server in cluster.servers.values():
                     assert await linearizable_get(server, name) == "written"
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_stopping_leader_transfers_leadership_first(tmp_path, capfd):
@@ -68,7 +64,7 @@ def test_a_stopping_leader_transfers_leadership_first(tmp_path, capfd):
             await put(cluster.servers[successor], "a", "2")
             await wait_until_replicated(cluster, "a", "2")
 
-    run(scenario)
+    asyncio.run(scenario())
     assert "the leader asked it to take over" in capfd.readouterr().err
 
 
@@ -97,7 +93,7 @@ def test_pending_requests_are_answered_before_a_member_stops(tmp_path):
                 assert (await response).header.revision == 2
                 await stopping
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_leader_that_is_gone_is_replaced_without_waiting_for_the_timeout(tmp_path, capfd):
@@ -112,7 +108,7 @@ def test_a_leader_that_is_gone_is_replaced_without_waiting_for_the_timeout(tmp_p
             assert successor != leader
             await put(cluster.servers[successor], "a", "2")
 
-    run(scenario)
+    asyncio.run(scenario())
     assert "the leader's connection closed" in capfd.readouterr().err
 
 
@@ -140,7 +136,7 @@ def test_an_event_is_logged_before_its_messages_are_sent(tmp_path, monkeypatch):
             elected = next(what for what in own if str(what).startswith("elected"))
             assert own.index(elected) < own.index(AppendEntries)
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_the_cluster_survives_a_stopped_leader_which_later_catches_up(tmp_path):
@@ -158,7 +154,7 @@ def test_the_cluster_survives_a_stopped_leader_which_later_catches_up(tmp_path):
             await wait_until_replicated(cluster, "k19", "x")
             assert get(cluster.servers[leader], "a") == "1"
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_data_survives_a_restart_of_all_members(tmp_path):
@@ -172,7 +168,7 @@ def test_data_survives_a_restart_of_all_members(tmp_path):
             await put(cluster.servers["m3"], "a", "2")
             await wait_until_replicated(cluster, "a", "2")
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_follower_far_behind_gets_a_snapshot_and_keeps_it(tmp_path):
@@ -199,7 +195,7 @@ def test_a_follower_far_behind_gets_a_snapshot_and_keeps_it(tmp_path):
             left = [path.name for path in (tmp_path / lagging / "member" / "snap").iterdir()]
             assert left == ["db"]
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_members_replicate_over_mutual_tls(tmp_path):
@@ -217,7 +213,7 @@ def test_members_replicate_over_mutual_tls(tmp_path):
             await put(cluster.servers["m1"], "a", "1")
             await wait_until_replicated(cluster, "a", "1")
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_leader_without_a_majority_steps_down(tmp_path):
@@ -231,7 +227,7 @@ def test_a_leader_without_a_majority_steps_down(tmp_path):
             await eventually(lambda: node.member.raft.leader == 0)
             assert get(cluster.servers[leader], "a") == "1"  # local reads still work
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_member_that_lost_its_data_is_refused_with_recovery_commands(tmp_path):
@@ -249,7 +245,7 @@ def test_a_member_that_lost_its_data_is_refused_with_recovery_commands(tmp_path)
             assert f"etcdctl member add {lost} --peer-urls={cluster.peer_urls[lost]}" in text
             assert [path.name for path in (tmp_path / lost).iterdir()] == ["lock"]
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_member_that_lost_its_data_is_refused_once_its_peers_are_up(tmp_path):
@@ -269,7 +265,7 @@ def test_a_member_that_lost_its_data_is_refused_once_its_peers_are_up(tmp_path):
             with pytest.raises(StartError, match="has already been bootstrapped"):
                 await cluster.start("m3")  # with a leftover log, it would restart normally and vote
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_new_member_joins(tmp_path):
@@ -282,7 +278,7 @@ def test_a_new_member_joins(tmp_path):
             change = ConfigChange(
                 kind=ConfigChange.ADD_VOTER, member_id=added_member_id([url], 1_700_000_000), peer_urls=[url]
             )
-            await asked(leader.node.service.propose_config_change(change.SerializeToString()))
+            await as_asyncio(leader.node.service.propose_config_change(change.SerializeToString()))
             cluster.peer_urls["m4"] = url
             server = await cluster.start("m4", initial_cluster_state="existing")
             assert get(server, "a") == "1"
@@ -297,7 +293,7 @@ def test_a_new_member_joins(tmp_path):
             server = await cluster.start("m4")
             assert get(server, "b") == "2"
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_returning_member_is_found_by_a_member_added_in_its_absence(tmp_path):
@@ -311,19 +307,19 @@ def test_a_returning_member_is_found_by_a_member_added_in_its_absence(tmp_path):
             changes = cluster.servers[await cluster.wait_for_leader()].node.service.changes
             (port,) = free_ports(1)
             cluster.peer_urls["m4"] = f"http://127.0.0.1:{port}"
-            await asked(changes.add((cluster.peer_urls["m4"],), is_learner=False))
+            await as_asyncio(changes.add((cluster.peer_urls["m4"],), is_learner=False))
             known = [server.node.member.cluster.members for server in cluster.servers.values()]
             await eventually(lambda: all(len(members()) == 4 for members in known))
             newcomer = await cluster.start("m4", initial_cluster_state="existing")
             for name, member_id in ids.items():
-                await asked(newcomer.node.service.changes.remove(member_id))
+                await as_asyncio(newcomer.node.service.changes.remove(member_id))
                 await asyncio.wait_for(asyncio.shield(cluster.servers[name].node.stopped), PATIENCE_SECONDS)
                 await cluster.stop(name)
             returned = await cluster.start("m2")
             await put(returned, "b", "2")
             await wait_until_replicated(cluster, "b", "2")
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_removed_member_stops_with_the_reason(tmp_path):
@@ -333,12 +329,12 @@ def test_a_removed_member_stops_with_the_reason(tmp_path):
             name = cluster.followers()[0]
             removed = cluster.servers[name].node
             change = ConfigChange(kind=ConfigChange.REMOVE, member_id=removed.member.member_id)
-            await asked(leader.node.service.propose_config_change(change.SerializeToString()))
+            await as_asyncio(leader.node.service.propose_config_change(change.SerializeToString()))
             reason = await asyncio.wait_for(asyncio.shield(removed.stopped), PATIENCE_SECONDS)
             assert "removed from" in reason
             await put(leader, "a", "1")
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_peers_do_not_cut_short_the_grace_period_of_a_leader_that_removes_itself(tmp_path):
@@ -348,12 +344,12 @@ def test_peers_do_not_cut_short_the_grace_period_of_a_leader_that_removes_itself
         async with TestCluster(tmp_path, strict_reconfig_check=False) as cluster:
             leader = cluster.servers[await cluster.wait_for_leader()].node
             change = ConfigChange(kind=ConfigChange.REMOVE, member_id=leader.member.member_id)
-            await asked(leader.service.propose_config_change(change.SerializeToString()))
+            await as_asyncio(leader.service.propose_config_change(change.SerializeToString()))
             assert leader.member.is_leaving
             reason = await asyncio.wait_for(asyncio.shield(leader.stopped), PATIENCE_SECONDS)
             assert reason == REMOVED
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_member_of_another_cluster_is_refused(tmp_path):
@@ -367,4 +363,4 @@ def test_a_member_of_another_cluster_is_refused(tmp_path):
             ):
                 await cluster.start(name, initial_cluster_token="another")
 
-    run(scenario)
+    asyncio.run(scenario())

@@ -1,7 +1,5 @@
 """Diverged members are detected by comparing the hashes computed during compaction."""
 
-import asyncio
-
 import pytest
 
 from miniraft.errors import EtcdError
@@ -11,12 +9,8 @@ from miniraft.member.comparison import UNKNOWN_MEMBER, CompactionCheck, ask_hash
 from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.server.config.values import DEFAULT_FEATURES
 from tests.support.damage import corrupt_revision
-from tests.support.peer_ends import eventually
-from tests.support.servers import TestCluster, asked, put
-
-
-def run(work):
-    return asyncio.run(asyncio.wait_for(work, 300))
+from tests.support.servers import TestCluster, as_asyncio, put
+from tests.support.waiting import eventually, run_with_timeout
 
 
 def test_a_majority_of_all_members_decides_which_is_corrupt():
@@ -34,7 +28,7 @@ async def compact(cluster, revision):
     """Returns when all members have made the compaction and know its hash."""
     leader = cluster.servers[cluster.leader()]
     request = CompactionRequest(revision=revision, physical=True).SerializeToString()
-    await asked(leader.node.service.propose(RequestKind.COMPACT, request))
+    await as_asyncio(leader.node.service.propose(RequestKind.COMPACT, request))
     keyspaces = [server.node.member.keyspace for server in cluster.servers.values()]
     await eventually(lambda: all(keyspace.compaction_hashes.get(revision) for keyspace in keyspaces))
     # A compaction that begins while this one drops its last revisions would have no hash.
@@ -59,7 +53,7 @@ def test_a_matching_compaction_is_not_checked_again(tmp_path, monkeypatch):
         async with TestCluster(tmp_path, 3) as cluster:
             leader = cluster.servers[await cluster.wait_for_leader()]
             check = CompactionCheck(leader.node.service)
-            assert await asked(check.check()) == frozenset(), "nothing has been compacted"
+            assert await as_asyncio(check.check()) == frozenset(), "nothing has been compacted"
             await compact(cluster, await write(cluster, 6))
             await compact(cluster, await write(cluster, 6))
             revisions = []
@@ -69,13 +63,13 @@ def test_a_matching_compaction_is_not_checked_again(tmp_path, monkeypatch):
                 return await ask_hash(service, member_id, revision)
 
             monkeypatch.setattr("miniraft.member.comparison.ask_hash", ask)
-            assert await asked(check.check()) == frozenset()
+            assert await as_asyncio(check.check()) == frozenset()
             assert revisions == [13, 13], "only the newest compaction is checked"
-            assert await asked(check.check()) == frozenset()
+            assert await as_asyncio(check.check()) == frozenset()
             assert len(revisions) == 2
             assert leader.node.member.alarms.all() == ()
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_corruption_is_found_in_a_revision_that_was_overwritten(tmp_path):
@@ -88,13 +82,13 @@ def test_corruption_is_found_in_a_revision_that_was_overwritten(tmp_path):
             corrupt_revision(corrupt, revision - 4)  # the compaction drops this revision
             await compact(cluster, revision)
             check = CompactionCheck(leader.node.service)
-            assert await asked(check.check()) == {corrupt.node.member.member_id}
+            assert await as_asyncio(check.check()) == {corrupt.node.member.member_id}
             assert leader.node.member.alarms.all() == (Alarm(corrupt.node.member.member_id, CORRUPT),)
             with pytest.raises(EtcdError, match="corrupt cluster"):
                 await put(leader, "k", "v")
-            assert await asked(check.check()) == {corrupt.node.member.member_id}, "still reported"
+            assert await as_asyncio(check.check()) == {corrupt.node.member.member_id}, "still reported"
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_with_two_members_the_corrupt_one_is_unknown(tmp_path):
@@ -105,10 +99,10 @@ def test_with_two_members_the_corrupt_one_is_unknown(tmp_path):
             await wait_for_revision(cluster, revision)
             corrupt_revision(leader, revision)
             await compact(cluster, revision)
-            assert await asked(CompactionCheck(leader.node.service).check()) == {UNKNOWN_MEMBER}
+            assert await as_asyncio(CompactionCheck(leader.node.service).check()) == {UNKNOWN_MEMBER}
             assert leader.node.member.alarms.all() == (Alarm(0, CORRUPT),)
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_an_older_compaction_is_checked_if_a_member_lacks_the_newest_hash(tmp_path):
@@ -122,10 +116,10 @@ def test_an_older_compaction_is_checked_if_a_member_lacks_the_newest_hash(tmp_pa
             await compact(cluster, second)
             del follower.node.member.keyspace.compaction_hashes[second]
             check = CompactionCheck(leader.node.service)
-            assert await asked(check.check()) == frozenset()
+            assert await as_asyncio(check.check()) == frozenset()
             assert check._checked_revision == first
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_the_check_runs_periodically_when_enabled(tmp_path):
@@ -143,7 +137,7 @@ def test_the_check_runs_periodically_when_enabled(tmp_path):
             await compact(cluster, revision)
             await eventually(
                 lambda: leader.node.member.alarms.all() == (Alarm(corrupt.node.member.member_id, CORRUPT),),
-                10,
+                timeout_seconds=10,
             )
 
-    run(scenario())
+    run_with_timeout(scenario())

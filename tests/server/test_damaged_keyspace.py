@@ -8,8 +8,9 @@ import pytest
 
 from miniraft.pb.rpc_pb2 import PutRequest, PutResponse, RangeRequest, RangeResponse
 from tests.support.damage import damage_value
-from tests.support.member_processes import Processes, Writer, initial_cluster, until
+from tests.support.member_processes import Processes, Writer, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import retry_until
 
 KEYS = 200
 PAGE_BYTES, PAGE_KIND_OFFSET = 4096, 10
@@ -27,7 +28,7 @@ def cluster(tmp_path):
             request = PutRequest(key=b"k%03d" % number, value=MARK + b"%03d" % number)
             members[0].call("KV/Put", request, PutResponse, timeout=PATIENCE_SECONDS)
         for member in members:
-            until(lambda: last_is_on_disk(member), f"everything in the file of {member.name}")  # noqa: B023
+            retry_until(lambda: last_is_on_disk(member), f"everything in the file of {member.name}")  # noqa: B023
         yield members
 
 
@@ -60,13 +61,13 @@ def read_until(member, condition):
         assert read(member, 0) in (MARK + b"000", grpc.StatusCode.UNAVAILABLE)
         return condition()
 
-    until(read_and_check, f"{member.name} finds the damage")
+    retry_until(read_and_check, f"{member.name} finds the damage")
 
 
 def assert_consistent(members):
     """Checks that all members have the keys and the same hash."""
     for member in members:
-        pairs = until(lambda: member.keys(serializable=True), f"{member.name} serves")  # noqa: B023
+        pairs = retry_until(lambda: member.keys(serializable=True), f"{member.name} serves")  # noqa: B023
         assert {key: value for key, value in pairs.items() if key.startswith(b"k0")} == {
             b"k%03d" % number: MARK + b"%03d" % number for number in range(100)
         }
@@ -75,22 +76,17 @@ def assert_consistent(members):
     assert [path.name for path in file_of(members[0]).parent.iterdir()] == ["db"]
 
 
-def leader_of(members):
-    status = until(lambda: (found := members[0].status()).leader and found, "a leader")
-    return next(member for member in members if member.status().header.member_id == status.leader)
-
-
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_damage_found_by_a_read_is_repaired_while_the_others_serve(cluster, role):
-    leader = leader_of(cluster)
+    leader = wait_for_leader(cluster)
     member = leader if role == "leader" else next(other for other in cluster if other is not leader)
     others = [other for other in cluster if other is not member]
     process, member_id, term = member.process, member.status().header.member_id, member.status().raftTerm
     with Writer(others, b"load") as writer:
         damage(member)
         read_until(member, lambda: "the damaged keyspace has been replaced" in member.log())
-        until(lambda: read(member, 0) == MARK + b"000", "the right value")
-        until(lambda: len(writer.acknowledged) > 100, "writes continue")
+        retry_until(lambda: read(member, 0) == MARK + b"000", "the right value")
+        retry_until(lambda: len(writer.acknowledged) > 100, "writes continue")
     assert member.process is process
     assert process.poll() is None
     assert member.status().header.member_id == member_id
@@ -167,7 +163,7 @@ def test_a_single_member_stops_and_says_how_to_restore(tmp_path):
         member.call(
             "KV/Put", PutRequest(key=b"k000", value=MARK + b"000"), PutResponse, timeout=PATIENCE_SECONDS
         )
-        until(lambda: MARK in file_of(member).read_bytes(), "it is in the file")
+        retry_until(lambda: MARK in file_of(member).read_bytes(), "it is in the file")
         damage(member)
         process = member.process
         member.process = None  # may end at any time

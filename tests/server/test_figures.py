@@ -1,15 +1,9 @@
 """A running member counts late heartbeats and slow applies."""
 
-import asyncio
 import time
 
-from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import eventually
 from tests.support.servers import TestCluster, put, single_config, start_server
-
-
-def run(work):
-    return asyncio.run(asyncio.wait_for(work, PATIENCE_SECONDS))
+from tests.support.waiting import eventually, run_with_timeout
 
 
 def test_the_leader_counts_late_heartbeats(tmp_path):
@@ -21,7 +15,7 @@ def test_the_leader_counts_late_heartbeats(tmp_path):
             time.sleep(0.1)  # noqa: ASYNC251 (blocks the loop for five heartbeats)
             await eventually(lambda: leader.member.figures.heartbeats_late >= before + 2)
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_slow_applies_are_logged_at_most_once_a_second(tmp_path, logged):
@@ -34,7 +28,7 @@ def test_slow_applies_are_logged_at_most_once_a_second(tmp_path, logged):
         finally:
             await server.stop()
 
-    run(scenario())
+    run_with_timeout(scenario())
     warnings = [fields for _, message, fields in logged if message == "apply request took too long"]
     assert 1 <= len(warnings) < 20
     assert warnings[0]["expected_seconds"] == 0.0

@@ -1,5 +1,6 @@
 """--force-new-cluster on a disk that may fail, and among members that may still run."""
 
+import asyncio
 from dataclasses import replace
 from random import Random
 
@@ -15,7 +16,7 @@ from miniraft.server.storage.data_dir import DataFolder
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.log.write_ahead_log import create_log, open_log
 from tests.member.test_force_new_cluster import THREE, ConfigChange, change, log_of, store_of
-from tests.server.test_bootstrap_decisions import StartingMember, fake_peer, run
+from tests.server.test_bootstrap_decisions import StartingMember, fake_peer
 from tests.support.lossy_disk import LossyDisk, PowerLost
 
 NO_TLS = TlsOptions()
@@ -109,7 +110,7 @@ def test_an_unreachable_peer_is_removed(tmp_path, logged):
         assert restarted.recovered.entries == started.recovered.entries
         m1.close(restarted)
 
-    run(scenario)
+    asyncio.run(scenario())
     assert any(message == "forcing restart member" for _, message, _ in logged)
 
 
@@ -125,7 +126,7 @@ def test_the_flag_is_refused_while_another_member_runs(tmp_path):
         async with fake_peer(m1.urls["m2"], m1.description(cluster_id=5)):
             m1.close(await forced(m1))
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_an_empty_folder_is_refused(tmp_path):
@@ -135,7 +136,7 @@ def test_an_empty_folder_is_refused(tmp_path):
             await forced(m1)
         m1.close()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_changed_peer_url_is_logged_with_the_fix(tmp_path, logged):
@@ -146,4 +147,4 @@ def test_a_changed_peer_url_is_logged_with_the_fix(tmp_path, logged):
         fixes = [fields.get("fix") for _, _, fields in logged]
         assert f"etcdctl member update {m1.initial.member_id:x} --peer-urls=http://127.0.0.9:1" in fixes
 
-    run(scenario)
+    asyncio.run(scenario())

@@ -23,9 +23,10 @@ from tests.support.certificates import Authority
 from tests.support.dns_server import dns_records
 from tests.support.etcdctl import run_real
 from tests.support.free_ports import free_port
-from tests.support.member_processes import Processes, initial_cluster, until
+from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary, running_etcd
+from tests.support.waiting import retry_until
 
 
 # As a process -----------------------------------------------------------------------------------
@@ -53,7 +54,7 @@ class GatewayProcess:
         return [json.loads(line)["msg"] for line in self.log().splitlines() if line.startswith("{")]
 
     def wait_for(self, message):
-        until(lambda: message in self.messages(), message)
+        retry_until(lambda: message in self.messages(), message)
 
 
 @contextlib.contextmanager
@@ -108,24 +109,24 @@ def test_a_stopped_member_is_skipped_until_it_returns(tmp_path):
         for member in members:
             member.start(initial_cluster(*members))
         for member in members:
-            until(member.status, f"{member.name} is up")
+            retry_until(member.status, f"{member.name} is up")
         endpoints = ",".join(member.client for member in members)
         with gateway(tmp_path, f"--endpoints={endpoints}", "--retry-delay=500ms") as proxy:
             for number in range(3):
                 etcdctl(proxy.address, "put", f"key{number}", "value")
             members[0].kill()
-            until(lambda: members[1].status().leader not in (0, None), "there is a leader")
+            wait_for_leader(members[1:])
             for number in range(6):  # whichever endpoint's turn it is
                 etcdctl(proxy.address, "get", f"key{number % 3}")
             assert "deactivated endpoint" in proxy.messages()
             members[0].start(initial_cluster(*members))
-            until(members[0].status, "n1 is back")
+            retry_until(members[0].status, "n1 is back")
 
             def is_called_again():
                 etcdctl(proxy.address, "get", "key0")
                 return "activated" in proxy.messages()
 
-            until(is_called_again, "the endpoint is reactivated")
+            retry_until(is_called_again, "the endpoint is reactivated")
 
 
 @pytest.mark.parametrize(

@@ -7,12 +7,8 @@ import pytest
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.server.server import StartError
 from tests.support.certificates import Authority
-from tests.support.peer_ends import eventually
-from tests.support.servers import PATIENCE_SECONDS, TestCluster, asked, get, put
-
-
-def run(scenario):
-    asyncio.run(asyncio.wait_for(scenario(), 3 * PATIENCE_SECONDS))
+from tests.support.servers import TestCluster, as_asyncio, get, put
+from tests.support.waiting import eventually, run_with_timeout
 
 
 async def stop_without_keyspace(cluster, name):
@@ -39,7 +35,7 @@ def test_a_copy_is_fetched_over_mutual_tls(tmp_path):
             assert get(server, "a") == "1"
             await eventually(lambda: get(server, "b") == "2")
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_a_member_that_was_removed_meanwhile_is_refused(tmp_path):
@@ -49,11 +45,11 @@ def test_a_member_that_was_removed_meanwhile_is_refused(tmp_path):
             removed = cluster.servers["m2"].node.member.member_id
             await stop_without_keyspace(cluster, "m2")
             change = ConfigChange(kind=ConfigChange.REMOVE, member_id=removed).SerializeToString()
-            await asked(cluster.servers["m1"].node.service.propose_config_change(change))
+            await as_asyncio(cluster.servers["m1"].node.service.propose_config_change(change))
             with pytest.raises(StartError, match="has been removed from cluster"):
                 await cluster.start("m2")
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_the_member_waits_until_a_peer_is_up(tmp_path):
@@ -69,4 +65,4 @@ def test_the_member_waits_until_a_peer_is_up(tmp_path):
             await cluster.start("m1")
             assert get(await starting, "a") == "1"
 
-    run(scenario)
+    run_with_timeout(scenario())

@@ -8,22 +8,13 @@ import pytest
 from miniraft.errors import EtcdError
 from miniraft.member.commands import RequestKind
 from miniraft.pb.rpc_pb2 import PutRequest
-from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import eventually
-from tests.support.servers import TestCluster, asked, get
-
-
-def run(scenario):
-    async def body():
-        async with asyncio.timeout(PATIENCE_SECONDS):
-            await scenario
-
-    asyncio.run(body())
+from tests.support.servers import TestCluster, as_asyncio, get
+from tests.support.waiting import eventually, run_with_timeout
 
 
 async def put_on_lease(server, key, lease):
     request = PutRequest(key=key.encode(), value=b"v", lease=lease).SerializeToString()
-    await asked(server.node.service.propose(RequestKind.PUT, request))
+    await as_asyncio(server.node.service.propose(RequestKind.PUT, request))
 
 
 def test_any_member_answers_for_the_leader(tmp_path):
@@ -31,32 +22,32 @@ def test_any_member_answers_for_the_leader(tmp_path):
         async with TestCluster(tmp_path) as cluster:
             leader = await cluster.wait_for_leader()
             one, two = (cluster.servers[name].node for name in cluster.followers())
-            granted = await asked(one.service.grant_lease(7, 30))
+            granted = await as_asyncio(one.service.grant_lease(7, 30))
             assert (granted.lease_id, granted.ttl_seconds) == (7, 30)
             await put_on_lease(cluster.servers[leader], "k", 7)
             for node in (one, two, cluster.servers[leader].node):
-                times = await asked(node.service.lease_time_to_live(7, with_keys=True))
+                times = await as_asyncio(node.service.lease_time_to_live(7, with_keys=True))
                 assert times.granted_ttl_seconds == 30
                 assert 25 <= times.remaining_ttl_seconds <= 30
                 assert list(times.keys) == [b"k"]
-                renewed, unknown = await asked(node.service.renew_leases([7, 8]))
+                renewed, unknown = await as_asyncio(node.service.renew_leases([7, 8]))
                 assert renewed.granted_ttl_seconds == 30
                 assert unknown is None
-                assert await asked(node.service.lease_time_to_live(8, with_keys=False)) is None
-                renewed, unknown = await asked(node.service.renew_leases_at_once([7, 8]))
+                assert await as_asyncio(node.service.lease_time_to_live(8, with_keys=False)) is None
+                renewed, unknown = await as_asyncio(node.service.renew_leases_at_once([7, 8]))
                 assert (renewed.granted_ttl_seconds, unknown) == (30, None)
-            renewals = await asked(two.service.renew_leases([7] * 500))
+            renewals = await as_asyncio(two.service.renew_leases([7] * 500))
             assert [renewal.granted_ttl_seconds for renewal in renewals] == [30] * 500
             assert cluster.servers[leader].node.member.lease_counters.renewed == 506
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_the_next_leader_keeps_the_remaining_ttl(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path) as cluster:
             first = await cluster.wait_for_leader()
-            await asked(cluster.servers[first].node.service.grant_lease(7, 20))
+            await as_asyncio(cluster.servers[first].node.service.grant_lease(7, 20))
             await put_on_lease(cluster.servers[first], "k", 7)
             granted = time.monotonic()
             await asyncio.sleep(3)
@@ -67,14 +58,14 @@ def test_the_next_leader_keeps_the_remaining_ttl(tmp_path):
             assert second != first
             follower = next(node for name, node in cluster.servers.items() if name != second)
             left = (
-                await asked(follower.node.service.lease_time_to_live(7, with_keys=False))
+                await as_asyncio(follower.node.service.lease_time_to_live(7, with_keys=False))
             ).remaining_ttl_seconds
             expected = 20 - (time.monotonic() - granted)
             # The excess is at most a twentieth of the TTL, the election, and two roundings of a second.
             assert expected - 1 <= left <= expected + 1 + leaderless + 2
             assert get(follower, "k") == "v"
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_a_lease_expires_on_all_members_and_a_late_renewal_fails(tmp_path):
@@ -82,19 +73,19 @@ def test_a_lease_expires_on_all_members_and_a_late_renewal_fails(tmp_path):
         async with TestCluster(tmp_path) as cluster:
             await cluster.wait_for_leader()
             follower = cluster.servers[cluster.followers()[0]]
-            granted = await asked(follower.node.service.grant_lease(0, 0))
+            granted = await as_asyncio(follower.node.service.grant_lease(0, 0))
             assert granted.ttl_seconds == 1
             await put_on_lease(follower, "k", granted.lease_id)
             # The leader's clock stops while it is stalled, so on a busy machine a renewal may succeed.
             answer = granted
             while answer is not None:
                 await asyncio.sleep(1.05)
-                (answer,) = await asked(follower.node.service.renew_leases([granted.lease_id]))
+                (answer,) = await as_asyncio(follower.node.service.renew_leases([granted.lease_id]))
             for server in cluster.servers.values():
                 await eventually(lambda server=server: get(server, "k") is None)
                 assert list(server.node.member.leases()) == []
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_a_renewal_outlasts_an_election(tmp_path):
@@ -102,14 +93,14 @@ def test_a_renewal_outlasts_an_election(tmp_path):
         async with TestCluster(tmp_path) as cluster:
             first = await cluster.wait_for_leader()
             follower = cluster.servers[cluster.followers()[0]]
-            await asked(follower.node.service.grant_lease(7, 20))
+            await as_asyncio(follower.node.service.grant_lease(7, 20))
             stopping = asyncio.create_task(cluster.stop(first))
-            renewals = [asked(follower.node.service.renew_leases([7])) for _ in range(20)]
+            renewals = [as_asyncio(follower.node.service.renew_leases([7])) for _ in range(20)]
             await stopping
             for (renewal,) in await asyncio.gather(*renewals):
                 assert renewal.granted_ttl_seconds == 20
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_a_renewal_fails_without_a_leader(tmp_path):
@@ -117,15 +108,15 @@ def test_a_renewal_fails_without_a_leader(tmp_path):
         async with TestCluster(tmp_path) as cluster:
             await cluster.wait_for_leader()
             follower = cluster.servers[cluster.followers()[0]]
-            await asked(follower.node.service.grant_lease(7, 20))
+            await as_asyncio(follower.node.service.grant_lease(7, 20))
             for name in [name for name, server in cluster.servers.items() if server is not follower]:
                 await cluster.stop(name)
             await eventually(lambda: not follower.node.member.raft.leader)
             with pytest.raises(EtcdError) as caught:
-                await asked(follower.node.service.renew_leases([7]))
+                await as_asyncio(follower.node.service.renew_leases([7]))
             assert caught.value.message == "etcdserver: no leader"
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_a_snapshot_includes_the_leases(tmp_path):
@@ -137,7 +128,7 @@ def test_a_snapshot_includes_the_leases(tmp_path):
             away = cluster.followers()[0]
             await cluster.stop(away)
             node = cluster.servers[leader]
-            await asked(node.node.service.grant_lease(7, 60))
+            await as_asyncio(node.node.service.grant_lease(7, 60))
             await put_on_lease(node, "k", 7)
             for number in range(200):
                 await put_on_lease(node, f"other{number % 7}", 7)
@@ -147,6 +138,6 @@ def test_a_snapshot_includes_the_leases(tmp_path):
             lease = back.node.member.keyspace.leases.find(7)
             assert b"k" in lease.keys
             assert len(lease.keys) == 8
-            await asked(node.node.service.renew_leases([7]))
+            await as_asyncio(node.node.service.renew_leases([7]))
 
-    run(scenario())
+    run_with_timeout(scenario())

@@ -15,11 +15,12 @@ from miniraft.pb.rpc_pb2 import PutRequest
 from miniraft.server import connections
 from miniraft.server.listener import Listener
 from miniraft.server.sockets import ListenError
-from tests.support.client_api import LoopThread, served, wait_until
+from tests.support.client_api import LoopThread, served
 from tests.support.http2_client import Connection, framed, request
 from tests.support.http_client import fetch
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 PUT = PutRequest(key=b"k", value=b"v")
 
@@ -146,7 +147,7 @@ def test_a_request_that_blocks_the_loop_is_reported():
         serving.on_blocking_request = lambda seconds, request: reports.append((seconds, request))
         thread.run(serving.start())
         assert fetch(serving.urls[0].removeprefix("http://"), "GET", "/health").status == 200
-        wait_until(lambda: reports)
+        until(lambda: reports)
         thread.run(serving.stop())
     seconds, name = reports[0]
     assert seconds >= 0.15
@@ -199,7 +200,7 @@ def test_stop_lets_requests_finish(kind):
             connection.sendall(
                 b'POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: 12\r\n\r\n{"key":"aw"}'
             )
-        wait_until(lambda: api.waiting_count() == 1)
+        until(lambda: api.waiting_count() == 1)
         api.thread.run(api.listener.stop(grace_seconds=5))
         if kind == "gRPC":
             assert future.result(timeout=PATIENCE_SECONDS).header.revision == 2
@@ -215,7 +216,7 @@ def test_stop_does_not_wait_for_ever(caplog):
     with served(MemoryService()) as api:
         api.service.hold_writes = True
         future = api.begin("KV/Put", PUT)
-        wait_until(lambda: api.waiting_count() == 1)
+        until(lambda: api.waiting_count() == 1)
         api.thread.run(api.listener.stop(grace_seconds=0.1))
         assert future.exception().code() == grpc.StatusCode.UNAVAILABLE
         assert api.waiting_count() == 0

@@ -24,22 +24,17 @@ from miniraft.pb.rpc_pb2 import CompactionRequest, PutRequest
 from miniraft.storage.keyspace.hashes import RevisionHash
 from miniraft.tasks import Future
 from tests.support.damage import corrupt_revision
-from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import eventually
-from tests.support.servers import TestCluster, asked, get, put, single_config, start_server
+from tests.support.servers import TestCluster, as_asyncio, get, put, single_config, start_server
+from tests.support.waiting import eventually, run_with_timeout
 
 BIG = "x" * 20_000
 
 
 async def compact(server):
     """Commits the store to its file, then compacts all history."""
-    await asked(server.node.hash_store())
+    await as_asyncio(server.node.hash_store())
     request = CompactionRequest(revision=server.node.service.revision, physical=True)
-    return await asked(server.node.service.propose(RequestKind.COMPACT, request.SerializeToString()))
-
-
-def run(work):
-    return asyncio.run(asyncio.wait_for(work, PATIENCE_SECONDS))
+    return await as_asyncio(server.node.service.propose(RequestKind.COMPACT, request.SerializeToString()))
 
 
 def test_defragmentation_frees_space_while_writes_continue(tmp_path):
@@ -58,7 +53,7 @@ def test_defragmentation_frees_space_while_writes_continue(tmp_path):
                 acknowledged.append(f"w{len(acknowledged)}")
 
         writing = asyncio.create_task(write())
-        await asyncio.gather(asked(node.defragment()), asked(node.defragment()))
+        await asyncio.gather(as_asyncio(node.defragment()), as_asyncio(node.defragment()))
         assert node.member.status().db_size_bytes < before / 4
         more = len(acknowledged) + 50
         await eventually(lambda: len(acknowledged) > more)
@@ -69,7 +64,7 @@ def test_defragmentation_frees_space_while_writes_continue(tmp_path):
         assert get(restarted, "k") == BIG
         await restarted.stop()
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_defragmentation_completes_even_if_the_client_cancels(tmp_path):
@@ -79,15 +74,15 @@ def test_defragmentation_completes_even_if_the_client_cancels(tmp_path):
             await put(server, "k", BIG)
         await compact(server)
         before = server.node.member.status().db_size_bytes
-        asked(server.node.defragment()).cancel()
+        as_asyncio(server.node.defragment()).cancel()
         await eventually(lambda: server.node.member.status().db_size_bytes < before / 4)
-        asked(server.node.defragment())
+        as_asyncio(server.node.defragment())
         await server.stop()  # waits for it
         restarted = await start_server(single_config(tmp_path))
         await put(restarted, "after", "v")
         await restarted.stop()
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_defragmentation_runs_at_startup_above_the_threshold(tmp_path):
@@ -106,7 +101,7 @@ def test_defragmentation_runs_at_startup_above_the_threshold(tmp_path):
         assert server.node.member.status().db_size_bytes < before / 4
         await server.stop()
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_a_large_keyspace_is_hashed_in_slices_with_the_same_result(tmp_path, monkeypatch):
@@ -116,29 +111,31 @@ def test_a_large_keyspace_is_hashed_in_slices_with_the_same_result(tmp_path, mon
         server = await start_server(single_config(tmp_path))
         node = server.node
         writes = [
-            asked(node.service.propose(RequestKind.PUT, PutRequest(key=b"k%d" % number).SerializeToString()))
+            as_asyncio(
+                node.service.propose(RequestKind.PUT, PutRequest(key=b"k%d" % number).SerializeToString())
+            )
             for number in range(3000)
         ]
         await asyncio.gather(*writes)
         revision = node.service.revision
         expected = node.member.keyspace.hash_kv(revision)
-        hashing = asked(hash_keyspace(node.service, revision))
+        hashing = as_asyncio(hash_keyspace(node.service, revision))
         await put(server, "in between", "v")
         assert (await hashing)[:3] == expected
         # A concurrent compaction restarts the hashing, which then finds its revision compacted.
         compacted = Future()
         monkeypatch.setattr(node.service, "turns", SimpleNamespace(next=lambda: compacted))
-        hashing = asked(hash_keyspace(node.service, revision))
+        hashing = as_asyncio(hash_keyspace(node.service, revision))
         await compact(server)
         monkeypatch.undo()
         compacted.resolve(None)
         with pytest.raises(EtcdError, match="compacted"):
             await hashing
-        assert (await asked(hash_keyspace(node.service, 0)))[:3] == node.member.keyspace.hash_kv(0)
-        assert await asked(node.hash_store()) == await asked(node.hash_store())
+        assert (await as_asyncio(hash_keyspace(node.service, 0)))[:3] == node.member.keyspace.hash_kv(0)
+        assert await as_asyncio(node.hash_store()) == await as_asyncio(node.hash_store())
         await server.stop()
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_a_snapshot_holds_what_was_acknowledged_just_before(tmp_path):
@@ -147,7 +144,7 @@ def test_a_snapshot_holds_what_was_acknowledged_just_before(tmp_path):
         await put(server, "just", "before-the-snapshot")
         snapshot = server.node.open_snapshot()
         pieces = []
-        while (piece := await asked(snapshot.next())) is not None:
+        while (piece := await as_asyncio(snapshot.next())) is not None:
             pieces.append(piece)
         snapshot.close()
         data = b"".join(blob for blob, _ in pieces[:-1])
@@ -159,7 +156,7 @@ def test_a_snapshot_holds_what_was_acknowledged_just_before(tmp_path):
         assert leftovers == []
         await server.stop()
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_a_corrupt_member_is_identified(tmp_path):
@@ -171,26 +168,26 @@ def test_a_corrupt_member_is_identified(tmp_path):
             for number in range(5):
                 await put(leader, f"k{number}", "v")
             await eventually(lambda: corrupt.node.service.revision == leader.node.service.revision)
-            assert await asked(check_once(leader.node.service)) == frozenset()
-            theirs = await asked(ask_hash(leader.node.service, corrupt.node.member.member_id, 0))
-            assert theirs == await asked(hash_keyspace(leader.node.service, 0))
+            assert await as_asyncio(check_once(leader.node.service)) == frozenset()
+            theirs = await as_asyncio(ask_hash(leader.node.service, corrupt.node.member.member_id, 0))
+            assert theirs == await as_asyncio(hash_keyspace(leader.node.service, 0))
             too_new = HashQuestion(revision=999, committed_index=999).SerializeToString()
-            refusal = HashAnswer.FromString(await asked(answer_hash(corrupt.node.service, too_new)))
+            refusal = HashAnswer.FromString(await as_asyncio(answer_hash(corrupt.node.service, too_new)))
             assert "future revision" in refusal.error
             corrupt_revision(corrupt, 2)
-            assert await asked(check_once(leader.node.service)) == {corrupt.node.member.member_id}
+            assert await as_asyncio(check_once(leader.node.service)) == {corrupt.node.member.member_id}
             assert leader.node.member.alarms.all() == (Alarm(corrupt.node.member.member_id, CORRUPT),)
             with pytest.raises(EtcdError, match="corrupt cluster"):
                 await put(leader, "k", "v")
             with pytest.raises(CorruptDataError, match="remove member/snap/db"):
-                await asked(check_before_serving(corrupt.node.service))
+                await as_asyncio(check_before_serving(corrupt.node.service))
             name = next(name for name, server in cluster.servers.items() if server is corrupt)
             await cluster.stop(name)
             (tmp_path / name / "member" / "snap" / "db").unlink()
             restarted = await cluster.start(name)
-            assert await asked(check_before_serving(restarted.node.service)) == 2
+            assert await as_asyncio(check_before_serving(restarted.node.service)) == 2
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_a_member_with_extra_revisions_at_the_same_index_is_identified(tmp_path):
@@ -205,10 +202,10 @@ def test_a_member_with_extra_revisions_at_the_same_index_is_identified(tmp_path)
                 )
             leader.node.member.keyspace.put(PutRequest(key=b"nobody's"))
             with pytest.raises(CorruptDataError, match="differs from that of"):
-                await asked(check_before_serving(leader.node.service))
-            assert await asked(check_once(leader.node.service)) == {leader.node.member.member_id}
+                await as_asyncio(check_before_serving(leader.node.service))
+            assert await as_asyncio(check_once(leader.node.service)) == {leader.node.member.member_id}
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_the_check_runs_periodically_when_enabled(tmp_path):
@@ -221,10 +218,10 @@ def test_the_check_runs_periodically_when_enabled(tmp_path):
             corrupt_revision(corrupt, 2)
             await eventually(
                 lambda: leader.node.member.alarms.all() == (Alarm(corrupt.node.member.member_id, CORRUPT),),
-                10,
+                timeout_seconds=10,
             )
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_a_corrupt_member_fails_the_initial_check(tmp_path):
@@ -240,7 +237,7 @@ def test_a_corrupt_member_fails_the_initial_check(tmp_path):
                 await cluster.start(follower, feature_gates=gates)
             cluster.servers.pop(follower, None)
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def hashed(value, compact_revision=-1):

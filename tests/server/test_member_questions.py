@@ -1,16 +1,10 @@
 """Unary calls between members, and agreement on the cluster version."""
 
-import asyncio
-
 import pytest
 
 from miniraft.member.host import CHECK_LEARNER, HASH_KEYSPACE, PeerUnreachableError
-from tests.support.peer_ends import eventually
 from tests.support.servers import TestCluster, single_config, start_server
-
-
-def run(work):
-    return asyncio.run(asyncio.wait_for(work, 300))
+from tests.support.waiting import eventually, run_with_timeout
 
 
 def test_a_call_to_an_unknown_member_fails(tmp_path):
@@ -20,7 +14,7 @@ def test_a_call_to_an_unknown_member_fails(tmp_path):
             await server.node.transport.ask(77, CHECK_LEARNER, b"", 1000)
         await server.stop()
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_the_error_names_the_url_of_an_unreachable_member(tmp_path):
@@ -32,7 +26,7 @@ def test_the_error_names_the_url_of_an_unreachable_member(tmp_path):
             with pytest.raises(PeerUnreachableError, match=cluster.peer_urls["m2"]):
                 await asking.node.transport.ask(gone, HASH_KEYSPACE, b"", 1000)
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
 def test_the_cluster_version_is_the_lowest_member_version(tmp_path):
@@ -48,7 +42,7 @@ def test_the_cluster_version_is_the_lowest_member_version(tmp_path):
                 lambda: (
                     {server.node.member.cluster.version for server in cluster.servers.values()} == {"3.6.0"}
                 ),
-                20,
+                timeout_seconds=20,
             )
 
-    run(scenario())
+    run_with_timeout(scenario())

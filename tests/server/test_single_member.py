@@ -20,11 +20,8 @@ from miniraft.pb.rpc_pb2 import PutRequest
 from miniraft.server.server import StartError, start_server
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.servers import asked, get, linearizable_get, put, single_config
-
-
-def run(scenario):
-    asyncio.run(scenario())
+from tests.support.servers import as_asyncio, get, linearizable_get, put, single_config
+from tests.support.waiting import until
 
 
 def test_a_put_is_readable_and_survives_a_restart(tmp_path):
@@ -43,7 +40,7 @@ def test_a_put_is_readable_and_survives_a_restart(tmp_path):
         assert (await put(server, "a", "2")).revision == 3
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_commits_and_leaders_show_in_the_metrics(tmp_path):
@@ -57,17 +54,17 @@ def test_commits_and_leaders_show_in_the_metrics(tmp_path):
                 lines = response.read().decode().splitlines()
             return dict(line.rsplit(" ", 1) for line in lines if not line.startswith("#"))
 
-        async with asyncio.timeout(PATIENCE_SECONDS):
-            while True:
-                seen = await asyncio.to_thread(figures)
-                commits = float(seen["etcd_disk_backend_commit_duration_seconds_count"])
-                if commits >= 1 and float(seen["etcd_server_leader_changes_seen_total"]) == 1:
-                    break
-                await asyncio.sleep(0.1)
+        def are_counted():
+            seen = figures()
+            commits = float(seen["etcd_disk_backend_commit_duration_seconds_count"])
+            return commits >= 1 and float(seen["etcd_server_leader_changes_seen_total"]) == 1
+
+        await asyncio.to_thread(until, are_counted)
+        seen = await asyncio.to_thread(figures)
         assert float(seen["etcd_server_proposals_failed_total"]) == 0
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_many_writes_at_once_are_all_answered(tmp_path):
@@ -78,7 +75,7 @@ def test_many_writes_at_once_are_all_answered(tmp_path):
         assert get(server, "k499") == "499"
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_pending_requests_fail_when_the_member_stops(tmp_path):
@@ -86,26 +83,26 @@ def test_pending_requests_fail_when_the_member_stops(tmp_path):
         server = await start_server(single_config(tmp_path))
         server.node._log_writer._on_durable = lambda _sequence: None  # so the request stays pending
         request = PutRequest(key=b"a", value=b"1").SerializeToString()
-        waiting = asked(server.node.service.propose(RequestKind.PUT, request))
+        waiting = as_asyncio(server.node.service.propose(RequestKind.PUT, request))
         await server.stop()
         with pytest.raises(EtcdError, match="server stopped"):
             await waiting
         with pytest.raises(EtcdError, match="server stopped"):
-            await asked(server.node.service.propose(RequestKind.PUT, request))
+            await as_asyncio(server.node.service.propose(RequestKind.PUT, request))
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_cancelled_request_does_not_affect_later_ones(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
         request = PutRequest(key=b"a", value=b"1").SerializeToString()
-        asked(server.node.service.propose(RequestKind.PUT, request)).cancel()
+        as_asyncio(server.node.service.propose(RequestKind.PUT, request)).cancel()
         assert (await put(server, "b", "2")).revision == 3
         assert get(server, "a") == "1"
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_log_that_cannot_be_written_stops_the_member_and_nothing_is_acknowledged(tmp_path):
@@ -125,7 +122,7 @@ def test_a_log_that_cannot_be_written_stops_the_member_and_nothing_is_acknowledg
         await put(server, "b", "1")  # whether or not the failed write survived
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_two_members_cannot_use_one_folder(tmp_path):
@@ -136,7 +133,7 @@ def test_two_members_cannot_use_one_folder(tmp_path):
         await put(server, "a", "1")
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_taken_port_names_the_port_the_flag_and_its_holder(tmp_path):
@@ -152,7 +149,7 @@ def test_a_taken_port_names_the_port_the_flag_and_its_holder(tmp_path):
             await start_server(clash)
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 # As a process -------------------------------------------------------------------------------
@@ -173,11 +170,8 @@ class Process:
             )
 
     def wait_for(self, text):
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while text not in self.log.read_text():
-            assert self.process.poll() is None, self.log.read_text()
-            assert time.monotonic() < deadline, self.log.read_text()
-            time.sleep(0.02)
+        until(lambda: text in self.log.read_text() or self.process.poll() is not None, self.log.read_text)
+        assert text in self.log.read_text()
 
     def post(self, path, **body):
         request = urllib.request.Request(self.url + path, json.dumps(body).encode())

@@ -14,7 +14,7 @@ from miniraft.server.storage.store_committer import CommitPolicy, StoreCommitter
 from miniraft.storage.store import Bucket
 from tests.migrate.snapshot.own_store import filled_store
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import eventually
+from tests.support.waiting import eventually
 
 
 def committer_of(store):

@@ -3,7 +3,7 @@
 import asyncio
 
 from miniraft.server.timers import Ticker
-from tests.support.peer_ends import eventually
+from tests.support.waiting import eventually
 
 
 class FakeLoop:

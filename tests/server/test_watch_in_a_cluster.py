@@ -10,12 +10,8 @@ import pytest
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.server.server import start_server
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import eventually
 from tests.support.servers import TestCluster, linearizable_get, put, single_config
-
-
-def run(scenario):
-    asyncio.run(scenario())
+from tests.support.waiting import eventually
 
 
 class Watch:
@@ -66,7 +62,7 @@ def test_every_member_sends_the_same_events_in_the_same_order(tmp_path):
             assert received[0] == received[1] == received[2]
             assert len(set(received[0])) == 300
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_no_event_comes_before_a_read_on_that_member_sees_it(tmp_path):
@@ -86,7 +82,7 @@ def test_no_event_comes_before_a_read_on_that_member_sees_it(tmp_path):
                     assert follower.node.service.revision >= last
                 await writer
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_watch_continues_across_an_installed_snapshot_without_gaps(tmp_path):
@@ -113,7 +109,7 @@ def test_a_watch_continues_across_an_installed_snapshot_without_gaps(tmp_path):
                 await put(others[0], "k300", "v")
                 assert await watch.keys(1) == [b"k300"]
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_streams_that_require_a_leader_end_without_one(tmp_path):
@@ -137,7 +133,7 @@ def test_streams_that_require_a_leader_end_without_one(tmp_path):
                 await put(cluster.servers[leader], "a", "1")
                 assert await patient.keys(1) == [b"a"]
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_history_can_be_watched_after_a_restart(tmp_path):
@@ -154,7 +150,7 @@ def test_history_can_be_watched_after_a_restart(tmp_path):
             assert await linearizable_get(server, "k50") == "v"
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_replaying_a_long_history_does_not_block_puts(tmp_path):
@@ -173,4 +169,4 @@ def test_replaying_a_long_history_does_not_block_puts(tmp_path):
             assert puts > 10, "the puts were blocked by the replay"
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())

@@ -5,7 +5,6 @@ import contextlib
 import functools
 import socket
 import threading
-import time
 
 import grpc
 import pytest
@@ -19,14 +18,6 @@ from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
 from miniraft.server.listener import Listener, ListenerOptions
 from tests.support import http_client
 from tests.support.patience import PATIENCE_SECONDS
-
-
-def wait_until(condition):
-    """Returns once the condition holds; the test fails if that takes too long."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, "what was waited for did not happen"
-        time.sleep(0.005)
 
 
 class LoopThread:

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
+from tests.support.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -97,7 +98,7 @@ class ComposeCluster:
     def _wait_for_all(self):
         for name in self.members:
             what = f"{name} to answer a linearizable read"
-            wait_for(lambda name=name: self._answers(name), what, 5 * PATIENCE_SECONDS)  # five start at once
+            until(lambda name=name: self._answers(name), what, 5 * PATIENCE_SECONDS)  # five start at once
 
     def _answers(self, name):
         try:
@@ -164,7 +165,7 @@ class ComposeCluster:
         return None
 
     def wait_leader(self, among=None):
-        return wait_for(lambda: self.leader(among), f"a leader among {among or self.members}")
+        return until(lambda: self.leader(among), f"a leader among {among or self.members}")
 
     def put_soon(self, names, key, value):
         """Tries a put on these members in turn until one acknowledges it."""
@@ -175,16 +176,6 @@ class ComposeCluster:
                     self.put(name, key, value, timeout_seconds=1.0)
                     return
         raise AssertionError(f"no write acknowledged within {PATIENCE_SECONDS:g} s\n{self.logs()}")
-
-
-def wait_for(condition, what, patience_seconds=PATIENCE_SECONDS):
-    """Waits until `condition()` is true; returns what it returned."""
-    limit = time.monotonic() + patience_seconds
-    while time.monotonic() < limit:
-        if value := condition():
-            return value
-        time.sleep(0.2)
-    raise AssertionError(f"waited {patience_seconds:g} s in vain for {what}")
 
 
 def _encode(text):

@@ -8,7 +8,6 @@ import re
 import signal
 import subprocess
 import sys
-import time
 import urllib.request
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -17,6 +16,7 @@ from etcdctl_py.cli import run
 from etcdctl_py.console import Console, to_text
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
+from tests.support.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
 _ENVIRONMENT = {"PYTHONPATH": str(ROOT)}
@@ -95,11 +95,12 @@ class Running:
 
     def wait_for(self, text, times=1):
         """Waits until `text` occurs in the output at least `times` times."""
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while (self.out + self.err).count(text) < times:
-            assert time.monotonic() < deadline, (self.out, self.err)
-            assert self.process.poll() is None, (self.out, self.err)
-            time.sleep(0.01)
+
+        def is_printed():
+            return (self.out + self.err).count(text) >= times
+
+        until(lambda: is_printed() or self.process.poll() is not None, lambda: self.out + self.err)
+        assert is_printed(), (self.out, self.err)
 
     def interrupt(self):
         """Sends SIGINT and returns the exit code."""
@@ -146,15 +147,6 @@ _SINCE_3_6 = re.compile(
 def as_in_3_5(outcome):
     """Removes the output that 3.5 does not print."""
     return replace(outcome, out=_SINCE_3_6.sub(b"", outcome.out))
-
-
-def until(condition, limit_s=PATIENCE_SECONDS):
-    """Waits for a condition to hold, and returns what it returned; without it the test fails."""
-    deadline = time.monotonic() + limit_s
-    while not (met := condition()):
-        assert time.monotonic() < deadline, "what was waited for did not come about"
-        time.sleep(0.02)
-    return met
 
 
 class ComparedServers:

@@ -11,6 +11,7 @@ import time
 from pathlib import Path
 
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 ROOT = Path(__file__).parents[2]
 CLEAN = {key: value for key, value in os.environ.items() if not key.startswith(("ETCD_", "ETCDCTL_"))}
@@ -52,14 +53,12 @@ class Running:
         return self.output.read_text().splitlines()
 
     def wait_for(self, pattern, after=0):
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while time.monotonic() < deadline:
-            for line in self.lines[after:]:
-                if re.search(pattern, line):
-                    return line
-            assert self.process.poll() is None, self.output.read_text()
-            time.sleep(0.1)
-        raise AssertionError(f"no line {pattern!r} in\n{self.output.read_text()}")
+        def matching_line():
+            line = next((line for line in self.lines[after:] if re.search(pattern, line)), None)
+            assert line or self.process.poll() is None, self.output.read_text()
+            return line
+
+        return until(matching_line, lambda: f"no line {pattern!r} in\n{self.output.read_text()}")
 
     def pids(self):
         return [int(re.search(r"pid=(\d+)", line)[1]) for line in self.lines if line.startswith("member ")]

@@ -22,6 +22,7 @@ from miniraft.pb.rpc_pb2 import (
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import start
+from tests.support.waiting import retry_until
 
 _CHANNEL_OPTIONS = (
     ("grpc.max_receive_message_length", -1),
@@ -89,6 +90,10 @@ class MemberProcess:
     def status(self):
         return self.call("Maintenance/Status", StatusRequest(), StatusResponse)
 
+    def is_leader(self):
+        status = self.status()
+        return status.leader == status.header.member_id
+
     def members(self):
         return self.call(
             "Cluster/MemberList", MemberListRequest(linearizable=True), MemberListResponse
@@ -96,7 +101,7 @@ class MemberProcess:
 
     def hash_kv(self, revision):
         """Waits until the member reaches a revision; returns its hash there and the compact revision."""
-        until(lambda: self.status().header.revision >= revision, f"{self.name} at revision {revision}")
+        retry_until(lambda: self.status().header.revision >= revision, f"{self.name} at revision {revision}")
         request = HashKVRequest(revision=revision)
         answer = self.call("Maintenance/HashKV", request, HashKVResponse)
         return answer.hash, answer.compact_revision
@@ -136,18 +141,9 @@ def initial_cluster(*members):
     return ",".join(f"{member.name}={member.peer_url}" for member in members)
 
 
-def until(condition, what, seconds=PATIENCE_SECONDS):
-    """Waits until the condition holds, through errors of members that are not there; returns its value."""
-    deadline = time.monotonic() + seconds
-    problem = None
-    while time.monotonic() < deadline:
-        try:
-            if value := condition():
-                return value
-        except grpc.RpcError as error:
-            problem = error.details()
-        time.sleep(0.05)
-    raise AssertionError(f"not in {seconds} s: {what} ({problem})")
+def wait_for_leader(members):
+    """Waits until one of these running members reports that it is the leader, and returns it."""
+    return retry_until(lambda: next((member for member in members if member.is_leader()), None), "a leader")
 
 
 class Writer:

@@ -1,7 +1,5 @@
 """Real peer transports and servers on loopback, which record events instead of running Raft."""
 
-import asyncio
-import time
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -15,18 +13,9 @@ from miniraft.server.peers.handshake import LocalMember
 from miniraft.server.peers.server import PeerServer
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.tls.context import TlsOptions
-from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import eventually
 
 CLUSTER_ID = 0xC1
-
-
-async def eventually(condition, timeout_seconds=PATIENCE_SECONDS):
-    """Waits until `condition()` is true; fails after the timeout."""
-    deadline = time.monotonic() + timeout_seconds
-    while not condition():
-        if time.monotonic() > deadline:
-            raise AssertionError(f"not within {timeout_seconds} s: {condition}")
-        await asyncio.sleep(0.005)
 
 
 def member(member_id, *urls):

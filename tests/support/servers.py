@@ -5,12 +5,12 @@ import asyncio
 from miniraft.member.commands import RequestKind
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
-from miniraft.server.bridge import run as asked
+from miniraft.server.bridge import run as as_asyncio
 from miniraft.server.config.settings import ServerConfig
 from miniraft.server.server import start_server
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import eventually
+from tests.support.waiting import eventually
 
 
 def single_config(folder, **changes):
@@ -78,8 +78,7 @@ class TestCluster:
         return None
 
     async def wait_for_leader(self):
-        await eventually(self.leader)
-        return self.leader()
+        return await eventually(self.leader, "a leader")
 
     def followers(self):
         return [name for name in self.servers if name != self.leader()]
@@ -89,7 +88,7 @@ async def put(server, key, value):
     """Writes through one member."""
     request = PutRequest(key=key.encode(), value=value.encode()).SerializeToString()
     return await asyncio.wait_for(
-        asked(server.node.service.propose(RequestKind.PUT, request)), PATIENCE_SECONDS
+        as_asyncio(server.node.service.propose(RequestKind.PUT, request)), PATIENCE_SECONDS
     )
 
 
@@ -101,5 +100,5 @@ def get(server, key):
 
 async def linearizable_get(server, key):
     """Reads a value after a read index round."""
-    await asyncio.wait_for(asked(server.node.service.read_index()), PATIENCE_SECONDS)
+    await asyncio.wait_for(as_asyncio(server.node.service.read_index()), PATIENCE_SECONDS)
     return get(server, key)

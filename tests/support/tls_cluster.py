@@ -6,7 +6,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 
 from tests.support.certificates import Authority
 from tests.support.etcdctl import run_ours
@@ -14,6 +13,7 @@ from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import MINIRAFT, start
 from tests.support.real_etcd import real_binary
+from tests.support.waiting import until
 
 NAMES = ("n1", "n2", "n3")
 PROGRAMS = {
@@ -133,22 +133,13 @@ class TlsCluster:
 
     def wait_serving(self, name):
         """Waits until the member answers a linearizable read."""
-        limit = time.monotonic() + PATIENCE_SECONDS
-        while run_ours(*self.flags(name), "get", "a").code != 0:
-            assert time.monotonic() < limit, self.log(name)
-            time.sleep(0.2)
+        until(lambda: run_ours(*self.flags(name), "get", "a").code == 0, lambda: self.log(name))
 
     def wait_logged(self, name, text):
         """Waits until a member has logged a text."""
-        limit = time.monotonic() + PATIENCE_SECONDS
-        while text not in self.log(name):
-            assert time.monotonic() < limit, f"{text!r} is not in {self.log(name)[-2000:]}"
-            time.sleep(0.1)
+        until(lambda: text in self.log(name), lambda: f"{text!r} is not in {self.log(name)[-2000:]}")
 
     def wait_leader(self, program, names=NAMES):
-        limit = time.monotonic() + PATIENCE_SECONDS
-        while time.monotonic() < limit:
-            if leader := self.leader(program, names):
-                return leader
-            time.sleep(0.1)
-        raise AssertionError("\n".join(self.log(name)[-2000:] for name in NAMES))
+        return until(
+            lambda: self.leader(program, names), lambda: "\n".join(self.log(name)[-2000:] for name in NAMES)
+        )

@@ -16,7 +16,7 @@ from miniraft.server.config.tokens import read_token_options
 from tests.support.dict_store import DictStore
 from tests.support.memory_service import LoopHost
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.servers import asked
+from tests.support.servers import as_asyncio
 
 NO_TOKENS = CredentialSettings(issues_tokens=False, bcrypt_cost=4)
 
@@ -40,7 +40,7 @@ def run(work):
     """Runs one of the member's coroutines on an event loop and returns its result."""
 
     async def main():
-        return await asked(work)
+        return await as_asyncio(work)
 
     return asyncio.run(main())
 
@@ -68,7 +68,7 @@ def test_a_token_that_no_later_entry_can_create_is_refused_immediately(member, t
 
 def test_a_token_from_an_unapplied_entry_waits_for_that_entry(member):
     async def scenario():
-        waiting = asked(member.credentials.identify(b"letters.12"))
+        waiting = as_asyncio(member.credentials.identify(b"letters.12"))
         await asyncio.sleep(0.03)
         assert not waiting.done()
         member.authorization.tokens.create("letters", 12, "ann")
@@ -86,15 +86,15 @@ def test_waiting_for_the_entry_of_a_token_times_out(member):
 
 def test_passwords_are_hashed_as_etcd_does(member):
     async def scenario():
-        hashed = await asked(member.credentials.hash_password("pä"))
+        hashed = await as_asyncio(member.credentials.hash_password("pä"))
         assert hashed.startswith(b"$2a$04$")
-        assert await asked(member.credentials.is_password("pä", hashed))
-        assert not await asked(member.credentials.is_password("p", hashed))
-        assert not await asked(member.credentials.is_password("", b""))
-        assert not await asked(member.credentials.is_password("p", b"no hash"))
+        assert await as_asyncio(member.credentials.is_password("pä", hashed))
+        assert not await as_asyncio(member.credentials.is_password("p", hashed))
+        assert not await as_asyncio(member.credentials.is_password("", b""))
+        assert not await as_asyncio(member.credentials.is_password("p", b"no hash"))
         # Older versions of etcd hashed only the first 72 bytes of a longer password.
         old = bcrypt.hashpw(b"x" * 72, bcrypt.gensalt(4))
-        assert await asked(member.credentials.is_password("x" * 80, old))
+        assert await as_asyncio(member.credentials.is_password("x" * 80, old))
 
     asyncio.run(scenario())
     too_long = "bcrypt: password length exceeds 72 bytes"
@@ -108,7 +108,7 @@ def test_hashing_a_password_does_not_block_the_event_loop(monkeypatch):
     )
 
     async def scenario():
-        hashing = asked(member.credentials.hash_password("p"))
+        hashing = as_asyncio(member.credentials.hash_password("p"))
         for _ in range(10):
             await asyncio.sleep(0)
         loop_has_run.set()
@@ -121,7 +121,7 @@ def test_the_hashing_queue_is_bounded(member, monkeypatch):
     monkeypatch.setattr(module, "_MAX_WAITING", 2)
 
     async def scenario():
-        hashing = [asked(member.credentials.hash_password("p")) for _ in range(4)]
+        hashing = [as_asyncio(member.credentials.hash_password("p")) for _ in range(4)]
         return await asyncio.gather(*hashing, return_exceptions=True)
 
     outcomes = asyncio.run(scenario())

@@ -26,8 +26,8 @@ from miniraft.storage.store import Bucket
 from tests.migrate.bolt.bolt_file import bolt_file
 from tests.migrate.snapshot.own_store import APPLIED_INDEX, filled_store, snapshot_of_own
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import eventually
-from tests.support.servers import TestCluster, asked, get, put
+from tests.support.servers import TestCluster, as_asyncio, get, put
+from tests.support.waiting import eventually
 
 
 def restore(snapshot, data_dir, **changes):
@@ -240,7 +240,7 @@ def check_cluster_of(tmp_path, restored_names):
             await cluster.wait_for_leader()
             # The alarm came along, as with etcd, and refuses writes until it is disarmed.
             disarm = AlarmRequest(action=AlarmRequest.DEACTIVATE, memberID=5, alarm=AlarmType.NOSPACE)
-            await asked(
+            await as_asyncio(
                 cluster.servers["m1"].node.service.propose(RequestKind.ALARM, disarm.SerializeToString())
             )
             await put(cluster.servers["m1"], "new", "1")

@@ -13,8 +13,8 @@ from miniraft.server.storage.data_dir import DataFolder
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.store import Bucket
 from tests.support.dns_server import dns_records
-from tests.support.peer_ends import eventually
-from tests.support.servers import TestCluster, asked, linearizable_get, put
+from tests.support.servers import TestCluster, as_asyncio, linearizable_get, put
+from tests.support.waiting import eventually
 
 DOMAIN = "cluster.test"
 PLAIN, SECURE = (f"_etcd-server{ssl}._tcp.{DOMAIN}" for ssl in ("", "-ssl"))
@@ -131,7 +131,7 @@ def test_a_new_member_finds_an_existing_cluster_by_dns(tmp_path, monkeypatch):
             await cluster.start("m1")
             await put(cluster.servers["m1"], "key", "value")
             changes = cluster.servers["m1"].node.service.changes
-            await asked(changes.add((f"http://localhost:{second}",), is_learner=False))
+            await as_asyncio(changes.add((f"http://localhost:{second}",), is_learner=False))
             server.records[PLAIN].append(record(second))
             urls = (f"http://localhost:{second}",)
             await cluster.start("m2", initial_cluster_state="existing", initial_advertise_peer_urls=urls)

@@ -9,7 +9,8 @@ import pytest
 from miniraft.pb import peer_pb2
 from miniraft.raft.message import Heartbeat, HeartbeatReply
 from miniraft.server.peers.codec import MessageEncoder, decode_batch, encode_echo_request
-from tests.support.peer_ends import CLUSTER_ID, End, connected, eventually, member
+from tests.support.peer_ends import CLUSTER_ID, End, connected, member
+from tests.support.waiting import eventually
 
 PEER = "/miniraft.peer.Peer/"
 KEY = b"an arbitrary key for this call"

@@ -20,18 +20,11 @@ from miniraft.server.peers.questions import describe_peer
 from miniraft.server.tls.context import TlsOptions
 from tests.support.certificates import Authority
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import CLUSTER_ID, End, connected, eventually, join, member, pair
+from tests.support.peer_ends import CLUSTER_ID, End, connected, join, member, pair
 from tests.support.servers import TestCluster, get, put
+from tests.support.waiting import eventually, run_with_timeout
 
 STRANGER = 0xBAD
-
-
-def run(scenario):
-    async def bounded():
-        async with asyncio.timeout(PATIENCE_SECONDS):
-            await scenario()
-
-    asyncio.run(bounded())
 
 
 @contextlib.asynccontextmanager
@@ -92,7 +85,7 @@ def test_the_ids_of_a_member_are_not_enough_to_impersonate_it(tmp_path):
             assert [message.term for message in one.messages] == [3]
             await two.start()
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_forged_messages_do_not_depose_the_leader(tmp_path):
@@ -114,7 +107,7 @@ def test_forged_messages_do_not_depose_the_leader(tmp_path):
             # The leader's disk may be the last of the three to sync the entry.
             await eventually(lambda: get(leader, "m3") == "written")
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_only_a_listed_member_can_report_a_removal(tmp_path):
@@ -131,7 +124,7 @@ def test_only_a_listed_member_can_report_a_removal(tmp_path):
                 await eventually(lambda: one.logged("has been removed"))
             assert one.removals == []
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 @pytest.mark.parametrize("method", [MESSAGES, INSTALL_SNAPSHOT, HASH_KEYSPACE, DESCRIBE])
@@ -147,7 +140,7 @@ def test_an_unverified_caller_cannot_send_large_messages(tmp_path, method):
             assert one.questions == []
             assert list(one.folder.iterdir()) == []
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 @pytest.mark.parametrize("is_leaderless", [False, True])
@@ -165,7 +158,7 @@ def test_unverified_callers_cause_bounded_state_and_logging(tmp_path, monkeypatc
             warnings = [line for line in one.log_lines if line[0] in ("warn", "error")]
             assert len(warnings) < 20, "callers must not be able to flood the log"
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_too_many_calls_close_an_unverified_connection(tmp_path):
@@ -181,7 +174,7 @@ def test_too_many_calls_close_an_unverified_connection(tmp_path):
             assert connected(one, two)
             assert connected(two, one)
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_members_can_connect_despite_many_idle_connections(tmp_path):
@@ -195,7 +188,7 @@ def test_members_can_connect_despite_many_idle_connections(tmp_path):
             three = await stack.enter_async_context(End(tmp_path / "3", 3))
             await join(one, two, three)
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 @pytest.mark.parametrize("sent", [b"", b"\x16\x03\x01"])
@@ -221,7 +214,7 @@ def test_stalled_tls_handshakes_do_not_block_members(tmp_path, sent):
             connection.transport.abort()
         await one.close()
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 @pytest.mark.parametrize(
@@ -238,7 +231,7 @@ def test_a_connection_that_sends_garbage_is_closed(tmp_path, garbage):
             assert b"for the other members of the cluster" in answer or b"GET" not in garbage
             writer.close()
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_a_member_that_sends_garbage_loses_its_stream(tmp_path):
@@ -252,7 +245,7 @@ def test_a_member_that_sends_garbage_loses_its_stream(tmp_path):
             one.transport.send([Heartbeat(1, 2, 3, 0)])
             await eventually(lambda: two.messages)
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_a_newer_stream_of_a_member_replaces_the_older_one(tmp_path):
@@ -266,7 +259,7 @@ def test_a_newer_stream_of_a_member_replaces_the_older_one(tmp_path):
                     await eventually(lambda: one.logged("replaced by a newer call of the same member"))
             await eventually(lambda: connected(one, two))
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_a_member_without_urls_is_never_called(tmp_path):
@@ -275,4 +268,4 @@ def test_a_member_without_urls_is_never_called(tmp_path):
             one.transport.set_members([member(2)])
             assert "has no peer URL" in await send_forged_batch(one.url, hello(2, 1))
 
-    run(scenario)
+    run_with_timeout(scenario())

@@ -8,7 +8,8 @@ from miniraft.pb import peer_pb2
 from miniraft.raft.message import Heartbeat, HeartbeatReply
 from miniraft.server.peers import transport
 from miniraft.server.peers.handshake import LocalMember, Refused, check_caller
-from tests.support.peer_ends import End, connected, eventually, member
+from tests.support.peer_ends import End, connected, member
+from tests.support.waiting import eventually
 
 LOCAL = LocalMember(
     0xC1,

@@ -11,7 +11,8 @@ from miniraft.raft.entry import Entry
 from miniraft.raft.message import AppendEntries, AppendEntriesReply
 from miniraft.server.peers import link
 from miniraft.server.peers.dialing import PEER_HTTP2
-from tests.support.peer_ends import End, connected, eventually, member, pair
+from tests.support.peer_ends import End, connected, member, pair
+from tests.support.waiting import eventually
 
 
 def append(sender, receiver, index, data=b"x"):

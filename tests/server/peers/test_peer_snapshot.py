@@ -16,7 +16,8 @@ from miniraft.raft.state import ConfigState, SnapshotMetadata
 from miniraft.server.peers import snapshots
 from miniraft.server.peers.snapshots import receive_snapshot_file
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import End, eventually, join, pair
+from tests.support.peer_ends import End, join, pair
+from tests.support.waiting import eventually
 
 METADATA = SnapshotMetadata(100, 3, ConfigState((1, 2), (3,)))
 
@@ -57,7 +58,7 @@ def test_a_large_snapshot_does_not_fill_the_memory(tmp_path):
                 file.truncate(250_000_000)
             before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
             one.transport.send_snapshot(snapshot_message(), path)
-            await eventually(lambda: one.sent, 60)
+            await eventually(lambda: one.sent)
             assert one.sent == [(2, True)]
             grown_bytes = (resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before) * 1024
             assert grown_bytes < 100_000_000
@@ -86,7 +87,7 @@ def test_a_stalled_snapshot_transfer_does_not_block_messages(tmp_path, monkeypat
             assert one.sent == []
             assert not may_write.is_set()
             may_write.set()
-            await eventually(lambda: one.sent == [(2, True)], 60)
+            await eventually(lambda: one.sent == [(2, True)])
 
     asyncio.run(scenario())
 

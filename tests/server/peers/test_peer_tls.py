@@ -15,8 +15,9 @@ from miniraft.server.peers.questions import describe_peer
 from miniraft.server.tls.context import TlsLimits, TlsOptions
 from miniraft.server.tls.self_signed import with_self_signed
 from tests.support.certificates import Authority, Issued
-from tests.support.peer_ends import End, connected, eventually, member
+from tests.support.peer_ends import End, connected, member
 from tests.support.real_etcd import running_etcd
+from tests.support.waiting import eventually
 
 HTTPS = "https://127.0.0.1:0"
 

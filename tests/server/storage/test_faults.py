@@ -24,8 +24,8 @@ from miniraft.server.storage.lmdb_store import LmdbCommit
 from tests.support.damage import damage_value
 from tests.support.lossy_disk import LossyDisk, LossyFile
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import eventually
-from tests.support.servers import TestCluster, asked, get, put, single_config
+from tests.support.servers import TestCluster, as_asyncio, get, put, single_config
+from tests.support.waiting import eventually, run_with_timeout
 
 NO_SPACE = OSError(errno.ENOSPC, "No space left on device")
 SMALL = {"snapshot_count": 30, "snapshot_catchup_entries": 5, "backend_batch_interval_seconds": 0.01}
@@ -75,10 +75,6 @@ def machine(tmp_path, monkeypatch):
     return Machine(tmp_path, monkeypatch)
 
 
-def run(scenario):
-    asyncio.run(asyncio.wait_for(scenario, 3 * PATIENCE_SECONDS))
-
-
 class Writers:
     """Clients that write continuously and record the acknowledged values."""
 
@@ -119,7 +115,7 @@ def test_nothing_acknowledged_is_lost_however_often_the_machine_fails(machine, s
             if random_.random() < 0.5:
                 request = CompactionRequest(revision=server.node.service.revision - 5).SerializeToString()
                 with contextlib.suppress(EtcdError):
-                    await asked(server.node.service.propose(RequestKind.COMPACT, request))
+                    await as_asyncio(server.node.service.propose(RequestKind.COMPACT, request))
             end = random_.choice(["power", "power", "kill", "log fails", "log is full"])
             if end == "power":
                 odds = random_.random()
@@ -140,7 +136,7 @@ def test_nothing_acknowledged_is_lost_however_often_the_machine_fails(machine, s
         assert len(acknowledged) >= 7
         await server.stop()
 
-    run(scenario())
+    run_with_timeout(scenario(), 3 * PATIENCE_SECONDS)
 
 
 def test_a_hanging_log_blocks_only_writes(machine, monkeypatch):
@@ -160,7 +156,7 @@ def test_a_hanging_log_blocks_only_writes(machine, monkeypatch):
         assert get(server, "a") == "19"
         await server.stop()
 
-    run(scenario())
+    run_with_timeout(scenario(), 3 * PATIENCE_SECONDS)
 
 
 def test_a_hanging_keyspace_file_blocks_no_request_and_loses_nothing(machine):
@@ -182,7 +178,7 @@ def test_a_hanging_keyspace_file_blocks_no_request_and_loses_nothing(machine):
         assert get(server, "a") == "99"
         await server.stop()
 
-    run(scenario())
+    run_with_timeout(scenario(), 3 * PATIENCE_SECONDS)
 
 
 def test_a_full_disk_under_the_keyspace_stops_the_member_and_loses_nothing(machine):
@@ -206,7 +202,7 @@ def test_a_full_disk_under_the_keyspace_stops_the_member_and_loses_nothing(machi
         assert_kept(server, acknowledged)
         await server.stop()
 
-    run(scenario())
+    run_with_timeout(scenario(), 3 * PATIENCE_SECONDS)
 
 
 def test_a_damaged_keyspace_stops_the_member_with_recovery_instructions(machine):
@@ -217,7 +213,7 @@ def test_a_damaged_keyspace_stops_the_member_with_recovery_instructions(machine)
         await eventually(lambda: server.node.member.store._commit is None)
         damage_value(machine.store_file, b"the value")
         with pytest.raises(EtcdError, match="server stopped"):  # hashing detects the damage
-            await asked(hash_keyspace(server.node.service, 0))
+            await as_asyncio(hash_keyspace(server.node.service, 0))
         with pytest.raises(OSError, match="the keyspace is damaged"):
             get(server, "a")
         reason = await asyncio.wait_for(asyncio.shield(server.node.stopped), PATIENCE_SECONDS)
@@ -225,7 +221,7 @@ def test_a_damaged_keyspace_stops_the_member_with_recovery_instructions(machine)
         assert "etcdutl-py snapshot restore" in reason
         await server.stop()
 
-    run(scenario())
+    run_with_timeout(scenario(), 3 * PATIENCE_SECONDS)
 
 
 # Snapshots between members ----------------------------------------------------------------
@@ -268,7 +264,7 @@ def test_a_failed_copy_is_retried(tmp_path, monkeypatch):
             assert failures
             assert not leader.node.stopped.done()
 
-    run(scenario())
+    run_with_timeout(scenario(), 3 * PATIENCE_SECONDS)
 
 
 def test_a_snapshot_damaged_after_arrival_is_replaced(tmp_path, monkeypatch):
@@ -291,7 +287,7 @@ def test_a_snapshot_damaged_after_arrival_is_replaced(tmp_path, monkeypatch):
             assert damaged
             assert get(server, "k50") == "v-50-"
 
-    run(scenario())
+    run_with_timeout(scenario(), 3 * PATIENCE_SECONDS)
 
 
 def test_a_leader_does_not_send_a_damaged_keyspace(tmp_path):
@@ -304,7 +300,7 @@ def test_a_leader_does_not_send_a_damaged_keyspace(tmp_path):
             assert get(server, "k50") == "v-50-"
             assert server.node.damage is None
 
-    run(scenario())
+    run_with_timeout(scenario(), 3 * PATIENCE_SECONDS)
 
 
 @pytest.mark.parametrize("after", [False, True], ids=["before", "after"])
@@ -325,4 +321,4 @@ def test_a_snapshot_installation_interrupted_by_a_disk_error_succeeds_after_a_re
             await cluster.stop(name)
             assert [path.name for path in (tmp_path / name / "member" / "snap").iterdir()] == ["db"]
 
-    run(scenario())
+    run_with_timeout(scenario(), 3 * PATIENCE_SECONDS)

@@ -17,6 +17,7 @@ from miniraft.storage.log.write_ahead_log import create_log, open_log
 from tests.storage.log.log_building import BOOTSTRAP, CONFIG, METADATA, entries
 from tests.support.lossy_disk import LossyDisk
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import eventually
 
 
 class GatedLog:
@@ -58,22 +59,14 @@ class Harness:
         self.disk = LossyDisk()
         self.log = GatedLog(create_log(self.disk, METADATA, BOOTSTRAP, segment_bytes=4000))
         self.durable, self.failures, self.done = [], [], []
-        self.changed = asyncio.Event()
         self.writer = LogWriter(self.log, self.report(self.durable), self.report(self.failures), **options)
 
     def report(self, where):
         def add(value):
             assert threading.current_thread() is threading.main_thread()
             where.append(value)
-            self.changed.set()
 
         return add
-
-    async def until(self, condition):
-        async with asyncio.timeout(PATIENCE_SECONDS):
-            while not condition():
-                self.changed.clear()
-                await self.changed.wait()
 
     async def stop(self):
         self.log.gate.release(1000)
@@ -89,7 +82,7 @@ def test_persists_are_durable_when_reported():
         harness = Harness()
         harness.log.gate.release()
         harness.writer.submit(persist(1, entries(1, 2), HardState(1, 1, 0)))
-        await harness.until(lambda: harness.durable == [1])
+        await eventually(lambda: harness.durable == [1])
         recovered = open_log(harness.disk.after_power_loss(lambda: False))[1]
         assert recovered.entries == entries(1, 2)
         assert recovered.hard_state == HardState(1, 1, 0)
@@ -106,7 +99,7 @@ def test_queued_writes_share_one_append_and_one_sync():
         for sequence in range(2, 11):
             harness.writer.submit(persist(sequence, entries(sequence, 1), HardState(1, 1, sequence - 1)))
         harness.log.gate.release(2)
-        await harness.until(lambda: harness.durable[-1:] == [10])
+        await eventually(lambda: harness.durable[-1:] == [10])
         assert harness.durable == [1, 10]
         assert harness.log.calls == [
             ("append", None, entries(1, 1), None),
@@ -125,14 +118,14 @@ def test_a_snapshot_is_written_in_order_and_is_durable_before_the_purge():
         harness.log.gate.release(1000)
         for index in range(1, 30):
             harness.writer.submit(persist(index, entries(index, 1, data=b"x" * 1000)))
-            await harness.until(lambda: harness.durable and harness.durable[-1] == index)  # noqa: B023
+            await eventually(lambda: harness.durable and harness.durable[-1] == index)  # noqa: B023
         before = harness.disk.list()
         harness.log.calls.clear()
         snapshot = SnapshotMetadata(25, 1, CONFIG)
         harness.writer.submit(persist(30, entries(30, 1)))
         harness.writer.submit_snapshot(snapshot, harness.report(harness.done))
         harness.writer.submit(persist(31, entries(31, 1)))
-        await harness.until(lambda: harness.durable[-1] == 31)
+        await eventually(lambda: harness.durable[-1] == 31)
         removed = harness.done[0]
         assert removed == before[: len(removed)]
         assert len(removed) > 1
@@ -154,14 +147,14 @@ def test_a_failure_is_reported_once_and_nothing_after_it_is_durable(job):
         harness = Harness()
         harness.log.gate.release(1000)
         harness.writer.submit(persist(1, entries(1, 1)))
-        await harness.until(lambda: harness.durable == [1])
+        await eventually(lambda: harness.durable == [1])
         harness.disk.fails_in = 0
         if job == "persist":
             harness.writer.submit(persist(2, entries(2, 1)))
         else:
             harness.writer.submit_snapshot(SnapshotMetadata(1, 1, CONFIG), harness.report(harness.done))
         harness.writer.submit(persist(3, entries(3, 1)))
-        await harness.until(lambda: harness.failures)
+        await eventually(lambda: harness.failures)
         harness.disk.fails_in = None
         harness.writer.submit(persist(4, entries(4, 1)))
         await harness.stop()
@@ -192,9 +185,9 @@ def test_writes_and_syncs_are_measured():
         harness = Harness(observe_sync_s=seconds.append, figures=figures)
         harness.log.gate.release(1000)
         harness.writer.submit(persist(1, entries(1, 1, data=b"x" * 1000)))
-        await harness.until(lambda: harness.durable == [1])
+        await eventually(lambda: harness.durable == [1])
         harness.writer.submit_snapshot(SnapshotMetadata(1, 1, CONFIG), harness.report(harness.done))
-        await harness.until(lambda: harness.done)
+        await eventually(lambda: harness.done)
         await harness.stop()
         assert len(seconds) == figures.log_sync_seconds.count == 2
         assert 0 <= seconds[0] < 10
@@ -216,7 +209,6 @@ class RealDiskHarness(Harness):
         self.disk = RealDisk(folder)
         self.log = create_log(self.disk, METADATA, BOOTSTRAP, segment_bytes=4000)
         self.durable, self.failures, self.done = [], [], []
-        self.changed = asyncio.Event()
         self.writer = LogWriter(self.log, self.report(self.durable), self.report(self.failures))
 
     async def stop(self):
@@ -237,7 +229,7 @@ def test_only_what_may_block_is_written_in_the_thread(tmp_path, monkeypatch):
             if sequence == 30:
                 harness.writer.submit_snapshot(SnapshotMetadata(20, 1, CONFIG), harness.report(harness.done))
             if sequence % 3 == 0:
-                await harness.until(lambda: harness.durable and harness.durable[-1] == sequence)  # noqa: B023
+                await eventually(lambda: harness.durable and harness.durable[-1] == sequence)  # noqa: B023
         harness.writer.submit(persist(60, entries(60, 1, data=bytes(_LARGE_BYTES + 1))))
         await harness.stop()
         assert harness.durable == sorted(harness.durable)
@@ -268,7 +260,7 @@ def test_a_sync_that_fails_is_final(tmp_path, monkeypatch):
         harness = RealDiskHarness(tmp_path)
         for sequence in range(1, 4):
             harness.writer.submit(persist(sequence, entries(sequence, 1)))
-            await harness.until(lambda: harness.durable[-1:] == [sequence] or harness.failures)  # noqa: B023
+            await eventually(lambda: harness.durable[-1:] == [sequence] or harness.failures)  # noqa: B023
         harness.writer.submit(persist(4, entries(4, 1)))
         harness.writer.submit_snapshot(SnapshotMetadata(1, 1, CONFIG), harness.report(harness.done))
         await asyncio.sleep(0)

@@ -12,7 +12,7 @@ from miniraft.server.storage.lmdb_store import LmdbCommit, LmdbStore
 from miniraft.server.storage.store_committer import CommitPolicy, StoreCommitter
 from miniraft.storage.store import Bucket
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import eventually
+from tests.support.waiting import eventually, run_with_timeout
 
 
 class Owner:
@@ -35,10 +35,6 @@ class Owner:
         self.committer.schedule()
 
 
-def run(scenario):
-    asyncio.run(asyncio.wait_for(scenario(), PATIENCE_SECONDS))
-
-
 def test_pending_writes_are_committed_together_after_the_interval(tmp_path):
     async def scenario():
         owner = Owner(tmp_path / "db", interval_ms=30)
@@ -52,7 +48,7 @@ def test_pending_writes_are_committed_together_after_the_interval(tmp_path):
         owner.store.close()
         assert LmdbStore(tmp_path / "db").get(Bucket.META, b"k") == b"10"
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_reaching_the_operation_limit_commits_before_the_interval(tmp_path):
@@ -64,7 +60,7 @@ def test_reaching_the_operation_limit_commits_before_the_interval(tmp_path):
         await owner.committer.close()
         owner.store.close()
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_a_write_during_a_commit_is_part_of_the_next_commit(tmp_path, monkeypatch):
@@ -88,7 +84,7 @@ def test_a_write_during_a_commit_is_part_of_the_next_commit(tmp_path, monkeypatc
         await owner.committer.close()
         owner.store.close()
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_closing_commits_the_rest(tmp_path):
@@ -99,7 +95,7 @@ def test_closing_commits_the_rest(tmp_path):
         owner.store.close()
         assert LmdbStore(tmp_path / "db").get(Bucket.META, b"k") == b"1"
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_once_frozen_nothing_is_committed(tmp_path):
@@ -114,7 +110,7 @@ def test_once_frozen_nothing_is_committed(tmp_path):
         assert owner.committed == []
         assert LmdbStore(tmp_path / "db").get(Bucket.META, b"k") is None
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_a_disk_that_fails_is_reported(tmp_path):
@@ -141,7 +137,7 @@ def test_a_disk_that_fails_is_reported(tmp_path):
         await owner.committer.close()
         owner.store.close()
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_a_copy_contains_the_last_commit_and_reports_its_index(tmp_path):
@@ -159,7 +155,7 @@ def test_a_copy_contains_the_last_commit_and_reports_its_index(tmp_path):
         await owner.committer.close()
         owner.store.close()
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_a_disk_that_hangs_does_not_fill_the_memory(tmp_path, monkeypatch):
@@ -179,7 +175,7 @@ def test_a_disk_that_hangs_does_not_fill_the_memory(tmp_path, monkeypatch):
         await owner.committer.close()
         owner.store.close()
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_commits_continue_during_a_copy(tmp_path, monkeypatch):
@@ -210,7 +206,7 @@ def test_commits_continue_during_a_copy(tmp_path, monkeypatch):
         await owner.committer.close()
         owner.store.close()
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
 def test_nothing_is_copied_while_the_store_is_replaced(tmp_path):
@@ -222,4 +218,4 @@ def test_nothing_is_copied_while_the_store_is_replaced(tmp_path):
         await owner.committer.close()
         owner.store.close()
 
-    run(scenario)
+    run_with_timeout(scenario())

@@ -18,10 +18,11 @@ from miniraft.server.listener import Listener
 from miniraft.server.sockets import ListenError
 from miniraft.server.tls.context import TlsLimits, TlsOptions
 from tests.support.certificates import Authority
-from tests.support.client_api import served, wait_until
+from tests.support.client_api import served
 from tests.support.descriptors import open_sockets
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 URLS = ["https://127.0.0.1:0"]
 
@@ -134,14 +135,14 @@ def test_rejected_connections_are_logged_with_a_readable_reason(authority, tmp_p
     others = Authority(tmp_path / "b", "others")
     with served_to_clients_of(authority) as api:
         assert not is_accepted(api, authority, None)
-        wait_until(lambda: "endpoint: no certificate was presented, but one is required (from" in caplog.text)
+        until(lambda: "endpoint: no certificate was presented, but one is required (from" in caplog.text)
         assert not is_accepted(api, authority, others.issue("client"))
-        wait_until(lambda: "endpoint: certificate verification failed: " in caplog.text)
+        until(lambda: "endpoint: certificate verification failed: " in caplog.text)
         assert not trusts(api.url, others)
-        wait_until(lambda: "does not know the CA of this member's certificate" in caplog.text)
+        until(lambda: "does not know the CA of this member's certificate" in caplog.text)
         with api.connect() as connection:
             connection.sendall(b"GET / HTTP/1.1\r\n\r\n")
-            wait_until(lambda: "endpoint: an http request was sent to an https port" in caplog.text)
+            until(lambda: "endpoint: an http request was sent to an https port" in caplog.text)
     assert "_ssl.c" not in caplog.text
 
 
@@ -198,7 +199,7 @@ def test_changed_certificates_are_served_and_open_streams_survive(tmp_path):
             stream = before.unary_stream("/grpc.health.v1.Health/Watch")(b"")
             next(stream)
             replace_files(server, new.issue("server"))
-            wait_until(lambda: trusts(api.url, new))
+            until(lambda: trusts(api.url, new))
             assert not trusts(api.url, old)
             assert put(before).header.revision == 2
             assert not stream.done(), "a stream under the old certificate stays open"
@@ -213,13 +214,13 @@ def test_a_broken_certificate_does_not_replace_a_good_one(authority, caplog):
     tls = TlsOptions(*files(server))
     with served(MemoryService(), urls=URLS, tls=tls, certificate_check_seconds=0.02) as api:
         Path(server.key_file).write_text("nothing good")
-        wait_until(lambda: "changed certificate files are not used" in caplog.text)
+        until(lambda: "changed certificate files are not used" in caplog.text)
         assert server.key_file in caplog.text
         assert trusts(api.url, authority)
         time.sleep(0.1)
         assert caplog.text.count("changed certificate files are not used") == 1, "logged only once"
         replace_files(server, authority.issue("again"))
-        wait_until(lambda: "serving with the changed certificate files" in caplog.text)
+        until(lambda: "serving with the changed certificate files" in caplog.text)
         assert trusts(api.url, authority)
 
 
@@ -318,10 +319,10 @@ def test_stalled_handshakes_time_out(api, authority, sent, monkeypatch):
         silent = [stack.enter_context(api.connect()) for _ in range(10)]
         for connection in silent:
             connection.sendall(sent)
-        wait_until(lambda: all(map(is_closed, silent)))
+        until(lambda: all(map(is_closed, silent)))
         for connection in silent:
             connection.close()
-        wait_until(lambda: open_sockets() <= before)
+        until(lambda: open_sockets() <= before)
         put(channel)
         assert not stream.done()
         stream.cancel()
@@ -360,4 +361,4 @@ def test_a_stopping_listener_leaves_no_handshake_behind(api):
         for connection in silent[10:]:
             connection.sendall(HELLO)
         api.thread.run(api.listener.stop())
-        wait_until(lambda: all(map(is_closed, silent)))
+        until(lambda: all(map(is_closed, silent)))

@@ -6,7 +6,6 @@ import datetime as dt
 import socket
 import ssl
 import threading
-import time
 from pathlib import Path
 
 import pytest
@@ -16,6 +15,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from miniraft.server.tls.handshake import CertificateRules, HandshakeRefused, enforce_rules
 from tests.support.certificates import Authority, Issued
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 
 @pytest.fixture
@@ -68,10 +68,7 @@ def tls_server(authority, rules, highest=ssl.TLSVersion.MAXIMUM_SUPPORTED):
 
 def nth_refusal(refused, count):
     """Waits for refusal number `count`, which the server may record after the client has seen it."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while len(refused) < count:
-        assert time.monotonic() < deadline, "nobody was refused"
-        time.sleep(0.01)
+    until(lambda: len(refused) >= count, "a refusal")
     return refused[count - 1]
 
 
