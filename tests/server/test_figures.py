@@ -1,36 +1,24 @@
-"""What a running member counts of its own slowness."""
+"""A running member counts late heartbeats and slow applies."""
 
-import asyncio
 import time
 
-from miniraft.server import node as node_module
-from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import eventually
 from tests.support.servers import TestCluster, put, single_config, start_server
+from tests.support.waiting import eventually, run_with_timeout
 
 
-def run(work):
-    return asyncio.run(asyncio.wait_for(work, PATIENCE_SECONDS))
-
-
-def test_heartbeats_that_come_out_late_are_counted_by_the_leader(tmp_path):
+def test_the_leader_counts_late_heartbeats(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, 3) as cluster:
             name = await cluster.wait_for_leader()
             leader = cluster.servers[name].node
             before = leader.member.figures.heartbeats_late
-            time.sleep(0.1)  # noqa: ASYNC251 (five heartbeats: the loop is held up)
+            time.sleep(0.1)  # noqa: ASYNC251 (blocks the loop for five heartbeats)
             await eventually(lambda: leader.member.figures.heartbeats_late >= before + 2)
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
-def test_slow_applies_are_told_once_a_second(tmp_path, monkeypatch):
-    lines = []
-    monkeypatch.setattr(
-        node_module.log, "event", lambda level, message, **fields: lines.append((message, fields))
-    )
-
+def test_slow_applies_are_logged_at_most_once_a_second(tmp_path, logged):
     async def scenario():
         server = await start_server(single_config(tmp_path, warning_apply_duration_seconds=0.0))
         try:
@@ -40,8 +28,8 @@ def test_slow_applies_are_told_once_a_second(tmp_path, monkeypatch):
         finally:
             await server.stop()
 
-    run(scenario())
-    told = [fields for message, fields in lines if message == "apply request took too long"]
-    assert 1 <= len(told) < 20
-    assert told[0]["expected_seconds"] == 0.0
-    assert told[0]["took_seconds"] >= 0
+    run_with_timeout(scenario())
+    warnings = [fields for _, message, fields in logged if message == "apply request took too long"]
+    assert 1 <= len(warnings) < 20
+    assert warnings[0]["expected_seconds"] == 0.0
+    assert warnings[0]["took_seconds"] >= 0

@@ -1,4 +1,4 @@
-"""A member that starts without its keyspace, beside members that run: in one process, over real gRPC."""
+"""A member that starts without its keyspace fetches a copy from a peer: in one process, over real gRPC."""
 
 import asyncio
 
@@ -7,12 +7,8 @@ import pytest
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.server.server import StartError
 from tests.support.certificates import Authority
-from tests.support.peer_ends import eventually
-from tests.support.servers import PATIENCE_SECONDS, TestCluster, asked, get, put
-
-
-def run(scenario):
-    asyncio.run(asyncio.wait_for(scenario(), 3 * PATIENCE_SECONDS))
+from tests.support.servers import TestCluster, as_asyncio, get, put
+from tests.support.waiting import eventually, run_with_timeout
 
 
 async def stop_without_keyspace(cluster, name):
@@ -21,7 +17,7 @@ async def stop_without_keyspace(cluster, name):
     (cluster.folder / name / "member" / "snap" / "db").unlink()
 
 
-def test_members_that_trust_each_other_by_certificate_send_copies(tmp_path):
+def test_a_copy_is_fetched_over_mutual_tls(tmp_path):
     async def scenario():
         ca = Authority(tmp_path / "ca")
         issued = ca.issue("member")
@@ -39,24 +35,24 @@ def test_members_that_trust_each_other_by_certificate_send_copies(tmp_path):
             assert get(server, "a") == "1"
             await eventually(lambda: get(server, "b") == "2")
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
-def test_who_was_removed_meanwhile_is_told_so(tmp_path):
+def test_a_member_that_was_removed_meanwhile_is_refused(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, strict_reconfig_check=False) as cluster:
             await put(cluster.servers["m1"], "a", "1")
             removed = cluster.servers["m2"].node.member.member_id
             await stop_without_keyspace(cluster, "m2")
             change = ConfigChange(kind=ConfigChange.REMOVE, member_id=removed).SerializeToString()
-            await asked(cluster.servers["m1"].node.service.propose_config_change(change))
+            await as_asyncio(cluster.servers["m1"].node.service.propose_config_change(change))
             with pytest.raises(StartError, match="has been removed from cluster"):
                 await cluster.start("m2")
 
-    run(scenario)
+    run_with_timeout(scenario())
 
 
-def test_it_waits_until_somebody_has_a_copy(tmp_path):
+def test_the_member_waits_until_a_peer_is_up(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, count=2) as cluster:
             await put(cluster.servers["m1"], "a", "1")
@@ -64,9 +60,9 @@ def test_it_waits_until_somebody_has_a_copy(tmp_path):
             await stop_without_keyspace(cluster, "m2")
             await cluster.stop("m1")
             starting = asyncio.create_task(cluster.start("m2"))
-            await asyncio.sleep(0.5)  # it may ask in vain
+            await asyncio.sleep(0.5)  # time for a failed attempt
             assert not starting.done()
             await cluster.start("m1")
             assert get(await starting, "a") == "1"
 
-    run(scenario)
+    run_with_timeout(scenario())

@@ -1,4 +1,4 @@
-"""The client listener: addresses, what is served where, pings, an orderly end."""
+"""The client listener: addresses, what is served where, pings, graceful shutdown."""
 
 import os
 import socket
@@ -15,11 +15,12 @@ from miniraft.pb.rpc_pb2 import PutRequest
 from miniraft.server import connections
 from miniraft.server.listener import Listener
 from miniraft.server.sockets import ListenError
-from tests.support.client_api import LoopThread, served, wait_until
+from tests.support.client_api import LoopThread, served
 from tests.support.http2_client import Connection, framed, request
 from tests.support.http_client import fetch
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 PUT = PutRequest(key=b"k", value=b"v")
 
@@ -41,7 +42,7 @@ def test_port_taken_names_url_flag_and_remedy():
     assert "--listen-client-urls" in text
 
 
-def test_a_failed_bind_gives_back_what_it_had_taken():
+def test_a_failed_bind_releases_the_ports_already_bound():
     with socket.create_server(("127.0.0.1", 0)) as other:
         taken = other.getsockname()[1]
         with socket.create_server(("127.0.0.1", 0)) as probe:
@@ -89,7 +90,7 @@ def test_several_addresses(tmp_path):
     assert api.service.revision == 1 + 5
 
 
-def test_unix_socket_left_behind_is_taken_over_and_a_used_one_is_not(tmp_path):
+def test_a_stale_unix_socket_is_replaced_but_one_in_use_is_not(tmp_path):
     path = tmp_path / "socket"
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(path))
@@ -134,29 +135,29 @@ def test_a_listener_for_monitoring_serves_nothing_else():
         thread.run(serving.stop())
 
 
-def test_a_request_that_holds_up_the_others_is_named():
+def test_a_request_that_blocks_the_loop_is_reported():
     class Slow(MonitoringApi):
         def open_exchange(self, exchange):
             time.sleep(0.15)
             super().open_exchange(exchange)
 
-    told = []
+    reports = []
     with LoopThread() as thread:
         serving = Listener(Slow(MemoryService(), Metrics()), ["http://127.0.0.1:0"])
-        serving.on_blocking_request = lambda seconds, request: told.append((seconds, request))
+        serving.on_blocking_request = lambda seconds, request: reports.append((seconds, request))
         thread.run(serving.start())
         assert fetch(serving.urls[0].removeprefix("http://"), "GET", "/health").status == 200
-        wait_until(lambda: told)
+        until(lambda: reports)
         thread.run(serving.stop())
-    seconds, name = told[0]
+    seconds, name = reports[0]
     assert seconds >= 0.15
     assert name.startswith("/health of 127.0.0.1:")
 
 
 # Pings ----------------------------------------------------------------------------------------
 @pytest.mark.parametrize("shortest_gap_ms", [0, 5000])
-def test_who_pings_more_often_than_is_allowed_is_sent_away(monkeypatch, shortest_gap_ms):
-    """Five seconds are etcd's default, and it does the same."""
+def test_a_client_that_pings_too_often_gets_a_goaway(monkeypatch, shortest_gap_ms):
+    """etcd does the same; five seconds is its default."""
     monkeypatch.setattr(connections, "_CHECK_INTERVAL_SECONDS", 0.01)
     settings = Http2Settings(min_ping_gap_ms=shortest_gap_ms)
     with served(MemoryService(), http2=settings) as api, Connection(api.address) as connection:
@@ -171,7 +172,7 @@ def test_who_pings_more_often_than_is_allowed_is_sent_away(monkeypatch, shortest
         assert connection.goaway == ("too_many_pings" if shortest_gap_ms else "")
 
 
-# Start and end --------------------------------------------------------------------------------
+# Start and stop -------------------------------------------------------------------------------
 def test_nothing_is_answered_between_bind_and_start():
     with LoopThread() as thread:
         bound = listener("http://127.0.0.1:0")
@@ -199,7 +200,7 @@ def test_stop_lets_requests_finish(kind):
             connection.sendall(
                 b'POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: 12\r\n\r\n{"key":"aw"}'
             )
-        wait_until(lambda: api.waiting_count() == 1)
+        until(lambda: api.waiting_count() == 1)
         api.thread.run(api.listener.stop(grace_seconds=5))
         if kind == "gRPC":
             assert future.result(timeout=PATIENCE_SECONDS).header.revision == 2
@@ -215,7 +216,7 @@ def test_stop_does_not_wait_for_ever(caplog):
     with served(MemoryService()) as api:
         api.service.hold_writes = True
         future = api.begin("KV/Put", PUT)
-        wait_until(lambda: api.waiting_count() == 1)
+        until(lambda: api.waiting_count() == 1)
         api.thread.run(api.listener.stop(grace_seconds=0.1))
         assert future.exception().code() == grpc.StatusCode.UNAVAILABLE
         assert api.waiting_count() == 0

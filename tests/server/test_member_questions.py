@@ -1,29 +1,23 @@
-"""What members ask each other beside the streams: who may ask, and what comes of it."""
-
-import asyncio
+"""Unary calls between members, and agreement on the cluster version."""
 
 import pytest
 
 from miniraft.member.host import CHECK_LEARNER, HASH_KEYSPACE, PeerUnreachableError
-from tests.support.peer_ends import eventually
 from tests.support.servers import TestCluster, single_config, start_server
+from tests.support.waiting import eventually, run_with_timeout
 
 
-def run(work):
-    return asyncio.run(asyncio.wait_for(work, 300))
-
-
-def test_whom_nobody_knows_is_not_asked(tmp_path):
+def test_a_call_to_an_unknown_member_fails(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
         with pytest.raises(PeerUnreachableError, match="member 4d is not a member"):
             await server.node.transport.ask(77, CHECK_LEARNER, b"", 1000)
         await server.stop()
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
-def test_one_that_does_not_answer_is_named(tmp_path):
+def test_the_error_names_the_url_of_an_unreachable_member(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, 3) as cluster:
             await cluster.wait_for_leader()
@@ -32,10 +26,10 @@ def test_one_that_does_not_answer_is_named(tmp_path):
             with pytest.raises(PeerUnreachableError, match=cluster.peer_urls["m2"]):
                 await asking.node.transport.ask(gone, HASH_KEYSPACE, b"", 1000)
 
-    run(scenario())
+    run_with_timeout(scenario())
 
 
-def test_the_cluster_agrees_on_what_its_oldest_member_understands(tmp_path):
+def test_the_cluster_version_is_the_lowest_member_version(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, 3) as cluster:
             leader = cluster.servers[await cluster.wait_for_leader()]
@@ -48,7 +42,7 @@ def test_the_cluster_agrees_on_what_its_oldest_member_understands(tmp_path):
                 lambda: (
                     {server.node.member.cluster.version for server in cluster.servers.values()} == {"3.6.0"}
                 ),
-                20,
+                timeout_seconds=20,
             )
 
-    run(scenario())
+    run_with_timeout(scenario())

@@ -1,4 +1,4 @@
-"""A cluster of one, end to end but for the wire to its clients."""
+"""A complete single-member cluster, in this process and as a subprocess."""
 
 import asyncio
 import json
@@ -20,14 +20,11 @@ from miniraft.pb.rpc_pb2 import PutRequest
 from miniraft.server.server import StartError, start_server
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.servers import asked, get, linearizable_get, put, single_config
+from tests.support.servers import as_asyncio, get, linearizable_get, put, single_config
+from tests.support.waiting import until
 
 
-def run(scenario):
-    asyncio.run(scenario())
-
-
-def test_what_was_put_is_there_and_stays_over_a_restart(tmp_path):
+def test_a_put_is_readable_and_survives_a_restart(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
         result = await put(server, "a", "1")
@@ -43,7 +40,7 @@ def test_what_was_put_is_there_and_stays_over_a_restart(tmp_path):
         assert (await put(server, "a", "2")).revision == 3
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_commits_and_leaders_show_in_the_metrics(tmp_path):
@@ -57,17 +54,17 @@ def test_commits_and_leaders_show_in_the_metrics(tmp_path):
                 lines = response.read().decode().splitlines()
             return dict(line.rsplit(" ", 1) for line in lines if not line.startswith("#"))
 
-        async with asyncio.timeout(PATIENCE_SECONDS):
-            while True:
-                seen = await asyncio.to_thread(figures)
-                commits = float(seen["etcd_disk_backend_commit_duration_seconds_count"])
-                if commits >= 1 and float(seen["etcd_server_leader_changes_seen_total"]) == 1:
-                    break
-                await asyncio.sleep(0.1)
+        def are_counted():
+            seen = figures()
+            commits = float(seen["etcd_disk_backend_commit_duration_seconds_count"])
+            return commits >= 1 and float(seen["etcd_server_leader_changes_seen_total"]) == 1
+
+        await asyncio.to_thread(until, are_counted)
+        seen = await asyncio.to_thread(figures)
         assert float(seen["etcd_server_proposals_failed_total"]) == 0
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_many_writes_at_once_are_all_answered(tmp_path):
@@ -78,34 +75,34 @@ def test_many_writes_at_once_are_all_answered(tmp_path):
         assert get(server, "k499") == "499"
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
-def test_who_waits_when_the_member_stops_is_told(tmp_path):
+def test_pending_requests_fail_when_the_member_stops(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
-        server.node._log_writer._on_durable = lambda _sequence: None  # so the request cannot be done before
+        server.node._log_writer._on_durable = lambda _sequence: None  # so the request stays pending
         request = PutRequest(key=b"a", value=b"1").SerializeToString()
-        waiting = asked(server.node.service.propose(RequestKind.PUT, request))
+        waiting = as_asyncio(server.node.service.propose(RequestKind.PUT, request))
         await server.stop()
         with pytest.raises(EtcdError, match="server stopped"):
             await waiting
         with pytest.raises(EtcdError, match="server stopped"):
-            await asked(server.node.service.propose(RequestKind.PUT, request))
+            await as_asyncio(server.node.service.propose(RequestKind.PUT, request))
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
-def test_a_client_that_gave_up_does_no_harm(tmp_path):
+def test_a_cancelled_request_does_not_affect_later_ones(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
         request = PutRequest(key=b"a", value=b"1").SerializeToString()
-        asked(server.node.service.propose(RequestKind.PUT, request)).cancel()
+        as_asyncio(server.node.service.propose(RequestKind.PUT, request)).cancel()
         assert (await put(server, "b", "2")).revision == 3
         assert get(server, "a") == "1"
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_log_that_cannot_be_written_stops_the_member_and_nothing_is_acknowledged(tmp_path):
@@ -122,10 +119,10 @@ def test_a_log_that_cannot_be_written_stops_the_member_and_nothing_is_acknowledg
         assert "Input/output error" in server.node.stopped.result()
         await server.stop()
         server = await start_server(single_config(tmp_path))
-        await put(server, "b", "1")  # it starts again, whatever became of the write of 2
+        await put(server, "b", "1")  # whether or not the failed write survived
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_two_members_cannot_use_one_folder(tmp_path):
@@ -136,7 +133,7 @@ def test_two_members_cannot_use_one_folder(tmp_path):
         await put(server, "a", "1")
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 def test_a_taken_port_names_the_port_the_flag_and_its_holder(tmp_path):
@@ -152,7 +149,7 @@ def test_a_taken_port_names_the_port_the_flag_and_its_holder(tmp_path):
             await start_server(clash)
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
 
 
 # As a process -------------------------------------------------------------------------------
@@ -173,11 +170,8 @@ class Process:
             )
 
     def wait_for(self, text):
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while text not in self.log.read_text():
-            assert self.process.poll() is None, self.log.read_text()
-            assert time.monotonic() < deadline, self.log.read_text()
-            time.sleep(0.02)
+        until(lambda: text in self.log.read_text() or self.process.poll() is not None, self.log.read_text)
+        assert text in self.log.read_text()
 
     def post(self, path, **body):
         request = urllib.request.Request(self.url + path, json.dumps(body).encode())
@@ -185,7 +179,7 @@ class Process:
             return json.load(answer)
 
 
-def test_killed_outright_it_comes_back_with_all_it_acknowledged(tmp_path):
+def test_acknowledged_writes_survive_sigkill(tmp_path):
     ports = free_ports(2)
     first = Process(tmp_path, *ports)
     key = b64encode(b"a").decode()

@@ -1,7 +1,5 @@
-"""Real ends of the peer API on loopback, with events that only record."""
+"""Real peer transports and servers on loopback, which record events instead of running Raft."""
 
-import asyncio
-import time
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -15,22 +13,13 @@ from miniraft.server.peers.handshake import LocalMember
 from miniraft.server.peers.server import PeerServer
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.tls.context import TlsOptions
-from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import eventually
 
 CLUSTER_ID = 0xC1
 
 
-async def eventually(condition, timeout_seconds=PATIENCE_SECONDS):
-    """Waits until `condition()` is true; fails after the timeout."""
-    deadline = time.monotonic() + timeout_seconds
-    while not condition():
-        if time.monotonic() > deadline:
-            raise AssertionError(f"not within {timeout_seconds} s: {condition}")
-        await asyncio.sleep(0.005)
-
-
 def member(member_id, *urls):
-    """A member as the member list has it."""
+    """Returns an entry of the member list."""
     return MemberInfo(member_id, f"m{member_id}", urls, (), False)
 
 
@@ -39,7 +28,7 @@ _event = log.event
 
 
 def _record(level, message, **fields):
-    """Tells every end that is there what any of them logs."""
+    """Records a log event in every running End, regardless of which one logged it."""
     for end in _ends:
         end.log_lines.append((level, message, fields))
     _event(level, message, **fields)
@@ -56,7 +45,7 @@ class End:
         self.messages, self.batches, self.unreachable, self.snapshots, self.sent = [], [], [], [], []
         self.disconnected, self.removals, self.questions = [], [], []
         self.log_lines = []
-        self.is_lost = False
+        self.is_leaderless = False
         self.leader = 0
 
     async def start(self, url="http://127.0.0.1:0", **options):
@@ -77,7 +66,7 @@ class End:
         return member(self.local.member_id, self.url)
 
     def logged(self, text):
-        """The log lines that hold `text` in message or fields."""
+        """Returns the log lines that contain `text` in message or fields."""
         return [line for line in self.log_lines if text in str(line)]
 
     async def close(self):
@@ -90,7 +79,7 @@ class End:
 
     # PeerEvents
     def trusts(self, member_id):
-        return self.is_lost or self.leader == member_id
+        return self.is_leaderless or self.leader == member_id
 
     def on_messages(self, messages):
         self.batches.append(messages)

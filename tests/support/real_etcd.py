@@ -1,4 +1,4 @@
-"""The real etcd, to compare with: where its programs are, and one running for a test."""
+"""Finds and runs the real etcd, for comparison."""
 
 import contextlib
 import os
@@ -8,38 +8,32 @@ import time
 from pathlib import Path
 
 import grpc
-import pytest
 
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import require
 
 _REMEDY = "install etcd, or set MINIRAFT_REAL_ETCD to the folder its programs are in"
 
 
 def real_binary(name: str, old: bool = False) -> Path:
-    """Returns the path of etcd, etcdctl or etcdutl; skips (or fails, see below) without it.
+    """Returns the path of etcd, etcdctl or etcdutl; skips (or fails, see `require`) without it.
 
     Looked for in $MINIRAFT_REAL_ETCD (`old`: 3.4's, in `../old/bin` beside it), else on PATH.
-    With MINIRAFT_REQUIRE_ALL=1 a missing program fails the test instead.
     """
-    folder = os.environ.get("MINIRAFT_REAL_ETCD", "")
-    if folder:
-        found = Path(folder, "..", "old", "bin", name) if old else Path(folder, name)
-        if found.is_file():
-            return found.resolve()
-    elif not old and (on_path := shutil.which(name)):
-        return Path(on_path)
-    text = f"the real {name}{' of 3.4' if old else ''} is not here: {_REMEDY}"
-    if os.environ.get("MINIRAFT_REQUIRE_ALL") == "1":
-        pytest.fail(text)
-    pytest.skip(text)
+    if folder := os.environ.get("MINIRAFT_REAL_ETCD"):
+        path = (Path(folder, "..", "old", "bin", name) if old else Path(folder, name)).resolve()
+    else:
+        path = None if old else shutil.which(name)
+    require(path is not None and Path(path).is_file(), f"the real {name}{' of 3.4' if old else ''}", _REMEDY)
+    return Path(path)
 
 
 @contextlib.contextmanager
 def running_etcd(folder: Path, *flags: str):
     """Runs a single etcd with its data and log in `folder`; yields `host:port` once it serves.
 
-    It does not sync its disk: what is compared is answers, not durability.
+    It does not sync its disk: the tests compare responses, not durability.
     """
     program = real_binary("etcd")
     client, peer = f"127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
@@ -49,7 +43,7 @@ def running_etcd(folder: Path, *flags: str):
         *("--listen-client-urls", f"http://{client}", "--advertise-client-urls", f"http://{client}"),
         *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
         *("--initial-cluster", f"real={peer}", "--log-level", "warn"),
-        *("--heartbeat-interval", "10", "--election-timeout", "50"),  # to be there at once
+        *("--heartbeat-interval", "10", "--election-timeout", "50"),  # for a fast start
         *flags,
     ]
     log_path = folder / "etcd.log"
@@ -70,7 +64,7 @@ def running_etcd(folder: Path, *flags: str):
 
 def _wait_until_ready(process: subprocess.Popen, address: str, log_path: Path) -> None:
     deadline = time.monotonic() + PATIENCE_SECONDS
-    # Not a second until gRPC tries again: the first attempts come before the server listens.
+    # The first attempts precede the listener, and gRPC's default backoff is a second.
     options = [("grpc.initial_reconnect_backoff_ms", 50), ("grpc.max_reconnect_backoff_ms", 50)]
     options.append(("grpc.min_reconnect_backoff_ms", 50))
     with grpc.insecure_channel(address, options=options) as channel:
@@ -79,7 +73,7 @@ def _wait_until_ready(process: subprocess.Popen, address: str, log_path: Path) -
             try:
                 read(b"\x0a\x01k", timeout=5.0, wait_for_ready=True)
             except grpc.RpcError as error:
-                if error.code() != grpc.StatusCode.INVALID_ARGUMENT:  # that: it serves, but only users
+                if error.code() != grpc.StatusCode.INVALID_ARGUMENT:  # it serves, but requires a login
                     continue
             return
     end = log_path.read_text(errors="replace")[-2000:]
