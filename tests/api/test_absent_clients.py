@@ -1,4 +1,4 @@
-"""Clients that do not read hold up nobody else, and clients that leave are freed of what they waited for."""
+"""Clients that do not read block no other call, and the calls of clients that disconnect are freed."""
 
 import contextlib
 import json
@@ -35,18 +35,18 @@ def api():
         yield served_api
 
 
-def creation(key):
+def create_request(key):
     return framed(rpc.WatchRequest(create_request=rpc.WatchCreateRequest(key=key)))
 
 
 def put(connection):
-    """Makes an ordinary call, which nobody may hold up."""
+    """Makes an ordinary call, which must not be blocked."""
     answer = connection.call(PUT, framed(rpc.PutRequest(key=b"other", value=b"v" * 1000)))
     assert answer.grpc_status == 0
 
 
 def event_numbers(body):
-    """Returns what stands in front of each value that has come."""
+    """Returns the number at the start of each received value."""
     responses, _ = messages(body, rpc.WatchResponse)
     return [int.from_bytes(event.kv.value[:2]) for response in responses for event in response.events]
 
@@ -79,15 +79,15 @@ def test_a_watch_that_grpcio_leaves_unread(api):
 
 def test_many_watches_left_unread_on_one_connection(api):
     with Connection(api.address) as connection:
-        unread = [connection.open(WATCH, creation(b"w")) for _ in range(100)]
+        unread = [connection.open(WATCH, create_request(b"w")) for _ in range(100)]
         put(connection)
         connection.until(lambda: all(connection.answer(stream).body for stream in unread))
         before = resident_bytes()
         for number in range(20):
             api.put(b"w", number.to_bytes(2) + b"x" * 64 * KIB)
             put(connection)
-        assert resident_bytes() - before < 60 * KIB * KIB, "all there is to send is 125 MiB"
-        # Whoever reads on gets all of it, and the others hold up nothing but themselves.
+        assert resident_bytes() - before < 60 * KIB * KIB, "the unsent events total 125 MiB"
+        # A stream that is read again delivers everything, although the others stay unread.
         for stream in unread[::50]:
             answer = connection.read(stream)
             connection.until(lambda answer=answer: len(answer.body) > 20 * 64 * KIB)
@@ -109,9 +109,9 @@ def test_a_watch_by_json_left_unread(api):
         assert all(json.loads(line)["result"] for line in answer.body.splitlines())
 
 
-def test_the_end_of_a_stream_left_unread_is_told_after_whole_messages(api):
+def test_an_unread_stream_ends_on_a_message_boundary(api):
     with Connection(api.address) as connection:
-        stream = connection.open(WATCH, creation(b"w"))
+        stream = connection.open(WATCH, create_request(b"w"))
         connection.until(lambda: connection.answer(stream).body)
         api.put(b"w", b"x" * 200 * KIB, count=30)
         put(connection)
@@ -123,7 +123,7 @@ def test_the_end_of_a_stream_left_unread_is_told_after_whole_messages(api):
         assert not rest, "a message is cut off"
 
 
-# Other things left unread, and requests that nobody takes --------------------------------------
+# Unread responses, and requests held back by flow control --------------------------------------
 @pytest.mark.parametrize("kind", ["gRPC", "JSON"])
 def test_long_answers_left_unread(api, kind):
     value = b"x" * 3 * KIB * KIB
@@ -146,11 +146,11 @@ def test_long_answers_left_unread(api, kind):
         put(connection)
 
 
-def test_requests_that_are_not_taken_hold_up_no_other_call():
+def test_requests_held_back_by_flow_control_block_no_other_call():
     progress = framed(rpc.WatchRequest(progress_request=rpc.WatchProgressRequest())) * 10_000
-    small = Limits(max_request_bytes=1000)  # so that the server soon has all that it takes
+    small = Limits(max_request_bytes=1000)  # so that the server's request buffer fills quickly
     with served(MemoryService(small)) as api, Connection(api.address) as connection:
-        stream = connection.open(WATCH, creation(b"w"))
+        stream = connection.open(WATCH, create_request(b"w"))
         connection.until(lambda: connection.answer(stream).body)
         # Nobody reads the answers, so in the end the server accepts no more requests.
         while connection.send(stream, progress) == len(progress):
@@ -159,9 +159,11 @@ def test_requests_that_are_not_taken_hold_up_no_other_call():
             put(connection)
 
 
-# Calls that are given up ------------------------------------------------------------------------
-def test_streams_that_are_given_up_are_freed(api):
-    both = creation(b"a") + framed(rpc.WatchRequest(create_request={"key": b"a", "progress_notify": True}))
+# Cancelled calls --------------------------------------------------------------------------------
+def test_cancelled_streams_are_freed(api):
+    both = create_request(b"a") + framed(
+        rpc.WatchRequest(create_request={"key": b"a", "progress_notify": True})
+    )
     with Connection(api.address) as connection:
         streams = [connection.open(WATCH, both, reads=True) for _ in range(1000)]
         wait_until(lambda: api.watches("watcher_count") == 2000)
@@ -177,7 +179,7 @@ def test_streams_that_are_given_up_are_freed(api):
 
 def test_a_client_that_does_not_read_and_goes_away_is_freed(api):
     with Connection(api.address) as connection:
-        connection.open(WATCH, creation(b"a"))
+        connection.open(WATCH, create_request(b"a"))
         wait_until(lambda: api.watches("watcher_count") == 1)
         api.put(b"a", b"x" * 10_000, count=2000)
         wait_until(lambda: api.watches("slow_watcher_count") == 1)
@@ -185,7 +187,7 @@ def test_a_client_that_does_not_read_and_goes_away_is_freed(api):
     assert (api.waiting_count(), api.watches("pending_event_count")) == (0, 0)
 
 
-def test_many_calls_whose_deadline_passes_cost_nobody_the_connection(api):
+def test_many_expired_deadlines_do_not_close_the_connection(api):
     with WatchClient(api.own_channel) as watch:
         watch.create(b"w")
         api.service.hold_writes = True
@@ -197,7 +199,7 @@ def test_many_calls_whose_deadline_passes_cost_nobody_the_connection(api):
         assert watch.events(1)[0].kv.value == b"still there"
 
 
-def test_who_gives_up_very_many_calls_keeps_the_connection(api):
+def test_many_cancelled_calls_do_not_close_the_connection(api):
     with WatchClient(api.own_channel) as watch:
         watch.create(b"w")
         for _ in range(300):
@@ -214,13 +216,13 @@ LOCK = ("/v3/lock/lock", {"name": encoded(b"l"), "lease": LEASE})
 
 
 @pytest.fixture
-def taken(api):
-    """Somebody else has the lock of name `l`, and is the leader of the election of that name."""
-    take(api)
+def locked_api(api):
+    """Another client holds the lock `l`, and leads the election `l`."""
+    take_lock(api)
     return api
 
 
-def take(api):
+def take_lock(api):
     api.do(api.service.member.keyspace.leases.grant, LEASE, 60)
     api.put(b"l/1")
 
@@ -240,7 +242,7 @@ def close_with_a_reset(connection):
     connection.close()
 
 
-def end_its_side(connection):
+def half_close(connection):
     connection.shutdown(socket.SHUT_WR)
 
 
@@ -249,37 +251,37 @@ def close_after_another_request(connection):
     connection.close()
 
 
-@pytest.mark.parametrize("has_place", [True, False], ids=["while it waits", "before it has its place"])
-@pytest.mark.parametrize("leave", [close, close_with_a_reset, end_its_side, close_after_another_request])
-def test_who_waits_for_a_lock_and_leaves_gives_up_its_place(taken, leave, has_place, capfd):
+@pytest.mark.parametrize("is_queued", [True, False], ids=["while it waits", "before it is queued"])
+@pytest.mark.parametrize("leave", [close, close_with_a_reset, half_close, close_after_another_request])
+def test_a_lock_waiter_that_disconnects_leaves_the_queue(locked_api, leave, is_queued, capfd):
     before = open_sockets()
-    taken.service.delay_ms = 0 if has_place else 20
-    with taken.connect() as connection:
+    locked_api.service.delay_ms = 0 if is_queued else 20
+    with locked_api.connect() as connection:
         send_request(connection, *LOCK)
-        if has_place:
-            wait_until(lambda: taken.keys() == [b"l/1", b"l/a1"])
+        if is_queued:
+            wait_until(lambda: locked_api.keys() == [b"l/1", b"l/a1"])
         leave(connection)
-        wait_until(lambda: open_sockets() <= before + (leave is end_its_side))
-        wait_until(lambda: taken.service.revision == 4)  # the place was taken in 3, and given up
-        assert taken.keys() == [b"l/1"]
+        wait_until(lambda: open_sockets() <= before + (leave is half_close))
+        wait_until(lambda: locked_api.service.revision == 4)  # its key was created at 3, deleted at 4
+        assert locked_api.keys() == [b"l/1"]
     wait_until(lambda: open_sockets() == before)
-    assert (taken.watches("stream_count"), taken.waiting_count()) == (0, 0)
-    assert capfd.readouterr().err == "", "the end of a connection is nothing to complain about"
+    assert (locked_api.watches("stream_count"), locked_api.waiting_count()) == (0, 0)
+    assert capfd.readouterr().err == "", "a disconnect must not be logged"
 
 
-def test_under_tls(tmp_path):
+def test_a_lock_waiter_that_shuts_down_tls_leaves_the_queue(tmp_path):
     authority = Authority(tmp_path)
     issued = authority.issue("server")
     tls = TlsOptions(issued.cert_file, issued.key_file)
     context = ssl.create_default_context(cafile=authority.cert_file)
     with served(MemoryService(), urls=["https://127.0.0.1:0"], tls=tls) as api:
-        take(api)
+        take_lock(api)
         with context.wrap_socket(api.connect(), server_hostname="127.0.0.1") as connection:
             send_request(connection, *LOCK)
             wait_until(lambda: api.keys() == [b"l/1", b"l/a1"])
             connection.settimeout(0.01)
             with contextlib.suppress(OSError):
-                connection.unwrap()  # says good-bye in TLS, and stays
+                connection.unwrap()  # sends close_notify and keeps the socket open
             wait_until(lambda: api.keys() == [b"l/1"])
 
 
@@ -291,23 +293,23 @@ def test_under_tls(tmp_path):
         ("/v3beta/watch", {"create_request": {"key": "YQ=="}}),
     ],
 )
-def test_other_long_waits(taken, path, body):
-    with taken.connect() as connection:
+def test_other_waiting_calls_are_freed_on_disconnect(locked_api, path, body):
+    with locked_api.connect() as connection:
         send_request(connection, path, body)
-        wait_until(lambda: taken.watches("stream_count") == 1)
-    wait_until(lambda: taken.watches("stream_count") == 0)
-    assert taken.waiting_count() == 0
-    assert taken.keys() == [b"l/1"]
+        wait_until(lambda: locked_api.watches("stream_count") == 1)
+    wait_until(lambda: locked_api.watches("stream_count") == 0)
+    assert locked_api.waiting_count() == 0
+    assert locked_api.keys() == [b"l/1"]
 
 
-def test_who_stays_gets_the_lock_and_the_connection_serves_on(taken):
-    with taken.connect() as connection, taken.connect() as other:
+def test_a_waiter_that_stays_gets_the_lock_and_can_reuse_its_connection(locked_api):
+    with locked_api.connect() as connection, locked_api.connect() as other:
         connection.settimeout(PATIENCE_SECONDS)
         send_request(connection, *LOCK)
-        wait_until(lambda: taken.keys() == [b"l/1", b"l/a1"])
+        wait_until(lambda: locked_api.keys() == [b"l/1", b"l/a1"])
         other.close()
-        assert taken.post("/v3/kv/deleterange", {"key": encoded(b"l/1")}).status == 200
+        assert locked_api.post("/v3/kv/deleterange", {"key": encoded(b"l/1")}).status == 200
         assert connection.recv(10_000).startswith(b"HTTP/1.1 200")
         send_request(connection, "/v3/kv/range", {"key": encoded(b"l")})
         assert connection.recv(10_000).startswith(b"HTTP/1.1 200")
-    assert taken.keys() == [b"l/a1"]
+    assert locked_api.keys() == [b"l/a1"]

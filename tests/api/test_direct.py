@@ -1,4 +1,4 @@
-"""Calls within the process: no network, no event loop, no time but what the test lets pass."""
+"""In-process calls: no network, no event loop, and virtual time."""
 
 from random import Random
 from types import CoroutineType, NoneType
@@ -31,7 +31,7 @@ COMPACT, DELETE = "/etcdserverpb.KV/Compact", "/etcdserverpb.KV/DeleteRange"
 
 
 class Client:
-    """Calls an API, and keeps what it was answered."""
+    """Calls the API and records responses and errors."""
 
     def __init__(self):
         self.host = VirtualHost()
@@ -80,7 +80,7 @@ def client():
     return Client()
 
 
-def test_answers_are_there_at_once(client):
+def test_calls_are_answered_synchronously(client):
     assert client.put(b"k", b"v") == 2
     _, (response,) = client.call(RANGE, RangeRequest(key=b"k"))
     assert RangeResponse.FromString(response).kvs[0].value == b"v"
@@ -91,14 +91,14 @@ def test_answers_are_there_at_once(client):
 
 
 @pytest.mark.parametrize(
-    ("raw", "known_as"),
+    ("raw", "fast_path_type"),
     [
         (b"\x0a\x01k\x38\x01", bytes),
         (b"\x0a\x7f" + 127 * b"k" + b"\x38\x01", bytes),
         (b"\x0a\x03k\x38\x01\x38\x01", bytes),
         (b"\x0a\x01k", CoroutineType),  # linearizable
-        (b"\x0a\x03k\x38\x01", CoroutineType),  # the key ends so
-        (b"\x0a\x80\x01" + 128 * b"k" + b"\x38\x01", NoneType),  # lengths of two bytes
+        (b"\x0a\x03k\x38\x01", CoroutineType),  # these bytes are part of the key
+        (b"\x0a\x80\x01" + 128 * b"k" + b"\x38\x01", NoneType),  # two-byte lengths
         (b"\x0a\x81\x00k", NoneType),
         (b"\x0a\x00\x38\x01", NoneType),  # no key
         (b"\x0a\x00", NoneType),
@@ -107,11 +107,11 @@ def test_answers_are_there_at_once(client):
         (b"\x0a\x01k\x38\x00", NoneType),
         (b"\x0a\x01k\x12\x01l\x38\x01", NoneType),  # a range
         (b"\x0a\x01k\x20\x01\x38\x01", NoneType),  # at revision 1
-        (b"\x0a\x01k\x48\x01", NoneType),  # how many keys
-        (b"\x0a\x04k\x38\x01", NoneType),  # ends early
+        (b"\x0a\x01k\x48\x01", NoneType),  # count_only
+        (b"\x0a\x04k\x38\x01", NoneType),  # truncated
     ],
 )
-def test_a_range_that_is_known_by_its_bytes_has_the_usual_answer(client, raw, known_as):
+def test_the_range_fast_path_answers_like_the_general_path(client, raw, fast_path_type):
     for key in (b"k", 127 * b"k", 128 * b"k", b"k\x38\x01"):
         client.put(key, b"v")
     answers = []
@@ -121,8 +121,8 @@ def test_a_range_that_is_known_by_its_bytes_has_the_usual_answer(client, raw, kn
 
     endpoint = client.context.endpoints[RANGE]
     served = endpoint.quick(DirectUnaryCall(client.context, RANGE, raw, answered), raw)
-    assert type(served) is known_as
-    if served is not None and known_as is not bytes:
+    assert type(served) is fast_path_type
+    if served is not None and fast_path_type is not bytes:
         served.close()
     endpoint.quick = None
     DirectUnaryCall(client.context, RANGE, raw, answered)
@@ -141,7 +141,7 @@ def test_a_call_that_waits_is_answered_by_the_event_that_it_waits_for(client):
 @pytest.mark.parametrize(
     ("timeout", "timeout_ms"), [(b"5S", 5000), (b"20m", 20), (b"1H", 3_600_000), (b"7u", 0)]
 )
-def test_a_deadline_is_kept_by_a_thirtysecond(client, timeout, timeout_ms):
+def test_a_deadline_fires_at_most_a_32nd_of_its_timeout_late(client, timeout, timeout_ms):
     client.service.hold_writes = True
     client.host.pass_time(12_345)
     client.call(PUT, PutRequest(key=b"k"), timeout=timeout)
@@ -151,8 +151,8 @@ def test_a_deadline_is_kept_by_a_thirtysecond(client, timeout, timeout_ms):
     assert [error.code for error in client.errors] == [Code.DEADLINE_EXCEEDED]
 
 
-def test_strange_timeouts_do_not_pile_up(client):
-    """Calls come and go; whatever timeouts clients think of, there are few timers."""
+def test_distinct_timeouts_do_not_accumulate_timers(client):
+    """Cancelled calls leave a bounded number of timers, whatever their timeouts."""
     client.service.hold_writes = True
     for number in range(3000):
         call, _ = client.call(PUT, PutRequest(key=b"k"), timeout=b"%dS" % (number * 33_333))
@@ -161,7 +161,7 @@ def test_strange_timeouts_do_not_pile_up(client):
     assert not client.context.waiting
 
 
-def test_who_gives_up_is_told_nothing(client):
+def test_a_cancelled_call_gets_no_response(client):
     client.service.hold_writes = True
     call, responses = client.call(PUT, PutRequest(key=b"k"))
     call.cancel()
@@ -172,7 +172,7 @@ def test_who_gives_up_is_told_nothing(client):
     assert client.context.endpoints[PUT].handled[Code.CANCELLED] == 1
 
 
-def test_few_responses_come_until_they_are_read(client):
+def test_unread_responses_are_bounded(client):
     stream, responses = client.watch(b"k")
     for _ in range(100):
         client.put(b"k")
@@ -184,7 +184,7 @@ def test_few_responses_come_until_they_are_read(client):
     assert [error.message for error in client.errors] == ["etcdserver: server stopped"]
 
 
-def test_an_observer_is_told_of_a_leader_once_though_a_compaction_ends_its_events(client):
+def test_an_observer_gets_a_leader_only_once_across_a_compaction(client):
     client.put(b"e/1", b"one")
     client.put(b"e/2", b"two")
     client.put(b"e/1", b"more")
@@ -198,8 +198,8 @@ def test_an_observer_is_told_of_a_leader_once_though_a_compaction_ends_its_event
     assert client.errors == []
 
 
-def test_who_meets_damage_is_sent_to_another_member(client):
-    """UNAVAILABLE is what clients repeat elsewhere. What is damaged is not told, and no more is served."""
+def test_a_read_of_damaged_data_fails_with_unavailable(client):
+    """Clients retry UNAVAILABLE on another member. The damaged value is not returned, and serving stops."""
     client.call(PUT, PutRequest(key=b"a", value=b"1"))
     store = client.service.member.store
     commit = store.begin_commit()
@@ -214,17 +214,17 @@ def test_who_meets_damage_is_sent_to_another_member(client):
     }
 
 
-def test_a_request_that_took_long_is_in_the_log(client):
-    told = []
-    client.host.log = lambda level, message, **fields: told.append((level, message, fields))
+def test_a_slow_request_is_logged(client):
+    logged = []
+    client.host.log = lambda level, message, **fields: logged.append((level, message, fields))
     client.service.delay_ms = 299
     client.call(PUT, PutRequest(key=b"quick"))
     client.host.pass_time(299)
-    assert not told
+    assert not logged
     client.service.delay_ms = 300
     for key in (b"slow", b"too"):  # one line a second is enough
         client.call(PUT, PutRequest(key=key))
     client.host.pass_time(300)
-    ((level, message, fields),) = told
+    ((level, message, fields),) = logged
     assert (level, message) == ("warn", "slow request")
     assert fields == {"request": PUT, "took_seconds": 0.3, "request_bytes": 6, "since_start": 1}

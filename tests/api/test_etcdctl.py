@@ -18,7 +18,7 @@ from tests.support.real_etcd import real_binary
 ENVIRONMENT = {"ETCDCTL_API": "3", "PATH": os.environ["PATH"], "HOME": "/nonexistent"}
 
 
-class Watching:
+class WatchProcess:
     """`etcdctl watch` in the background."""
 
     def __init__(self, command, output):
@@ -43,13 +43,13 @@ class Watching:
 
 
 class Etcdctl:
-    """Runs commands; the first argument says where the server is."""
+    """Runs commands; the first argument is the server's endpoint."""
 
     def __init__(self, version, folder):
         self.version = version
         self._binary = str(real_binary("etcdctl", old=version == "3.4"))
         self._folder = folder
-        self._watching = []
+        self._watches = []
 
     def __call__(self, endpoint, *arguments, stdin="", check=True):
         command = [self._binary, "--endpoints", endpoint, *arguments]
@@ -61,12 +61,12 @@ class Etcdctl:
 
     def watch(self, endpoint, *arguments):
         command = [self._binary, "--endpoints", endpoint, "watch", *arguments]
-        self._watching.append(Watching(command, self._folder / f"watch{len(self._watching)}"))
-        return self._watching[-1]
+        self._watches.append(WatchProcess(command, self._folder / f"watch{len(self._watches)}"))
+        return self._watches[-1]
 
     def stop(self):
-        for watching in self._watching:
-            watching.stop()
+        for watch in self._watches:
+            watch.stop()
 
 
 @pytest.fixture(params=["3.5", "3.4"])
@@ -95,7 +95,7 @@ def test_put_get_delete(api, etcdctl):
     assert etcdctl(api.address, "get", "--prefix", "greet").stdout == ""
 
 
-def test_get_tells_revisions_and_header(api, etcdctl):
+def test_get_returns_revisions_and_header(api, etcdctl):
     api.put(b"k", b"1")
     api.put(b"k", b"2")
     answer = json.loads(etcdctl(api.address, "get", "k", "-w", "json").stdout)
@@ -185,10 +185,10 @@ def test_mutual_tls(tmp_path, etcdctl):
         flags = ["--cacert", authority.cert_file, "--cert", client.cert_file, "--key", client.key_file]
         assert etcdctl(api.url, *flags, "put", "k", "v").stdout == "OK\n"
         assert etcdctl(api.url, *flags, "get", "k").stdout == "k\nv\n"
-        stranger = etcdctl(
+        without_certificate = etcdctl(
             api.url, "--cacert", authority.cert_file, "--command-timeout", "300ms", "get", "k", check=False
         )
-        assert stranger.returncode != 0
+        assert without_certificate.returncode != 0
 
 
 def test_unix_socket(tmp_path, etcdctl):
@@ -204,11 +204,11 @@ def test_a_prefix_from_a_revision_with_previous_values(api, etcdctl):
     api.put(b"p/a", b"1")
     api.put(b"p/a", b"2")
     api.do(delete_keys, api.service.member.keyspace, [b"p/a"])
-    watching = etcdctl.watch(api.address, "--prefix", "p/", "--rev", "2", "--prev-kv")
+    watch = etcdctl.watch(api.address, "--prefix", "p/", "--rev", "2", "--prev-kv")
     replayed = "PUT\np/a\n1\nPUT\np/a\n1\np/a\n2\nDELETE\np/a\n2\np/a\n\n"
-    watching.wait_for(replayed)
+    watch.wait_for(replayed)
     api.put(b"p/b", b"live")
-    watching.wait_for(replayed + "PUT\np/b\nlive\n")
+    watch.wait_for(replayed + "PUT\np/b\nlive\n")
 
 
 def test_a_compacted_revision(api, etcdctl):
@@ -222,26 +222,26 @@ def test_a_compacted_revision(api, etcdctl):
 def test_a_command_for_each_event(api, etcdctl):
     api.put(b"k", b"1")
     script = 'echo "$ETCD_WATCH_REVISION $ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE"'
-    watching = etcdctl.watch(api.address, "k", "--rev", "2", "--", "sh", "-c", script)
-    watching.wait_for('"PUT" "k" "1"')
+    watch = etcdctl.watch(api.address, "k", "--rev", "2", "--", "sh", "-c", script)
+    watch.wait_for('"PUT" "k" "1"')
 
 
-def test_interactively_several_watches_on_one_stream(api, etcdctl):
+def test_several_interactive_watches_on_one_stream(api, etcdctl):
     api.put(b"k1", b"one")
-    watching = etcdctl.watch(api.address, "-i")
-    watching.write("watch k1 --rev 2")
-    watching.wait_for("PUT\nk1\none\n")
-    watching.write("watch k2 --rev 3")
+    watch = etcdctl.watch(api.address, "-i")
+    watch.write("watch k1 --rev 2")
+    watch.wait_for("PUT\nk1\none\n")
+    watch.write("watch k2 --rev 3")
     api.put(b"k2", b"two")
-    watching.wait_for("PUT\nk2\ntwo\n")
+    watch.wait_for("PUT\nk2\ntwo\n")
     if etcdctl.version == "3.5":
-        watching.write("progress")
-        watching.wait_for("progress notify: 3\n")
+        watch.write("progress")
+        watch.wait_for("progress notify: 3\n")
 
 
-def test_progress_notices(api, etcdctl):
+def test_progress_notifications(api, etcdctl):
     if etcdctl.version == "3.4":
         return  # it has no --progress-notify
     api.put(b"other", b"1")
-    watching = etcdctl.watch(api.address, "quiet", "--progress-notify")
-    watching.wait_for("progress notify: 2\n")
+    watch = etcdctl.watch(api.address, "quiet", "--progress-notify")
+    watch.wait_for("progress notify: 2\n")

@@ -1,4 +1,4 @@
-"""The JSON gateway, over HTTP/1.1 as its clients speak it."""
+"""The JSON gateway over HTTP/1.1."""
 
 import asyncio
 
@@ -96,7 +96,7 @@ def test_empty_body_is_an_empty_object(api):
 
 
 # Errors ---------------------------------------------------------------------------------------
-def test_error_has_the_fields_of_both_generations(api):
+def test_an_error_has_the_fields_of_old_and_new_gateways(api):
     answer = api.post("/v3/kv/put", {"key": KEY, "lease": "7"})
     assert answer.status == 404
     text = "etcdserver: requested lease not found"
@@ -151,7 +151,7 @@ def test_wrong_method_and_unknown_path(api):
     assert api.post("/v2/keys").text == "404 page not found\n"
 
 
-def test_gateway_switched_off():
+def test_gateway_disabled():
     with served(MemoryService(), api=ApiOptions(enable_gateway=False)) as api:
         answer = api.post("/v3/kv/range", {"key": KEY})
         assert (answer.status, answer.text) == (404, "404 page not found\n")
@@ -191,14 +191,14 @@ def test_deadline_in_a_header(api):
     assert api.post("/v3/kv/put", {"key": KEY}, {"Grpc-Timeout": "soon"}).status == 400
 
 
-def test_a_mistake_of_ours_is_no_empty_reply(api, caplog):
+def test_an_internal_error_is_logged_and_answered(api, caplog):
     api.service.fail_reads_with(ZeroDivisionError("planted"))
     answer = api.post("/v3/kv/range", {"key": KEY})
     assert (answer.status, answer.json["code"]) == (500, 2)
     assert "planted" in caplog.text
 
 
-def test_many_requests_on_kept_connections(api):
+def test_many_requests_on_keep_alive_connections(api):
     async def run():
         connector = aiohttp.TCPConnector(limit=64)
         async with aiohttp.ClientSession(connector=connector) as session:
@@ -213,7 +213,7 @@ def test_many_requests_on_kept_connections(api):
     assert sorted(asyncio.run(run())) == list(range(2, 1002))
 
 
-def test_json_over_http2_in_the_clear(api):
-    """JSON also works on an HTTP/2 connection in the clear, which etcd refuses."""
+def test_json_over_cleartext_http2(api):
+    """etcd refuses this."""
     answer = request(api.address, "/v3/kv/range", [b'{"key":"' + KEY.encode() + b'"}'], content_type=None)
     assert answer.headers[":status"] == "200"

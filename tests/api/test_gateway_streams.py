@@ -28,7 +28,7 @@ def api():
 
 
 class Stream:
-    """One POST over a socket of its own. Without a whole body the test sends on as long as it likes."""
+    """One POST on its own socket. Without `body`, the request is chunked and stays open."""
 
     def __init__(self, api, path="/v3/watch", headers=(), body=None):
         self.socket = api.connect()
@@ -78,14 +78,14 @@ class Stream:
         return content
 
     def message(self):
-        """Returns what the next chunk says, which must be one line."""
+        """Parses the next chunk, which must be one line of JSON."""
         line = self.chunk()
         assert line.endswith(b"\n")
         assert line.count(b"\n") == 1
         return json.loads(line)
 
     def refusal(self):
-        """Returns (status, the error) of an answer that is nothing else."""
+        """Returns (status, error) of a response that contains only an error."""
         status, headers = self.head()
         (error,) = json.loads(self._exactly(int(headers["content-length"]))).values()
         return status, error
@@ -143,7 +143,7 @@ def test_the_status_line_waits_for_the_first_message(api):
         assert stream.head()[0] == 200
 
 
-def test_several_requests_in_one_piece_and_one_request_in_several(api):
+def test_several_requests_in_one_chunk_and_one_request_in_several(api):
     with Stream(api) as stream:
         pretty = json.dumps(json.loads(create(b"b")), indent=2).encode()
         stream.send(create(b"a") + pretty + b"\n\n" + create(b"c")[:9])
@@ -157,7 +157,7 @@ def test_several_requests_in_one_piece_and_one_request_in_several(api):
         assert stream.message()["result"] == canceled
 
 
-def test_an_empty_body_stands_for_a_request_without_fields(api):
+def test_an_empty_body_is_an_empty_request(api):
     with Stream(api, "/v3/maintenance/snapshot", body=b"") as stream:
         assert stream.head()[0] == 200
         assert stream.message()["result"]["blob"] == encoded(b"first")
@@ -202,31 +202,31 @@ def test_a_slow_reader_is_bounded_and_gets_everything(api):
 
 # Errors ---------------------------------------------------------------------------------------
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         (b"garbage", "must be an object"),
         (b'{"create_request":{"key":"Y"}}', "key must be base64"),
         (b'{"create_request":5}', "must be a JSON object"),
     ],
 )
-def test_a_first_request_that_is_wrong_gets_a_status(api, text, said):
+def test_an_invalid_first_request_gets_an_http_error(api, text, message):
     with Stream(api) as stream:
         stream.send(text)
         status, error = stream.refusal()
         assert status == 400
-        assert said in error["message"]
+        assert message in error["message"]
         assert (error["grpc_code"], error["code"], error["http_code"]) == (3, 3, 400)
         assert (error["http_status"], error["details"]) == ("Bad Request", [])
 
 
-def test_an_end_inside_the_first_request_gets_a_status(api):
+def test_a_truncated_first_request_gets_an_http_error(api):
     with Stream(api, body=b'{"create_request":') as stream:
         status, error = stream.refusal()
         assert status == 400
         assert "ends inside an object" in error["message"]
 
 
-def test_a_later_request_that_is_wrong_ends_the_stream_with_an_error_line(api):
+def test_an_invalid_later_request_ends_the_stream_with_an_error_line(api):
     with Stream(api) as stream:
         stream.send(create(b"a"))
         stream.head()
@@ -239,7 +239,7 @@ def test_a_later_request_that_is_wrong_ends_the_stream_with_an_error_line(api):
     wait_until(lambda: api.watches("stream_count") == 0)
 
 
-def test_requests_before_the_wrong_one_are_answered(api):
+def test_requests_before_an_invalid_one_are_answered(api):
     """Even if they have to wait for something."""
     api.service.renewal_delay_ms = 20
     api.post("/v3/lease/grant", {"ID": 7, "TTL": 60})
@@ -249,8 +249,8 @@ def test_requests_before_the_wrong_one_are_answered(api):
         assert "must be an object" in stream.message()["error"]["message"]
 
 
-def test_more_requests_than_are_taken_at_once(api):
-    """While the first ones are served the server reads no further; then it goes on."""
+def test_more_requests_than_the_server_buffers(api):
+    """The server pauses reading while it serves the first requests, then resumes."""
     api.service.renewal_delay_ms = 20
     api.post("/v3/lease/grant", {"ID": 7, "TTL": 60})
     with Stream(api, "/v3/lease/keepalive", body=(b'{"ID":7}' + b" " * 1000) * 1000) as stream:
@@ -307,13 +307,13 @@ def test_the_server_stops(api):
         assert stream.message()["error"]["message"] == "etcdserver: server stopped"
 
 
-def test_another_method_than_post(api):
+def test_a_method_other_than_post_is_refused(api):
     assert api.get("/v3/watch").status == 501
 
 
 # Over a WebSocket -----------------------------------------------------------------------------
 def talk(api, path, conversation, **options):
-    """Runs `conversation(socket)` over a WebSocket to a path; returns what it does."""
+    """Runs `conversation(socket)` over a WebSocket to a path; returns its result."""
 
     async def run():
         async with (
@@ -330,7 +330,7 @@ async def answer(socket):
     return json.loads(await socket.receive_str())
 
 
-def test_watches_are_made_and_ended_while_events_come(api):
+def test_watches_are_created_and_cancelled_on_an_open_websocket(api):
     async def conversation(socket):
         await socket.send_json({"create_request": {"key": KEY, "watch_id": "7"}})
         assert (await answer(socket))["result"]["created"] is True
@@ -398,7 +398,7 @@ def refusal(api, path, **options):
 @pytest.mark.parametrize(
     "path", ["/version", "/nothing", "/v4/watch", "/etcdserverpb.KV/Put", "/config/local/log", "/v3/nothing"]
 )
-def test_there_are_no_others(api, path):
+def test_other_paths_refuse_websockets(api, path):
     assert refusal(api, path) == 403
 
 

@@ -1,4 +1,4 @@
-"""gRPC on the wire: messages however they are cut, limits, deadlines, and calls that are given up."""
+"""gRPC on the wire: split messages, limits, deadlines and cancellation."""
 
 import asyncio
 import threading
@@ -66,8 +66,8 @@ def test_the_end_of_the_request_is_not_waited_for(shared_api):
 
 
 @pytest.mark.parametrize("pieces", [[FRAME, FRAME], [FRAME + FRAME], [FRAME + b"\x80"]])
-def test_what_comes_after_the_message_means_nothing(shared_api, pieces):
-    """As to etcd."""
+def test_data_after_the_message_is_ignored(shared_api, pieces):
+    """As in etcd."""
     before = shared_api.service.revision
     assert request(shared_api.address, PUT, pieces).grpc_status == 0
     assert shared_api.service.revision == before + 1
@@ -98,8 +98,8 @@ def test_malformed_requests(shared_api, pieces, code, text):
     assert answer.grpc_status == code
     assert text in answer.grpc_message
     assert answer.body == b""
-    assert answer.trailers == {}, "an error without a message stands in the headers"
-    assert request(shared_api.address, PUT, [FRAME]).grpc_status == 0, "the server goes on"
+    assert answer.trailers == {}, "expected a trailers-only response"
+    assert request(shared_api.address, PUT, [FRAME]).grpc_status == 0, "the server must keep serving"
 
 
 @pytest.mark.parametrize("content_type", ["application/json", "text/plain", None, "application/grpc-web"])
@@ -135,7 +135,7 @@ def test_malformed_headers(shared_api, header, text):
 
 
 def test_messages_compressed_by_gzip_are_served_and_others_refused(shared_api):
-    """As by etcd."""
+    """As in etcd."""
     raw = PutRequest(key=b"k", value=b"v" * 1000).SerializeToString()
     put = shared_api.own_channel.unary_unary(PUT)
     before = shared_api.service.revision
@@ -169,7 +169,7 @@ def test_error_text_is_escaped(api):
     assert api.failure("KV/Range", RangeRequest(key=b"k", serializable=True)) == ("ABORTED", text)
 
 
-def test_a_mistake_of_ours_is_logged_and_answered(api, caplog):
+def test_an_internal_error_is_logged_and_answered(api, caplog):
     api.service.fail_reads_with(ZeroDivisionError("planted"))
     assert api.failure("KV/Range", RangeRequest(key=b"k", serializable=True)) == (
         "UNKNOWN",
@@ -179,7 +179,7 @@ def test_a_mistake_of_ours_is_logged_and_answered(api, caplog):
     assert "/etcdserverpb.KV/Range" in caplog.text
 
 
-# Deadlines, calls that are given up, load -----------------------------------------------------
+# Deadlines, cancellation, load ----------------------------------------------------------------
 def test_deadline_ends_the_wait_and_frees_the_request(api):
     api.service.hold_writes = True
     assert api.failure("KV/Put", PutRequest(key=b"k"), timeout=0.05)[0] == "DEADLINE_EXCEEDED"
@@ -193,8 +193,8 @@ def handled(api, path):
 
 
 @pytest.mark.parametrize("timeout", ["50m", "1n"])
-def test_server_keeps_a_deadline_by_itself(api, timeout):
-    """A client that sets a deadline and does not watch it is answered all the same."""
+def test_the_server_enforces_a_deadline(api, timeout):
+    """Even if the client that set the deadline does not enforce it."""
     api.service.hold_writes = True
     put = api.own_channel.unary_unary(PUT).future(b"\x0a\x01k", metadata=[("grpc-timeout", timeout)])
     assert failure_of(put) == ("DEADLINE_EXCEEDED", "context deadline exceeded")

@@ -83,7 +83,7 @@ txn_keys = st.sampled_from(["compare", "success", "requestPut", "request_range",
 
 
 @given(st.dictionaries(txn_keys, json_values | st.dictionaries(txn_keys, json_values)))
-def test_garbage_is_refused_or_read_but_never_breaks(value):
+def test_garbage_is_refused_or_parsed_without_a_crash(value):
     codec = MessageCodec(rpc_pb2.TxnRequest.DESCRIPTOR)
     text = json.dumps(value).encode()
     try:
@@ -114,7 +114,7 @@ def test_empty_message_that_is_set_is_an_empty_object():
 
 
 @pytest.mark.parametrize("text", [b"", b"  \n", b"{}", b'{"key":null,"nobody":[{"x":1}]}'])
-def test_nothing_stands_for_the_defaults(text):
+def test_empty_input_decodes_to_the_defaults(text):
     assert decode(rpc_pb2.RangeRequest, text) == rpc_pb2.RangeRequest()
 
 
@@ -126,7 +126,7 @@ def test_integers_as_numbers_and_strings(value):
 @pytest.mark.parametrize(
     "value", [1.5, "1.5", "", " 1", "1_0", "--1", "x", True, [], {}, 2**63, -(2**63) - 1, "9" * 30, "९"]
 )
-def test_what_is_no_int64_is_refused(value):
+def test_an_invalid_int64_is_refused(value):
     with pytest.raises(JsonError, match="limit"):
         decode(rpc_pb2.RangeRequest, {"limit": value})
 
@@ -160,13 +160,13 @@ def test_base64_in_every_alphabet(text):
 
 
 @pytest.mark.parametrize("value", ["a", "plain text!", "Zm9v=YmFy", "é", 5, {}])
-def test_what_is_no_base64_is_refused(value):
+def test_invalid_base64_is_refused(value):
     with pytest.raises(JsonError, match="key must be"):
         decode(rpc_pb2.RangeRequest, {"key": value})
 
 
 @pytest.mark.parametrize("text", [b"{", b"[]", b"1", b'"x"', b"null", b'{"key":}', b"\xff\xfe", b"{} {}"])
-def test_what_is_no_object_is_refused(text):
+def test_anything_but_one_object_is_refused(text):
     with pytest.raises(JsonError):
         decode(rpc_pb2.RangeRequest, text)
 
@@ -200,7 +200,7 @@ def test_depth_is_bounded():
         decode(rpc_pb2.TxnRequest, b'{"a":' * 100_000)
 
 
-# Objects out of a stream of bytes ---------------------------------------------------------------
+# Splitting a byte stream into objects -----------------------------------------------------------
 objects = st.dictionaries(st.text('k{}"\\', max_size=4), json_values, max_size=3)
 
 
@@ -220,7 +220,7 @@ def split(pieces):
     st.lists(st.tuples(objects, st.sampled_from([None, 2]), st.sampled_from(["", "\n", " \t\r\n"]))),
     st.integers(1, 7),
 )
-def test_however_the_stream_is_cut(requests, size):
+def test_splitting_does_not_depend_on_chunk_boundaries(requests, size):
     text = "".join(space + json.dumps(value, indent=indent) for value, indent, space in requests) + "\n"
     stream = text.encode()
     pieces = [stream[start : start + size] for start in range(0, len(stream), size)]
@@ -228,18 +228,18 @@ def test_however_the_stream_is_cut(requests, size):
 
 
 @pytest.mark.parametrize("text", [b"[1]", b"null", b"5", b"garbage", b"  }", b'"{}"', b"\xff"])
-def test_a_stream_of_something_else_is_refused(text):
+def test_a_stream_of_non_objects_is_refused(text):
     with pytest.raises(JsonError, match="each request of a stream must be an object"):
         split([text])
 
 
 @pytest.mark.parametrize("text", [b"{", b'{"a":"', b'{"a":"\\', b'{} {"a":{}'])
-def test_an_end_inside_an_object_is_refused(text):
+def test_a_truncated_object_is_refused(text):
     with pytest.raises(JsonError, match="ends inside an object"):
         split([text])
 
 
-def test_a_long_object_in_small_pieces_is_looked_at_once():
+def test_a_long_object_in_small_chunks_is_scanned_once():
     splitter = JsonSplitter()
     splitter.feed(b'{"a":"')
     for _ in range(20_000):

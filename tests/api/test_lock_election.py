@@ -1,4 +1,4 @@
-"""Lock and Election: who has its turn, what is left when somebody goes, and what a lost lease means."""
+"""Lock and Election: queue order, cleanup after a client leaves, and lost leases."""
 
 import threading
 
@@ -15,7 +15,7 @@ from tests.support.patience import PATIENCE_SECONDS
 
 
 class Locks:
-    """Both services by gRPC, on behalf of clients with leases."""
+    """Calls both services over gRPC, as clients with leases."""
 
     def __init__(self, api):
         self.api = api
@@ -26,7 +26,7 @@ class Locks:
         self.api.do(self.api.service.member.keyspace.leases.grant, self._last_lease, 60)
         return self._last_lease
 
-    def end_lease(self, lease_id):
+    def revoke_lease(self, lease_id):
         keyspace = self.api.service.member.keyspace
 
         def end():
@@ -55,8 +55,8 @@ class Locks:
         """Returns the leader's key, value and so on."""
         return self.api.call("Election/Leader", election.LeaderRequest(name=name)).kv
 
-    def wait_for_waiting(self, count):
-        """Returns when so many wait for their turn."""
+    def wait_for_waiters(self, count):
+        """Waits until `count` calls are waiting."""
         wait_until(lambda: self.api.watches("stream_count") == count)
 
 
@@ -88,7 +88,7 @@ def test_the_same_lease_gets_the_lock_again_at_once(locks):
     assert again.header.revision == 2  # nothing was written
 
 
-def test_without_a_lease_one_of_a_minute_is_made(api, locks):
+def test_without_a_lease_a_60_second_lease_is_granted(api, locks):
     taken = locks.lock(b"mine").result()
     (lease,) = api.do(lambda: list(api.service.member.keyspace.leases))
     assert taken.key == b"mine/%x" % lease.id
@@ -99,13 +99,13 @@ def test_an_unknown_lease_is_refused(locks):
     assert failure_of(locks.lock(b"mine", 0x77)) == ("UNKNOWN", "etcdserver: requested lease not found")
 
 
-def test_the_next_in_line_gets_it_when_it_is_unlocked(api, locks):
+def test_unlock_passes_the_lock_to_the_next_waiter(api, locks):
     leases = [locks.lease() for _ in range(3)]
     first = locks.lock(b"l", leases[0]).result()
     second = locks.lock(b"l", leases[1])
     wait_until(lambda: len(api.keys()) == 2)
     third = locks.lock(b"l", leases[2])
-    locks.wait_for_waiting(2)
+    locks.wait_for_waiters(2)
     assert not second.done()
     locks.unlock(first.key)
     taken = second.result()
@@ -116,69 +116,69 @@ def test_the_next_in_line_gets_it_when_it_is_unlocked(api, locks):
     assert api.watches("stream_count") == 0
 
 
-def test_others_keys_and_prefixes_do_not_matter(api, locks):
+def test_keys_outside_the_lock_prefix_are_ignored(api, locks):
     api.put(b"l")
     api.put(b"l.more/a")
     api.put(b"l0")
     assert locks.lock(b"l", locks.lease()).result().key == b"l/a1"
 
 
-def test_a_lease_that_ends_frees_the_lock(locks):
+def test_revoking_the_lease_frees_the_lock(locks):
     one, two = locks.lease(), locks.lease()
     locks.lock(b"l", one).result()
     waiting = locks.lock(b"l", two)
-    locks.wait_for_waiting(1)
-    locks.end_lease(one)
+    locks.wait_for_waiters(1)
+    locks.revoke_lease(one)
     assert waiting.result().key == b"l/a2"
 
 
-def test_a_waiter_whose_own_lease_has_ended_does_not_get_the_lock(api, locks):
-    """Jepsen's finding: it must look again, once it is awake, whether its key is still there."""
+def test_a_waiter_that_lost_its_lease_does_not_get_the_lock(api, locks):
+    """Found in etcd by Jepsen: a waiter that wakes up must check that its own key still exists."""
     one, two = locks.lease(), locks.lease()
     first = locks.lock(b"l", one).result()
     waiting = locks.lock(b"l", two)
-    locks.wait_for_waiting(1)
-    locks.end_lease(two)
+    locks.wait_for_waiters(1)
+    locks.revoke_lease(two)
     assert failure_of(waiting) == ("UNKNOWN", "mutex: session is expired")
     assert api.keys() == [first.key]
 
 
-def test_not_even_when_both_end_at_once(api, locks):
-    """One transaction takes the lock from its owner and the place from who waits for it."""
+def test_a_waiter_deleted_together_with_the_holder_does_not_get_the_lock(api, locks):
+    """One transaction deletes both keys."""
     first = locks.lock(b"l", locks.lease()).result()
     waiting = locks.lock(b"l", locks.lease())
-    locks.wait_for_waiting(1)
+    locks.wait_for_waiters(1)
     api.do(delete_keys, api.service.member.keyspace, [first.key, b"l/a2"])
     assert failure_of(waiting) == ("UNKNOWN", "mutex: session is expired")
 
 
-def test_a_place_that_was_lost_and_taken_again_is_another_place(api, locks):
+def test_a_waiter_whose_key_was_recreated_does_not_get_the_lock(api, locks):
     one, two = locks.lease(), locks.lease()
     first = locks.lock(b"l", one).result()
     waiting = locks.lock(b"l", two)
-    locks.wait_for_waiting(1)
+    locks.wait_for_waiters(1)
 
-    def lose_and_take_again():
+    def recreate_and_unlock():
         delete_keys(api.service.member.keyspace, [b"l/a2"])
         api.service.member.keyspace.put(PutRequest(key=b"l/a2"))
         delete_keys(api.service.member.keyspace, [first.key])
 
-    api.do(lose_and_take_again)
+    api.do(recreate_and_unlock)
     assert failure_of(waiting) == ("UNKNOWN", "mutex: session is expired")
 
 
-def test_a_waiter_that_goes_leaves_nothing_behind(api, locks):
+def test_a_cancelled_waiter_leaves_nothing_behind(api, locks):
     one, two = locks.lease(), locks.lease()
     first = locks.lock(b"l", one).result()
     waiting = locks.lock(b"l", two)
-    locks.wait_for_waiting(1)
+    locks.wait_for_waiters(1)
     waiting.cancel()
     wait_until(lambda: api.keys() == [first.key])
-    locks.wait_for_waiting(0)
+    locks.wait_for_waiters(0)
     assert api.waiting_count() == 0
 
 
-def test_a_deadline_ends_the_wait_and_frees_the_place(api, locks):
+def test_a_deadline_ends_the_wait_and_deletes_the_key(api, locks):
     locks.lock(b"l", locks.lease()).result()
     waiting = locks.lock(b"l", locks.lease(), timeout=0.1)
     assert failure_of(waiting)[0] == "DEADLINE_EXCEEDED"
@@ -189,7 +189,7 @@ def test_a_deadline_ends_the_wait_and_frees_the_place(api, locks):
 def test_a_stopping_server_ends_the_wait(api, locks):
     locks.lock(b"l", locks.lease()).result()
     waiting = locks.lock(b"l", locks.lease())
-    locks.wait_for_waiting(1)
+    locks.wait_for_waiters(1)
     api.do(api.application.stop)
     assert failure_of(waiting) == ("UNAVAILABLE", "etcdserver: server stopped")
     assert api.keys() == [b"l/a1"]
@@ -204,7 +204,7 @@ def test_unlocking_what_is_not_locked_is_fine(api, locks):
 def test_a_compaction_in_the_meantime_does_no_harm(api, locks):
     first = locks.lock(b"l", locks.lease()).result()
     waiting = locks.lock(b"l", locks.lease())
-    locks.wait_for_waiting(1)
+    locks.wait_for_waiters(1)
     api.put(b"other", count=5)
     api.do(compact, api.service.member.keyspace, 7)
     assert not waiting.done()
@@ -212,7 +212,7 @@ def test_a_compaction_in_the_meantime_does_no_harm(api, locks):
     assert waiting.result().key == b"l/a2"
 
 
-def test_many_get_it_one_after_the_other(api, locks):
+def test_concurrent_clients_hold_the_lock_one_at_a_time(api, locks):
     holders, order = [], []
 
     def work():
@@ -249,7 +249,7 @@ def test_nobody_leads_before_an_election(api):
 def test_a_successor_waits_until_the_leader_resigns(locks):
     won = locks.campaign(b"e", locks.lease(), b"one").result()
     waiting = locks.campaign(b"e", locks.lease(), b"two")
-    locks.wait_for_waiting(1)
+    locks.wait_for_waiters(1)
     assert not waiting.done()
     locks.resign(won.leader)
     successor = waiting.result()
@@ -257,7 +257,7 @@ def test_a_successor_waits_until_the_leader_resigns(locks):
     assert locks.leader(b"e").value == b"two"
 
 
-def test_who_stands_again_with_another_value_proclaims_it(locks):
+def test_campaigning_again_with_another_value_proclaims_it(locks):
     lease = locks.lease()
     first = locks.campaign(b"e", lease, b"one").result()
     again = locks.campaign(b"e", lease, b"two").result()
@@ -291,20 +291,20 @@ def test_a_request_without_its_leader_is_refused(api, method):
     assert api.failure(f"Election/{method}", request) == ("UNKNOWN", '"leader" field must be provided')
 
 
-def test_a_candidate_whose_lease_has_ended_wins_nothing(api, locks):
+def test_a_candidate_that_lost_its_lease_does_not_win(api, locks):
     one, two = locks.lease(), locks.lease()
     won = locks.campaign(b"e", one, b"one").result()
     waiting = locks.campaign(b"e", two, b"two")
-    locks.wait_for_waiting(1)
-    locks.end_lease(two)
+    locks.wait_for_waiters(1)
+    locks.revoke_lease(two)
     assert failure_of(waiting) == ("UNKNOWN", "election: not leader")
     assert api.keys() == [won.leader.key]
 
 
-def test_a_candidate_that_goes_does_not_stand_any_more(api, locks):
+def test_a_cancelled_campaign_deletes_its_key(api, locks):
     won = locks.campaign(b"e", locks.lease(), b"one").result()
     waiting = locks.campaign(b"e", locks.lease(), b"two")
-    locks.wait_for_waiting(1)
+    locks.wait_for_waiters(1)
     waiting.cancel()
     wait_until(lambda: api.keys() == [won.leader.key])
 
@@ -324,7 +324,7 @@ def test_observers_see_each_leader_and_each_of_its_values(api, locks):
     observer = threading.Thread(target=lambda: seen.append(next(early)))
     early, late = observe(), observe()
     observer.start()
-    locks.wait_for_waiting(1)  # nobody leads yet
+    locks.wait_for_waiters(1)  # nobody leads yet
     won = locks.campaign(b"e", one, b"one").result()
     observer.join(PATIENCE_SECONDS)
     assert seen == [(b"one", 2)]
@@ -332,7 +332,7 @@ def test_observers_see_each_leader_and_each_of_its_values(api, locks):
     assert next(early) == (b"more", 3)
     successor = locks.campaign(b"e", two, b"two")
     wait_until(lambda: len(api.keys()) == 2)
-    locks.end_lease(one)
+    locks.revoke_lease(one)
     assert next(early) == (b"two", 5)
     assert next(late) == (b"two", 5)
     locks.resign(successor.result().leader)
@@ -340,7 +340,7 @@ def test_observers_see_each_leader_and_each_of_its_values(api, locks):
     assert next(early)[0] == b"three"
     early.close()
     late.close()
-    locks.wait_for_waiting(0)
+    locks.wait_for_waiters(0)
     assert api.waiting_count() == 0
 
 

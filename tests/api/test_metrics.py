@@ -1,4 +1,4 @@
-"""/metrics: etcd's names and types, and figures that are true."""
+"""/metrics: etcd's names and types, and correct values."""
 
 import gzip
 import re
@@ -83,7 +83,7 @@ def test_the_text_is_well_formed(api):
     assert all(family.documentation for family in families)
 
 
-def test_an_alarm_of_a_type_that_is_not_known_is_shown_by_its_number(api):
+def test_an_unknown_alarm_type_is_shown_by_its_number(api):
     api.call("Maintenance/Alarm", AlarmRequest(action=AlarmRequest.ACTIVATE, memberID=7, alarm=9))
     _, samples = scrape(api)
     assert samples['etcd_debugging_server_alarms{server_id="7",alarm_type="9"}'] == "1"
@@ -96,7 +96,7 @@ def test_compressed(api):
 
 
 # Calls ----------------------------------------------------------------------------------------
-def test_every_rpc_is_there_before_its_first_call(api):
+def test_every_rpc_is_listed_before_its_first_call(api):
     _, samples = scrape(api)
     labels = 'grpc_service="etcdserverpb.Watch",grpc_method="Watch",grpc_type="bidi_stream"'
     assert samples[f"grpc_server_started_total{{{labels}}}"] == "0"
@@ -108,7 +108,7 @@ def test_every_rpc_is_there_before_its_first_call(api):
 def test_calls_are_counted(api):
     api.post("/v3/kv/put", {"key": "YQ==", "value": "YQ=="})
     api.post("/v3/kv/put", {}, {"Grpc-Metadata-client-api-version": "3.6"})
-    api.post("/v3/kv/put", b"garbage")  # never comes to be a call, as in etcd
+    api.post("/v3/kv/put", b"garbage")  # not counted as a call, as in etcd
     _, samples = scrape(api)
     assert samples[f"grpc_server_started_total{{{PUT}}}"] == "2"
     assert samples[f'grpc_server_handled_total{{{PUT},grpc_code="OK"}}'] == "1"
@@ -143,8 +143,8 @@ def test_health_is_counted(api):
     assert samples['etcd_server_healthchecks_total{type="readyz",name="non_learner",status="success"}'] == "1"
 
 
-# The member and what is around it -----------------------------------------------------------------
-def test_what_others_count(api):
+# Member, storage and peers ------------------------------------------------------------------------
+def test_member_storage_and_peer_metrics(api):
     figures, metrics, peer = api.service.member.figures, api.metrics, PeerStatistics(sent_bytes=5)
     peer.is_connected = True
     metrics.storage.log_sync_seconds.observe(0.003)
@@ -170,7 +170,7 @@ def test_what_others_count(api):
     assert samples[f'{applied}{{version="v3",op="Put",success="true"}}'] == "1"
     assert samples[f'{applied}{{version="v3",op="Put",success="false"}}'] == "1"
     assert samples[f'{applied}{{version="v3",op="Compaction",success="true"}}'] == "1"
-    # Bounds are written as Go does: they are part of the series' names.
+    # Bounds are formatted as in Go: they are part of the series' names.
     assert samples['etcd_debugging_lease_ttl_total_bucket{le="64"}'] == "1"
     assert samples['etcd_debugging_lease_ttl_total_bucket{le="1.048576e+06"}'] == "1"
 
@@ -201,14 +201,14 @@ def test_the_keyspace(api):
     assert samples["etcd_mvcc_hash_rev_duration_seconds_count"] == "1"
 
 
-def test_reads_that_take_too_long_are_counted_and_told():
-    service, told = MemoryService(), []
+def test_slow_reads_are_counted_and_reported():
+    service, reported = MemoryService(), []
     service.member.figures.applies.slow_seconds = 0.0
-    service.member.figures.applies.on_slow = lambda operation, seconds: told.append(operation)
+    service.member.figures.applies.on_slow = lambda operation, seconds: reported.append(operation)
     with served(service) as api:
         api.post("/v3/kv/range", {"key": "YQ=="})
         api.post("/v3/kv/range", {})  # refused, after some time
         api.post("/v3/kv/txn", {"success": [{"request_range": {"key": "YQ=="}}]})
         api.post("/v3/kv/put", {"key": "YQ=="})  # counted where it is applied
-    assert told == ["read-only range", "read-only range", "read-only txn"]
+    assert reported == ["read-only range", "read-only range", "read-only txn"]
     assert service.member.figures.applies.slow_count == 3

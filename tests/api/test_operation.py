@@ -1,4 +1,4 @@
-"""Operations made up here: a few lines each, and clients can call them in every way there is."""
+"""Example operations: each takes a few lines, and can be called over gRPC, JSON and in process."""
 
 import json
 import threading
@@ -22,7 +22,7 @@ from tests.support.json_messages import read_message, spelled
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
 
-# What a file in proto/ would say.
+# The equivalent of a file in proto/.
 SERVICE = """
     name: "text.proto"
     package: "test"
@@ -61,7 +61,7 @@ pool.Default().AddSerializedFile(text_format.Parse(SERVICE, FileDescriptorProto(
     answer=put_response,
 )
 def append(state, request):
-    """Adds something to the end of a value."""
+    """Appends to a value."""
     pairs = state.keyspace.range(RangeRequest(key=request.key)).kvs
     before = KeyValue.FromString(pairs[0]).value if pairs else b""
     return state.keyspace.put(PutRequest(key=request.key, value=before + request.value))
@@ -69,7 +69,7 @@ def append(state, request):
 
 @unary("/test.Text/Length", json="text/length")
 async def length(call, request):
-    """Tells how long a value is."""
+    """Returns the length of a value."""
     await call.service.read_index()
     (pair,) = call.service.member.keyspace.range(request).kvs
     return RangeResponse(header=call.header(), count=len(KeyValue.FromString(pair).value))
@@ -77,18 +77,18 @@ async def length(call, request):
 
 @stream("/test.Text/Lengths", json="text/lengths")
 async def lengths(call):
-    """Tells it for one key after another."""
+    """Returns the length of the value of each requested key."""
     while (request := await call.receive()) is not None:
         await call.send(await length.serve(call, request))
 
 
-OWN = (append, length, lengths)
+EXAMPLES = (append, length, lengths)
 
 
 @pytest.fixture
 def api():
     service = MemoryService(commands=(*COMMANDS, append.command))
-    with served(service, operations=(*OPERATIONS, *OWN)) as api:
+    with served(service, operations=(*OPERATIONS, *EXAMPLES)) as api:
         yield api
 
 
@@ -114,7 +114,7 @@ def in_process(api, operation, request):
             operation.response.FromString(response) if error is None else error.message
         ),
     )
-    (answer,) = answers  # nothing had to be waited for
+    (answer,) = answers  # answered synchronously
     return answer
 
 
@@ -140,20 +140,20 @@ def test_a_stream(api):
 
 def test_a_stream_in_process(api):
     api.put(b"a", b"1")
-    counts, errors, over = [], [], threading.Event()
+    counts, errors, ended = [], [], threading.Event()
 
     def talk():
         call = DirectStreamCall(
             api.application.context,
             lengths.path,
             lambda response: counts.append(RangeResponse.FromString(response).count),
-            lambda error: (errors.append(error), over.set()),
+            lambda error: (errors.append(error), ended.set()),
         )
         call.add_request(RangeRequest(key=b"a").SerializeToString())
         call.end_requests()
 
     api.do(talk)
-    assert over.wait(PATIENCE_SECONDS)
+    assert ended.wait(PATIENCE_SECONDS)
     assert (counts, errors) == ([1], [None])
 
 

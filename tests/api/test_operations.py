@@ -1,4 +1,4 @@
-"""Every RPC there is: none of proto/ is forgotten, and none hangs."""
+"""Every RPC in proto/ is implemented, and none hangs."""
 
 import contextlib
 import http.client
@@ -25,9 +25,9 @@ from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
 
 BY_PATH = {operation.path: operation for operation in OPERATIONS}
-BETWEEN_MEMBERS = "miniraft."  # the package of RPCs that are no clients' business
+PEER_PACKAGE = "miniraft."  # RPCs between members, not part of the client API
 
-# As etcd's gateway has them: what stands in no other place, and clients rely on.
+# The paths of etcd's gateway. Clients rely on them, and the .proto files here do not list them.
 JSON_PATHS = {
     "etcdserverpb.KV": {
         "Range": "kv/range",
@@ -91,7 +91,7 @@ JSON_PATHS = {
 }
 BEFORE_ETCD_3_4 = {"kv/lease/revoke", "kv/lease/timetolive", "kv/lease/leases"}
 
-ELECTION = b"that somebody has won"
+ELECTION = b"with a leader"
 _fresh_names = map(b"%d".__mod__, itertools.count())
 REQUESTS = {
     "Watch/Watch": lambda: WatchRequest(create_request=WatchCreateRequest(key=b"a")),
@@ -107,15 +107,15 @@ def request_of(operation):
 
 
 def declared_in_proto():
-    """Yields every method of the client API that the .proto files know."""
+    """Yields every method of the client API in the .proto files."""
     for file in sorted(Path(miniraft.pb.__file__).parent.glob("*_pb2.py")):
         descriptor = import_module(f"miniraft.pb.{file.stem}").DESCRIPTOR
-        if not descriptor.package.startswith(BETWEEN_MEMBERS):
+        if not descriptor.package.startswith(PEER_PACKAGE):
             for service in descriptor.services_by_name.values():
                 yield from service.methods
 
 
-def test_every_method_of_the_proto_files_is_declared_as_it_stands_there():
+def test_operations_match_the_proto_files():
     methods = {
         f"/{method.containing_service.full_name}/{method.name}": method for method in declared_in_proto()
     }
@@ -159,7 +159,7 @@ def test_by_grpc(api, path):
         pass
     except grpc.RpcError as error:
         code, text = error.code(), error.details()
-    # What an empty request is told: an answer, or what is missing.
+    # An empty request gets a response, or an error that says what is missing.
     assert code in (
         grpc.StatusCode.OK,
         grpc.StatusCode.INVALID_ARGUMENT,
@@ -187,7 +187,7 @@ def test_by_json(api, operation, path, prefix):
     with contextlib.closing(http.client.HTTPConnection(api.address, timeout=PATIENCE_SECONDS)) as connection:
         connection.request("POST", prefix + path, spelled(request_of(operation)))
         answer = connection.getresponse()
-        body = json.loads(answer.readline())  # of a stream that stays open the first line will do
+        body = json.loads(answer.readline())  # a stream stays open, so read only one line
     assert answer.status in (200, 400, 404, 500)
     assert "unexpected" not in body.get("message", "")
     if path in BEFORE_ETCD_3_4:

@@ -1,4 +1,4 @@
-"""What is on the client port beside gRPC and the gateway: version, health, probes, the log level, CORS."""
+"""The other endpoints on the client port: version, health, probes, log level, CORS."""
 
 import pytest
 
@@ -157,7 +157,7 @@ def test_the_level_is_set(api, levels):
         assert levels.pop() == level
 
 
-def test_what_is_no_level_is_refused(api, levels):
+def test_an_invalid_level_is_refused(api, levels):
     for body, message in (
         ('{"Level":"X"}', "Invalid log level X"),
         ("{}", "Invalid log level "),
@@ -171,7 +171,7 @@ def test_what_is_no_level_is_refused(api, levels):
     assert levels == []
 
 
-def test_a_level_is_only_put(api, levels):
+def test_the_log_level_path_allows_only_put(api, levels):
     for method in ("GET", "POST"):
         answer = api.fetch(method, LOG_LEVEL)
         assert (answer.status, answer.text) == (405, "Method Not Allowed\n")
@@ -189,13 +189,13 @@ def test_with_authentication_only_root_may_set_the_level(api, levels):
     assert levels == ["debug"]
 
 
-def test_without_a_log_to_change_there_is_no_such_path():
+def test_the_log_level_path_is_absent_without_a_setter():
     with served(MemoryService()) as api:
         assert put_level(api, '{"Level":"debug"}').status == 404
 
 
 # CORS and host whitelist --------------------------------------------------------------------------
-def test_cors_for_everybody(api):
+def test_cors_for_all_origins(api):
     answer = api.get("/version", Origin="http://ui.example")
     assert answer.headers["access-control-allow-origin"] == "*"
     assert answer.headers["access-control-allow-methods"] == "POST, GET, OPTIONS, PUT, DELETE"
@@ -207,7 +207,7 @@ def test_cors_for_everybody(api):
     assert api.post("/v3/kv/range").headers["access-control-allow-origin"] == "*"
 
 
-def test_cors_for_some():
+def test_cors_for_listed_origins():
     with served(MemoryService(), api=ApiOptions(cors=frozenset(["http://ui.example"]))) as api:
         allowed = api.get("/version", Origin="http://ui.example")
         assert allowed.headers["access-control-allow-origin"] == "http://ui.example"

@@ -1,4 +1,4 @@
-"""Server reflection, asked by grpcio's own client and by hand."""
+"""Server reflection, with grpcio's reflection client and with raw requests."""
 
 import grpc
 import pytest
@@ -81,12 +81,12 @@ def test_symbols_of_every_kind_are_found(database, symbol):
 
 
 @pytest.mark.parametrize("symbol", ["etcdserverpb.Nothing", "", "miniraft.server.peers.Peer", "x" * 10_000])
-def test_what_is_not_there_is_not_found(database, symbol):
+def test_an_unknown_symbol_is_not_found(database, symbol):
     with pytest.raises(KeyError):
         database.FindFileContainingSymbol(symbol)
 
 
-def test_how_members_speak_to_each_other_is_not_told(database):
+def test_internal_proto_files_are_not_exposed(database):
     for name in ("miniraft/pb/peer.proto", "miniraft/pb/log.proto", "../../etc/passwd"):
         with pytest.raises(KeyError):
             database.FindFileByName(name)
@@ -121,6 +121,6 @@ def test_one_stream_answers_many_requests_in_order(channel, version):
     assert answers[1].error_response.error_code == grpc.StatusCode.NOT_FOUND.value[0]
     assert answers[1].error_response.error_message == "not found: file nothing.proto"
     assert answers[2].error_response.error_code == grpc.StatusCode.INVALID_ARGUMENT.value[0]
-    # The file and what it imports: rpc.proto, kv.proto and auth.proto beside lock.proto.
+    # lock.proto and its imports: rpc.proto, kv.proto and auth.proto.
     assert len(answers[3].file_descriptor_response.file_descriptor_proto) == 4
     assert answers[4].error_response.error_message == "not found: extension 9 of etcdserverpb.PutRequest"

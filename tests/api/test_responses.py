@@ -1,4 +1,4 @@
-"""Responses written as bytes mean what protobuf would have written."""
+"""Hand-encoded responses decode to the same messages as protobuf's own encoding."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -65,7 +65,7 @@ def test_delete_range(revision, deleted, previous):
     assert DeleteRangeResponse.FromString(delete_range_response(header_field(revision), result)) == expected
 
 
-def test_txn_has_revisions_alone_in_nested_headers():
+def test_nested_txn_headers_have_only_the_revision():
     pair = KeyValue(key=b"k", value=b"v")
     result = TxnResult(
         9,

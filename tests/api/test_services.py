@@ -1,4 +1,4 @@
-"""What operations answer, by grpcio: KV, Cluster, Maintenance and Health, with etcd's errors."""
+"""KV, Cluster, Maintenance and Health through grpcio: responses, and etcd's errors."""
 
 import grpc
 import pytest
@@ -58,7 +58,7 @@ def test_only_linearizable_reads_ask_for_the_read_index(api):
     assert rounds("Cluster/MemberList", MemberListRequest()) == 0
     assert rounds("KV/Put", PutRequest(key=b"k")) == 0
     before = api.service.read_index_rounds
-    stream_pieces(api, RangeRequest(key=b"k"))
+    stream_chunks(api, RangeRequest(key=b"k"))
     assert api.service.read_index_rounds == before + 1
 
 
@@ -98,38 +98,38 @@ def test_compact(api):
     )
 
 
-def test_writes_are_proposed_in_the_bytes_they_came_in(api):
+def test_writes_are_proposed_as_the_client_encoded_them(api):
     proposed = []
     propose = api.service.propose
 
-    def note(kind, request, header=b""):
+    def record(kind, request, header=b""):
         proposed.append((kind, request))
         return propose(kind, request, header)
 
-    api.service.propose = note
+    api.service.propose = record
     raw = b"\x12\x01v\x0a\x01k\xfa\x01\x01x"  # fields out of order, one unknown
     api.own_channel.unary_unary("/etcdserverpb.KV/Put")(raw, timeout=PATIENCE_SECONDS)
     assert proposed == [(4, raw)]
 
 
 # KV/RangeStream -------------------------------------------------------------------------------
-def stream_pieces(api, request):
+def stream_chunks(api, request):
     return [answer.range_response for answer in api.responses("KV/RangeStream", request)]
 
 
-def test_range_stream_comes_in_growing_pieces_of_one_revision(api):
+def test_range_stream_sends_growing_chunks_of_one_revision(api):
     for number in range(100):
         api.put(b"k%03d" % number, b"v")
     whole = api.call("KV/Range", RangeRequest(key=b"k", range_end=b"l"))
-    pieces = stream_pieces(api, RangeRequest(key=b"k", range_end=b"l"))
-    assert [len(piece.kvs) for piece in pieces] == [10, 20, 40, 30]
-    assert [pair for piece in pieces for pair in piece.kvs] == list(whole.kvs)
-    assert not any(piece.HasField("header") or piece.count or piece.more for piece in pieces[:-1])
-    assert (pieces[-1].header, pieces[-1].count, pieces[-1].more) == (whole.header, 100, False)
+    chunks = stream_chunks(api, RangeRequest(key=b"k", range_end=b"l"))
+    assert [len(chunk.kvs) for chunk in chunks] == [10, 20, 40, 30]
+    assert [pair for chunk in chunks for pair in chunk.kvs] == list(whole.kvs)
+    assert not any(chunk.HasField("header") or chunk.count or chunk.more for chunk in chunks[:-1])
+    assert (chunks[-1].header, chunks[-1].count, chunks[-1].more) == (whole.header, 100, False)
 
 
 @pytest.mark.parametrize("revision", [0, -1])  # both ask for the current one
-def test_range_stream_does_not_see_what_is_written_meanwhile(api, revision):
+def test_range_stream_does_not_see_concurrent_writes(api, revision):
     for number in range(30):
         api.put(b"k%03d" % number, b"old")
     keyspace = api.service.member.keyspace
@@ -141,18 +141,18 @@ def test_range_stream_does_not_see_what_is_written_meanwhile(api, revision):
         return result
 
     keyspace.range = range_then_write
-    pieces = stream_pieces(api, RangeRequest(key=b"k", range_end=b"l", revision=revision))
-    assert len(written) == len(pieces) > 1
-    assert {pair.value for piece in pieces for pair in piece.kvs} == {b"old"}
+    chunks = stream_chunks(api, RangeRequest(key=b"k", range_end=b"l", revision=revision))
+    assert len(written) == len(chunks) > 1
+    assert {pair.value for chunk in chunks for pair in chunk.kvs} == {b"old"}
 
 
 def test_range_stream_honours_limit_and_count(api):
     for number in range(30):
         api.put(b"k%03d" % number, b"v")
-    pieces = stream_pieces(api, RangeRequest(key=b"k", range_end=b"l", limit=15))
-    assert [len(piece.kvs) for piece in pieces] == [10, 5]
-    assert (pieces[-1].count, pieces[-1].more) == (30, True)
-    (only,) = stream_pieces(api, RangeRequest(key=b"k", range_end=b"l", count_only=True))
+    chunks = stream_chunks(api, RangeRequest(key=b"k", range_end=b"l", limit=15))
+    assert [len(chunk.kvs) for chunk in chunks] == [10, 5]
+    assert (chunks[-1].count, chunks[-1].more) == (30, True)
+    (only,) = stream_chunks(api, RangeRequest(key=b"k", range_end=b"l", count_only=True))
     assert (only.count, len(only.kvs)) == (30, 0)
 
 
@@ -166,9 +166,9 @@ def test_range_stream_honours_limit_and_count(api):
         (RangeRequest(key=b"k", min_mod_revision=1), "RangeStream does not support revision filters"),
     ],
 )
-def test_range_stream_refuses_what_needs_all_pairs(api, request_, text):
+def test_range_stream_refuses_sorting_and_filters(api, request_, text):
     with pytest.raises(grpc.RpcError) as raised:
-        stream_pieces(api, request_)
+        stream_chunks(api, request_)
     assert (raised.value.code(), raised.value.details()) == (grpc.StatusCode.UNIMPLEMENTED, text)
 
 
@@ -289,11 +289,11 @@ def refusing_api():
         ("KV/Txn", TxnRequest(success=[RequestOp()]), "INVALID_ARGUMENT", "etcdserver: key not found"),
     ],
 )
-def test_errors_as_etcds(refusing_api, name, request_, code, text):
+def test_errors_match_etcds(refusing_api, name, request_, code, text):
     assert refusing_api.failure(name, request_) == (code, text)
 
 
-def test_quota_comes_before_everything_else(api):
+def test_the_quota_is_checked_first(api):
     api.service.has_space = False
     no_space = ("RESOURCE_EXHAUSTED", "etcdserver: mvcc: database space exceeded")
     assert api.failure("KV/Put", PutRequest()) == no_space
@@ -313,7 +313,7 @@ def test_has_leader(api):
     assert api.call("KV/Range", RangeRequest(key=b"k", serializable=True)).count == 0
 
 
-def test_learner_serves_little(api):
+def test_a_learner_serves_only_serializable_reads_and_status(api):
     api.service.member.is_learner = True
     unsupported = ("FAILED_PRECONDITION", "etcdserver: rpc not supported for learner")
     assert api.failure("KV/Range", RangeRequest(key=b"k")) == unsupported

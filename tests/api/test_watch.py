@@ -1,4 +1,4 @@
-"""The Watch service over gRPC, by the real listener."""
+"""The Watch service over gRPC, through the real listener."""
 
 import contextlib
 import time
@@ -62,7 +62,7 @@ def test_created_then_events(api):
         assert not event.HasField("prev_kv")
 
 
-def test_a_delete_has_key_and_revision_alone_and_the_previous_pair_when_asked(api):
+def test_a_delete_event_has_only_key_and_revision_and_prev_kv_on_request(api):
     with watching(api) as client:
         client.create(b"a", b"c", prev_kv=True)
         client.create(b"a", b"c")
@@ -96,7 +96,7 @@ def test_answers_come_in_the_order_of_the_requests(api):
     ]
 
 
-def test_negative_ids_are_ids_like_others(api):
+def test_negative_watch_ids_are_accepted(api):
     with watching(api) as client:
         assert client.create(b"a", watch_id=-5).watch_id == -5
         api.put(b"a")
@@ -113,7 +113,7 @@ def test_refusals_leave_the_stream_usable(api):
             assert (answer.created, answer.canceled, answer.watch_id) == (True, True, -1)
             assert answer.cancel_reason == reason
             assert answer.compact_revision == 0
-        client.send(rpc.WatchRequest())  # nothing is asked, nothing answered
+        client.send(rpc.WatchRequest())  # an empty request gets no response
         assert client.create(b"b").watch_id == 0
 
 
@@ -152,13 +152,17 @@ def test_the_end_of_the_requests_is_not_the_end_of_the_stream(api):
 
 
 @pytest.mark.parametrize("api", [{"progress_interval_ms": 50}], indirect=True)
-def test_progress_is_notified_in_intervals_to_those_who_asked(api):
+def test_periodic_progress_goes_only_to_watches_that_requested_it(api):
     with watching(api) as client:
         client.create(b"a")
         client.create(b"b", progress_notify=True)
         for _ in range(2):
-            notice = client.next()
-            assert (notice.watch_id, notice.header.revision, list(notice.events)) == (1, 1, [])
+            notification = client.next()
+            assert (notification.watch_id, notification.header.revision, list(notification.events)) == (
+                1,
+                1,
+                [],
+            )
         api.put(b"x")
         wait_until(lambda: client.next().header.revision == 2)
 
@@ -179,12 +183,12 @@ def test_large_responses_are_split_where_the_client_allows_it(api):
     assert parts == [(2, True, 2), (2, True, 2), (1, False, 2), (1, False, 3)]
 
 
-# The end --------------------------------------------------------------------------------------
+# How streams end ------------------------------------------------------------------------------
 NO_LEADER = (grpc.StatusCode.UNAVAILABLE, "etcdserver: no leader")
-WANTS_LEADER = (("hasleader", "true"),)
+REQUIRE_LEADER = (("hasleader", "true"),)
 
 
-def end_of(client):
+def final_error(client):
     """Returns code and text of the error that ends a stream."""
     error = client.next()
     return error.code(), error.details()
@@ -192,17 +196,17 @@ def end_of(client):
 
 def test_no_leader_at_the_start(api):
     api.service.member.raft.leader = 0
-    with watching(api, metadata=WANTS_LEADER) as client, watching(api) as other:
-        assert end_of(client) == NO_LEADER
+    with watching(api, metadata=REQUIRE_LEADER) as client, watching(api) as other:
+        assert final_error(client) == NO_LEADER
         assert other.create(b"a").created  # it did not ask for a leader
 
 
-def test_no_leader_later_ends_the_streams_that_asked_for_one(api):
-    with watching(api, metadata=WANTS_LEADER) as client, watching(api) as other:
+def test_losing_the_leader_ends_the_streams_that_require_one(api):
+    with watching(api, metadata=REQUIRE_LEADER) as client, watching(api) as other:
         client.create(b"a")
         other.create(b"a")
         api.do(api.service.lose_leader)
-        assert end_of(client) == NO_LEADER
+        assert final_error(client) == NO_LEADER
         assert api.watches("watcher_count") == 1
         api.put(b"a")
         assert len(other.next().events) == 1
@@ -212,10 +216,10 @@ def test_a_stream_ends_with_the_server(api):
     with watching(api) as client:
         client.create(b"a")
         api.do(api.application.stop)
-        assert end_of(client) == (grpc.StatusCode.UNAVAILABLE, "etcdserver: server stopped")
+        assert final_error(client) == (grpc.StatusCode.UNAVAILABLE, "etcdserver: server stopped")
 
 
-def test_what_is_no_request_ends_the_stream(api):
+def test_a_malformed_request_ends_the_stream(api):
     stream = api.own_channel.stream_stream(WATCH)(iter([b"\xff\xff"]))
     with pytest.raises(grpc.RpcError) as raised:
         next(stream)
@@ -223,16 +227,16 @@ def test_what_is_no_request_ends_the_stream(api):
     assert api.watches("stream_count") == 0
 
 
-# Ten thousand ---------------------------------------------------------------------------------
-def test_ten_thousand_watches_slow_down_no_write(api):
-    """Each write is told to those who watch its key, without a look at the others."""
+# Many watches ---------------------------------------------------------------------------------
+def test_ten_thousand_watches_do_not_slow_down_writes(api):
+    """A write notifies the watches on its key without scanning the others."""
     keyspace = api.service.member.keyspace
 
     def seconds():
         """Processor time of this thread: how busy the machine is does not matter."""
         began = time.thread_time()
         for number in range(200):
-            keyspace.put(rpc.PutRequest(key=b"k%d" % (number * 50), value=b"told"))
+            keyspace.put(rpc.PutRequest(key=b"k%d" % (number * 50), value=b"seen"))
         return time.thread_time() - began
 
     alone = api.do(seconds)
@@ -243,7 +247,7 @@ def test_ten_thousand_watches_slow_down_no_write(api):
         streams = [connection.open(WATCH, b"".join(creations[start::10]), reads=True) for start in range(10)]
         connection.until(lambda: api.watches("watcher_count") == 10_000)
         watched = api.do(seconds)
-        connection.until(lambda: sum(connection.answer(s).body.count(b"told") for s in streams) == 200)
+        connection.until(lambda: sum(connection.answer(s).body.count(b"seen") for s in streams) == 200)
     print(f"200 puts took {alone * 1000:.1f} ms alone, {watched * 1000:.1f} ms with 10,000 watches")
     assert watched < 10 * alone + 0.01
     wait_until(lambda: api.watches("watcher_count") == 0)

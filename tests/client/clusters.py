@@ -1,4 +1,4 @@
-"""Three real members, of miniraft or of etcd, to be killed, paused, cut off and brought back."""
+"""Three real members, of miniraft or of etcd, that tests kill, pause, partition and restart."""
 
 import asyncio
 import contextlib
@@ -29,13 +29,13 @@ FLAGS = (
 
 
 def on_each_cluster(test):
-    """Makes of `test(cluster, client)` one that runs with miniraft and with etcd, all members being well.
+    """Runs `test(cluster, client)` on healthy clusters of miniraft and etcd.
 
-    All at the same time: nearly all of it is waiting for elections and for leases to expire. Each kind of
-    client has its turn, with etcd 3.4 only the first.
+    The clusters run concurrently, since most of the time is spent waiting for elections and lease expiry.
+    Both kinds of client are tested, except on etcd 3.4, which gets only `Client`.
     """
 
-    @pytest.mark.parametrize("kind", [Client, AwaitedClient])
+    @pytest.mark.parametrize("kind", [Client, BlockingAsyncClient])
     @pytest.mark.timeout(4 * PATIENCE_SECONDS)
     def run_all(clusters, kind):
         if kind is not Client:
@@ -52,7 +52,7 @@ def on_each_cluster(test):
 
 
 def on_one_cluster(test):
-    """The same with etcd alone, whose members are quickly back, or with miniraft if there is no etcd."""
+    """Runs the test only on etcd, whose members restart quickly, or on miniraft if etcd is missing."""
 
     def run_one(clusters):
         _run(test, clusters[-1])
@@ -63,13 +63,13 @@ def on_one_cluster(test):
 
 def _run(test, cluster, kind=Client):
     cluster.heal()
-    cluster.certainly(lambda client: client.delete(prefix("")))
+    cluster.retry(lambda client: client.delete(prefix("")))
     with kind(cluster.endpoints) as client:
         test(cluster, client)
 
 
-class Awaited:
-    """Something of an AsyncClient's, for tests that block: what is to be awaited is, in the loop's thread."""
+class BlockingProxy:
+    """A blocking proxy for an object of an AsyncClient: runs its coroutines in the loop's thread."""
 
     def __init__(self, part, loop):
         self._part = part
@@ -94,14 +94,14 @@ class Awaited:
         if inspect.iscoroutine(value):
             return self._wrap(asyncio.run_coroutine_threadsafe(value, self._loop).result())
         if isinstance(value, Part):
-            return Awaited(value, self._loop)
+            return BlockingProxy(value, self._loop)
         if inspect.ismethod(value) or inspect.isfunction(value):
             return lambda *args, **options: self._wrap(value(*args, **options))
         return value
 
 
-class AwaitedClient(Awaited):
-    """An AsyncClient in the place of a Client."""
+class BlockingAsyncClient(BlockingProxy):
+    """An AsyncClient with the blocking interface of a Client."""
 
     def __init__(self, endpoints, **options):
         super().__init__(AsyncClient(endpoints, **options), _running_loop())
@@ -112,7 +112,7 @@ class AwaitedClient(Awaited):
 
 @functools.cache
 def _running_loop():
-    """For all tests: its thread goes with the process."""
+    """An event loop shared by all tests, in a daemon thread."""
     loop = asyncio.new_event_loop()
     threading.Thread(target=loop.run_forever, daemon=True).start()
     return loop
@@ -124,7 +124,7 @@ class Cluster:
     def __init__(self, program, folder):
         self.program = program
         self.command = [*PROGRAMS[program]()]
-        # 3.4 always syncs, and without the flag a member that comes back deposes the leader.
+        # 3.4 always syncs, and without the flag a member that rejoins deposes the leader.
         self.command.append("--pre-vote" if program == "etcd-3.4" else "--unsafe-no-fsync")
         self.folder = folder
         self.ports = {name: free_port() for name in "abc"}
@@ -178,11 +178,11 @@ class Cluster:
         self.paused.discard(name)
 
     def cut_off(self, name):
-        """Clients still reach it, the other members do not."""
+        """Partitions a member from its peers; clients can still reach it."""
         self.network.cut_off(name)
 
     def heal(self):
-        """Brings everybody back."""
+        """Reconnects, resumes and restarts all members, and waits for a leader."""
         self.network.heal()
         for name in list(self.paused):
             self.resume(name)
@@ -191,7 +191,7 @@ class Cluster:
         self.wait_for_leader()
 
     def catch_up(self):
-        """Waits until every member that runs has applied all there is."""
+        """Waits until every running member has applied all committed entries."""
         for name in self.processes:
             self.client.at(self.client_url(name)).get("any")
 
@@ -202,7 +202,7 @@ class Cluster:
         return next(name for name, port in self.ports.items() if endpoint.endswith(str(port)))
 
     def leader(self):
-        """Whom a majority follows at the same term."""
+        """Returns the member that a majority follows in the same term, or None."""
         votes = []
         for name in self.ports:
             with contextlib.suppress(EtcdError):
@@ -228,10 +228,10 @@ class Cluster:
         return (self.folder / f"{name}.log").read_text(errors="replace")[-2000:]
 
     def put(self, key, value):
-        return self.certainly(lambda client: client.put(key, value)).revision
+        return self.retry(lambda client: client.put(key, value)).revision
 
-    def certainly(self, write):
-        """Does a harmless write until it is answered."""
+    def retry(self, write):
+        """Retries an idempotent write until it succeeds."""
         while True:
             try:
                 return write(self.client.within(1.5).idempotent())
@@ -240,9 +240,10 @@ class Cluster:
 
 
 class PeerNetwork:
-    """Stands between the members, and knows who is calling.
+    """A proxy between the members that knows which member opened each connection.
 
-    Whoever is cut off can connect and hears nothing: refused, it would call again at once and all the time.
+    Connections across a partition are accepted and ignored: if they were refused, members would redial in a
+    tight loop.
     """
 
     def __init__(self, targets, processes):
@@ -253,7 +254,7 @@ class PeerNetwork:
         self._links = set()  # (caller's port, called member, the writers to both)
         self._silent = set()  # the writers of connections that lead nowhere
         self._ready = threading.Event()
-        # Not asyncio's own loop: it leaves open whoever has called just as the server is closed.
+        # asyncio's own loop leaks connections that arrive just as the server is closed.
         self._thread = threading.Thread(target=lambda: uvloop.run(self._serve_all()), daemon=True)
         self._thread.start()
         self._ready.wait()
@@ -285,7 +286,7 @@ class PeerNetwork:
     async def _link(self, called, reader, writer):
         caller = writer.get_extra_info("peername")[1]
         with contextlib.suppress(OSError, asyncio.CancelledError), contextlib.closing(writer):
-            if any(name == called or self._is_of(name, caller, called) for name in self._cut):
+            if any(name == called or self._was_opened_by(name, caller, called) for name in self._cut):
                 self._silent.add(writer)
                 while await reader.read(65536):
                     pass
@@ -308,12 +309,12 @@ class PeerNetwork:
     async def _cut_off(self, name):
         self._cut.add(name)
         for caller, called, *writers in list(self._links):
-            if name == called or self._is_of(name, caller, called):
+            if name == called or self._was_opened_by(name, caller, called):
                 for writer in writers:
                     writer.transport.abort()
 
-    def _is_of(self, name, port, called):
-        """Whether a connection from this port to a member is the process's of another."""
+    def _was_opened_by(self, name, port, called):
+        """Whether the connection from `port` to the member `called` belongs to the process of `name`."""
         socket_ = f"socket:[{_inode(port, self.ports[called])}]"
         if name in self.processes:
             with os.scandir(f"/proc/{self.processes[name].pid}/fd") as links:
@@ -325,17 +326,17 @@ class PeerNetwork:
 
 
 def _inode(port, to):
-    """The socket's number of a connection on 127.0.0.1; 0 if it has ended.
+    """Returns the socket inode of a connection on 127.0.0.1; 0 if it is closed.
 
-    All members wait for this. Linux tells of one in 30 µs, and needs 20 ms for its list, /proc/net/tcp, which
-    holds thousands that other tests have closed.
+    This blocks all peer traffic, so it uses netlink (30 µs). Reading /proc/net/tcp takes 20 ms, because it
+    lists thousands of connections that other tests have closed.
     """
     address = socket.inet_aton("127.0.0.1") + bytes(12)
     ends = struct.pack(">HH", port, to) + address + address + bytes(4) + b"\xff" * 8
     request = struct.pack("=BBHI", socket.AF_INET, socket.IPPROTO_TCP, 0, 0xFFFFFFFF) + ends  # in any state
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 4) as diagnosis:  # NETLINK_SOCK_DIAG
-        diagnosis.send(struct.pack("=IHHII", 16 + len(request), 20, 1, 1, 0) + request)
-        answer = diagnosis.recv(4096)
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 4) as netlink:  # NETLINK_SOCK_DIAG
+        netlink.send(struct.pack("=IHHII", 16 + len(request), 20, 1, 1, 0) + request)
+        answer = netlink.recv(4096)
     kind = struct.unpack_from("=H", answer, 4)[0]
     return struct.unpack_from("=I", answer, 16 + 68)[0] if kind == 20 else 0  # SOCK_DIAG_BY_FAMILY
 

@@ -16,14 +16,14 @@ def clusters(tmp_path_factory):
         "grpc.http2.ping_timeout_ms": 500,
     }
     with pytest.MonkeyPatch.context() as patch, contextlib.ExitStack() as running:
-        # Clients soon notice a silent member.
+        # Make clients detect an unresponsive member quickly.
         patch.setattr(channels, "OPTIONS", tuple({**dict(channels.OPTIONS), **quick}.items()))
         patch.setattr(
             sockets, "SETTINGS", sockets.SETTINGS._replace(ping_interval_ms=500, ping_timeout_ms=500)
         )
         clusters = []
         for program in ("miniraft", "etcd-3.4", "etcd"):
-            with contextlib.suppress(pytest.skip.Exception):  # test_promises.py says if there is no etcd
+            with contextlib.suppress(pytest.skip.Exception):  # test_promises.py reports a missing etcd
                 clusters.append(Cluster(program, tmp_path_factory.mktemp(program)))
         starts = [threading.Thread(target=running.enter_context, args=[cluster]) for cluster in clusters]
         for start in starts:

@@ -1,4 +1,4 @@
-"""Everything once, by threads and by asyncio, against miniraft and two generations of etcd."""
+"""Every client feature, with Client and AsyncClient, against miniraft and two versions of etcd."""
 
 import asyncio
 import contextlib
@@ -70,7 +70,7 @@ def run(request, server):
 
 
 async def done(result):
-    """What an AsyncClient returns has to be awaited."""
+    """Awaits the result of an AsyncClient; returns that of a Client as it is."""
     return await result if inspect.isawaitable(result) else result
 
 
@@ -137,13 +137,13 @@ def test_transactions(run):
     run(scenario)
 
 
-def test_a_transaction_says_what_it_takes():
-    for mistake, named in (
+def test_a_transaction_explains_arguments_of_the_wrong_type():
+    for mistake, message in (
         ({"if_": [key("stock") == "1"]}, 'value == "7", not bool: False'),
         ({"then": [PutResult(7, None)]}, "client.put sends it immediately.*not PutResult"),
         ({"else_": ["stock"]}, "not str: 'stock'"),
     ):
-        with pytest.raises(TypeError, match=named):
+        with pytest.raises(TypeError, match=message):
             transaction(**mistake)
 
 
@@ -157,7 +157,7 @@ def test_a_watch(run):
             assert (created.key, created.text, created.created, created.previous) == (b"w/1", "a", True, None)
             changed = await done(watch.next(WAIT_S))
             assert (changed.text, changed.previous.text, changed.created) == ("b", "a", False)
-            assert watch.revision == created.revision  # half of a transaction is not yet all of it
+            assert watch.revision == created.revision  # it advances only after a whole transaction
             rest = [await done(watch.next(WAIT_S)) for _ in range(3)]
             assert [(one.key, one.deleted) for one in rest] == [
                 (b"w/2", False),
@@ -195,8 +195,8 @@ def test_loops_over_a_watch_end_when_it_is_closed(server):
         assert texts == ["b"]
 
 
-def test_closing_a_client_whose_member_has_just_gone(server, monkeypatch):
-    """The system then says that there is nothing to shut down."""
+def test_closing_a_client_whose_member_has_just_disconnected(server, monkeypatch):
+    """`shutdown` then fails with ENOTCONN."""
     shut_down = socket.socket.shutdown
 
     def shut_down_too_late(connection, how):
@@ -215,7 +215,7 @@ def test_closing_a_client_whose_member_has_just_gone(server, monkeypatch):
         assert isinstance(waiting.exception(WAIT_S), ClosedError)
 
 
-def test_closing_a_client_ends_all_that_it_does(server):
+def test_closing_a_client_ends_its_pending_calls(server):
     address, _ = server
     client = Client(address)
     lease = client.lease(100)
@@ -251,8 +251,8 @@ def test_closing_a_client_ends_all_that_it_does(server):
     asyncio.run(main())
 
 
-def test_a_process_that_was_forked_off_has_connections_of_its_own(server):
-    """As the workers of a web server that makes its client before them."""
+def test_a_forked_child_opens_its_own_connections(server):
+    """Like the workers of a web server that creates its client before forking."""
     program = """if True:
         import os, sys
         from miniraft.client import Client
@@ -270,14 +270,14 @@ def test_a_process_that_was_forked_off_has_connections_of_its_own(server):
     address, _ = server
     with Client(address) as client:
         client.delete("forked")
-    ended = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", program, address], capture_output=True, text=True, check=False
     )
-    assert (ended.stdout, ended.stderr) == ("5\n", "")
+    assert (result.stdout, result.stderr) == ("5\n", "")
 
 
-def test_a_process_that_was_forked_off_ends_nothing_of_the_other_one(server):
-    """A watch would go on over another connection; a stream alone tells."""
+def test_a_forked_child_does_not_close_its_parents_connections(server):
+    """Uses a raw stream, because a watch would reconnect and hide the failure."""
     program = """if True:
         import asyncio, os, sys, time
         from threading import Thread
@@ -290,8 +290,8 @@ def test_a_process_that_was_forked_off_ends_nothing_of_the_other_one(server):
         run = lambda coroutine: asyncio.new_event_loop().run_until_complete(coroutine)
         run(stream.send(WatchRequest(create_request={"key": b"forked"}).SerializeToString()))
         assert WatchResponse.FromString(run(stream.receive(None))).created
-        told = []
-        thread = Thread(target=lambda: told.append(run(stream.receive(2))))
+        received = []
+        thread = Thread(target=lambda: received.append(run(stream.receive(2))))
         thread.start()
         while not stream._link._waiting:
             time.sleep(0.001)
@@ -302,15 +302,15 @@ def test_a_process_that_was_forked_off_ends_nothing_of_the_other_one(server):
         put = b"\\x0a\\x06forked"
         run(transport.call("http://" + sys.argv[1], "/etcdserverpb.KV/Put", put, (), 5))
         thread.join()
-        print(len(WatchResponse.FromString(told[0]).events))
+        print(len(WatchResponse.FromString(received[0]).events))
     """
     address, _ = server
     command = [sys.executable, "-W", "ignore", "-c", program, address]
-    ended = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert (ended.stdout, ended.stderr) == ("1\n", "")
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (result.stdout, result.stderr) == ("1\n", "")
 
 
-def test_giving_up_on_an_event_loses_nothing(server):
+def test_cancelling_the_wait_for_an_event_loses_nothing(server):
     address, _ = server
 
     async def scenario():
@@ -343,8 +343,8 @@ def test_leases(run):
             with pytest.raises(AlreadyExistsError):
                 await done(client.leases.grant(100, 4711))
         assert mine.lost
-        place = client.election("chief").campaign("me")
-        for never_entered in (client.lease(100), client.lock("door"), place):
+        campaign = client.election("chief").campaign("me")
+        for never_entered in (client.lease(100), client.lock("door"), campaign):
             assert await done(never_entered.wait_lost(WAIT_S))
 
     run(scenario)
@@ -380,7 +380,7 @@ def test_locks_elections_and_mirrors(run):
     run(scenario)
 
 
-def test_upkeep(run, server):
+def test_cluster_and_maintenance_calls(run, server):
     async def scenario(client):
         (member,) = await done(client.cluster.members())
         status = await done(client.maintenance.status())
@@ -425,7 +425,7 @@ def test_each_kind_of_failure_has_its_class(run, server):
     run(scenario)
 
 
-def test_users_and_their_rights(run, server):
+def test_users_and_permissions(run, server):
     address, _ = server
 
     async def scenario(client):
@@ -462,7 +462,7 @@ def test_users_and_their_rights(run, server):
     run(scenario)
 
 
-def test_streams_of_any_kind(run, server):
+def test_generic_streams(run, server):
     async def scenario(client):
         health = client.stream(rpcs.HEALTH_WATCH, pb.HealthCheckRequest())
         async with opened(health) as answers:
@@ -475,7 +475,7 @@ def test_streams_of_any_kind(run, server):
     run(scenario)
 
 
-def test_the_responses_to_a_watch_as_they_are(run):
+def test_raw_watch_responses(run):
     async def scenario(client):
         revision = (await done(client.put("a", "1"))).revision
         request = pb.WatchCreateRequest(key=b"a", start_revision=revision)

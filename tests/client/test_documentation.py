@@ -1,4 +1,4 @@
-"""The recipes of docs/client.md, run as they stand there while the cluster's leader is killed."""
+"""The recipes of docs/client.md, run verbatim while the cluster's leader is killed."""
 
 import ast
 import re
@@ -26,7 +26,7 @@ PAGE = (Path(__file__).parents[2] / "docs" / "client.md").read_text()
 
 
 def recipe(title):
-    """The functions of the code under a heading."""
+    """Returns the functions defined by the code under a heading."""
     (code,) = re.findall(rf"^### {title}\n\n```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
     functions = {}
     exec(compile(code, f"docs/client.md: {title}", "exec"), functions)
@@ -34,7 +34,7 @@ def recipe(title):
 
 
 class Programs:
-    """Functions that run, each with a client of its own, until that is closed."""
+    """Runs functions in threads, each with its own client, until that client is closed."""
 
     def __init__(self, cluster):
         self.cluster = cluster
@@ -83,7 +83,7 @@ def test_a_lock(cluster, client):
             try:
                 outcomes.append(sell(client.within(2), "lamp"))
             except (OutcomeUnknownError, UnavailableError):
-                outcomes.append(None)  # perhaps
+                outcomes.append(None)  # may or may not have been sold
 
     shops = [threading.Thread(target=shop, daemon=True) for _ in range(2)]
     for one in shops:
@@ -166,10 +166,10 @@ def test_a_work_queue(cluster, client):
 
 
 def test_the_quick_start(clusters):
-    """As a program of its own; its last loop prints what others change."""
+    """Runs in a subprocess; its last loop prints the changes made by other clients."""
     cluster = clusters[-1]
     cluster.heal()
-    cluster.certainly(lambda client: client.delete(prefix("stock/")))
+    cluster.retry(lambda client: client.delete(prefix("stock/")))
     code = re.search(r"```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)[1]
     code = code.replace("10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379", ",".join(cluster.endpoints))
     with subprocess.Popen([sys.executable, "-u", "-c", code], stdout=subprocess.PIPE, text=True) as program:
@@ -184,9 +184,9 @@ def test_the_quick_start(clusters):
             program.kill()
 
 
-def test_every_piece_of_code_is_code():
-    pieces = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
-    assert len(pieces) > 8
-    for piece in pieces:
-        body = f"try:\n    pass\n{piece}" if piece.startswith("except") else piece
+def test_every_code_block_compiles():
+    blocks = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
+    assert len(blocks) > 8
+    for block in blocks:
+        body = f"try:\n    pass\n{block}" if block.startswith("except") else block
         compile(body, "docs/client.md", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)

@@ -1,4 +1,4 @@
-"""What a failure is to callers, wherever it has come from."""
+"""Errors keep their class when they come from another process or member."""
 
 import pickle
 
@@ -8,8 +8,8 @@ from miniraft.client.errors import CompactedError, explain, from_status
 from miniraft.errors import Code, Compacted, EtcdError, NotLeader, error_from
 
 
-def test_a_failure_goes_from_process_to_process():
-    """As those of `concurrent.futures` and of task queues do."""
+def test_a_client_error_can_be_pickled():
+    """`concurrent.futures` and task queues pickle exceptions."""
     sent = explain(from_status(Compacted.code, Compacted.message), "the watch cannot go on")
     sent.revision = 7
     received = pickle.loads(pickle.dumps(sent))
@@ -22,7 +22,7 @@ def test_an_error_of_the_server_keeps_its_class_when_pickled():
     assert type(pickle.loads(pickle.dumps(NotLeader()))) is NotLeader
 
 
-def test_another_members_error_is_caught_by_its_name():
+def test_another_members_error_is_caught_by_its_class():
     with pytest.raises(NotLeader):
         raise error_from(int(NotLeader.code), NotLeader.message)
     other = error_from(2, "something new")

@@ -1,4 +1,4 @@
-"""Leases under random failures, in virtual time: when they are lost, and what the client says of it."""
+"""Leases under random failures, in virtual time: when they are lost, and what the client reports."""
 
 import asyncio
 import random
@@ -16,17 +16,17 @@ TTL = 6
 
 
 class LeaseServer:
-    """One lease, reached through members that are at times silent, over a slow network."""
+    """One lease, reached through members that are sometimes unresponsive, over a slow network."""
 
     def __init__(self, seed, lost_answers=0.1):
         self.random = random.Random(seed)
         self.lost_answers = lost_answers
         self.silent = set()
-        self.ends_at = 0.0
+        self.expires_at = 0.0
         self.revoked = False
 
     def alive(self):
-        return asyncio.get_running_loop().time() < self.ends_at
+        return asyncio.get_running_loop().time() < self.expires_at
 
     async def call(self, endpoint, path, request, metadata, timeout):
         try:
@@ -43,7 +43,7 @@ class LeaseServer:
             self.revoked = True
             return b""
         if path == LEASE_GRANT.path or self.alive():
-            self.ends_at = asyncio.get_running_loop().time() + TTL
+            self.expires_at = asyncio.get_running_loop().time() + TTL
         if self.random.random() < self.lost_answers:
             raise unavailable()  # the answer is lost
         await asyncio.sleep(self.random.random() * 0.3)
@@ -55,13 +55,13 @@ class LeaseServer:
 
 
 async def observe(server, lease, seconds):
-    """Looks every 50 ms whether the client takes the lease for alive when it is not."""
+    """Checks every 50 ms that the client does not consider an expired lease alive."""
     for _ in range(int(seconds * 20)):
-        assert lease.lost or server.alive(), "taken for alive after its end"
+        assert lease.lost or server.alive(), "an expired lease is considered alive"
         await asyncio.sleep(0.05)
 
 
-def test_it_is_never_taken_for_alive_after_its_end():
+def test_an_expired_lease_is_never_considered_alive():
     lost = 0
 
     async def main(runtime):
@@ -82,7 +82,7 @@ def test_it_is_never_taken_for_alive_after_its_end():
     assert 5 < lost < 60
 
 
-def test_it_is_kept_while_most_members_answer():
+def test_a_lease_is_kept_while_most_members_answer():
     async def main(runtime):
         server = LeaseServer(seed, lost_answers=0)
         async with client(server, runtime).lease(TTL) as lease:
@@ -96,7 +96,7 @@ def test_it_is_kept_while_most_members_answer():
         run(main, seed)
 
 
-def test_closing_revokes_it_and_ends_the_waiting():
+def test_closing_a_lease_revokes_it_and_wakes_waiters():
     async def main(runtime):
         server = LeaseServer(1)
         async with client(server, runtime).lease(TTL) as lease:

@@ -1,4 +1,4 @@
-"""The package as a whole: its table of requests, what importing it costs, how it is used wrongly."""
+"""The client package as a whole: its RPC table, import cost, and errors for misuse."""
 
 import gc
 import subprocess
@@ -29,7 +29,7 @@ def test_every_request_of_the_api_is_in_the_table():
     }
 
 
-def test_importing_it_loads_nothing_heavy():
+def test_importing_the_client_loads_nothing_heavy():
     code = "import sys; from miniraft.client import Client, put; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
     assert not {"grpc", "google.protobuf", "asyncio", "ssl", "dataclasses"} & set(loaded.split())
@@ -43,18 +43,18 @@ def test_a_client_needs_no_grpcio(etcd):
     assert not {"grpc", "asyncio", "ssl", "dataclasses", "random"} & set(loaded.split())
 
 
-def test_without_waiting_it_fails_when_nobody_can_be_reached():
+def test_without_wait_for_ready_unreachable_endpoints_fail_fast():
     ports = [free_port(), free_port()]
     with Client([f"127.0.0.1:{port}" for port in ports]) as client:
         began = time.monotonic()
-        for work in (lambda hasty: hasty.get("a"), lambda hasty: hasty.put("a", "1")):
+        for work in (lambda fail_fast: fail_fast.get("a"), lambda fail_fast: fail_fast.put("a", "1")):
             with pytest.raises(UnavailableError, match=r"Connection refused.*Connection refused"):
                 work(client.within(60, wait_for_ready=False))
         assert time.monotonic() - began < 30
 
 
 def test_a_connection_that_the_member_closed_is_not_used_again():
-    """Nothing is lost by it, neither a read nor a write."""
+    """Neither a read nor a write fails because of it."""
     with Etcd() as etcd, Client(etcd.endpoint) as client:
         client.put("a", "1")
         (idle,) = client._connection.transport._idle.values()
@@ -64,7 +64,7 @@ def test_a_connection_that_the_member_closed_is_not_used_again():
         assert client.get("a").version == 2
 
 
-def test_a_member_that_is_not_there_is_named():
+def test_the_error_names_an_unreachable_member():
     port = free_port()
     with (
         Client(f"127.0.0.1:{port}", timeout=2) as client,
@@ -76,19 +76,19 @@ def test_a_member_that_is_not_there_is_named():
 @pytest.mark.parametrize(
     "endpoint", ["", "ftp://host", "http://", "host:port", "host:99999", "[::1", ":2379", []]
 )
-def test_addresses_that_cannot_be_used_are_refused(endpoint):
+def test_invalid_endpoints_are_refused(endpoint):
     with pytest.raises(ValueError, match="endpoint"):
         Client(endpoint)
 
 
-def test_addresses_get_what_they_lack():
+def test_endpoints_get_a_default_scheme_and_port():
     client = Client("etcd-0, https://etcd-1 ,[::1]:99,unix:///run/etcd.sock,http://[::1]/")
     assert repr(client) == (
         "<Client http://etcd-0:2379,https://etcd-1:2379,http://[::1]:99,unix:///run/etcd.sock,http://[::1]:2379>"
     )
 
 
-def test_the_wrong_kind_of_with_says_so():
+def test_the_wrong_kind_of_with_is_explained():
     async def enter(handle):
         async with handle:
             pass
@@ -99,7 +99,7 @@ def test_the_wrong_kind_of_with_says_so():
         enter(Client().watch("a")).send(None)
 
 
-def test_the_wrong_kind_of_for_says_so():
+def test_the_wrong_kind_of_for_is_explained():
     """A loop over coroutines would never end."""
     with pytest.raises(TypeError, match="use `async for`"):
         iter(AsyncClient().watch("a"))
@@ -107,14 +107,14 @@ def test_the_wrong_kind_of_for_says_so():
         aiter(Client().watch("a"))
 
 
-def test_nothing_is_no_value():
-    """As from an environment variable that is not set."""
+def test_none_is_not_a_valid_value():
+    """For example, from an environment variable that is not set."""
     with pytest.raises(TypeError, match="not NoneType"):
         Client().put("a", None)
 
 
-def test_what_was_not_entered_says_so():
-    """Rather than to write keys without a lease, or to show no keys at all."""
+def test_using_a_handle_before_entering_it_raises():
+    """Instead of silently writing keys without a lease, or showing no keys."""
     client = Client()
     with pytest.raises(ValueError, match="lease is not open"):
         client.put("a", "1", lease=client.lease(10))
@@ -124,7 +124,7 @@ def test_what_was_not_entered_says_so():
         client.transaction(if_=[client.lock("lock").held])
 
 
-def test_conditions_are_not_for_python_to_decide():
+def test_conditions_have_no_truth_value():
     with pytest.raises(TypeError, match="evaluated by the server"):
         assert key("a").value == "1"
     with pytest.raises(TypeError, match="evaluated by the server"):
@@ -140,7 +140,7 @@ def test_where_a_prefix_ends(start, end):
     assert prefix(start).end == end
 
 
-def test_a_watch_that_is_forgotten_ends_its_threads(etcd):
+def test_an_abandoned_watch_stops_its_threads(etcd):
     with Client(etcd.endpoint) as client:
         client.put("a", "1")
         before = threading.enumerate()
@@ -148,14 +148,14 @@ def test_a_watch_that_is_forgotten_ends_its_threads(etcd):
             assert event.text == "1"
             break
         deadline = time.monotonic() + PATIENCE_SECONDS
-        # The server in this process begins threads too, when it first needs them.
+        # The server in this process starts threads too, when it first needs them.
         while new := [one for one in threading.enumerate() if one not in before and "etcd" in one.name]:
             assert time.monotonic() < deadline, new
             time.sleep(0.01)
 
 
-def test_a_socket_file_is_an_endpoint_too(tmp_path):
-    """Nothing is left open where it does not work."""
+def test_a_unix_socket_is_an_endpoint_too(tmp_path):
+    """A failed connection attempt leaks no socket."""
     with Client(f"unix://{tmp_path}/none.sock", timeout=1) as client:
         with pytest.raises(UnavailableError, match="No such file"):
             client.get("a")

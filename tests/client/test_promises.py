@@ -1,4 +1,4 @@
-"""What the client promises, with three real members that are killed, paused, cut off and brought back."""
+"""The client's guarantees, with three real members that are killed, paused, partitioned and restarted."""
 
 import threading
 import time
@@ -20,12 +20,12 @@ from tests.support.real_etcd import real_binary
 
 
 @pytest.mark.parametrize("old", [False, True])
-def test_the_real_etcd_is_here_too(old):
+def test_the_real_etcd_is_installed(old):
     real_binary("etcd", old)
 
 
 def in_thread(work, *args):
-    """Runs `work` beside the test; `join` returns what it returned or raises what it raised."""
+    """Runs `work` in a thread; `join` returns what it returned or raises what it raised."""
     outcome = {}
 
     def run():
@@ -36,7 +36,7 @@ def in_thread(work, *args):
 
     def join():
         thread.join(PATIENCE_SECONDS)
-        assert not thread.is_alive(), "it hangs"
+        assert not thread.is_alive(), "the thread hangs"
         if "error" in outcome:
             raise outcome["error"]
         return outcome["result"]
@@ -46,15 +46,15 @@ def in_thread(work, *args):
     return join
 
 
-def until(condition, trouble=lambda: ""):
+def until(condition, details=lambda: ""):
     deadline = time.monotonic() + PATIENCE_SECONDS
     while not condition():
-        assert time.monotonic() < deadline, f"waited in vain {trouble()}"
+        assert time.monotonic() < deadline, f"timed out {details()}"
         time.sleep(0.02)
 
 
 @on_each_cluster
-def test_reads_go_on_and_no_write_is_done_twice(cluster, client):
+def test_reads_continue_and_no_write_is_applied_twice(cluster, client):
     """While the leader is killed and the next one paused."""
     outcomes = {}
     done = threading.Event()
@@ -90,7 +90,7 @@ def test_reads_go_on_and_no_write_is_done_twice(cluster, client):
     cluster.heal()
 
     found = {pair.key: pair for pair in client.get_range(prefix("write/"))}
-    assert {pair.version for pair in found.values()} == {1}, "a write was done twice"
+    assert {pair.version for pair in found.values()} == {1}, "a write was applied twice"
     assert {name for name, outcome in outcomes.items() if outcome == "done"} <= found.keys()
     assert not found.keys() & {name for name, outcome in outcomes.items() if outcome == "not done"}
 
@@ -109,7 +109,7 @@ def test_an_idempotent_write_gets_its_answer(cluster, client):
 
 @on_each_cluster
 def test_a_watch_misses_and_repeats_nothing(cluster, client):
-    """While the member that serves it is killed, paused and cut off, one after the other."""
+    """While the member that serves it is killed, paused and partitioned, one after the other."""
     with client.watch(prefix("seen/")) as watch:
         served_by = []
 
@@ -121,19 +121,21 @@ def test_a_watch_misses_and_repeats_nothing(cluster, client):
 
         join = in_thread(follow)
         number = 0
-        for harm in (cluster.pause, cluster.cut_off, cluster.kill):
+        for fault in (cluster.pause, cluster.cut_off, cluster.kill):
             cluster.heal()
             member = cluster.name_of(watch._endpoint)
             served_by.append(member)
-            harm(member)
+            fault(member)
             for _ in range(5):
                 number += 1
                 cluster.put(f"seen/{number}", "a")
                 both = [put(f"seen/{number}", "b"), put("seen/twin", str(number))]
-                cluster.certainly(lambda client, both=both: client.transaction(then=both))
+                cluster.retry(lambda client, both=both: client.transaction(then=both))
             until(
                 lambda: watch._created and cluster.name_of(watch._endpoint) != served_by[-1],
-                lambda after=f"{harm.__name__} {member}": f"after {after}: {watch._endpoint} {watch.trouble}",
+                lambda after=f"{fault.__name__} {member}": (
+                    f"after {after}: {watch._endpoint} {watch.trouble}"
+                ),
             )
         last = cluster.put("seen/end", "")
         events = join()
@@ -147,13 +149,13 @@ def test_a_watch_misses_and_repeats_nothing(cluster, client):
 
 
 @on_each_cluster
-def test_a_watch_goes_on_after_a_restart_of_the_program(cluster, client):
-    """And of the leader."""
+def test_a_watch_resumes_after_a_restart_of_the_program(cluster, client):
+    """The leader is killed in between."""
     with type(client)(cluster.endpoints) as first, first.watch(prefix("kept/")) as watch:
         cluster.put("kept/1", "")
         cluster.put("kept/2", "")
         assert watch.next(PATIENCE_SECONDS).key == b"kept/1"
-        revision = watch.revision  # the other one may have arrived, and was not asked for
+        revision = watch.revision  # the second event may have arrived, but was not consumed
     cluster.kill(cluster.leader())
     cluster.put("kept/3", "")
     with client.watch(prefix("kept/"), start=revision + 1) as watch:
@@ -161,7 +163,7 @@ def test_a_watch_goes_on_after_a_restart_of_the_program(cluster, client):
 
 
 @on_each_cluster
-def test_a_watch_that_fell_behind_a_compaction_says_so_and_how_to_go_on(cluster, client):
+def test_a_compacted_watch_reports_the_revision_to_resume_from(cluster, client):
     with client.watch(prefix("gap/")) as watch:
         client.put("gap/1", "seen")
         assert watch.next(PATIENCE_SECONDS).text == "seen"
@@ -198,7 +200,7 @@ def test_a_lease_outlives_the_leader(cluster, client):
 
 @on_each_cluster
 def test_a_lease_that_nobody_renews_is_reported_lost(cluster, client):
-    """In time, as test_lease_timing.py shows."""
+    """test_lease_timing.py checks that the report is not late."""
     with client.lease(2) as lease:
         for name in list(cluster.processes)[:2]:
             cluster.pause(name)
@@ -257,7 +259,7 @@ def test_a_block_whose_lock_was_lost_raises(cluster, client):
 
 
 @on_each_cluster
-def test_an_election_has_the_next_leader_when_one_dies(cluster, client):
+def test_an_election_gets_a_new_leader_when_one_dies(cluster, client):
     election = client.election("chief")
     with election.observe() as observation:
         first = type(client)(cluster.endpoints)
@@ -284,7 +286,7 @@ def test_a_mirror_follows_through_failures(cluster, client):
         assert mirror["mirrored/old"].text == "1"
         cluster.cut_off(cluster.leader())
         cluster.put("mirrored/new", "2")
-        cluster.certainly(lambda client: client.delete("mirrored/old"))
+        cluster.retry(lambda client: client.delete("mirrored/old"))
         revision = cluster.put("mirrored/new", "3")
         mirror.wait_for(revision, PATIENCE_SECONDS)
         assert {name: pair.text for name, pair in mirror.items()} == {b"mirrored/new": "3"}
@@ -297,7 +299,7 @@ def test_a_mirror_fills_the_gap_that_a_compaction_left(cluster, client):
     with client.at(cluster.client_url(member)).mirror(prefix("mirrored/")) as mirror:
         cluster.kill(member)
         cluster.put("mirrored/new", "2")
-        cluster.certainly(lambda client: client.delete("mirrored/old"))
+        cluster.retry(lambda client: client.delete("mirrored/old"))
         cluster.client.compact(cluster.put("other", ""))
         cluster.catch_up()
         cluster.start(member)
@@ -306,7 +308,7 @@ def test_a_mirror_fills_the_gap_that_a_compaction_left(cluster, client):
 
 @on_each_cluster
 def test_expired_and_forgotten_tokens_are_renewed(cluster, client):
-    """The test servers let a token live for one second; members forget them when they end."""
+    """Tokens of the test servers expire after one second, and a restarted member forgets them."""
     client.auth.add_user("root", "secret")
     client.auth.grant_role("root", "root")
     client.auth.enable()

@@ -1,4 +1,4 @@
-"""What is sent again after a failure, and what never."""
+"""Which failed requests are retried, and which never are."""
 
 import asyncio
 import random
@@ -26,7 +26,7 @@ REPEAT, LOG_IN, UNKNOWN, REPORT = Verdict.REPEAT, Verdict.LOG_IN, Verdict.OUTCOM
 
 
 @pytest.mark.parametrize(
-    ("failure", "harmless", "other"),
+    ("failure", "if_repeatable", "otherwise"),
     [
         (unavailable("Connection refused", sent=False), REPEAT, REPEAT),
         (errors.NoLeader, REPEAT, REPEAT),
@@ -41,7 +41,7 @@ REPEAT, LOG_IN, UNKNOWN, REPORT = Verdict.REPEAT, Verdict.LOG_IN, Verdict.OUTCOM
         (errors.ServerStopped, REPEAT, UNKNOWN),
         (errors.LeaderReplaced, REPEAT, UNKNOWN),
         (errors.DeadlineExceeded, REPEAT, UNKNOWN),
-        (RpcFailure(Code.UNKNOWN, "context deadline exceeded"), REPEAT, UNKNOWN),  # as 3.4 says it
+        (RpcFailure(Code.UNKNOWN, "context deadline exceeded"), REPEAT, UNKNOWN),  # from etcd 3.4
         (errors.UnhealthyCluster, REPORT, REPORT),
         (errors.Compacted, REPORT, REPORT),
         (errors.NoSpace, REPORT, REPORT),
@@ -49,13 +49,13 @@ REPEAT, LOG_IN, UNKNOWN, REPORT = Verdict.REPEAT, Verdict.LOG_IN, Verdict.OUTCOM
     ],
     ids=lambda value: getattr(value, "message", None),
 )
-def test_the_table(failure, harmless, other):
+def test_the_verdict_for_each_failure(failure, if_repeatable, otherwise):
     failure = RpcFailure(failure.code, failure.message, sent=getattr(failure, "sent", True))
-    assert judge(failure, repeatable=True, has_password=True) is harmless
-    assert judge(failure, repeatable=False, has_password=True) is other
+    assert judge(failure, repeatable=True, has_password=True) is if_repeatable
+    assert judge(failure, repeatable=False, has_password=True) is otherwise
 
 
-def test_without_a_password_there_is_nothing_to_log_in_with():
+def test_there_is_no_login_without_a_password():
     for error, verdict in ((errors.InvalidAuthToken, REPORT), (errors.AuthRevisionOld, REPEAT)):
         failure = RpcFailure(error.code, error.message)
         assert judge(failure, repeatable=False, has_password=False) is verdict
@@ -76,18 +76,18 @@ def test_every_member_gets_its_share_of_the_time():
     assert (endpoints.current, attempts.attempt_timeout(7.0)) == ("c", 2.0)
 
 
-def test_a_write_waits_to_the_end_for_its_only_answer():
+def test_a_write_gets_the_whole_remaining_timeout():
     assert retry(repeatable=False)[1].attempt_timeout(2.0) == 7.0
 
 
-def test_it_waits_longer_after_each_round():
+def test_the_backoff_grows_after_each_round():
     _, attempts = retry(timeout=100.0)
     delays = [attempts.failed(unavailable(), name, 0.0)[1] for name in "abcabcabcabcabcabcabc"]
     assert [delay for delay in delays if delay] == [0.05, 0.1, 0.2, 0.4, 0.8, 1.0, 1.0]
     assert delays[:3] == [0.0, 0.0, 0.05]
 
 
-def test_the_last_error_names_every_member_and_its_trouble():
+def test_the_last_error_names_every_member_and_its_failure():
     _, attempts = retry("ab", timeout=1.0)
     attempts.failed(unavailable("Connection refused", sent=False), "a", 0.0)
     with pytest.raises(UnavailableError) as error:
@@ -95,7 +95,7 @@ def test_the_last_error_names_every_member_and_its_trouble():
     assert str(error.value) == "a: Connection refused; b: Socket closed (gave up after 1 s)"
 
 
-def test_one_failure_moves_on_once_for_all_who_saw_it():
+def test_concurrent_failures_switch_the_endpoint_only_once():
     endpoints = Endpoints("abc")
     endpoints.failed("a")
     endpoints.failed("a")
@@ -103,28 +103,30 @@ def test_one_failure_moves_on_once_for_all_who_saw_it():
 
 
 class UnreliableCluster:
-    """Carries requests out, or not, and answers, or not."""
+    """Fails requests at random, before or after applying them."""
 
     def __init__(self, seed, *, silence=True):
         self.random = random.Random(seed)
-        self.ways = ["answers", "refuses", "leaderless", "lost before", "lost after"] + ["silent"] * silence
-        self.carried_out = 0
+        self.behaviours = ["answers", "refuses", "leaderless", "lost before", "lost after"] + [
+            "silent"
+        ] * silence
+        self.applied = 0
         self.requests = []
 
     async def call(self, endpoint, path, request, metadata, timeout):
         self.requests.append((endpoint, path, metadata))
         await asyncio.sleep(0.01)
-        what = self.random.choice(self.ways)
-        if what == "refuses":
+        behaviour = self.random.choice(self.behaviours)
+        if behaviour == "refuses":
             raise unavailable("Connection refused", sent=False)
-        if what == "leaderless":
+        if behaviour == "leaderless":
             raise RpcFailure(errors.NoLeader.code, errors.NoLeader.message)
-        if what == "lost before":
+        if behaviour == "lost before":
             raise unavailable("Socket closed")
-        self.carried_out += 1
-        if what == "lost after":
+        self.applied += 1
+        if behaviour == "lost after":
             raise unavailable("Socket closed")
-        if what == "silent":
+        if behaviour == "silent":
             await asyncio.sleep(timeout)
             raise RpcFailure(Code.DEADLINE_EXCEEDED, "Deadline Exceeded")
         return b""
@@ -133,7 +135,7 @@ class UnreliableCluster:
         pass
 
 
-def test_no_write_is_carried_out_twice_and_errors_say_whether_it_was():
+def test_no_write_is_applied_twice_and_errors_say_whether_it_was():
     seen = set()
 
     async def main(runtime):
@@ -145,16 +147,16 @@ def test_no_write_is_carried_out_twice_and_errors_say_whether_it_was():
             outcome, possible = "unknown", {0, 1}
         except UnavailableError:
             outcome, possible = "not done", {0}
-        assert cluster.carried_out in possible, f"{outcome}, carried out {cluster.carried_out} times"
-        seen.add((outcome, cluster.carried_out))
+        assert cluster.applied in possible, f"{outcome}, applied {cluster.applied} times"
+        seen.add((outcome, cluster.applied))
 
     for seed in range(500):
         run(main, seed)
     assert len(seen) == 4, seen
 
 
-def test_a_write_that_is_only_ever_refused_is_known_not_to_be_carried_out():
-    """No last attempt that has no time to be answered, on a machine that is busy."""
+def test_a_write_that_is_always_refused_is_reported_as_not_applied():
+    """The client makes no last attempt that leaves a busy machine too little time to answer."""
 
     class Leaderless:
         async def call(self, endpoint, path, request, metadata, timeout):
@@ -181,8 +183,8 @@ def test_reads_find_a_member_that_answers():
         run(main, seed)
 
 
-class Users:
-    """A cluster that wants tokens, and lets them expire after a few uses."""
+class AuthCluster:
+    """A cluster that requires tokens, and lets them expire after a few uses."""
 
     def __init__(self, uses=3, password="right"):
         self.uses, self.password = uses, password
@@ -202,9 +204,9 @@ class Users:
         return b""
 
 
-def test_an_expired_token_is_renewed_unnoticed():
+def test_an_expired_token_is_renewed_transparently():
     async def main(runtime):
-        cluster = Users()
+        cluster = AuthCluster()
         user = client(cluster, runtime, user="ann", password="right")
         for _ in range(10):
             await user.put("a", "b")
@@ -213,9 +215,9 @@ def test_an_expired_token_is_renewed_unnoticed():
     run(main, 1)
 
 
-def test_many_requests_at_once_log_in_once():
+def test_concurrent_requests_log_in_once():
     async def main(runtime):
-        cluster = Users(uses=100)
+        cluster = AuthCluster(uses=100)
         user = client(cluster, runtime, user="ann", password="right")
         await asyncio.gather(*(user.get("a") for _ in range(50)))
         assert cluster.logins == 1
@@ -226,14 +228,14 @@ def test_many_requests_at_once_log_in_once():
 def test_a_wrong_password_is_reported():
     async def main(runtime):
         with pytest.raises(UnauthenticatedError, match="invalid user ID or password"):
-            await client(Users(), runtime, user="ann", password="wrong").get("a")
+            await client(AuthCluster(), runtime, user="ann", password="wrong").get("a")
 
     run(main, 1)
 
 
 def test_a_token_that_is_never_accepted_is_reported_after_a_few_logins():
     async def main(runtime):
-        cluster = Users(uses=0)
+        cluster = AuthCluster(uses=0)
         with pytest.raises(EtcdError, match="invalid auth token"):
             await client(cluster, runtime, user="ann", password="right").get("a")
         assert cluster.logins == 4
@@ -241,7 +243,7 @@ def test_a_token_that_is_never_accepted_is_reported_after_a_few_logins():
     run(main, 1)
 
 
-def test_a_closed_client_says_so():
+def test_a_closed_client_raises():
     async def main(runtime):
         user = client(UnreliableCluster(1), runtime)
         await user.close()
@@ -251,7 +253,7 @@ def test_a_closed_client_says_so():
     run(main, 1)
 
 
-def test_serializable_reads_do_without_a_leader():
+def test_serializable_reads_do_not_require_a_leader():
     async def main(runtime):
         cluster = UnreliableCluster(1, silence=False)
         await client(cluster, runtime, timeout=60).get("key", serializable=True)
@@ -264,18 +266,18 @@ def test_serializable_reads_do_without_a_leader():
 
 def test_errors_have_the_class_of_their_kind():
     async def main(runtime):
-        class Denies:
+        class DenyingCluster:
             async def call(self, endpoint, path, *_):
                 assert path == PUT.path
                 raise RpcFailure(Code.PERMISSION_DENIED, "etcdserver: permission denied")
 
         with pytest.raises(PermissionDeniedError):
-            await client(Denies(), runtime).put("a", "b")
+            await client(DenyingCluster(), runtime).put("a", "b")
 
     run(main, 1)
 
 
-def test_what_time_does_not_mend_is_reported_once_it_is_so_everywhere():
+def test_a_permanent_failure_is_reported_once_all_endpoints_have_it():
     permanent = RpcFailure(Code.UNAVAILABLE, "expired", sent=False, is_permanent=True)
     refused = unavailable("Connection refused", sent=False)
     for background in (False, True):
@@ -290,7 +292,7 @@ def test_what_time_does_not_mend_is_reported_once_it_is_so_everywhere():
             attempts.failed(permanent, "a", 0)
 
 
-def test_without_waiting_it_ends_when_nobody_can_be_reached():
+def test_without_wait_for_ready_retries_end_when_no_endpoint_is_reachable():
     """A member that was only slow to connect gets a second chance."""
     endpoints = Endpoints(["a", "b"])
     refused = unavailable("Connection refused", sent=False)

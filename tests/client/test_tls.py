@@ -24,7 +24,7 @@ from miniraft.client import (
     sockets,
 )
 from miniraft.testing.etcd import Etcd
-from tests.client.clusters import AwaitedClient
+from tests.client.clusters import BlockingAsyncClient
 from tests.support.certificates import Authority
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import PROGRAMS, Tls, running_server
@@ -32,7 +32,7 @@ from tests.support.server_under_test import PROGRAMS, Tls, running_server
 
 @pytest.fixture(scope="module", params=["miniraft", "etcd"])
 def server(request, tmp_path_factory):
-    """A member that knows its users by their certificates; its address and who issues these."""
+    """A member that authenticates users by certificate; yields its address and the CA."""
     folder = tmp_path_factory.mktemp(f"tls-{request.param}")
     authority = Authority(folder / "pki")
     issued = authority.issue("server")
@@ -46,7 +46,7 @@ def files(authority, issued):
 
 
 def replace(target, issued):
-    """As tools do that renew certificates: each file at once, but one after the other."""
+    """Like certificate renewal tools: replaces each file atomically, but one after the other."""
     for source, name in ((issued.cert_file, "tls.crt"), (issued.key_file, "tls.key")):
         shutil.copy(source, target / "new")
         (target / "new").replace(target / name)
@@ -99,9 +99,9 @@ def test_the_asyncio_client_speaks_tls_too(server):
     asyncio.run(main())
 
 
-@pytest.fixture(params=[Client, AwaitedClient])
-def trouble(request):
-    """What a client says that fails at once, not after its timeout."""
+@pytest.fixture(params=[Client, BlockingAsyncClient])
+def error_message(request):
+    """Returns the error message of a client that must fail immediately, without waiting for its timeout."""
 
     def find(endpoints, **options):
         with request.param(endpoints, **options) as client:
@@ -119,23 +119,23 @@ def watch(client, key):
         pass
 
 
-def test_a_certificate_that_is_refused_is_told_at_once(server, trouble, tmp_path):
-    """By whichever side, and with what to do."""
+def test_a_rejected_certificate_is_reported_immediately(server, error_message, tmp_path):
+    """Whichever side rejects it, and with advice."""
     address, authority = server
-    stranger = Authority(tmp_path / "other", "another ca")
-    eve = stranger.issue("eve")
-    said = trouble(address, **files(stranger, eve))
-    assert f"{address}: the server's certificate is signed by an authority unknown to cacert=/" in said
-    said = trouble(address, **files(authority, eve))
-    assert f"the server rejects the client certificate {eve.cert_file}" in said
-    said = trouble(address, cacert=authority.cert_file)
-    assert "asks for a client certificate, and none was given. Give cert= and key=, signed by" in said
+    other_ca = Authority(tmp_path / "other", "another ca")
+    eve = other_ca.issue("eve")
+    message = error_message(address, **files(other_ca, eve))
+    assert f"{address}: the server's certificate is signed by an authority unknown to cacert=/" in message
+    message = error_message(address, **files(authority, eve))
+    assert f"the server rejects the client certificate {eve.cert_file}" in message
+    message = error_message(address, cacert=authority.cert_file)
+    assert "asks for a client certificate, and none was given. Give cert= and key=, signed by" in message
 
 
-def test_a_refusal_is_read_when_the_member_has_gone_by_then(tmp_path, monkeypatch):
-    """As with etcd, which leaves the rest of the handshake unread: that resets the connection."""
-    authority, stranger = Authority(tmp_path / "ca"), Authority(tmp_path / "other", "another ca")
-    issued, eve = authority.issue("server"), stranger.issue("eve")
+def test_a_tls_alert_is_read_even_after_a_connection_reset(tmp_path, monkeypatch):
+    """etcd leaves the rest of the handshake unread, which resets the connection."""
+    authority, other_ca = Authority(tmp_path / "ca"), Authority(tmp_path / "other", "another ca")
+    issued, eve = authority.issue("server"), other_ca.issue("eve")
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=authority.cert_file)
     context.load_cert_chain(issued.cert_file, issued.key_file)
     context.verify_mode = ssl.CERT_REQUIRED
@@ -153,49 +153,49 @@ def test_a_refusal_is_read_when_the_member_has_gone_by_then(tmp_path, monkeypatc
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
         pool.submit(refuse)
         url = f"https://127.0.0.1:{listener.getsockname()[1]}"
-        trouble = diagnosis.diagnose(url, (authority.cert_file, eve.cert_file, eve.key_file), 10.0)
-    assert "unknown ca" in trouble.text
-    assert trouble.is_permanent
+        cause = diagnosis.diagnose(url, (authority.cert_file, eve.cert_file, eve.key_file), 10.0)
+    assert "unknown ca" in cause.text
+    assert cause.is_permanent
 
 
-def test_http_and_https_taken_for_one_another_are_told_at_once(server, trouble):
+def test_a_wrong_scheme_is_reported_immediately(server, error_message):
     address, authority = server
-    assert f"expects https. Write https://{address}" in trouble(f"http://{address}")
+    assert f"expects https. Write https://{address}" in error_message(f"http://{address}")
     with Etcd() as plain:
         address = plain.endpoint
-        said = trouble(f"https://{address}", cacert=authority.cert_file)
-        assert f"expects http. Write http://{address}" in said
+        message = error_message(f"https://{address}", cacert=authority.cert_file)
+        assert f"expects http. Write http://{address}" in message
 
 
-@pytest.mark.parametrize("kind", [Client, AwaitedClient])
-def test_many_calls_that_fail_at_once_look_for_the_cause_once(kind, monkeypatch):
-    """Who is in trouble already is not called once more for each of them."""
-    looks = []
+@pytest.mark.parametrize("kind", [Client, BlockingAsyncClient])
+def test_repeated_failures_are_diagnosed_once(kind, monkeypatch):
+    """A failing member is not probed again for every call."""
+    probes = []
 
     def diagnose(url, *_):
-        looks.append(url)
-        return diagnosis.Diagnosis("it is expected otherwise", is_permanent=True)
+        probes.append(url)
+        return diagnosis.Diagnosis("a planted cause", is_permanent=True)
 
     monkeypatch.setattr(diagnosis, "diagnose", diagnose)
     monkeypatch.setattr(sockets, "DIAGNOSIS_INTERVAL_S", PATIENCE_SECONDS)
     monkeypatch.setattr(channels, "DIAGNOSIS_INTERVAL_S", PATIENCE_SECONDS)
     with Etcd() as plain, kind(f"https://{plain.endpoint}") as client:
         for _ in range(20):
-            with pytest.raises(UnavailableError, match="expected otherwise"):
+            with pytest.raises(UnavailableError, match="planted cause"):
                 client.get("a")
-    assert len(looks) == 1
+    assert len(probes) == 1
 
 
-@pytest.mark.parametrize("kind", [Client, AwaitedClient])
-def test_another_member_may_take_what_one_refuses(server, kind):
+@pytest.mark.parametrize("kind", [Client, BlockingAsyncClient])
+def test_a_permanent_failure_of_one_endpoint_fails_over_to_another(server, kind):
     address, _ = server
     with Etcd() as plain:
-        for _ in range(8):  # whichever it begins with
+        for _ in range(8):  # the first endpoint is chosen at random
             with kind([f"http://{address}", plain.endpoint]) as client:
                 client.put("a", "1")
 
 
-def test_a_certificate_speaks_for_no_host_by_its_common_name(tmp_path):
+def test_the_common_name_is_not_accepted_as_a_host_name(tmp_path):
     """As with Go's verifier, and so with etcdctl."""
     authority = Authority(tmp_path)
     named = authority.issue("localhost", hosts=())
@@ -208,7 +208,7 @@ def test_a_certificate_speaks_for_no_host_by_its_common_name(tmp_path):
         client.get("a")
 
 
-def test_wrong_files_are_refused_at_once(tmp_path):
+def test_invalid_certificate_files_are_refused_immediately(tmp_path):
     authority = Authority(tmp_path)
     one, other = authority.issue("one"), authority.issue("other")
     with pytest.raises(ValueError, match="needs both cert= and key="):

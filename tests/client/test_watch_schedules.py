@@ -10,8 +10,8 @@ from tests.client.virtual import ADDRESSES, VirtualCluster, client, run
 SCHEDULES = 300
 
 
-async def disturb(cluster, *, compactions):
-    """Writes, and meanwhile breaks whatever can break; leaves all well and everybody up to date."""
+async def write_with_faults(cluster, *, compactions):
+    """Writes while injecting faults; ends with all members healthy and up to date."""
     chance = cluster.random.random
     for _ in range(60):
         await asyncio.sleep(chance() * 0.3)
@@ -29,7 +29,7 @@ async def disturb(cluster, *, compactions):
             cluster.compacted = cluster.random.randint(cluster.compacted, cluster.revision)
     cluster.write("w/end")
     cluster.down.clear()
-    cluster.known = dict.fromkeys(ADDRESSES, cluster.revision)
+    cluster.applied = dict.fromkeys(ADDRESSES, cluster.revision)
 
 
 def seen(event):
@@ -50,21 +50,21 @@ def test_every_event_arrives_once_and_in_order(block):
         cluster.write()
         async with client(cluster, runtime).watch(prefix("w/")) as watch:
             first = cluster.revision + 1
-            disturbance = asyncio.ensure_future(disturb(cluster, compactions=False))
+            writer = asyncio.ensure_future(write_with_faults(cluster, compactions=False))
             events = []
             while not events or events[-1].key != b"w/end":
                 batch = await watch.read(1000)
                 events += batch
                 whole = cluster.watched(batch[0].revision, batch[-1].revision)
-                assert len(batch) == len(whole), f"a revision was torn apart: {batch}"
+                assert len(batch) == len(whole), f"a revision was split: {batch}"
             assert [seen(event) for event in events] == expected(cluster, first, cluster.revision)
-            await disturbance
+            await writer
 
     for seed in range(block * SCHEDULES // 6, (block + 1) * SCHEDULES // 6):
         run(main, seed)
 
 
-def test_nothing_is_missing_but_what_a_compaction_error_names():
+def test_only_events_reported_as_compacted_are_missing():
     gaps = 0
 
     async def main(runtime):
@@ -72,7 +72,7 @@ def test_nothing_is_missing_but_what_a_compaction_error_names():
         cluster = VirtualCluster(seed)
         cluster.write()
         position = cluster.revision + 1
-        disturbance = asyncio.ensure_future(disturb(cluster, compactions=True))
+        writer = asyncio.ensure_future(write_with_faults(cluster, compactions=True))
         batch = ()
         while not batch or batch[-1].key != b"w/end":
             async with client(cluster, runtime).watch(prefix("w/"), start=position) as watch:
@@ -88,7 +88,7 @@ def test_nothing_is_missing_but_what_a_compaction_error_names():
                 continue
             assert [seen(event) for event in batch] == expected(cluster, position, batch[-1].revision)
             position = watch.revision + 1
-        await disturbance
+        await writer
 
     for seed in range(50):
         run(main, seed)
@@ -96,14 +96,14 @@ def test_nothing_is_missing_but_what_a_compaction_error_names():
 
 
 def test_a_mirror_is_right_at_every_revision():
-    """Also when what it missed was compacted away."""
+    """Even when the events it missed were compacted."""
 
     async def main(runtime):
         cluster = VirtualCluster(seed)
         cluster.write()
         async with client(cluster, runtime).mirror(prefix("w/")) as mirror:
-            disturbance = asyncio.ensure_future(disturb(cluster, compactions=True))
-            while not disturbance.done() or mirror.revision < cluster.revision:
+            writer = asyncio.ensure_future(write_with_faults(cluster, compactions=True))
+            while not writer.done() or mirror.revision < cluster.revision:
                 await mirror.wait_for(mirror.revision + 1)
                 copied = {name: pair.value for name, pair in mirror.items()}
                 expected = cluster.pairs(mirror.revision)
@@ -135,7 +135,7 @@ def test_a_mirror_outlasts_an_outage_in_which_history_is_compacted():
     run(main, 1)
 
 
-def test_a_watch_fails_at_its_beginning_and_never_later():
+def test_an_outage_fails_a_watch_only_when_it_starts():
     async def main(runtime):
         cluster = VirtualCluster(1)
         cluster.down = dict.fromkeys(ADDRESSES, "refuses")

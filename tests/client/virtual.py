@@ -1,4 +1,4 @@
-"""A cluster that exists in memory and in a time of its own: for thousands of failures in a second."""
+"""An in-memory cluster in virtual time, fast enough for thousands of failures a second."""
 
 import asyncio
 import random
@@ -15,7 +15,7 @@ ADDRESSES = ("http://a:2379", "http://b:2379", "http://c:2379")
 
 
 def run(main, seed):
-    """Runs `main(client's runtime)` to its end in virtual time."""
+    """Runs `main(client's runtime)` to completion in virtual time."""
     with asyncio.Runner(loop_factory=lambda: VirtualLoop(Scheduler())) as runner:
         return runner.run(main(VirtualTasks(random.Random(seed))))
 
@@ -29,17 +29,17 @@ def unavailable(message="Socket closed", *, sent=True):
 
 
 class VirtualCluster:
-    """A history of changes, and members that each know it up to some revision.
+    """A history of changes, and members that have each applied it up to some revision.
 
-    It serves watches as etcd does, with all that this allows: members that lag, several revisions in a
-    response or one in fragments, progress notices, events that come again.
+    Watches do everything that etcd's may do: lagging members, several revisions in a response or one in
+    fragments, progress notifications, duplicate events.
     """
 
     def __init__(self, seed):
         self.random = random.Random(seed)
         self.history = []  # for each revision from 2 on, its events
         self.compacted = 0
-        self.known = dict.fromkeys(ADDRESSES, 1)  # the last revision that a member has applied
+        self.applied = dict.fromkeys(ADDRESSES, 1)  # the last revision that a member has applied
         self.down = {}  # member: "refuses" or "silent"
         self.streams = set()
 
@@ -59,7 +59,7 @@ class VirtualCluster:
         self.history.append(events)
 
     def catch_up(self, member):
-        self.known[member] = self.random.randint(self.known[member], self.revision)
+        self.applied[member] = self.random.randint(self.applied[member], self.revision)
 
     def watched(self, first, last):
         """The events on `w/` of the revisions from `first` to `last`."""
@@ -67,7 +67,7 @@ class VirtualCluster:
         return [event for event in events if event.kv.key.startswith(b"w/")]
 
     def pairs(self, revision):
-        """What there was on `w/` at a revision."""
+        """The key-value pairs under `w/` at a revision."""
         pairs = {}
         for event in self.watched(2, revision):
             pairs.pop(event.kv.key, None)
@@ -139,32 +139,32 @@ class VirtualStream:
             return None
         if cluster.down.get(self.member):
             return self.fail(unavailable("Connection refused", sent=False))
-        self._say(cluster.known[self.member], created=True)
+        self._respond(cluster.applied[self.member], created=True)
         position = request.start_revision
         if chance() < 0.1 and position > 2:  # a server with etcd's bug 20221
             await self._send_events(cluster.watched(position - 1, position - 1), position)
         while True:
             if position < cluster.compacted:
-                return self._say(0, canceled=True, compact_revision=cluster.compacted)
-            known = cluster.known[self.member]
-            if position <= known:
-                last = cluster.random.randint(position, known)
-                await self._send_events(cluster.watched(position, last), known)
+                return self._respond(0, canceled=True, compact_revision=cluster.compacted)
+            applied = cluster.applied[self.member]
+            if position <= applied:
+                last = cluster.random.randint(position, applied)
+                await self._send_events(cluster.watched(position, last), applied)
                 position = last + 1
-            elif chance() < 0.3 and position == known + 1:
-                self._say(known)  # a progress notice
+            elif chance() < 0.3 and position == applied + 1:
+                self._respond(applied)  # a progress notification
             await asyncio.sleep(chance() * 0.2)
 
     async def _send_events(self, events, revision):
-        """At times in fragments, between which the stream may break."""
+        """Sometimes in fragments, between which the stream may break."""
         while len(events) > 1 and self.cluster.random.random() < 0.5:
             cut = self.cluster.random.randint(1, len(events) - 1)
-            self._say(revision, events=events[:cut], fragment=True)
+            self._respond(revision, events=events[:cut], fragment=True)
             events = events[cut:]
             await asyncio.sleep(self.cluster.random.random() * 0.1)
         if events:
-            self._say(revision, events=events)
+            self._respond(revision, events=events)
 
-    def _say(self, revision, **fields):
+    def _respond(self, revision, **fields):
         response = pb.WatchResponse(header={"revision": revision}, **fields)
         self.messages.put_nowait(response.SerializeToString())
