@@ -6,6 +6,6 @@ from tests.conformance.server import both_running
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory):
-    """The real etcd and one member of ours, as processes; idle ones would go on taking processor time."""
+    """The real etcd and a miniraft member, as processes. Per module, since idle servers use CPU too."""
     with both_running(tmp_path_factory.mktemp("pair"), "--max-txn-ops", str(MAX_TXN_OPERATIONS)) as servers:
         yield servers

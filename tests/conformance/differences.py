@@ -1,6 +1,6 @@
-"""Where the etcd compared with (3.5) answers otherwise than the one followed (3.7), on purpose.
+"""Intended differences between etcd 3.5, which the tests run, and miniraft, which follows etcd 3.7.
 
-Each is either smoothed over before comparing or not sent at all.
+Each is either normalized before comparing, or avoided by not sending the request.
 """
 
 from typing import NamedTuple
@@ -18,44 +18,44 @@ class Difference(NamedTuple):
 KNOWN_DIFFERENCES = (
     Difference(
         "keys_only answers carry the lease",
-        "3.7 reads them out of its index, which knows no leases (unless sorted by VALUE)",
-        "the lease is taken out of the real answer",
+        "3.7 reads them from its index, which has no leases (unless sorted by VALUE)",
+        "the lease is removed from the real answer",
     ),
     Difference(
         "an unknown sort order or target is accepted",
-        "3.6 made it the error `invalid sort option`; 3.5 stops with a panic on a target it does not know",
+        "3.6 made it the error `invalid sort option`; 3.5 panics on an unknown target",
         "not sent; tested against validation alone",
     ),
     Difference(
-        "a txn whose branch has several faults names another one first",
+        "a txn whose branch has several errors reports a different one",
         "3.5 checks all puts, then all ranges; from 3.6 operations are checked in order",
         "either of the errors passes, both servers still have to refuse",
     ),
     Difference(
-        "a txn that deletes from a key on (range_end \\0) and puts a key behind it, compacted at its very "
-        "revision, kills the server at the next read of that key",
-        "the overlap goes unnoticed, and the compaction takes the tombstone in the middle for the key's end",
+        "a txn that deletes from a key on (range_end \\0) and puts a later key, compacted at exactly its "
+        "revision, crashes the server at the next read of that key",
+        "the overlap goes unnoticed, and the compaction treats the tombstone as the key's last change",
         "not sent in one txn; tested without compaction against a server of its own",
     ),
     Difference(
         "a watch that a compaction ended keeps its id, and its stream answers no progress, until the "
-        "client cancels it all the same",
-        "etcd forgets to forget it; here it is gone",
+        "client cancels it anyway",
+        "etcd fails to remove the watch; miniraft removes it",
         "the tests' client cancels such a watch at once, as etcd's own does, and expects no answer",
     ),
     Difference(
-        "JSON with an enum by an unknown name, or with text behind the request, is accepted",
-        "etcd's gateway drops what it does not know, so that a misspelt order or comparison means another",
-        "ours refuses it; test_json_input.py holds that",
+        "JSON with an unknown enum name, or with text after the request, is accepted",
+        "etcd's gateway ignores unknown input, so a misspelt order or comparison changes its meaning",
+        "ours refuses it; test_json_input.py checks that",
     ),
     Difference(
-        "JSON with a field twice is refused",
-        "the JSON library used here keeps the second and does not tell",
-        "ours accepts it; test_json_input.py holds that",
+        "JSON with a duplicate field is refused",
+        "the JSON library used here silently keeps the second",
+        "ours accepts it; test_json_input.py checks that",
     ),
     Difference(
-        "a stream's request that is no JSON is not answered",
-        "etcd's gateway ends the requests there, and the stream goes on without any",
+        "a stream's request that is not JSON is not answered",
+        "etcd's gateway stops reading requests there, and leaves the stream open",
         "ours answers with an error; not compared",
     ),
 )
@@ -67,7 +67,7 @@ _APPLY_ERRORS = {
 
 
 def without_keys_only_leases(request, response):
-    """Takes the leases 3.5 sends with keys_only out of `response`, in place."""
+    """Removes the leases that 3.5 sends with keys_only from `response`, in place."""
     if isinstance(request, rpc.RangeRequest):
         if request.keys_only and request.sort_target != rpc.RangeRequest.VALUE:
             for pair in response.kvs:
@@ -81,8 +81,8 @@ def without_keys_only_leases(request, response):
                 without_keys_only_leases(getattr(operation, kind), part)
 
 
-def is_other_fault_first(request, one, other):
-    """Whether two errors for a txn differ only in which of its operations' faults comes first."""
+def differ_only_in_error_order(request, one, other):
+    """Whether two errors for a txn differ only in which failing operation they report."""
     return isinstance(request, rpc.TxnRequest) and {one, other} <= _APPLY_ERRORS
 
 

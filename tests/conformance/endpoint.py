@@ -1,4 +1,4 @@
-"""A keyspace right here, that answers requests as a server does."""
+"""An in-process keyspace that answers requests like a server."""
 
 from miniraft.errors import EtcdError
 from miniraft.member import validation
@@ -15,13 +15,13 @@ MAX_TXN_OPERATIONS = 8  # small, so that requests reach it
 
 
 class KeyspaceEndpoint:
-    """Validation and keyspace, called directly. Compaction crawls along beside the requests."""
+    """Validation and keyspace, called directly. Compaction advances a step with each request."""
 
     def __init__(self, store=None):
         self.keyspace = Keyspace(store or DictStore())
 
-    def call(self, request, way=None):
-        """Returns the response message, or a Failure; there is one `way` only."""
+    def call(self, request, protocol=None):
+        """Returns the response message, or a Failure; `protocol` is ignored."""
         self.keyspace.compact_step(2)
         try:
             return self._call(request)

@@ -4,19 +4,19 @@ import os
 
 from hypothesis import HealthCheck, Phase, settings
 
-_ASKED_FOR = int(os.environ.get("MINIRAFT_DIFFERENCE_EXAMPLES", "0"))
+_REQUESTED_COUNT = int(os.environ.get("MINIRAFT_DIFFERENCE_EXAMPLES", "0"))
 
 
-def examples(usual):
-    """Returns settings for `usual` examples, always the same ones.
+def examples(default_count):
+    """Returns settings for `default_count` deterministic examples.
 
-    With MINIRAFT_DIFFERENCE_EXAMPLES=N they are N and others each time, and one that fails is
-    made as small as can be. That takes minutes, for which the usual run has no time.
+    MINIRAFT_DIFFERENCE_EXAMPLES=N runs N random examples instead, and shrinks a failing one. That takes
+    minutes, which is too long for the default run.
     """
     return settings(
-        max_examples=_ASKED_FOR or usual,
-        derandomize=not _ASKED_FOR,
-        phases=[Phase.generate, Phase.shrink] if _ASKED_FOR else [Phase.generate],
+        max_examples=_REQUESTED_COUNT or default_count,
+        derandomize=not _REQUESTED_COUNT,
+        phases=[Phase.generate, Phase.shrink] if _REQUESTED_COUNT else [Phase.generate],
         database=None,
         suppress_health_check=list(HealthCheck),
     )

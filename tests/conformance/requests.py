@@ -1,7 +1,7 @@
-"""Random requests for the difference test, over few keys so that they get in each other's way.
+"""Random requests for the differential tests, over few keys so that they conflict.
 
-Revisions in them are relative: ORIGIN stands for the revision at which the example begins,
-on each server another one. `shifted` turns them into a server's own, `relative` its answer back.
+Revisions are relative: ORIGIN stands for the revision at which the example starts, which differs between
+servers. `shifted` converts a request to a server's revisions; `relative` converts its response back.
 """
 
 import math
@@ -11,19 +11,19 @@ from hypothesis import strategies as st
 from miniraft.pb import rpc_pb2 as rpc
 from tests.conformance.endpoint import MAX_TXN_OPERATIONS
 
-ORIGIN = 20  # so revisions 1 to 19 are compacted ones
+ORIGIN = 20  # so revisions 1 to 19 are compacted
 LEASES = (77, 78)
 UNKNOWN_LEASES = (99, -5)
 
 
 def mixed(*weighted):
-    """Draws from one of the strategies, each as often as its weight says."""
+    """Draws from one of the strategies, in proportion to their weights."""
     choices = [strategy for weight, strategy in weighted for _ in range(weight)]
     return st.sampled_from(range(len(choices))).flatmap(choices.__getitem__)
 
 
 def chosen(*weighted):
-    """Draws a value from one of the lists, each as often as its weight says; `mixed` needs three draws."""
+    """Draws a value from one of the lists, in proportion to their weights; `mixed` needs three draws."""
     parts = math.lcm(*(len(values) for _, values in weighted))
     repeated = [list(values) * (weight * parts // len(values)) for weight, values in weighted]
     return st.sampled_from([value for values in repeated for value in values])
@@ -93,8 +93,8 @@ def _compares(draw):
         "value": _values,
         "lease": _leases,
     }
-    fitting = ["version", "create_revision", "mod_revision", "value", "lease"][min(compare.target, 4)]
-    name = draw(st.sampled_from([fitting, fitting, fitting, *operands, None]))
+    matching = ["version", "create_revision", "mod_revision", "value", "lease"][min(compare.target, 4)]
+    name = draw(st.sampled_from([matching, matching, matching, *operands, None]))
     if name is not None:
         setattr(compare, name, draw(operands[name]))
     return compare
@@ -217,8 +217,7 @@ def _shift_request(message, offset):
 
 
 def relative(response, offset):
-    """Returns the response with `offset` taken off its revisions, and its header but for the
-    revision left out."""
+    """Returns the response with `offset` subtracted from its revisions, and no other header fields."""
     copy = type(response)()
     copy.CopyFrom(response)
     _shift_response(copy, -offset)
@@ -226,7 +225,7 @@ def relative(response, offset):
 
 
 def _shift_response(message, offset):
-    if message.HasField("header"):  # that of a nested Txn is there, and empty
+    if message.HasField("header"):  # a nested Txn has an empty header
         revision = message.header.revision
         message.header.Clear()
         message.header.revision = revision + offset if revision else 0

@@ -1,4 +1,4 @@
-"""The servers compared, each asked in several ways: by gRPC, and by JSON in either spelling."""
+"""The compared servers, each called over gRPC, and over JSON in both spellings."""
 
 import contextlib
 
@@ -13,50 +13,50 @@ from tests.support.watch_client import JsonWatchClient, WatchClient
 
 GRPC = "grpc"
 JSON = "json"
-JSON_OTHERWISE = "json, spelled otherwise"
-WAYS = (GRPC, JSON, JSON_OTHERWISE)
-ways = st.sampled_from(WAYS)
+JSON_ALTERNATE = "json, alternate spelling"
+PROTOCOLS = (GRPC, JSON, JSON_ALTERNATE)
+protocols = st.sampled_from(PROTOCOLS)
 
-_AT_ONCE = ("--heartbeat-interval", "10", "--election-timeout", "50")  # to have a leader
+_FAST_ELECTION = ("--heartbeat-interval", "10", "--election-timeout", "50")
 
-# Two RPCs that share a request are a unary one and a stream; the first is meant.
+# If a unary and a streaming RPC share a request type, the unary one is used.
 _NAMES = {
     method.request: name for name, method in sorted(ALL_METHODS.items(), key=lambda item: item[1].is_unary)
 }
 
 
 class Server:
-    """One server. Requests of all services are told apart by their type."""
+    """One server. The type of a request selects the RPC."""
 
     def __init__(self, address):
         self.address = address
         self._clients = {
             GRPC: GrpcClient(address, options=[("grpc.use_local_subchannel_pool", 1)]),
             JSON: JsonClient(address),
-            JSON_OTHERWISE: JsonClient(address, other_spelling=True),
+            JSON_ALTERNATE: JsonClient(address, other_spelling=True),
         }
 
-    def call(self, request, way=GRPC, token=None):
+    def call(self, request, protocol=GRPC, token=None):
         """Returns the response message, or a Failure.
 
-        The first of them for a watch; for a list of requests to keep leases alive, a list.
+        For a watch, returns the first response; for a list of keep-alive requests, a list.
         """
         if isinstance(request, list):
-            return list(self.responses(request, way, token))
+            return list(self.responses(request, protocol, token))
         name = _NAMES[type(request)]
         if ALL_METHODS[name].is_unary:
-            return self._clients[way].call(name, request, token)
-        return self._clients[way].first_of_stream(name, request, token)
+            return self._clients[protocol].call(name, request, token)
+        return self._clients[protocol].first_of_stream(name, request, token)
 
-    def responses(self, requests, way=GRPC, token=None):
-        """Sends requests of one kind on a stream; yields what comes back, a Failure at last."""
-        return self._clients[way].responses(_NAMES[type(requests[0])], requests, token)
+    def responses(self, requests, protocol=GRPC, token=None):
+        """Sends requests of one kind on a stream; yields the responses, then a Failure if it fails."""
+        return self._clients[protocol].responses(_NAMES[type(requests[0])], requests, token)
 
-    def watch(self, way=GRPC):
-        """Returns a stream of watches; it is to be closed."""
-        if way == GRPC:
+    def watch(self, protocol=GRPC):
+        """Returns a watch stream, which the caller must close."""
+        if protocol == GRPC:
             return WatchClient(self._clients[GRPC].channel)
-        return JsonWatchClient(self.address, spelled if way == JSON else spelled_otherwise)
+        return JsonWatchClient(self.address, spelled if protocol == JSON else spelled_otherwise)
 
     def hash_kv(self, revision):
         """Returns (hash, compact revision), or a Failure."""
@@ -75,10 +75,10 @@ class Server:
 
 @contextlib.contextmanager
 def both_running(folder, *flags):
-    """Yields the real etcd and a member of ours, as Servers."""
+    """Yields the real etcd and a miniraft member, as Servers."""
     etcd = (str(real_binary("etcd")),)
     with (
-        running_server(folder / "real", *_AT_ONCE, *flags, program=etcd) as real,
+        running_server(folder / "real", *_FAST_ELECTION, *flags, program=etcd) as real,
         running_server(folder / "ours", *flags, program=MINIRAFT) as ours,
     ):
         pair = Server(real), Server(ours)
@@ -87,15 +87,15 @@ def both_running(folder, *flags):
             server.close()
 
 
-def same(servers, request, way=GRPC, token=None, comparable=lambda answer: answer):
-    """Asks both; the answers must be equal. Returns the answer, as it was compared."""
-    real, ours = (comparable(anonymous(server.call(request, way, token))) for server in servers)
-    assert ours == real, f"by {way}: {request}\nreal: {real}\nours: {ours}"
+def same(servers, request, protocol=GRPC, token=None, comparable=lambda answer: answer):
+    """Sends the request to both servers and asserts equal answers; returns the normalized answer."""
+    real, ours = (comparable(anonymize(server.call(request, protocol, token))) for server in servers)
+    assert ours == real, f"by {protocol}: {request}\nreal: {real}\nours: {ours}"
     return ours
 
 
-def anonymous(answer):
-    """Leaves of who gave an answer only that it says so. Changes and returns it."""
+def anonymize(answer):
+    """Reduces the ids and the term in the header to set (1) or unset (0), in place; returns the answer."""
     for response in answer if isinstance(answer, list) else [answer]:
         if not isinstance(response, Failure) and response.HasField("header"):
             for name in ("cluster_id", "member_id", "raft_term"):

@@ -1,5 +1,4 @@
-"""Members, alarms, quota, maintenance: the same sequence to the real etcd and to a member of ours,
-by gRPC and by JSON."""
+"""Members, alarms, quota and maintenance: the same requests to etcd and miniraft, over gRPC and JSON."""
 
 import time
 
@@ -13,46 +12,46 @@ from tests.support.etcdctl import until
 
 QUOTA_BYTES = 2_000_000
 FLAGS = ("--quota-backend-bytes", str(QUOTA_BYTES))
-THIS = "THIS MEMBER"  # stands for the member's own id, which the two servers have different ones of
+THIS = "THIS MEMBER"  # placeholder for the member's own id, which differs between the servers
 
 
 class Member:
-    """One of the two servers. Its answers are such as can be compared: ids, sizes, times taken out."""
+    """One of the two servers. Its answers are normalized: ids, sizes and times are removed."""
 
-    def __init__(self, server, way):
+    def __init__(self, server, protocol):
         self._server = server
-        self._way = way
+        self._protocol = protocol
         self.own_id = self.raw(rpc.StatusRequest()).header.member_id
         self.added = []
 
     def raw(self, request):
-        return self._server.call(request, self._way)
+        return self._server.call(request, self._protocol)
 
     def ask(self, request):
         answer = self.raw(request)
         return answer if isinstance(answer, Failure) else self._comparable(answer)
 
     def _comparable(self, answer):
-        shown = {field.name: value for field, value in answer.ListFields() if field.name != "header"}
-        shown["has_header"] = answer.HasField("header")
+        fields = {field.name: value for field, value in answer.ListFields() if field.name != "header"}
+        fields["has_header"] = answer.HasField("header")
         if answer.HasField("header"):
-            shown["has_revision"] = answer.header.revision != 0
+            fields["has_revision"] = answer.header.revision != 0
             assert answer.header.member_id == self.own_id
             assert answer.header.cluster_id
             assert answer.header.raft_term
-        if "member" in shown:
-            self.added.append(shown["member"].ID)  # before it is named: ids hold the time of adding
-            shown["member"] = self._shown(shown["member"])
+        if "member" in fields:
+            self.added.append(fields["member"].ID)  # for `_name_of`: ids depend on the time of adding
+            fields["member"] = self._summary(fields["member"])
         for name in ("members", "alarms"):
-            if name in shown:
-                shown[name] = sorted(map(self._shown, shown[name]))
-        return shown
+            if name in fields:
+                fields[name] = sorted(map(self._summary, fields[name]))
+        return fields
 
-    def _shown(self, one):
-        if isinstance(one, rpc.AlarmMember):
-            return (self._name_of(one.memberID), one.alarm)
-        urls = [url for url in one.peerURLs if "added" in url]
-        return (self._name_of(one.ID), bool(one.name), urls, bool(one.clientURLs), one.isLearner)
+    def _summary(self, item):
+        if isinstance(item, rpc.AlarmMember):
+            return (self._name_of(item.memberID), item.alarm)
+        urls = [url for url in item.peerURLs if "added" in url]
+        return (self._name_of(item.ID), bool(item.name), urls, bool(item.clientURLs), item.isLearner)
 
     def _name_of(self, member_id):
         return THIS if member_id == self.own_id else f"another {member_id in self.added or member_id}"
@@ -66,7 +65,7 @@ def servers(request, tmp_path_factory):
 
 
 def same(servers, request):
-    """Asks both; the answers must be equal. `request` may be made for each server. Returns the answer."""
+    """Asserts equal answers from both servers and returns one. `request` may be a function of the server."""
     real, ours = (server.ask(request(server) if callable(request) else request) for server in servers)
     assert ours == real
     return ours
@@ -85,13 +84,13 @@ def same(servers, request):
         ["http://added:2380", "bad"],
     ],
 )
-def test_urls(servers, urls):
+def test_invalid_peer_urls(servers, urls):
     answer = same(servers, rpc.MemberAddRequest(peerURLs=urls))
     assert answer == Failure(Code.INVALID_ARGUMENT, "etcdserver: given member URLs are invalid")
 
 
 def test_members_of_a_cluster_of_one(servers):
-    """A learner comes and goes; a voter that never starts would end the cluster's majority."""
+    """Adds and removes a learner; a voter that never starts would cost the cluster its quorum."""
     same(servers, rpc.MemberListRequest())
     same(servers, rpc.MemberListRequest(linearizable=True))
     for request in (
@@ -105,13 +104,13 @@ def test_members_of_a_cluster_of_one(servers):
     learner = rpc.MemberAddRequest(peerURLs=["http://added-b:2380", "http://added-a:2380"], isLearner=True)
     answer = same(servers, learner)
     assert answer["member"][2] == ["http://added-a:2380", "http://added-b:2380"]
-    time.sleep(1)  # the same URLs in the same second are the same member: that would be another error
+    time.sleep(1)  # the same URLs in the same second get the same id, which is a different error
     same(servers, learner)
     another = rpc.MemberAddRequest(peerURLs=["http://added-c:2380"], isLearner=True)
     assert "too many learner" in same(servers, another).message
     same(servers, rpc.MemberListRequest())
     same(servers, lambda server: rpc.MemberPromoteRequest(ID=server.added[0]))
-    # Not compared: etcd 3.5 takes a learner for a voter once its URLs were updated, and then forgets it.
+    # Not compared: etcd 3.5 treats a learner as a voter once its URLs were updated, and then forgets it.
     same(
         servers,
         lambda server: rpc.MemberUpdateRequest(ID=server.own_id, peerURLs=["http://added-d:2380"]),
@@ -124,7 +123,7 @@ def test_members_of_a_cluster_of_one(servers):
     same(servers, rpc.MemberListRequest(linearizable=True))
 
 
-def test_alarms_by_hand(servers):
+def test_manual_alarms(servers):
     def alarm(action, member_id=None, kind=0):
         def make(server):
             chosen = server.own_id if member_id is None else member_id
@@ -165,17 +164,17 @@ def test_alarms_by_hand(servers):
     assert "alarms" not in same(servers, alarm(get))
 
 
-def test_a_full_keyspace_and_the_way_out(servers):
+def test_exceeding_the_quota_and_recovering(servers):
     big = rpc.PutRequest(key=b"big", value=b"x" * 100_000)
     full = rpc.AlarmRequest(alarm=1)
     for server in servers:
-        taken, answer = 0, server.ask(big)
+        accepted, answer = 0, server.ask(big)
         while isinstance(answer, dict):
             time.sleep(0.02)  # both learn their size when they commit, ten times a second
-            taken, answer = taken + 1, server.ask(big)
+            accepted, answer = accepted + 1, server.ask(big)
         assert answer == Failure(Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded")
-        assert 5 < taken < 30
-        # What turns out too large when it is applied is refused before the alarm is raised.
+        assert 5 < accepted < 30
+        # A write that exceeds the quota during apply is refused before the alarm is raised.
         until(lambda server=server: "alarms" in server.ask(full))
     assert same(servers, full)["alarms"] == [(THIS, 1)]
     for server in servers:
@@ -211,7 +210,7 @@ def test_hashes_and_downgrades(servers):
 
 
 def test_a_downgrade_is_refused_here_and_changes_nothing(servers):
-    """etcd's waits for members of an older version, and lets none of the current one start meanwhile."""
+    """In etcd, a downgrade waits for members of the older version and keeps current ones from starting."""
     ours = servers[1]
     before = ours.raw(rpc.StatusRequest())
     for action in (rpc.DowngradeRequest.VALIDATE, rpc.DowngradeRequest.ENABLE):
@@ -219,7 +218,7 @@ def test_a_downgrade_is_refused_here_and_changes_nothing(servers):
         assert answer.code == Code.FAILED_PRECONDITION
         assert "no older version to go back to: save a snapshot" in answer.message
     cancel = rpc.DowngradeRequest(action=rpc.DowngradeRequest.CANCEL)
-    assert ours.ask(cancel)["version"] == "3.7"  # 3.5 has an error for it, etcd since 3.6 has not
+    assert ours.ask(cancel)["version"] == "3.7"  # an error in etcd 3.5, but not since 3.6
     after = ours.raw(rpc.StatusRequest())
     assert after.raftIndex == before.raftIndex
     assert after.HasField("downgradeInfo")

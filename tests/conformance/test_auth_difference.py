@@ -1,5 +1,4 @@
-"""Random sequences of users, roles, grants and requests as those users: the real etcd and ours
-answer and refuse alike."""
+"""Random users, roles, grants, and requests by those users: etcd and miniraft answer and refuse alike."""
 
 import pytest
 from hypothesis import given
@@ -9,7 +8,7 @@ from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission, UserAddOptions
 from tests.conformance.examples import examples
 from tests.conformance.requests import mixed
-from tests.conformance.server import GRPC, anonymous, both_running, ways
+from tests.conformance.server import GRPC, anonymize, both_running, protocols
 from tests.support.auth_client import Failure
 
 _FLAGS = ("--bcrypt-cost", "4")
@@ -23,14 +22,14 @@ ENDS = (b"", b"b", b"c", b"d", b"\0")
 NO_USER = Failure(3, "etcdserver: user name is empty")
 DENIED = Failure(7, "etcdserver: permission denied")
 
-# What 3.5 says otherwise than the etcd followed here (3.7), with a reason for each.
+# Where 3.5 differs from 3.7, which miniraft follows, and why.
 _MAPPED_SINCE_36 = {
-    # The errors of administrative checks on Maintenance went out as they are.
+    # 3.5 does not convert the errors of Maintenance's admin checks to gRPC codes.
     Failure(2, "auth: user name is empty"): NO_USER,
     Failure(2, "auth: invalid auth token"): Failure(16, "etcdserver: invalid auth token"),
     Failure(2, "auth: permission denied"): DENIED,
 }
-# Only root was told these; now any user is told the status of a member, and anybody whether
+# 3.5 allows these only for root; now any user may read a member's status, and any client whether
 # authentication is on.
 _FOR_ROOT_IN_35 = (rpc.StatusRequest, rpc.AuthStatusRequest)
 EVERYTHING = [Permission(permType=Permission.READWRITE, range_end=b"\0")]
@@ -43,7 +42,7 @@ def is_known_difference(request, expected, actual):
         # 3.5 shows what was granted, which is nothing.
         return answered and not isinstance(expected, Failure) and actual.perm == EVERYTHING
     if isinstance(request, rpc.WatchRequest) and request.create_request.range_end == b"\0":
-        # 3.5.30 asks for the right to read the first key alone (GHSA-xg4h-6gfc-h4m8).
+        # 3.5.30 checks read permission only for the first key (GHSA-xg4h-6gfc-h4m8).
         return not expected.canceled and actual.cancel_reason.endswith(DENIED.message)
     if not isinstance(expected, Failure):
         return False
@@ -124,7 +123,7 @@ def lease_requests():
 
 
 def watches():
-    """Only how they begin: that events come is another test's."""
+    """Only watch creation; test_watch_difference.py compares events."""
     return st.builds(
         lambda keys: rpc.WatchRequest(create_request=rpc.WatchCreateRequest(**keys)),
         st.one_of(keys_and_ends(), st.just({})),
@@ -204,18 +203,23 @@ def logins():
     )
 
 
-# Each step: who asks (a user that may have a token, or None, or "?" for a bad one), what, and how.
+# Each step: the caller (a user that may have a token, None, or "?" for a bad token), request, protocol.
 # Most administration is by root, so that something happens.
 steps = st.lists(
     mixed(
-        (3, st.tuples(st.sampled_from(("root", "root", "root", *USERS, None, "?")), administration(), ways)),
-        (5, st.tuples(st.sampled_from((*USERS, "ann", "bob", None, "?")), key_requests(), ways)),
-        (1, st.tuples(st.none(), logins(), ways)),
+        (
+            3,
+            st.tuples(
+                st.sampled_from(("root", "root", "root", *USERS, None, "?")), administration(), protocols
+            ),
+        ),
+        (5, st.tuples(st.sampled_from((*USERS, "ann", "bob", None, "?")), key_requests(), protocols)),
+        (1, st.tuples(st.none(), logins(), protocols)),
     ),
     min_size=25,
     max_size=50,
 )
-# Two users with roles, and authentication on: else most sequences never come there.
+# Two users with roles, and authentication on: most random sequences would not get that far.
 PROLOGUE = [
     rpc.AuthUserAddRequest(name="root", password="p"),
     rpc.AuthUserAddRequest(name="ann", password="p"),
@@ -230,14 +234,14 @@ PROLOGUE = [
 
 
 class Side:
-    """One of the two servers, and the tokens given out by it."""
+    """One of the two servers, and the tokens it has issued."""
 
     def __init__(self, server):
         self._server = server
         self._tokens = {}
 
     def reset(self):
-        """Switches authentication off and removes everybody and everything."""
+        """Disables authentication and removes all users, roles, keys and leases."""
         call = self._server.call
         call(rpc.AuthDisableRequest(), token=self._tokens.get("root"))
         for name in call(rpc.AuthUserListRequest()).users:
@@ -249,9 +253,9 @@ class Side:
             call(rpc.LeaseRevokeRequest(ID=lease.ID))
         self._tokens = {}
 
-    def ask(self, who, request, way=GRPC):
-        token = "letters.1" if who == "?" else self._tokens.get(who)
-        answer = self._server.call(request, way, token)
+    def ask(self, caller, request, protocol=GRPC):
+        token = "letters.1" if caller == "?" else self._tokens.get(caller)
+        answer = self._server.call(request, protocol, token)
         if isinstance(answer, rpc.AuthenticateResponse):
             self._tokens[request.name] = answer.token
             answer.token = "a token"
@@ -268,10 +272,10 @@ class Side:
 
 
 def comparable(response):
-    """Leaves out what differs between any two servers: identity, revisions, figures."""
+    """Removes what differs between any two servers: ids, revisions, sizes and hashes."""
     if isinstance(response, Failure):
         return response
-    anonymous(response).header.ClearField("revision")
+    anonymize(response).header.ClearField("revision")
     for field in ("kvs", "prev_kvs", "members", "responses", "prev_kv", "hash", "hash_revision"):
         if field in response.DESCRIPTOR.fields_by_name:
             response.ClearField(field)
@@ -285,7 +289,7 @@ def comparable(response):
     return response
 
 
-def is_root_lost(request):
+def may_lock_out_root(request):
     """Whether a request could lock everybody out, so that the servers could not be used again."""
     changes_user = isinstance(request, rpc.AuthUserChangePasswordRequest | rpc.AuthUserDeleteRequest)
     return changes_user and request.name == "root"
@@ -303,12 +307,12 @@ def test_same_answers_to_all_users(servers):
                 side.ask(None, request)
             side.login("root")
             side.login("ann")
-        for who, request, way in sequence:
-            if is_root_lost(request):
+        for caller, request, protocol in sequence:
+            if may_lock_out_root(request):
                 continue
-            expected, actual = (side.ask(who, request, way) for side in sides)
+            expected, actual = (side.ask(caller, request, protocol) for side in sides)
             if not is_known_difference(request, expected, actual):
-                assert actual == expected, (who, request, way)
+                assert actual == expected, (caller, request, protocol)
         for side in sides:
             side.become_root()
 

@@ -1,4 +1,4 @@
-"""The hash of a compaction comes out as etcd's, whatever was written, deleted and compacted before."""
+"""The hash of a compaction equals etcd's, whatever was written, deleted and compacted before."""
 
 import random
 
@@ -14,7 +14,7 @@ from tests.support.real_etcd import running_etcd
 
 
 class Pair:
-    """A real etcd and a keyspace, to be written alike."""
+    """A real etcd and a keyspace that get the same writes."""
 
     def __init__(self, address):
         self.client = GrpcClient(address)
@@ -31,7 +31,7 @@ class Pair:
         assert self.client.call(name, request).header.revision == own(request).revision
 
     def compact(self, revision):
-        """Returns when both have dropped everything, and know the hash."""
+        """Returns when both have finished the compaction and stored its hash."""
         request = rpc.CompactionRequest(revision=revision, physical=True)
         assert not isinstance(self.client.call("Compact", request), Failure)
         self.keyspace.compact(request)
@@ -39,7 +39,7 @@ class Pair:
             pass
 
     def hash(self, revision):
-        """Returns the hash and the compaction it counts from, which both agree on; or the error."""
+        """Asserts that both agree; returns (hash, compact revision), or the error message."""
         answer = self.client.call("HashKV", rpc.HashKVRequest(revision=revision))
         real = answer.message if isinstance(answer, Failure) else (answer.hash, answer.compact_revision)
         try:
@@ -70,21 +70,21 @@ def test_random_histories(pair):
         first = compactions[-1] + 1 if compactions else 1
         compactions.append(generator.randint(first, pair.keyspace.revision))
         pair.compact(compactions[-1])
-        for revision in compactions:  # the oldest are forgotten at the end: compacted then
+        for revision in compactions:  # only the last ten hashes are kept; older ones report "compacted"
             pair.hash(revision)
-    assert [taken.revision for taken in pair.keyspace.compaction_hashes.values()] == compactions[-10:]
+    assert [stored.revision for stored in pair.keyspace.compaction_hashes.values()] == compactions[-10:]
     assert pair.hash(compactions[-10])[1] == compactions[-11]
     assert "compacted" in pair.hash(compactions[-11])
 
 
-def test_deletes_at_the_very_revision(pair):
-    """A delete at the compaction's revision is kept, and kept out of the next hash."""
+def test_deletes_at_the_compaction_revision(pair):
+    """A delete at the compaction's revision is kept, but excluded from the next hash."""
     pair.put(b"a")
     pair.put(b"b")
     pair.compact(2)  # b is not there yet
     pair.hash(2)
     pair.delete(b"a", b"c")
-    pair.compact(4)  # nothing is alive any more
+    pair.compact(4)  # all keys are deleted
     assert pair.hash(4)[1] == 2
     pair.put(b"a")
     pair.delete(b"a")

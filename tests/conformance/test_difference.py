@@ -1,4 +1,4 @@
-"""The same requests to the real etcd and to ours: the same answers and the same errors."""
+"""The same requests to the real etcd and to miniraft: the same answers and the same errors."""
 
 from itertools import product
 
@@ -8,38 +8,38 @@ from hypothesis import strategies as st
 from miniraft.pb import rpc_pb2 as rpc
 from tests.conformance.differences import (
     deletes_from_key_and_puts,
-    is_other_fault_first,
+    differ_only_in_error_order,
     without_keys_only_leases,
 )
 from tests.conformance.endpoint import KeyspaceEndpoint
 from tests.conformance.examples import examples
 from tests.conformance.requests import LEASES, ORIGIN, PROLOGUE, any_request, relative, shifted
-from tests.conformance.server import GRPC, WAYS, ways
+from tests.conformance.server import GRPC, PROTOCOLS, protocols
 from tests.support.auth_client import Failure
 
-_SEQUENCES = st.lists(st.tuples(any_request, ways), min_size=10, max_size=30)
+_SEQUENCES = st.lists(st.tuples(any_request, protocols), min_size=10, max_size=30)
 _ALL = {"key": b"\0", "range_end": b"\0"}
 
 
-def begin(endpoint):
-    """Empties the server, compacts it, and returns what turns relative revisions into its own."""
+def reset(endpoint):
+    """Empties and compacts the server; returns the offset from relative revisions to its own."""
     for lease in LEASES:
         endpoint.grant_lease(lease)
     while endpoint.call(rpc.RangeRequest(key=b"a")).header.revision < ORIGIN:
         endpoint.call(rpc.PutRequest(key=b"a"))
     revision = endpoint.call(rpc.DeleteRangeRequest(**_ALL)).header.revision
-    endpoint.call(rpc.CompactionRequest(revision=revision))  # or it was compacted there already
+    endpoint.call(rpc.CompactionRequest(revision=revision))  # fails if it is already compacted there
     return revision - ORIGIN
 
 
-def ask(endpoint, request, offset, way=GRPC):
-    answer = endpoint.call(shifted(request, offset), way)
+def ask(endpoint, request, offset, protocol=GRPC):
+    answer = endpoint.call(shifted(request, offset), protocol)
     return answer if isinstance(answer, Failure) else relative(answer, offset)
 
 
 def compare(request, expected, actual):
     if isinstance(expected, Failure) or isinstance(actual, Failure):
-        assert actual == expected or is_other_fault_first(request, expected, actual)
+        assert actual == expected or differ_only_in_error_order(request, expected, actual)
         return
     without_keys_only_leases(request, expected)
     without_keys_only_leases(request, actual)
@@ -47,12 +47,12 @@ def compare(request, expected, actual):
 
 
 def compare_all(pair, requests):
-    """Sends (request, way) to the real etcd, to a member and to a keyspace alone, after the prologue."""
+    """Sends the prologue, then each (request, protocol), to etcd, a member and a bare keyspace."""
     servers = (*pair, KeyspaceEndpoint())
-    offsets = [begin(server) for server in servers]
-    for request, way in [*((request, GRPC) for request in PROLOGUE), *requests]:
+    offsets = [reset(server) for server in servers]
+    for request, protocol in [*((request, GRPC) for request in PROLOGUE), *requests]:
         if not deletes_from_key_and_puts(request):
-            expected, *answers = map(ask, servers, [request] * 3, offsets, [way] * 3)
+            expected, *answers = map(ask, servers, [request] * 3, offsets, [protocol] * 3)
             for answer in answers:
                 compare(request, expected, answer)
 
@@ -61,12 +61,12 @@ def test_same_answers(pair):
     @examples(100)
     @given(_SEQUENCES)
     def run(requests):
-        compare_all(pair, [*requests, *((rpc.RangeRequest(**_ALL), way) for way in WAYS)])
+        compare_all(pair, [*requests, *((rpc.RangeRequest(**_ALL), protocol) for protocol in PROTOCOLS)])
 
     run()
 
 
-def test_combinations_that_random_requests_hardly_come_to(pair):
+def test_combinations_that_random_requests_rarely_reach(pair):
     bounds = ("min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision")
     fields = [
         {"sort_order": order, "sort_target": target, "limit": limit}

@@ -1,4 +1,4 @@
-"""What can only be compared from the first revision on: each test has an etcd of its own."""
+"""Comparisons that must start at the first revision: each test starts its own etcd."""
 
 import random
 
@@ -59,7 +59,7 @@ def test_hash_of_the_same_history_is_the_same(pair):
     for _ in range(6):
         write_at_random(pair, generator, 40)
         current = ours.keyspace.revision
-        # At the very revision of a compaction etcd may answer with the hash it took back then.
+        # At exactly the compaction revision, etcd may return the hash stored by that compaction.
         for revision in {0, current, compacted + 1, generator.randint(compacted + 1, current)}:
             assert ours.hash_kv(revision) == real.hash_kv(revision)
         for revision in (current + 1, compacted - 1, -3):
@@ -70,7 +70,7 @@ def test_hash_of_the_same_history_is_the_same(pair):
         assert ours.hash_kv(0) == real.hash_kv(0)
 
 
-def test_hash_with_no_key_alive(pair):
+def test_hash_with_all_keys_deleted(pair):
     real, ours = pair
     for key in (b"a", b"b", b"a"):
         both(pair, rpc.PutRequest(key=key))
@@ -100,7 +100,7 @@ def test_before_any_compaction(pair, revision):
 
 @pytest.mark.parametrize("put_key", [b"a", b"b"])
 @pytest.mark.parametrize("put_first", [True, False])
-def test_delete_from_a_key_on_with_a_put_in_one_txn(pair, put_key, put_first):
+def test_an_open_ended_delete_and_a_put_in_one_txn(pair, put_key, put_first):
     """The overlap rule does not see a range without upper bound: the key changes twice."""
     for key in (b"a", b"b", b"c"):
         both(pair, rpc.PutRequest(key=key, value=b"old", lease=LEASES[0]))

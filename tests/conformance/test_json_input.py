@@ -1,4 +1,4 @@
-"""What clients may write in JSON, and what is refused: the real etcd and ours take the same."""
+"""etcd and miniraft accept and refuse the same JSON input."""
 
 import json
 
@@ -8,41 +8,41 @@ from miniraft.pb import rpc_pb2 as rpc
 from tests.support.http_client import fetch, post
 
 ACCEPTED = {
-    "nothing but white space around it": b' \r\n{"key":"YQ=="}\n ',
+    "surrounding white space": b' \r\n{"key":"YQ=="}\n ',
     "an integer as a number": b'{"key":"YQ==","limit":1}',
     "an integer as a string": b'{"key":"YQ==","limit":"1"}',
-    "an integer with a fraction of nothing": b'{"key":"YQ==","limit":1.0}',
+    "an integer with a zero fraction": b'{"key":"YQ==","limit":1.0}',
     "an integer with an exponent": b'{"key":"YQ==","limit":1e2}',
     "the largest integer": b'{"key":"YQ==","limit":9223372036854775807}',
     "null for a default": b'{"key":"YQ==","limit":null,"sort_order":null,"serializable":null}',
     "base64 without padding": b'{"key":"YQ"}',
-    "base64 with another alphabet": b'{"key":"_-8="}',
+    "URL-safe base64": b'{"key":"_-8="}',
     "escapes": b'{"\\u006bey":"YQ\\u003d\\u003d"}',
     "names in lowerCamelCase": b'{"key":"YQ==","rangeEnd":"Yg==","countOnly":true}',
     "an enum by name": b'{"key":"YQ==","sort_order":"DESCEND","sort_target":"MOD"}',
     "an enum by number": b'{"key":"YQ==","sort_order":2,"sort_target":3}',
-    "a field nobody knows": b'{"key":"YQ==","unknown":{"key":[1,"x",null]}}',
+    "an unknown field": b'{"key":"YQ==","unknown":{"key":[1,"x",null]}}',
 }
 REFUSED = {
-    "nothing": b"",
+    "an empty body": b"",
     "an empty object": b"{}",
     "null": b"null",
     "an array": b"[]",
     "a string": b'"YQ=="',
-    "no JSON": b"key=YQ==",
-    "an object without end": b'{"key":"YQ=="',
-    "a comma too many": b'{"key":"YQ==",}',
-    "no base64": b'{"key":"a"}',
+    "not JSON": b"key=YQ==",
+    "an unterminated object": b'{"key":"YQ=="',
+    "a trailing comma": b'{"key":"YQ==",}',
+    "invalid base64": b'{"key":"a"}',
     "a number for bytes": b'{"key":5}',
     "a fraction": b'{"key":"YQ==","limit":1.5}',
-    "an integer with blanks": b'{"key":"YQ==","limit":" 1"}',
+    "an integer with spaces": b'{"key":"YQ==","limit":" 1"}',
     "an integer without digits": b'{"key":"YQ==","limit":""}',
     "a hexadecimal integer": b'{"key":"YQ==","limit":"0x1"}',
-    "a truth for an integer": b'{"key":"YQ==","limit":true}',
+    "a boolean for an integer": b'{"key":"YQ==","limit":true}',
     "an integer too large": b'{"key":"YQ==","limit":9223372036854775808}',
     "an integer too large, as a string": b'{"key":"YQ==","limit":"9223372036854775808"}',
-    "a string for a truth": b'{"key":"YQ==","serializable":"true"}',
-    "a number for a truth": b'{"key":"YQ==","serializable":1}',
+    "a string for a boolean": b'{"key":"YQ==","serializable":"true"}',
+    "a number for a boolean": b'{"key":"YQ==","serializable":1}',
 }
 REFUSED_TXNS = {
     "two operations in one": b'{"success":[{"request_put":{"key":"YQ=="},"request_range":{"key":"YQ=="}}]}',
@@ -70,7 +70,7 @@ def answers(servers, path, body):
 
 
 @pytest.mark.parametrize("body", ACCEPTED.values(), ids=ACCEPTED)
-def test_what_is_accepted(servers, body):
+def test_accepted_input(servers, body):
     (real_status, real), (status, ours) = answers(servers, "/v3/kv/range", body)
     assert status == real_status == 200
     for answer in (real, ours):  # the two are not at the same revision
@@ -88,10 +88,10 @@ def test_what_is_accepted(servers, body):
         ("/v3/nothing", b"{}"),
         ("/v3/kv/range/", b'{"key":"YQ=="}'),
     ],
-    ids=[*REFUSED, *REFUSED_TXNS, "an unknown path", "a path too long"],
+    ids=[*REFUSED, *REFUSED_TXNS, "an unknown path", "a trailing slash"],
 )
-def test_what_is_refused(servers, path, body):
-    """With the same status and code. What is wrong with the JSON, each says in words of its own."""
+def test_refused_input(servers, path, body):
+    """Status and code are the same; the messages for invalid JSON may differ."""
     (real_status, real), (status, ours) = answers(servers, path, body)
     assert (status, ours["code"]) == (real_status, real["code"])
     if real["message"].startswith("etcdserver: "):
@@ -106,10 +106,10 @@ def test_what_is_refused(servers, path, body):
         (b'{"key":"YQ=="} and more', 200, 400),
         (b'{"key":"Yg==","key":"YQ=="}', 400, 200),
     ],
-    ids=["an enum by an unknown name", "an enum by a number as a string", "text behind it", "a field twice"],
+    ids=["an enum by an unknown name", "an enum by a number as a string", "trailing text", "a field twice"],
 )
 def test_known_differences(servers, body, real_status, status):
-    """What etcd drops without a word, ours refuses; of a field given twice ours takes the second."""
+    """miniraft refuses what etcd silently ignores, and uses the second value of a duplicate field."""
     assert [answer[0] for answer in answers(servers, "/v3/kv/range", body)] == [real_status, status]
 
 

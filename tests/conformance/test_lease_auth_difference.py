@@ -1,4 +1,4 @@
-"""Leases with authentication on: who may grant, end, renew, look at and list them, as etcd says."""
+"""Lease permissions match etcd's: who may grant, revoke, renew, inspect and list leases."""
 
 import contextlib
 import queue
@@ -13,10 +13,10 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import running_etcd
 from tests.support.server_under_test import MINIRAFT, running_server
 
-QUICK = ("--bcrypt-cost", "4")
+FAST_BCRYPT = ("--bcrypt-cost", "4")
 # User: what it may do with the keys in [a, b).
-RIGHTS = {"rw": Permission.READWRITE, "ro": Permission.READ, "wo": Permission.WRITE, "none": None}
-USERS = ("root", *RIGHTS)
+PERMISSIONS = {"rw": Permission.READWRITE, "ro": Permission.READ, "wo": Permission.WRITE, "none": None}
+USERS = ("root", *PERMISSIONS)
 CALLERS = (*USERS, None, "?")  # without a token, and with a bad one
 # Lease: the keys on it.
 KEYS = {1: [b"a1"], 2: [b"x2"], 3: [], 4: [b"a4", b"x4"], 5: [b"a5", b"a6"]}
@@ -30,15 +30,15 @@ RENEWED = {"ID": 1, "TTL": TTL_SECONDS}
 
 
 class Server:
-    """One of the two, with the tokens of its users."""
+    """One of the two servers, with the tokens of its users."""
 
     def __init__(self, address):
         self.client = GrpcClient(address)
         self.tokens = {None: None, "?": "no.token"}
 
     def ask(self, name, request, caller):
-        """Returns what can be compared of the answer."""
-        return shown(self.client.call(name, request, self.tokens[caller]))
+        """Returns the normalized answer."""
+        return comparable(self.client.call(name, request, self.tokens[caller]))
 
     def log_in(self):
         for user in USERS:
@@ -54,14 +54,14 @@ class Server:
             self.as_root("UserAdd", rpc.AuthUserAddRequest(name=user, password="p"))
             self.as_root("RoleAdd", rpc.AuthRoleAddRequest(name=user))
             self.as_root("UserGrantRole", rpc.AuthUserGrantRoleRequest(user=user, role=user))
-        for role, kind in RIGHTS.items():
+        for role, kind in PERMISSIONS.items():
             if kind is not None:
                 self.as_root("RoleGrantPermission", grant(role, kind))
         self.as_root("AuthEnable", rpc.AuthEnableRequest())
         self.log_in()
 
     def make_leases(self):
-        """All leases with their keys, as if they had just been granted."""
+        """Grants all leases again and attaches their keys."""
         self.as_root("DeleteRange", rpc.DeleteRangeRequest(key=b"a", range_end=b"z"))
         for lease, keys in KEYS.items():
             self.client.call("LeaseRevoke", rpc.LeaseRevokeRequest(ID=lease), self.tokens["root"])
@@ -75,11 +75,11 @@ def grant(role, kind):
     return rpc.AuthRoleGrantPermissionRequest(name=role, perm=permission)
 
 
-def shown(answer):
+def comparable(answer):
     if isinstance(answer, Failure):
         return answer
     fields = {field.name: value for field, value in answer.ListFields() if field.name != "header"}
-    if "TTL" in fields:  # of a lease that is asked about it is running
+    if "TTL" in fields:  # the remaining TTL counts down
         fields["TTL"] = TTL_SECONDS if 0 < TTL_SECONDS - fields["TTL"] < 60 else fields["TTL"]
     if "leases" in fields:
         fields["leases"] = sorted(lease.ID for lease in fields["leases"])
@@ -93,8 +93,10 @@ def two_servers(folder, *flags):
     """The real etcd and ours, with the same users."""
     with contextlib.ExitStack() as resources:
         (folder / "etcd").mkdir()
-        real = resources.enter_context(running_etcd(folder / "etcd", *QUICK, *flags))
-        ours = resources.enter_context(running_server(folder / "ours", *QUICK, *flags, program=MINIRAFT))
+        real = resources.enter_context(running_etcd(folder / "etcd", *FAST_BCRYPT, *flags))
+        ours = resources.enter_context(
+            running_server(folder / "ours", *FAST_BCRYPT, *flags, program=MINIRAFT)
+        )
         pair = Server(real), Server(ours)
         for server in pair:
             resources.callback(server.client.close)
@@ -134,31 +136,31 @@ class KeepAlive:
     def renew(self, lease=1):
         """The answer, or the Failure that ended the stream."""
         self._requests.put(rpc.LeaseKeepAliveRequest(ID=lease))
-        self._last = shown(next(self._answers, self._last))
+        self._last = comparable(next(self._answers, self._last))
         return self._last
 
     def end(self):
-        """Says that nothing more comes; returns what is still answered."""
+        """Half-closes the stream; returns the remaining responses."""
         self._requests.put(None)
-        return list(map(shown, self._answers))
+        return list(map(comparable, self._answers))
 
 
 # Who may do what --------------------------------------------------------------------------------
 @pytest.mark.parametrize("caller", CALLERS)
-def test_looking_and_renewing(pair, caller):
-    """Whose lease is looked at: keys are shown to those who may read them, time to everybody."""
+def test_inspecting_and_renewing(pair, caller):
+    """Anyone may see a lease's TTL; its keys require read permission."""
     listed = same(pair, lambda server: server.ask("LeaseLeases", rpc.LeaseLeasesRequest(), caller))
     assert (listed == {"leases": sorted(KEYS)}) is (caller == "root")
     for lease in (*KEYS, UNKNOWN_LEASE):
         for keys in (False, True):
-            look = rpc.LeaseTimeToLiveRequest(ID=lease, keys=keys)
-            same(pair, lambda server, look=look: server.ask("LeaseTimeToLive", look, caller))
+            request = rpc.LeaseTimeToLiveRequest(ID=lease, keys=keys)
+            same(pair, lambda server, request=request: server.ask("LeaseTimeToLive", request, caller))
         same(pair, lambda server, lease=lease: KeepAlive(server, caller).renew(lease))
 
 
 @pytest.mark.parametrize("caller", CALLERS)
-def test_hanging_a_key_on_a_lease(pair, caller):
-    """Whoever can hang a key there can end the lease's other keys with it."""
+def test_attaching_a_key_to_a_lease(pair, caller):
+    """Attaching a key requires permission for the lease's other keys, which end together with it."""
     for lease in (*KEYS, UNKNOWN_LEASE):
         for key in (b"a9", b"x9"):
             put = rpc.PutRequest(key=key, lease=lease)
@@ -175,12 +177,14 @@ def test_granting_and_revoking(pair, caller):
         request = rpc.LeaseRevokeRequest(ID=lease)
         return same(pair, lambda server: server.ask("LeaseRevoke", request, caller))
 
-    given = same(pair, lambda server: server.ask("LeaseGrant", rpc.LeaseGrantRequest(ID=50, TTL=60), caller))
+    granted = same(
+        pair, lambda server: server.ask("LeaseGrant", rpc.LeaseGrantRequest(ID=50, TTL=60), caller)
+    )
     outcomes = {lease: revoke(lease) for lease in (50, *KEYS, UNKNOWN_LEASE)}
     if caller in USERS:
-        assert given["ID"] == 50
-        assert outcomes[50] == outcomes[3] == {}, "a lease without keys is anybody's"
-        assert outcomes[4] == ({} if caller == "root" else DENIED), "one key is enough"
+        assert granted["ID"] == 50
+        assert outcomes[50] == outcomes[3] == {}, "any user may revoke a lease without keys"
+        assert outcomes[4] == ({} if caller == "root" else DENIED), "one forbidden key is enough"
         assert outcomes[5] == ({} if caller in ("root", "rw", "wo") else DENIED)
     left = rpc.RangeRequest(key=b"a", range_end=b"z")
     same(
@@ -191,26 +195,26 @@ def test_granting_and_revoking(pair, caller):
 
 # In the middle of a stream ----------------------------------------------------------------------
 class Change:
-    """What root does while somebody renews, and how it is taken back."""
+    """A change that root makes while a stream renews, and how to undo it."""
 
-    def __init__(self, name, request, back_name, back_request, expected, caller="rw", lease=1):
-        self.change, self.back = (name, request), (back_name, back_request)
+    def __init__(self, name, request, undo_name, undo_request, expected, caller="rw", lease=1):
+        self.change, self.undo = (name, request), (undo_name, undo_request)
         self.expected, self.caller, self.lease = expected, caller, lease
 
 
 _REVOKE_PERMISSION = rpc.AuthRoleRevokePermissionRequest(role="rw", key=b"a", range_end=b"b")
 CHANGES = {
-    "a permission goes": Change(
+    "a permission is revoked": Change(
         *("RoleRevokePermission", _REVOKE_PERMISSION),
         *("RoleGrantPermission", grant("rw", Permission.READWRITE)),
         DENIED,
     ),
-    "a role goes": Change(
+    "a role is revoked": Change(
         *("UserRevokeRole", rpc.AuthUserRevokeRoleRequest(name="rw", role="rw")),
         *("UserGrantRole", rpc.AuthUserGrantRoleRequest(user="rw", role="rw")),
         DENIED,
     ),
-    "a key of others comes": Change(
+    "a forbidden key is attached": Change(
         *("Put", rpc.PutRequest(key=b"x7", lease=1)),
         *("DeleteRange", rpc.DeleteRangeRequest(key=b"x7")),
         DENIED,
@@ -220,22 +224,22 @@ CHANGES = {
         *("UserList", rpc.AuthUserListRequest()),
         BAD_TOKEN,
     ),
-    "the user goes": Change(
+    "the user is deleted": Change(
         *("UserDelete", rpc.AuthUserDeleteRequest(name="none")),
         *("UserAdd", rpc.AuthUserAddRequest(name="none", password="p")),
         *(BAD_TOKEN, "none", 3),
     ),
-    "somebody else's rights change": Change(
+    "an unrelated role is added": Change(
         *("RoleAdd", rpc.AuthRoleAddRequest(name="new")),
         *("RoleDelete", rpc.AuthRoleDeleteRequest(role="new")),
         RENEWED,
     ),
-    "the lease goes": Change(
+    "the lease is revoked": Change(
         *("LeaseRevoke", rpc.LeaseRevokeRequest(ID=1)),
         *("UserList", rpc.AuthUserListRequest()),
         {"ID": 1},
     ),
-    "authentication ends": Change(
+    "authentication is disabled": Change(
         *("AuthDisable", rpc.AuthDisableRequest()),
         *("AuthEnable", rpc.AuthEnableRequest()),
         RENEWED,
@@ -254,7 +258,7 @@ def test_a_change_while_a_stream_renews(pair, what):
         seen.append(stream.renew(change.lease))
         if not isinstance(seen[-1], Failure):
             seen += [stream.renew(3), *stream.end()]
-        server.as_root(*change.back)
+        server.as_root(*change.undo)
         server.log_in()
         return seen
 
@@ -263,7 +267,7 @@ def test_a_change_while_a_stream_renews(pair, what):
     assert seen[1] == change.expected
 
 
-def test_authentication_begins_while_a_stream_renews(pair):
+def test_authentication_is_enabled_while_a_stream_renews(pair):
     def outcome(server):
         server.as_root("AuthDisable", rpc.AuthDisableRequest())
         stream = KeepAlive(server, None)
@@ -276,7 +280,7 @@ def test_authentication_begins_while_a_stream_renews(pair):
     assert same(pair, outcome) == [RENEWED, NO_USER]
 
 
-def test_a_token_that_runs_out_ends_the_stream_and_renewing_keeps_it(tmp_path):
+def test_renewals_extend_the_token_and_its_expiry_ends_the_stream(tmp_path):
     ttl_seconds = 2
     with two_servers(tmp_path, "--auth-token-ttl", str(ttl_seconds)) as pair:
         for server in pair:
@@ -286,11 +290,11 @@ def test_a_token_that_runs_out_ends_the_stream_and_renewing_keeps_it(tmp_path):
         while time.monotonic() < began + 2 * ttl_seconds:
             seen = [stream.renew() for stream in streams]
             now = time.monotonic()
-            assert seen == [RENEWED, RENEWED] or now - renewed > ttl_seconds - 1, "each use lets it live on"
+            assert seen == [RENEWED, RENEWED] or now - renewed > ttl_seconds - 1, "the token expired in use"
             renewed = now
             time.sleep(ttl_seconds / 10)
         for stream in streams:
             deadline = time.monotonic() + PATIENCE_SECONDS
             while (answer := stream.renew()) == RENEWED and time.monotonic() < deadline:
-                time.sleep(ttl_seconds + 1.5)  # both look once a second for tokens that have run out
+                time.sleep(ttl_seconds + 1.5)  # both check for expired tokens once a second
             assert answer == BAD_TOKEN

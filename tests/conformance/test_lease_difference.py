@@ -1,4 +1,4 @@
-"""Leases, locks and elections asked of the real etcd and of us: the same answers, errors, revisions."""
+"""Leases, locks and elections on etcd and miniraft: the same answers, errors, revisions."""
 
 import time
 
@@ -10,11 +10,11 @@ from miniraft.pb import election_pb2 as election
 from miniraft.pb import lock_pb2 as lock
 from miniraft.pb import rpc_pb2 as rpc
 from tests.conformance.examples import examples
-from tests.conformance.server import WAYS, both_running, same, ways
+from tests.conformance.server import PROTOCOLS, both_running, protocols, same
 from tests.support.http_client import post
 from tests.support.patience import PATIENCE_SECONDS
 
-QUICK = ("--heartbeat-interval", "10", "--election-timeout", "50")
+FAST_ELECTION = ("--heartbeat-interval", "10", "--election-timeout", "50")
 IDS = [1, 2, 7, 0x7FFFFFFFFFFFFFFF, -1, -(1 << 63)]
 UNKNOWN_ID = 99
 KEYS = [b"a", b"b", b"c", b"lease/d"]
@@ -22,7 +22,7 @@ _ALL = {"key": b"\0", "range_end": b"\0"}
 
 
 def comparable(answer):
-    """The answer without the seconds that may have passed on one of the servers: few, next to its time."""
+    """Sorts the keys, and ignores elapsed seconds if they are few compared with the granted TTL."""
     for response in answer if isinstance(answer, list) else [answer]:
         if isinstance(response, rpc.LeaseTimeToLiveResponse):
             response.keys[:] = sorted(response.keys)
@@ -31,13 +31,13 @@ def comparable(answer):
     return answer
 
 
-def same_lease(servers, request, way):
-    return same(servers, request, way, comparable=comparable)
+def same_lease(servers, request, protocol):
+    return same(servers, request, protocol, comparable=comparable)
 
 
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory):
-    with both_running(tmp_path_factory.mktemp("lease"), *QUICK) as pair:
+    with both_running(tmp_path_factory.mktemp("lease"), *FAST_ELECTION) as pair:
         yield pair
 
 
@@ -54,12 +54,12 @@ def emptied(servers):
         server.call(rpc.DeleteRangeRequest(**_ALL))
     revisions = [server.call(rpc.RangeRequest(**_ALL)).header.revision for server in servers]
     for server, revision in zip(servers, revisions, strict=True):
-        for _ in range(max(revisions) - revision):  # an example that failed may leave one behind
+        for _ in range(max(revisions) - revision):  # an example that failed may leave one lagging
             server.call(rpc.PutRequest(key=KEYS[0]))
     return servers
 
 
-# A longer lease for each id, so that the order by what is left is the same everywhere.
+# Each id has a different TTL, so that both servers list the leases in the same order.
 _grants = st.builds(
     lambda lease, too_long: rpc.LeaseGrantRequest(
         ID=lease, TTL=9_000_000_001 if too_long else (IDS.index(lease) + 1) * 1_000_000
@@ -70,7 +70,7 @@ _grants = st.builds(
 _any_id = st.sampled_from([*IDS, UNKNOWN_ID])
 _lease_or_none = st.sampled_from([0, *IDS])
 _puts = st.builds(rpc.PutRequest, key=st.sampled_from(KEYS), value=st.just(b"v"), lease=_lease_or_none)
-_keeping_puts = st.builds(rpc.PutRequest, key=st.sampled_from(KEYS), ignore_lease=st.just(True))
+_ignore_lease_puts = st.builds(rpc.PutRequest, key=st.sampled_from(KEYS), ignore_lease=st.just(True))
 _txns = st.builds(
     lambda compare, keys, leases: rpc.TxnRequest(
         compare=[compare],
@@ -96,7 +96,7 @@ _requests = st.one_of(
     _puts,
     _puts,
     _puts,
-    _keeping_puts,
+    _ignore_lease_puts,
     _txns,
     st.just(rpc.DeleteRangeRequest(key=b"a", range_end=b"c", prev_kv=True)),
     st.builds(rpc.LeaseRevokeRequest, ID=st.one_of(_any_id, st.just(0))),
@@ -108,25 +108,24 @@ _requests = st.one_of(
 
 
 @examples(60)
-@given(st.lists(st.tuples(_requests, ways), min_size=15, max_size=40))
+@given(st.lists(st.tuples(_requests, protocols), min_size=15, max_size=40))
 def test_any_sequence_of_requests(servers, requests):
     emptied(servers)
-    for request, way in requests:
-        same_lease(servers, request, way)
-    for way in WAYS:
-        same_lease(servers, rpc.LeaseLeasesRequest(), way)
+    for request, protocol in requests:
+        same_lease(servers, request, protocol)
+    for protocol in PROTOCOLS:
+        same_lease(servers, rpc.LeaseLeasesRequest(), protocol)
         for lease in IDS:
-            same_lease(servers, rpc.LeaseTimeToLiveRequest(ID=lease, keys=True), way)
+            same_lease(servers, rpc.LeaseTimeToLiveRequest(ID=lease, keys=True), protocol)
 
 
-@pytest.mark.parametrize("way", WAYS)
-def test_short_and_long_times(empty, way):
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_short_and_long_ttls(empty, protocol):
     for lease, ttl in enumerate((-5, 0, 1, 2, 9_000_000_000, 9_000_000_001, (1 << 63) - 1), start=1):
-        same_lease(empty, rpc.LeaseGrantRequest(ID=lease, TTL=ttl), way)
+        same_lease(empty, rpc.LeaseGrantRequest(ID=lease, TTL=ttl), protocol)
 
 
-def test_the_end_of_a_lease_is_one_revision(empty):
-    """And is there on both within the time it may take."""
+def test_lease_expiry_is_one_revision(empty):
     same(empty, rpc.LeaseGrantRequest(ID=5, TTL=1))
     for key in KEYS:
         same(empty, rpc.PutRequest(key=key, lease=5))
@@ -136,24 +135,24 @@ def test_the_end_of_a_lease_is_one_revision(empty):
         while server.call(rpc.RangeRequest(key=b"a")).kvs:
             assert time.monotonic() < deadline
             time.sleep(0.05)
-    for way in WAYS:
-        after = same(empty, rpc.RangeRequest(**_ALL), way)
+    for protocol in PROTOCOLS:
+        after = same(empty, rpc.RangeRequest(**_ALL), protocol)
         assert (after.header.revision, after.count) == (before + 1, 0)
-        same(empty, [rpc.LeaseKeepAliveRequest(ID=5)], way)
+        same(empty, [rpc.LeaseKeepAliveRequest(ID=5)], protocol)
 
 
 @pytest.mark.parametrize("name", ["leases", "timetolive", "revoke"])
-def test_the_paths_of_before_etcd_3_4(empty, name):
+def test_the_paths_used_before_etcd_3_4(empty, name):
     same(empty, rpc.LeaseGrantRequest(ID=7, TTL=1_000_000))
     for server in empty:
         assert post(server.address, f"/v3/kv/lease/{name}", {"ID": "7"}).status == 200
         assert len(server.call(rpc.LeaseLeasesRequest()).leases) == (name != "revoke")
 
 
-@pytest.mark.parametrize("way", WAYS)
-def test_locks(empty, way):
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_locks(empty, protocol):
     def ask(request):
-        return same(empty, request, way)
+        return same(empty, request, protocol)
 
     ask(rpc.LeaseGrantRequest(ID=0xAB, TTL=1_000_000))
     ask(rpc.LeaseGrantRequest(ID=-2, TTL=2_000_000))
@@ -167,10 +166,10 @@ def test_locks(empty, way):
     ask(lock.UnlockRequest())
 
 
-@pytest.mark.parametrize("way", WAYS)
-def test_elections(empty, way):
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_elections(empty, protocol):
     def ask(request):
-        return same(empty, request, way)
+        return same(empty, request, protocol)
 
     ask(rpc.LeaseGrantRequest(ID=0xAB, TTL=1_000_000))
     ask(election.LeaderRequest(name=b"e"))

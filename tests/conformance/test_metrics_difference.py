@@ -1,6 +1,6 @@
-"""Three members of etcd and three of ours do the same work: their metrics tell the same of it.
+"""Three etcd members and three miniraft members run the same workload and report the same metrics.
 
-What is counted must come out equal, and no histogram that etcd feeds may stay empty here.
+Counters must be equal, and no histogram that has samples in etcd may be empty in miniraft.
 """
 
 import contextlib
@@ -19,49 +19,49 @@ from tests.support.watch_client import WatchClient
 
 _FLAGS = (
     *("--unsafe-no-fsync", "--bcrypt-cost", "4", "--log-level", "warn"),
-    *("--heartbeat-interval", "100", "--election-timeout", "2000"),  # no election while it works
+    *("--heartbeat-interval", "100", "--election-timeout", "2000"),  # no election during the workload
     *("--snapshot-count", "100", "--experimental-snapshot-catchup-entries", "5"),
-    "--experimental-enable-lease-checkpoint=false",  # else here: entries that etcd has not
+    "--experimental-enable-lease-checkpoint=false",  # or miniraft writes entries that etcd does not
 )
-_AGREED = re.compile(r'etcd_cluster_version{cluster_version="3\.[1-9]')  # etcd may begin with 3.0
+_DECIDED_VERSION = re.compile(r'etcd_cluster_version{cluster_version="3\.[1-9]')  # etcd may start at 3.0
 ROLES = ("leader", "first follower", "second follower")
 
 # Families of etcd that have no counterpart here, and why.
-NOT_HERE = {
+ETCD_ONLY = {
     "go_": "Go's runtime",
     "promhttp_": "Go's library for scraping",
-    "etcd_server_go_version": "there is a etcd_server_python_version",
+    "etcd_server_go_version": "replaced by etcd_server_python_version",
     "etcd_grpc_proxy_": "the proxy is another program, whose metrics etcd registers too",
     "etcd_debugging_store_": "there is no v2 store",
     "etcd_debugging_disk_backend_commit_": "phases of a commit that only bbolt has",
-    "etcd_debugging_mvcc_index_compaction_pause_": "index and keyspace are compacted in the same slices",
+    "etcd_debugging_mvcc_index_compaction_pause_": "index and keyspace are compacted in the same steps",
     "etcd_debugging_snap_save_marshalling_": "the record of a snapshot has a few bytes",
 }
-# Series that come out differently, and why.
+# Series that differ, and why.
 VARIES = {
-    "process_": "of the process",
-    "os_fd_": "of the process",
+    "process_": "depends on the process",
+    "os_fd_": "depends on the process",
     "etcd_server_version": "",
     "etcd_cluster_version": "",
     "etcd_server_id": "",
-    "etcd_disk_": "when what is written to disk is a matter of time",
+    "etcd_disk_": "disk writes depend on timing",
     "etcd_snap_": "likewise",
     "etcd_debugging_snap_": "likewise",
     "etcd_server_heartbeat_send_failures_total": "heartbeats that left late, as on a busy machine",
-    "etcd_server_slow_": "likewise, what took long",
+    "etcd_server_slow_": "likewise, slow operations",
     "etcd_mvcc_db_total_size_": "another format",
-    "etcd_mvcc_db_open_read_transactions": "of this moment",
+    "etcd_mvcc_db_open_read_transactions": "a momentary value",
     "etcd_network_peer_": "another protocol",
-    "etcd_network_client_grpc_": "the ids of members are in it, which have as many bytes as they happen to",
+    "etcd_network_client_grpc_": "includes member ids, whose encoded length varies",
     "etcd_server_proposals_": "here users and roles are read without an entry",
-    "etcd_debugging_mvcc_db_compaction_last": "a time",
-    "etcd_debugging_mvcc_db_compaction_pause_": "how many slices there are",
+    "etcd_debugging_mvcc_db_compaction_last": "a timestamp",
+    "etcd_debugging_mvcc_db_compaction_pause_": "depends on the number of steps",
     'etcd_server_apply_duration_seconds_count{op="AuthUserList"': "read without an entry",
 }
 
 
 class Cluster:
-    """Three members of one program, and what they have told so far."""
+    """Three members of one program, and a baseline of their metrics."""
 
     def __init__(self, processes, prefix, program=None):
         self.members = [processes.new(f"{prefix}{number}") for number in (1, 2, 3)]
@@ -75,39 +75,39 @@ class Cluster:
             member.start(initial_cluster(*self.members), "new", *_FLAGS)
 
     def settle(self):
-        """Waits for a leader that all know, and puts it in front."""
+        """Waits until all members know the leader, and moves it to the front of the lists."""
         until(self.has_settled, "a leader that all members know")
         leads = [self.scrape(member)["etcd_server_is_leader"] for member in self.members]
-        order = sorted(range(3), key=lambda place: -leads[place])
-        self.members = [self.members[place] for place in order]
-        self.clients = [self.clients[place] for place in order]
+        order = sorted(range(3), key=lambda index: -leads[index])
+        self.members = [self.members[index] for index in order]
+        self.clients = [self.clients[index] for index in order]
         self.ids = [re.search(r'server_id="(\w+)"', scraped(member))[1] for member in self.members]
-        self.remember()
+        self.take_baseline()
 
     def has_settled(self):
-        told = [self.scrape(member) for member in self.members]
-        return sum(samples.get("etcd_server_is_leader", 0) for samples in told) == 1 and all(
-            samples.get("etcd_server_has_leader") == 1 and any(map(_AGREED.match, samples))
-            for samples in told
+        metrics = [self.scrape(member) for member in self.members]
+        return sum(samples.get("etcd_server_is_leader", 0) for samples in metrics) == 1 and all(
+            samples.get("etcd_server_has_leader") == 1 and any(map(_DECIDED_VERSION.match, samples))
+            for samples in metrics
         )
 
     def scrape(self, member):
         """{series: value}; empty while the member does not answer."""
         return parse(scraped(member))[1]
 
-    def tell(self, role):
+    def metrics_of(self, role):
         """{family: type} and {series: value} of the member that had this role at first.
 
-        In the series each member goes by its role.
+        Member ids in labels are replaced by roles.
         """
         text = scraped(self.members[ROLES.index(role)])
         for member_id, name in zip(self.ids, ROLES, strict=True):
             text = text.replace(f'="{member_id}"', f'="{name}"')
         return parse(text)
 
-    def remember(self):
-        """What is counted from now on counts."""
-        self.before = {role: self.tell(role)[1] for role in ROLES}
+    def take_baseline(self):
+        """Records the current values, against which later changes are measured."""
+        self.baseline = {role: self.metrics_of(role)[1] for role in ROLES}
 
     def call(self, number, name, request, token=None):
         return self.clients[number].call(name, request, token)
@@ -138,7 +138,7 @@ def parse(text):
 
 @pytest.fixture(scope="module")
 def clusters(tmp_path_factory):
-    """The real one and ours, in this order, after the work."""
+    """The etcd cluster and the miniraft cluster, after the workload."""
     with Processes(tmp_path_factory.mktemp("metrics")) as processes:
         pair = [Cluster(processes, "real", str(real_binary("etcd"))), Cluster(processes, "ours")]
         for cluster in pair:
@@ -146,19 +146,21 @@ def clusters(tmp_path_factory):
         for cluster in pair:
             cluster.settle()
         for cluster in pair:
-            work(cluster)
+            run_workload(cluster)
         yield pair
         for cluster in pair:
             cluster.close()
 
 
-# The work ---------------------------------------------------------------------------------------
-def work(cluster):
-    """A bit of everything, at every member. No transaction has both a put and a range:
-    etcd leaves the range out on members whose answer nobody awaits."""
+# The workload -----------------------------------------------------------------------------------
+def run_workload(cluster):
+    """Sends requests of all kinds, to every member.
+
+    No transaction has both a put and a range: etcd skips the range on members where no client waits for it.
+    """
     call = cluster.call
     write_and_read(call)
-    call(0, "LeaseGrant", rpc.LeaseGrantRequest(ID=1, TTL=3))  # ends while the rest is done
+    call(0, "LeaseGrant", rpc.LeaseGrantRequest(ID=1, TTL=3))  # expires during the workload
     call(1, "Put", rpc.PutRequest(key=b"leased", lease=1))
     watch_and_change(cluster)
     use_leases(cluster)
@@ -172,8 +174,8 @@ def work(cluster):
         f"http://{cluster.members[0].client}/v3/kv/put", b'{"key":"YQ==","value":"YQ=="}'
     )
     urllib.request.urlopen(post, timeout=PATIENCE_SECONDS).close()
-    ended = "etcd_debugging_server_lease_expired_total"
-    until(lambda: cluster.tell(ROLES[0])[1][ended] == 1, "the lease has ended")
+    expired = "etcd_debugging_server_lease_expired_total"
+    until(lambda: cluster.metrics_of(ROLES[0])[1][expired] == 1, "the lease has expired")
 
 
 def write_and_read(call):
@@ -211,7 +213,7 @@ def missing(version=0):
 
 
 def watch_and_change(cluster):
-    """Each event is awaited by itself: how many come in one message is a matter of time."""
+    """Waits for each event separately, because batching depends on timing."""
     with WatchClient(cluster.clients[1].channel) as watch:
         watch.create(key=b"w", range_end=b"x", prev_kv=True)
         for number in range(4):
@@ -298,7 +300,7 @@ def fail(cluster, call):
     assert sum(len(piece.blob) for piece in stream(rpc.SnapshotRequest(), timeout=PATIENCE_SECONDS))
 
 
-# What they tell ---------------------------------------------------------------------------------
+# Comparing the metrics --------------------------------------------------------------------------
 def named_in(table, series):
     return any(series.startswith(name) for name in table)
 
@@ -307,22 +309,22 @@ def family_of(series):
     return re.sub(r"_(bucket|sum|count)$", "", series.partition("{")[0])
 
 
-def counted(cluster, role):
-    """{series: how far it has moved} of what is counted, histograms by their count."""
-    types, samples = cluster.tell(role)
-    before = cluster.before[role]
-    moved = {}
+def deltas(cluster, role):
+    """{series: change since the baseline}; of a histogram, only its count."""
+    types, samples = cluster.metrics_of(role)
+    baseline = cluster.baseline[role]
+    changed = {}
     for key, value in samples.items():
         name = key.partition("{")[0]
         if types.get(family_of(key)) == "histogram" and not name.endswith("_count"):
             continue
-        if not named_in(VARIES, key) and not named_in(NOT_HERE, key):
-            moved[key] = value - before.get(key, 0)
-    return moved
+        if not named_in(VARIES, key) and not named_in(ETCD_ONLY, key):
+            changed[key] = value - baseline.get(key, 0)
+    return changed
 
 
 def differences(clusters, role):
-    real, ours = (counted(cluster, role) for cluster in clusters)
+    real, ours = (deltas(cluster, role) for cluster in clusters)
     return {
         key: (real.get(key, 0), ours.get(key, 0))
         for key in {*real, *ours}
@@ -330,23 +332,23 @@ def differences(clusters, role):
     }
 
 
-def moved_histograms(cluster, role):
-    types, samples = cluster.tell(role)
+def changed_histograms(cluster, role):
+    types, samples = cluster.metrics_of(role)
     return {
         key
         for key, value in samples.items()
         if key.partition("{")[0].endswith("_count")
         and types.get(family_of(key)) == "histogram"
-        and value > cluster.before[role].get(key, 0)
+        and value > cluster.baseline[role].get(key, 0)
     }
 
 
 @pytest.mark.parametrize("role", ROLES)
 def test_every_metric_of_etcd_is_here(clusters, role):
-    real, ours = (cluster.tell(role)[0] for cluster in clusters)
-    missing = {name for name in real if name not in ours and not named_in(NOT_HERE, name)}
+    real, ours = (cluster.metrics_of(role)[0] for cluster in clusters)
+    missing = {name for name in real if name not in ours and not named_in(ETCD_ONLY, name)}
     assert not missing
-    assert not {name for name in ours if named_in(NOT_HERE, name)}, "take them out of NOT_HERE"
+    assert not {name for name in ours if named_in(ETCD_ONLY, name)}, "take them out of ETCD_ONLY"
     assert {name: kind for name, kind in ours.items() if name in real} == {
         name: kind for name, kind in real.items() if name in ours
     }
@@ -360,28 +362,28 @@ def test_the_same_work_counts_the_same(clusters, role):
 
 
 @pytest.mark.parametrize("role", ROLES)
-def test_no_histogram_that_etcd_feeds_stays_empty(clusters, role):
+def test_no_histogram_that_etcd_fills_stays_empty(clusters, role):
     read_without_entry = 'etcd_server_apply_duration_seconds_count{op="AuthUserList"'
 
     def empty():
-        real, ours = (moved_histograms(cluster, role) for cluster in clusters)
+        real, ours = (changed_histograms(cluster, role) for cluster in clusters)
         return {
             key
             for key in real - ours
-            if not named_in(NOT_HERE, key) and not key.startswith(read_without_entry)
+            if not named_in(ETCD_ONLY, key) and not key.startswith(read_without_entry)
         }
 
     with contextlib.suppress(AssertionError):
         until(lambda: not empty(), "round trips have been measured")
     assert empty() == set()
-    assert len(moved_histograms(clusters[1], role)) > 20
+    assert len(changed_histograms(clusters[1], role)) > 20
 
 
 def test_a_leader_that_dies_and_is_sent_a_snapshot(clusters):
-    """The last one here: the leader's own figures begin anew."""
+    """Must run last: the restart resets the leader's metrics."""
     for cluster in clusters:
-        cluster.remember()
-        cluster.before[ROLES[0]] = {}
+        cluster.take_baseline()
+        cluster.baseline[ROLES[0]] = {}
         cluster.members[0].kill()
     for cluster in clusters:
         until(lambda cluster=cluster: survivors_follow(cluster), "another leader")
@@ -390,42 +392,42 @@ def test_a_leader_that_dies_and_is_sent_a_snapshot(clusters):
         cluster.members[0].start(initial_cluster(*cluster.members), "existing", *_FLAGS)
     for cluster in clusters:
         until(lambda cluster=cluster: has_snapshot(cluster), "the snapshot has been received and installed")
-        until(lambda cluster=cluster: all_see_each_other(cluster), "connections to the one that was gone")
-    moved = [snapshot_histograms(cluster) for cluster in clusters]
-    assert moved[0] == moved[1]
-    assert len(moved[0]) >= 6
+        until(lambda cluster=cluster: all_see_each_other(cluster), "connections to the restarted member")
+    changed = [snapshot_histograms(cluster) for cluster in clusters]
+    assert changed[0] == changed[1]
+    assert len(changed[0]) >= 6
 
 
 def survivors_follow(cluster):
-    told = [cluster.tell(role)[1] for role in ROLES[1:]]
+    metrics = [cluster.metrics_of(role)[1] for role in ROLES[1:]]
     return all(
         samples["etcd_server_has_leader"] == 1 and samples["etcd_server_leader_changes_seen_total"] >= 2
-        for samples in told
+        for samples in metrics
     )
 
 
 def has_snapshot(cluster):
-    told = cluster.tell(ROLES[0])[1]
+    metrics = cluster.metrics_of(ROLES[0])[1]
     received = [
-        value for key, value in told.items() if key.startswith("etcd_network_snapshot_receive_success")
+        value for key, value in metrics.items() if key.startswith("etcd_network_snapshot_receive_success")
     ]
-    return 1 in received and told["etcd_snap_fsync_duration_seconds_count"]
+    return 1 in received and metrics["etcd_snap_fsync_duration_seconds_count"]
 
 
 def all_see_each_other(cluster):
     for role in ROLES[1:]:
-        told, labels = cluster.tell(role)[1], f'{{Local="{role}",Remote="{ROLES[0]}"}}'
-        lost = told[f"etcd_network_disconnected_peers_total{labels}"]
-        if not (lost >= 1 and told[f"etcd_network_active_peers{labels}"] == 1):
+        metrics, labels = cluster.metrics_of(role)[1], f'{{Local="{role}",Remote="{ROLES[0]}"}}'
+        lost = metrics[f"etcd_network_disconnected_peers_total{labels}"]
+        if not (lost >= 1 and metrics[f"etcd_network_active_peers{labels}"] == 1):
             return False
     return True
 
 
 def snapshot_histograms(cluster):
-    """Which of the survivors leads, and so sends, is chance."""
+    """Drops the peer labels, since either survivor may become the leader and send the snapshot."""
     return {
         re.sub(r'(To|From)="[^"]*"', r"\1", key)
         for role in ROLES
-        for key in moved_histograms(cluster, role)
-        if "snap" in key and not named_in(NOT_HERE, key)
+        for key in changed_histograms(cluster, role)
+        if "snap" in key and not named_in(ETCD_ONLY, key)
     }

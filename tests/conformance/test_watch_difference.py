@@ -1,8 +1,8 @@
-"""The same history watched in the same ways on the real etcd and on ours: the same events and answers.
+"""The same watches on the same history give the same events and responses on etcd and miniraft.
 
-Each example has four streams, by gRPC and by JSON on either server. It goes in phases. Within a
-phase a watch may be behind, and when it catches up is a server's own affair; at its end all have
-been told everything, and what they were told must be the same.
+Each example has four streams, gRPC and JSON on each server, and runs in phases. Within a phase a watch may
+lag, and each server decides when it catches up. At the end of a phase all watches have caught up, and what
+they received must be the same.
 """
 
 import contextlib
@@ -20,12 +20,12 @@ from tests.conformance.requests import mixed
 from tests.conformance.server import (
     GRPC,
     JSON,
-    JSON_OTHERWISE,
-    WAYS,
-    anonymous,
+    JSON_ALTERNATE,
+    PROTOCOLS,
+    anonymize,
     both_running,
+    protocols,
     same,
-    ways,
 )
 from tests.storage.keyspace.helpers import delete_operation, put_operation
 from tests.support.patience import PATIENCE_SECONDS
@@ -42,16 +42,16 @@ RANGES = [
     (b"c", b"b"),
     (b"c", b"c"),
 ]
-OWN_KEY = b"own"  # of a watch that every stream has, or progress would not be answered
+MARKER_KEY = b"own"  # every stream watches it: a stream without watches gets no progress response
 _FLAGS = (
     *("--max-request-bytes", "65536"),  # responses may be half a megabyte larger, or come in fragments
     *("--experimental-watch-progress-notify-interval", "100ms"),
 )
 
 
-# What is done ---------------------------------------------------------------------------------
+# Generated actions ----------------------------------------------------------------------------
 class Create(NamedTuple):
-    """A watch that begins at a given revision, or so far from the current one."""
+    """A watch that starts at revision `start`, or at `offset` from the current revision."""
 
     options: dict
     start: int
@@ -100,13 +100,13 @@ _phases = st.builds(
     Phase,
     compact_back=mixed((2, st.none()), (1, st.integers(-1, 20))),
     cancelled=st.lists(st.sampled_from([1, 2, 3, 4, 7, -3, 99]), max_size=2),
-    changes=st.lists(mixed((1, _creates), (3, st.tuples(_writes, ways))), min_size=5, max_size=30),
+    changes=st.lists(mixed((1, _creates), (3, st.tuples(_writes, protocols))), min_size=5, max_size=30),
 )
 
 
-# What comes back ------------------------------------------------------------------------------
+# Received responses ---------------------------------------------------------------------------
 class Stream:
-    """What one stream was told, sorted by watch."""
+    """The responses of one stream, grouped by watch."""
 
     def __init__(self, client):
         self._client = client
@@ -116,42 +116,42 @@ class Stream:
         self._open = set()
         self._compacted = set()
         self._progress = 0
-        self.create(key=OWN_KEY)
+        self.create(key=MARKER_KEY)
 
     def create(self, **options):
-        """Returns once it is answered."""
+        """Creates a watch and waits for the response."""
         count = len(self.created)
         self._client.ask(**options)
         while len(self.created) == count:
-            self._note(self._client.next())
+            self._record(self._client.next())
 
     def cancel(self, watch_id):
-        """Returns once it is answered, which it is not unless there is such a watch."""
+        """Cancels a watch and waits for the response, which comes only if the watch exists."""
         self._client.cancel(watch_id)
         while watch_id in self._open:
-            self._note(self._client.next())
+            self._record(self._client.next())
 
     def settle(self, revision):
-        """Returns once all watches were told everything: only then progress is answered."""
-        self._client.send(rpc.WatchRequest())  # asks for nothing, and gets it
+        """Waits until all watches have caught up: only then is a progress request answered."""
+        self._client.send(rpc.WatchRequest())  # an empty request gets no response
         deadline = time.monotonic() + PATIENCE_SECONDS
         while self._progress < revision:
             assert time.monotonic() < deadline
             self._client.request_progress()
             with contextlib.suppress(queue.Empty):
                 while self._progress < revision:
-                    self._note(self._client.next(0.02))
+                    self._record(self._client.next(0.02))
         assert self._progress == revision
 
-    def _note(self, response):
-        anonymous(response)
+    def _record(self, response):
+        anonymize(response)
         if response.created:
             self.created.append(response)
             if not response.canceled:
                 self._open.add(response.watch_id)
                 self._compacted.discard(response.watch_id)
         elif response.canceled:
-            self._note_end(response)
+            self._record_end(response)
         elif response.events:
             # How many revisions come in one response while catching up is the server's choice.
             assert response.header.revision >= response.events[-1].kv.mod_revision
@@ -159,23 +159,23 @@ class Stream:
         elif response.watch_id == -1:
             self._progress = response.header.revision
 
-    def _note_end(self, response):
-        """After a compaction etcd wants a watch cancelled all the same, or it answers no progress."""
+    def _record_end(self, response):
+        """etcd answers no progress request until the client cancels a compacted watch."""
         if response.compact_revision:
             self._client.cancel(response.watch_id)
             self._compacted.add(response.watch_id)
         elif response.watch_id in self._compacted:
-            self._compacted.remove(response.watch_id)  # the answer to that, which ours does not give
+            self._compacted.remove(response.watch_id)  # only etcd responds to that cancel
             return
         self._open.remove(response.watch_id)
         self.ended.setdefault(response.watch_id, []).append(response)
 
 
 @contextlib.contextmanager
-def streams(servers, way):
-    """Opens a stream on either server."""
+def streams(servers, protocol):
+    """Opens a stream on each server."""
     with contextlib.ExitStack() as stack:
-        yield [Stream(stack.enter_context(server.watch(way))) for server in servers]
+        yield [Stream(stack.enter_context(server.watch(protocol))) for server in servers]
 
 
 class Example:
@@ -185,8 +185,8 @@ class Example:
         self._servers = servers
         self._pairs = pairs
         self._furthest_start = 0
-        self._revision = self._write(rpc.PutRequest(key=OWN_KEY))
-        self._compacted_to = self._revision  # perhaps, by the examples before
+        self._revision = self._write(rpc.PutRequest(key=MARKER_KEY))
+        self._compacted_to = self._revision  # an upper bound: earlier examples may have compacted
 
     def run(self, phase):
         if phase.compact_back is not None:
@@ -208,8 +208,8 @@ class Example:
             assert ours.ended == real.ended
             assert ours.events == real.events
 
-    def _write(self, request, way=GRPC):
-        return same(self._servers, request, way).header.revision
+    def _write(self, request, protocol=GRPC):
+        return same(self._servers, request, protocol).header.revision
 
     def _create(self, wanted):
         start = wanted.start if wanted.offset is None else max(1, self._revision + wanted.offset)
@@ -221,10 +221,10 @@ class Example:
             self._settle()  # or its id would be free again on one server earlier than on the other
 
     def _settle(self):
-        """Writes, so that progress is news, and until no watch waits for a revision to come."""
-        self._revision = self._write(rpc.PutRequest(key=OWN_KEY))
+        """Advances the revision past every watch's start, then waits for all streams to catch up."""
+        self._revision = self._write(rpc.PutRequest(key=MARKER_KEY))
         while self._revision <= self._furthest_start:
-            self._revision = self._write(rpc.PutRequest(key=OWN_KEY))
+            self._revision = self._write(rpc.PutRequest(key=MARKER_KEY))
         for pair in self._pairs:
             for stream in pair:
                 stream.settle(self._revision)
@@ -237,13 +237,13 @@ def servers(tmp_path_factory):
 
 
 @pytest.fixture
-def level(servers):
+def aligned(servers):
     return at_one_revision(servers)
 
 
 def at_one_revision(servers):
     """Brings both to one revision, wherever a failed example has left them."""
-    put = rpc.PutRequest(key=OWN_KEY)
+    put = rpc.PutRequest(key=MARKER_KEY)
     revisions = [server.call(put).header.revision for server in servers]
     while revisions[0] != revisions[1]:
         behind = revisions.index(min(revisions))
@@ -253,7 +253,7 @@ def at_one_revision(servers):
 
 def test_the_same_events(servers):
     @examples(30)
-    @given(st.lists(_phases, min_size=2, max_size=6), st.sampled_from([JSON, JSON_OTHERWISE]))
+    @given(st.lists(_phases, min_size=2, max_size=6), st.sampled_from([JSON, JSON_ALTERNATE]))
     def run(phases, json):
         at_one_revision(servers)
         with streams(servers, GRPC) as by_grpc, streams(servers, json) as by_json:
@@ -265,41 +265,41 @@ def test_the_same_events(servers):
 
 
 # Responses one by one -------------------------------------------------------------------------
-def test_live_responses_are_the_same_one_by_one(level):
-    """Those who are up to date get one response a revision, with the event's revision in the header."""
+def test_live_responses_are_the_same_one_by_one(aligned):
+    """A synced watch gets one response per revision, with the event's revision in the header."""
 
     @contextlib.contextmanager
-    def watching(way):
+    def watching(protocol):
         with contextlib.ExitStack() as stack:
-            clients = [stack.enter_context(server.watch(way)) for server in level]
+            clients = [stack.enter_context(server.watch(protocol)) for server in aligned]
             for client in clients:
                 client.create(b"\0", b"\0", prev_kv=True)
                 client.create(b"a", b"b", filters=[rpc.WatchCreateRequest.NODELETE])
             yield clients
 
-    def until_own(client):
-        """In the order of revisions: of one revision, the watches are told in any order."""
+    def until_marker(client):
+        """Sorts the responses, because watches are notified of one revision in any order."""
         responses = []
-        while not responses or responses[-1].events[-1].kv.key != OWN_KEY:
-            responses.append(anonymous(client.next()))
+        while not responses or responses[-1].events[-1].kv.key != MARKER_KEY:
+            responses.append(anonymize(client.next()))
         return sorted(responses, key=lambda response: (response.header.revision, response.watch_id))
 
     @examples(100)
-    @given(_writes, ways)
-    def run(write, way):
-        same(level, write, way)
-        same(level, rpc.PutRequest(key=OWN_KEY))
+    @given(_writes, protocols)
+    def run(write, protocol):
+        same(aligned, write, protocol)
+        same(aligned, rpc.PutRequest(key=MARKER_KEY))
         for real, ours in pairs:
-            assert until_own(ours) == until_own(real)
+            assert until_marker(ours) == until_marker(real)
 
     with watching(GRPC) as by_grpc, watching(JSON) as by_json:
         pairs = [by_grpc, by_json]
         run()
 
 
-@pytest.mark.parametrize("way", WAYS[1:])
-def test_a_stream_by_post(level, way):
-    """Its requests go out whole; each response is a line."""
+@pytest.mark.parametrize("protocol", PROTOCOLS[1:])
+def test_a_stream_by_post(aligned, protocol):
+    """All requests are sent in one body; each response is a line."""
     create = rpc.WatchCreateRequest(key=b"post", watch_id=5, prev_kv=True)
     requests = [
         rpc.WatchRequest(create_request=create),
@@ -313,49 +313,50 @@ def test_a_stream_by_post(level, way):
     ]
     with contextlib.ExitStack() as stack:
         streams = [
-            stack.enter_context(contextlib.closing(server.responses(requests, way))) for server in level
+            stack.enter_context(contextlib.closing(server.responses(requests, protocol)))
+            for server in aligned
         ]
 
         def next_of_both():
-            real, ours = (anonymous(next(stream)) for stream in streams)
+            real, ours = (anonymize(next(stream)) for stream in streams)
             assert ours == real
             return ours
 
         answers = [next_of_both() for _ in range(6)]
         assert [answer.watch_id for answer in answers] == [5, -1, -1, -1, 0, 0]
         for value in (b"old", b"new"):
-            same(level, rpc.PutRequest(key=b"post", value=value), way)
+            same(aligned, rpc.PutRequest(key=b"post", value=value), protocol)
             assert next_of_both().events[0].kv.value == value
 
 
 @pytest.mark.parametrize("fragment", [True, False])
-@pytest.mark.parametrize("way", WAYS)
-def test_responses_that_are_too_large(level, way, fragment):
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_responses_that_are_too_large(aligned, protocol, fragment):
     """Several revisions while catching up, or one: they come in fragments if the client allows it."""
     keys = [b"large%x" % number for number in range(12)]
-    revisions = [same(level, rpc.PutRequest(key=key, value=b"x" * 60_000)).header.revision for key in keys]
+    revisions = [same(aligned, rpc.PutRequest(key=key, value=b"x" * 60_000)).header.revision for key in keys]
     received = []
-    for server in level:
-        with server.watch(way) as client:
+    for server in aligned:
+        with server.watch(protocol) as client:
             large = {"key": b"large", "range_end": b"largf"}
             client.create(**large, start_revision=revisions[0], prev_kv=True, fragment=fragment)
             responses = [client.next() for _ in range(1 + fragment)]
             server.call(rpc.DeleteRangeRequest(**large))
             responses += [client.next() for _ in range(1 + fragment)]
-            received.append(anonymous(responses))
+            received.append(anonymize(responses))
     real, ours = received
     assert [response.fragment for response in ours] == 2 * ([True, False] if fragment else [False])
     assert sum(len(response.events) for response in ours) == 2 * len(keys)
     assert ours == real
 
 
-@pytest.mark.parametrize("way", WAYS)
-def test_progress_that_is_asked_for(level, way):
-    """It is told of streams with watches, none of which waits for a revision to come."""
-    revision = same(level, rpc.PutRequest(key=OWN_KEY)).header.revision
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_requested_progress(aligned, protocol):
+    """Progress is reported if the stream has watches and none of them waits for a future revision."""
+    revision = same(aligned, rpc.PutRequest(key=MARKER_KEY)).header.revision
     received = []
-    for server in level:
-        with server.watch(way) as client:
+    for server in aligned:
+        with server.watch(protocol) as client:
             client.request_progress()
             responses = [client.create(b"quiet")]
             client.request_progress()
@@ -364,24 +365,24 @@ def test_progress_that_is_asked_for(level, way):
             for _ in range(2):
                 client.request_progress()
                 responses.append(client.create(b"quiet"))
-                server.call(rpc.PutRequest(key=OWN_KEY))
+                server.call(rpc.PutRequest(key=MARKER_KEY))
             client.request_progress()
             responses.append(client.next())
-            received.append(anonymous(responses))
+            received.append(anonymize(responses))
     real, ours = received
     assert [response.watch_id for response in ours] == [0, -1, 1, 2, 3, -1]
     assert ours == real
 
 
-@pytest.mark.parametrize("way", WAYS)
-def test_progress_of_quiet_watches(level, way):
-    """It is told at intervals to those who asked for it."""
-    noticed = []
-    for server in level:
-        with server.watch(way) as client:
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_progress_of_quiet_watches(aligned, protocol):
+    """Watches with progress_notify get periodic notifications."""
+    received = []
+    for server in aligned:
+        with server.watch(protocol) as client:
             client.create(b"quiet", progress_notify=True, watch_id=3)
             client.create(b"quiet")
-            noticed.append([anonymous(client.next()) for _ in range(3)])
-    real, ours = noticed
-    assert [notice.watch_id for notice in ours] == [3, 3, 3]
+            received.append([anonymize(client.next()) for _ in range(3)])
+    real, ours = received
+    assert [response.watch_id for response in ours] == [3, 3, 3]
     assert ours == real

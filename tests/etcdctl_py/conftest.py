@@ -1,4 +1,4 @@
-"""Servers for the tests of etcdctl-py: the real etcd, and then again our own."""
+"""Servers for the tests of etcdctl-py: the real etcd and miniraft."""
 
 import contextlib
 
@@ -8,8 +8,8 @@ from tests.support.certificates import Authority
 from tests.support.etcdctl import ComparedServers
 from tests.support.server_under_test import PROGRAMS, Tls, running_server
 
-# Identifiers of cluster and member follow from these, so all have the same ones.
-_ALIKE = (
+# Cluster and member ids are derived from these flags, so all servers get the same ids.
+_SAME_IDS = (
     *("--initial-advertise-peer-urls", "http://127.0.0.1:2"),
     *("--initial-cluster", "m1=http://127.0.0.1:2"),
     *("--advertise-client-urls", "http://127.0.0.1:1"),
@@ -24,11 +24,13 @@ def program(request):
 
 @contextlib.contextmanager
 def running_compared_servers(folder, *flags):
-    """Yields servers whose answers differ in nothing."""
+    """Yields servers whose answers are identical."""
     with contextlib.ExitStack() as stack:
         yield ComparedServers(
             *(
-                stack.enter_context(running_server(folder / name, *_ALIKE, *flags, program=PROGRAMS[kind]()))
+                stack.enter_context(
+                    running_server(folder / name, *_SAME_IDS, *flags, program=PROGRAMS[kind]())
+                )
                 for name, kind in (("reference", "etcd"), ("etcd", "etcd"), ("miniraft", "miniraft"))
             )
         )
@@ -36,21 +38,21 @@ def running_compared_servers(folder, *flags):
 
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory):
-    """Servers to compare, plain."""
+    """Servers to compare, without TLS."""
     with running_compared_servers(tmp_path_factory.mktemp("compared")) as compared:
         yield compared
 
 
 @pytest.fixture(scope="module")
 def server(program, tmp_path_factory):
-    """One server, plain."""
+    """One server, without TLS."""
     with running_server(tmp_path_factory.mktemp("server"), program=program) as address:
         yield address
 
 
 @pytest.fixture(scope="session")
 def authority(tmp_path_factory):
-    """The authority behind the certificates."""
+    """The CA that issues the certificates."""
     return Authority(tmp_path_factory.mktemp("ca"))
 
 

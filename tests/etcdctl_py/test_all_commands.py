@@ -1,4 +1,4 @@
-"""Every command of etcdctl is here, with each of its flags: the list is the interface's, not ours."""
+"""Every etcdctl command exists with all its flags. The list comes from etcdctl, not from our code."""
 
 import pytest
 
@@ -104,7 +104,7 @@ def shown_flags(text):
 
 
 @pytest.mark.parametrize(("path", "flags"), COMMANDS.items(), ids=COMMANDS)
-def test_command_is_here_with_its_flags(path, flags):
+def test_command_exists_with_its_flags(path, flags):
     ours = run_ours(*path.split(), "--help")
     shown = ours.out.decode()
     assert ours.code == 0, ours.error_text
@@ -113,7 +113,7 @@ def test_command_is_here_with_its_flags(path, flags):
     assert wanted <= shown_flags(shown), f"missing: {sorted(wanted - shown_flags(shown))}"
 
 
-def test_global_flags_are_here():
+def test_global_flags_exist():
     assert set(GLOBAL_FLAGS.split()) <= shown_flags(run_ours("options").out.decode())
 
 

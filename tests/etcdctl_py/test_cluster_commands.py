@@ -12,21 +12,21 @@ _TOOK = re.compile(rb"\d+(\.\d+)?(ns|\xc2\xb5s|ms|s)")
 
 
 def both(address, *words):
-    """Runs the same with both programs on one server; returns real and ours."""
+    """Runs a command with both programs on one server; returns real and ours."""
     real = run_real("--endpoints", address, *words)
     return real, as_in_3_5(run_ours("--endpoints", address, *words))
 
 
-def both_at_rest(address, *words, old=False):
-    """The same, when nothing changes in between: sizes do, for a moment, after a write."""
+def both_when_stable(address, *words, old=False):
+    """Like `both`, but retries until the output is stable: sizes keep changing briefly after a write."""
 
-    def asked():
+    def attempt():
         before = run_ours("--endpoints", address, *words)
         real = run_real("--endpoints", address, *words, old=old)
         ours = run_ours("--endpoints", address, *words)
         return (real, as_in_3_5(ours)) if ours.out == before.out else None
 
-    return until(asked)
+    return until(attempt)
 
 
 def without_times(outcome):
@@ -54,7 +54,7 @@ def without_times(outcome):
 )
 def test_equal_in_every_format(server, words, output):
     run_ours("--endpoints", server, "put", "a", "b")
-    real, ours = both_at_rest(server, *words, "-w", output)
+    real, ours = both_when_stable(server, *words, "-w", output)
     assert (ours.out, ours.code) == (real.out, real.code)
     assert ours.code == 0
 
@@ -68,13 +68,13 @@ def test_health_differs_in_times_only(server, output, flags):
 
 @pytest.mark.parametrize("words", ["member list", "endpoint status", "endpoint hashkv"])
 def test_tables_are_drawn_as_in_etcdctl_3_4(server, words):
-    real, ours = both_at_rest(server, *words.split(), "-w", "table", old=True)
+    real, ours = both_when_stable(server, *words.split(), "-w", "table", old=True)
     assert ours.out == real.out
 
 
 @pytest.mark.parametrize("words", ["member list", "endpoint status", "endpoint hashkv"])
 def test_tables_have_the_content_of_3_5(server, words):
-    real, ours = both_at_rest(server, *words.split(), "-w", "table")
+    real, ours = both_when_stable(server, *words.split(), "-w", "table")
     cells = [re.split(r"[|│]", line) for line in real.out.decode().splitlines()]
     drawn = [re.split(r"[|│]", line) for line in ours.out.decode().splitlines()]
     assert [row for row in drawn if len(row) > 1] == [row for row in cells if len(row) > 1]
@@ -159,7 +159,7 @@ def test_a_learner_from_addition_to_removal(program, tmp_path):
 
 
 def _without_ids(outcome, member, number, output):
-    """Hides the identifier and the port that tell the two members apart; sorts what they order."""
+    """Masks the id and port that differ between the two members, and sorts the output, which they order."""
     out = outcome.out
     if output == "protobuf":
         return outcome.code, len(out) > 0, outcome.last_error
@@ -176,12 +176,12 @@ def test_alarms(program, tmp_path):
         assert filled.last_error == "Error: etcdserver: mvcc: database space exceeded"
         for step in ("compaction", "defrag", "alarm disarm"):
             assert step in filled.error_text
-        # A write that turns out too large when it is applied is refused before the alarm is raised.
+        # A write that exceeds the quota during apply is refused before the alarm is raised.
         until(lambda: run_ours("--endpoints", address, "alarm", "list").out)
         for output in ("simple", "json", "fields", "protobuf"):
             real, ours = both(address, "alarm", "list", "-w", output)
             assert (ours.out, ours.code) == (real.out, 0)
-        real, ours = both_at_rest(address, "endpoint", "status")
+        real, ours = both_when_stable(address, "endpoint", "status")
         assert ours.out == real.out
         for output in ("simple", "json", "fields"):
             real, ours = map(without_times, both(address, "endpoint", "health", "-w", output))

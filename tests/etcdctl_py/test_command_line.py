@@ -1,4 +1,4 @@
-"""Flags, variables, help and the manners of the command line."""
+"""Flags, environment variables, help, and behaviour as a process."""
 
 import signal
 import subprocess
@@ -48,7 +48,7 @@ def commands(group=ROOT, path=()):
     ],
     ids=" ".join,
 )
-def test_flags_are_read_alike(servers, words):
+def test_flags_are_parsed_alike(servers, words):
     servers.prepare("put", "k", "v")
     assert servers.compare(*words).code == 0
 
@@ -86,14 +86,14 @@ def test_flags_are_read_alike(servers, words):
     ],
     ids=" ".join,
 )
-def test_bad_command_lines_end_in_the_same_line(words):
+def test_bad_command_lines_give_the_same_error(words):
     real = run_real(*words)
     ours = run_ours(*words)
     assert ours.code == real.code
     assert without_program_name(ours.last_error) == real.last_error
 
 
-def test_an_ambiguous_beginning_is_no_command():
+def test_an_ambiguous_prefix_is_not_a_command():
     ours = run_ours("c")
     assert ours.code == 1
     assert "completion" in ours.error_text
@@ -106,7 +106,7 @@ def test_an_unknown_sub_command_is_an_error():
     assert "Did you mean list?" in ours.error_text
 
 
-def test_a_misspelt_flag_is_guessed():
+def test_a_misspelt_flag_gets_a_suggestion():
     assert "Did you mean --prefix?" in run_ours("get", "--prefx", "a").error_text
 
 
@@ -132,12 +132,12 @@ def test_options_lists_the_global_flags():
     assert all(f"--{flag.long}" in shown for flag in GLOBAL_FLAGS)
 
 
-def test_the_program_alone_shows_help():
+def test_no_arguments_show_help():
     assert run_ours().out == run_ours("--help").out == run_ours("help").out
     assert run_ours("member").out == run_ours("member", "-h").out
 
 
-def test_the_version_is_the_interfaces():
+def test_the_version_is_that_of_the_etcd_api():
     from miniraft.version import API_VERSION, SERVER_VERSION
 
     assert (
@@ -148,7 +148,7 @@ def test_the_version_is_the_interfaces():
 # --- variables ---
 
 
-def test_variables_stand_for_flags(server):
+def test_variables_set_flags(server):
     environment = {"ETCDCTL_ENDPOINTS": f"http://{server}", "ETCDCTL_WRITE_OUT": "json", "ETCDCTL_API": "3"}
     real = run_real("get", "k", environment=environment)
     ours = run_ours("get", "k", environment=environment)
@@ -164,13 +164,13 @@ def test_a_flag_and_its_variable_together_are_refused(server):
     assert "--endpoints" in ours.last_error
 
 
-def test_an_unknown_variable_is_named_and_passed_over(server):
+def test_an_unknown_variable_is_reported_and_ignored(server):
     ours = run_ours("get", "k", "--endpoints", server, environment={"ETCDCTL_ENDPOINT": "x"})
     assert ours.code == 0
     assert "ETCDCTL_ENDPOINT " in ours.error_text
 
 
-def test_a_bad_value_in_a_variable_is_named_and_passed_over(server):
+def test_a_bad_value_in_a_variable_is_reported_and_ignored(server):
     ours = run_ours("get", "k", "--endpoints", server, environment={"ETCDCTL_HEX": "yes"})
     assert ours.code == 0
     assert "ETCDCTL_HEX" in ours.error_text
@@ -185,10 +185,10 @@ def test_version_two_of_the_api_is_explained():
 
 
 def test_debug_shows_settings_but_no_secret(server):
-    ours = run_ours("--endpoints", server, "get", "k", "--debug", "--user", "root:geheim")
+    ours = run_ours("--endpoints", server, "get", "k", "--debug", "--user", "root:hunter2")
     assert "ETCDCTL_DIAL_TIMEOUT=2s" in ours.error_text
     assert f"ETCDCTL_ENDPOINTS=[{server}]" in ours.error_text
-    assert "geheim" not in ours.error_text
+    assert "hunter2" not in ours.error_text
 
 
 def test_discovery_is_explained():
@@ -230,7 +230,7 @@ def test_bash_accepts_its_script():
 # --- as a process ---
 
 
-def test_a_reader_that_leaves_is_no_error(server):
+def test_a_broken_pipe_is_not_an_error(server):
     for index in range(3):
         run_ours("--endpoints", server, "put", f"pipe/{index}", stdin=b"x" * 200_000)
     process = subprocess.Popen(
@@ -276,13 +276,13 @@ def test_an_interrupt_ends_quietly_with_130(tmp_path):
         connection.close()
 
 
-def test_a_command_loads_nothing_that_takes_long(server):
-    """It is called in loops: what a run imports is most of the time that it takes."""
+def test_a_command_imports_no_slow_modules(server):
+    """Scripts call etcdctl-py in loops, and imports are most of its run time."""
     script = "import sys; from etcdctl_py.cli import run; from etcdctl_py.console import Console; import io;"
     script += f"run(['get', 'k', '--endpoints', '{server}'], Console(*(io.BytesIO() for _ in '012'), {{}}));"
     script += "print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], cwd=REPOSITORY, capture_output=True, text=True)
-    dear = {
+    slow = {
         "aiohttp",
         "asyncio",
         "click",
@@ -294,10 +294,10 @@ def test_a_command_loads_nothing_that_takes_long(server):
         "yaml",
     }
     assert "miniraft.client.sockets" in loaded.stdout
-    assert not dear & set(loaded.stdout.split())
+    assert not slow & set(loaded.stdout.split())
 
 
-def test_hints_stand_below_the_error_and_are_indented():
+def test_hints_follow_the_error_and_are_indented():
     first, *hints = run_ours("get", "--prefx", "a").error_text.splitlines()
     assert first == "Error: unknown flag: --prefx"
     assert len(hints) == 2
@@ -305,7 +305,7 @@ def test_hints_stand_below_the_error_and_are_indented():
 
 
 def test_a_hint_names_an_option_by_the_variable_it_came_from():
-    """To follow one that names the flag would be the next error: both together are refused."""
+    """A hint that named the flag would cause another error: a flag and its variable conflict."""
     closed = f"127.0.0.1:{free_port()}"
     ours = run_ours("get", "k", environment={"ETCDCTL_ENDPOINTS": closed})
     assert "give its client URL with ETCDCTL_ENDPOINTS" in ours.error_text
@@ -315,7 +315,7 @@ def test_a_hint_names_an_option_by_the_variable_it_came_from():
     assert "give only the one to copy in ETCDCTL_ENDPOINTS" in several.error_text
 
 
-def test_a_full_disk_is_named(server):
+def test_a_full_disk_is_reported(server):
     with open("/dev/full", "wb") as full:  # noqa: PTH123 (a device)
         process = subprocess.run(
             [sys.executable, "-m", "etcdctl_py", "version"],

@@ -1,4 +1,4 @@
-"""When the server cannot be reached: the cause by name, the next step, and the other endpoints."""
+"""When a server cannot be reached, etcdctl-py names the cause, gives advice and tries other endpoints."""
 
 import contextlib
 import socket
@@ -18,12 +18,12 @@ from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
 
-PATIENT = ("--dial-timeout", f"{PATIENCE_SECONDS}s", "--command-timeout", f"{PATIENCE_SECONDS}s")
+LONG_TIMEOUTS = ("--dial-timeout", f"{PATIENCE_SECONDS}s", "--command-timeout", f"{PATIENCE_SECONDS}s")
 
 
 @contextlib.contextmanager
 def listening(backlog=16):
-    """A port that accepts connections and says nothing."""
+    """A port that accepts connections and sends nothing."""
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen(backlog)
@@ -31,8 +31,8 @@ def listening(backlog=16):
 
 
 @contextlib.contextmanager
-def shaking_hands_only(certificate):
-    """A TLS port that completes handshakes and says nothing after them."""
+def handshake_only(certificate):
+    """A TLS port that completes handshakes and sends nothing after them."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate.cert_file, certificate.key_file)
     with socket.socket() as listener:
@@ -59,7 +59,7 @@ def shaking_hands_only(certificate):
 
 @contextlib.contextmanager
 def black_hole():
-    """A port where connections never come about: its queue is full and nobody empties it."""
+    """A port where connection attempts hang, because its accept queue is full."""
     with contextlib.ExitStack() as stack:
         listener = stack.enter_context(socket.socket())
         listener.bind(("127.0.0.1", 0))
@@ -76,7 +76,7 @@ def black_hole():
 
 @contextlib.contextmanager
 def answering(answer):
-    """A server that sends the same bytes to whoever connects."""
+    """A server that sends the same bytes to every client."""
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen()
@@ -103,7 +103,7 @@ def answering(answer):
 
 @contextlib.contextmanager
 def waiting_for_http():
-    """A port that answers HTTP, and waits for the rest of whatever else comes."""
+    """A port that answers HTTP, and keeps reading any other input."""
 
     class Handler(socketserver.BaseRequestHandler):
         def handle(self):
@@ -125,7 +125,7 @@ def waiting_for_http():
 
 
 def failure(*words, code=1, **more):
-    """Runs a command that must fail; returns what it said, and how long it took in seconds."""
+    """Runs a command that must fail; returns its error output, and how long it took in seconds."""
     start = time.monotonic()
     ours = run_ours(*words, **more)
     took_s = time.monotonic() - start
@@ -138,15 +138,15 @@ def failure(*words, code=1, **more):
 
 def test_nobody_listens():
     address = f"127.0.0.1:{free_port()}"
-    said, took_s = failure("--endpoints", address, *PATIENT, "get", "k")
-    assert "connection refused" in said
-    assert address in said
-    assert "Start the member" in said
-    assert took_s < PATIENCE_SECONDS / 2, "it was waited for"
+    stderr, took_s = failure("--endpoints", address, *LONG_TIMEOUTS, "get", "k")
+    assert "connection refused" in stderr
+    assert address in stderr
+    assert "Start the member" in stderr
+    assert took_s < PATIENCE_SECONDS / 2, "the command waited for its timeout"
 
 
 def test_a_refusal_is_not_hidden_by_an_address_that_cannot_be_used(monkeypatch):
-    """As localhost's ::1 in a container without IPv6."""
+    """Like localhost's ::1 in a container without IPv6."""
     port = free_port()
     hosts = ("127.0.0.1", "255.255.255.255")
     found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (host, port)) for host in hosts]
@@ -159,61 +159,61 @@ def test_a_refusal_is_not_hidden_by_an_address_that_cannot_be_used(monkeypatch):
 
 def test_every_endpoint_is_explained():
     addresses = [f"127.0.0.1:{free_port()}" for _ in range(3)]
-    said, _ = failure("--endpoints", ",".join(addresses), "put", "k", "v")
-    assert all(f"{address}: connection refused" in said for address in addresses)
-    assert "none of the 3 endpoints could serve the request" in said
+    stderr, _ = failure("--endpoints", ",".join(addresses), "put", "k", "v")
+    assert all(f"{address}: connection refused" in stderr for address in addresses)
+    assert "none of the 3 endpoints could serve the request" in stderr
 
 
 def test_a_name_that_does_not_exist():
-    said, _ = failure("--endpoints", "no-such-host.invalid:2379", "get", "k")
-    assert "no-such-host.invalid" in said
-    assert "has no address" in said
+    stderr, _ = failure("--endpoints", "no-such-host.invalid:2379", "get", "k")
+    assert "no-such-host.invalid" in stderr
+    assert "has no address" in stderr
 
 
 def test_http_to_a_port_that_speaks_https(tls_server, mutual_tls_server):
     for address in (tls_server, mutual_tls_server):
-        said, _ = failure("--endpoints", address, "get", "k")
-        assert "expects https" in said
-        assert f"https://{address}" in said
+        stderr, _ = failure("--endpoints", address, "get", "k")
+        assert "expects https" in stderr
+        assert f"https://{address}" in stderr
 
 
 def test_https_to_a_port_that_speaks_http(server, authority):
-    brief = ("--dial-timeout", "500ms")  # ours waits for the end of what it takes for a request
+    brief = ("--dial-timeout", "500ms")  # miniraft waits for the end of what looks like a request
     for flags in (("--cacert", authority.cert_file), ("--insecure-transport=false",)):
-        said, _ = failure("--endpoints", server, "get", "k", *flags, *brief)
-        assert "expects http" in said
-        assert f"http://{server}" in said
-    said, _ = failure("--endpoints", f"https://{server}", "get", "k", *brief)
-    assert "expects http" in said
+        stderr, _ = failure("--endpoints", server, "get", "k", *flags, *brief)
+        assert "expects http" in stderr
+        assert f"http://{server}" in stderr
+    stderr, _ = failure("--endpoints", f"https://{server}", "get", "k", *brief)
+    assert "expects http" in stderr
 
 
 def test_https_to_a_port_that_waits_for_http(monkeypatch):
     monkeypatch.setattr("miniraft.client.diagnosis._ANSWER_TIMEOUT_S", PATIENCE_SECONDS)
     with waiting_for_http() as address:
         flags = ("--dial-timeout", "300ms")
-        said, took_s = failure("--endpoints", f"https://{address}", *flags, "get", "k")
-        assert "expects http" in said
-        assert took_s < PATIENCE_SECONDS, "the handshake was waited for twice"
+        stderr, took_s = failure("--endpoints", f"https://{address}", *flags, "get", "k")
+        assert "expects http" in stderr
+        assert took_s < PATIENCE_SECONDS, "the command waited for a second handshake"
 
 
 def test_an_unknown_authority(tls_server, tmp_path):
-    stranger = Authority(tmp_path, "stranger")
-    said, _ = failure("--endpoints", tls_server, "--cacert", stranger.cert_file, "get", "k")
-    assert "authority unknown to --cacert" in said
-    said, _ = failure("--endpoints", f"https://{tls_server}", "get", "k")
-    assert "authority unknown to the system's authorities" in said
+    untrusted = Authority(tmp_path, "stranger")
+    stderr, _ = failure("--endpoints", tls_server, "--cacert", untrusted.cert_file, "get", "k")
+    assert "authority unknown to --cacert" in stderr
+    stderr, _ = failure("--endpoints", f"https://{tls_server}", "get", "k")
+    assert "authority unknown to the system's authorities" in stderr
 
 
-def test_the_peer_port_is_asked_for_before_certificates_are(
+def test_a_certificate_error_on_a_peer_port_suggests_the_client_url(
     mutual_tls_server, authority, tmp_path, monkeypatch
 ):
-    """By its number: etcd's own is 2380."""
+    """The peer port is guessed from its number: etcd's default is 2380."""
     connect, port = socket.create_connection, int(mutual_tls_server.rpartition(":")[2])
     monkeypatch.setattr(
         socket, "create_connection", lambda _, *rest, **named: connect(("127.0.0.1", port), *rest, **named)
     )
-    strangers = Authority(tmp_path)
-    for cacert in (strangers.cert_file, authority.cert_file):
+    untrusted = Authority(tmp_path)
+    for cacert in (untrusted.cert_file, authority.cert_file):
         at_peer_port, at_client_port = (
             failure("--endpoints", f"https://127.0.0.1:{number}", "--cacert", cacert, "get", "k")[0]
             for number in (22380, 22379)
@@ -225,9 +225,9 @@ def test_the_peer_port_is_asked_for_before_certificates_are(
 def test_a_certificate_for_another_name(program, tmp_path, authority):
     issued = authority.issue("elsewhere", ("10.0.0.1", "etcd.example"))
     with running_server(tmp_path, program=program, tls=Tls(issued.cert_file, issued.key_file)) as address:
-        said, _ = failure("--endpoints", address, "--cacert", authority.cert_file, "get", "k")
-        assert "not for 127.0.0.1" in said
-        assert "10.0.0.1, etcd.example" in said
+        stderr, _ = failure("--endpoints", address, "--cacert", authority.cert_file, "get", "k")
+        assert "not for 127.0.0.1" in stderr
+        assert "10.0.0.1, etcd.example" in stderr
         ours = run_ours("--endpoints", f"https://{address}", "--insecure-skip-tls-verify", "put", "k", "v")
         assert ours.out == b"OK\n"
 
@@ -235,38 +235,38 @@ def test_a_certificate_for_another_name(program, tmp_path, authority):
 def test_an_expired_certificate(program, tmp_path, authority):
     issued = authority.issue("expired", valid_days=1, started_days_ago=3)
     with running_server(tmp_path, program=program, tls=Tls(issued.cert_file, issued.key_file)) as address:
-        said, _ = failure("--endpoints", address, "--cacert", authority.cert_file, "get", "k")
-        assert "has expired" in said
+        stderr, _ = failure("--endpoints", address, "--cacert", authority.cert_file, "get", "k")
+        assert "has expired" in stderr
 
 
 def test_a_missing_client_certificate(mutual_tls_server, authority):
-    said, _ = failure("--endpoints", mutual_tls_server, "--cacert", authority.cert_file, "get", "k")
-    assert "asks for a client certificate" in said
-    assert "--cert and --key" in said
+    stderr, _ = failure("--endpoints", mutual_tls_server, "--cacert", authority.cert_file, "get", "k")
+    assert "asks for a client certificate" in stderr
+    assert "--cert and --key" in stderr
 
 
 def test_a_rejected_client_certificate(mutual_tls_server, authority, tmp_path):
-    stranger = Authority(tmp_path, "stranger").issue("stranger")
-    said, _ = failure(
+    untrusted = Authority(tmp_path, "stranger").issue("stranger")
+    stderr, _ = failure(
         *("--endpoints", mutual_tls_server, "--cacert", authority.cert_file),
-        *("--cert", stranger.cert_file, "--key", stranger.key_file, "put", "k", "v"),
+        *("--cert", untrusted.cert_file, "--key", untrusted.key_file, "put", "k", "v"),
     )
-    assert "rejects the client certificate" in said
-    assert stranger.cert_file in said
+    assert "rejects the client certificate" in stderr
+    assert untrusted.cert_file in stderr
 
 
 def same_output(*words):
     return as_in_3_5(run_ours(*words)).out == run_real(*words).out
 
 
-def test_a_certificate_is_enough_to_name_a_user(program, tmp_path, authority):
+def test_a_certificate_is_enough_to_authenticate_a_user(program, tmp_path, authority):
     """Over the JSON gateway it would not be."""
     issued, root, ann = (authority.issue(name) for name in ("guarded", "root", "ann"))
     tls = Tls(issued.cert_file, issued.key_file, authority.cert_file)
     with running_server(tmp_path, "--bcrypt-cost", "4", program=program, tls=tls) as address:
 
-        def run(who, *words, tool=run_ours):
-            files = ("--cacert", authority.cert_file, "--cert", who.cert_file, "--key", who.key_file)
+        def run(user, *words, tool=run_ours):
+            files = ("--cacert", authority.cert_file, "--cert", user.cert_file, "--key", user.key_file)
             return tool("--endpoints", address, *files, *words)
 
         for words in ("role add r", "role grant-permission r read k", "user add ann --no-password"):
@@ -296,7 +296,7 @@ def test_tls_and_mutual_tls_work(tls_server, mutual_tls_server, authority):
         assert run_ours("get", "k", environment=variables).out == b"k\nv\n"
 
 
-@pytest.mark.parametrize("kind", ["key of another", "not PEM", "swapped", "missing", "encrypted"])
+@pytest.mark.parametrize("kind", ["mismatched key", "not PEM", "swapped", "missing", "encrypted"])
 def test_certificate_files_that_cannot_work(tls_server, authority, tmp_path, kind):
     client, other = authority.issue("client"), authority.issue("other")
     text = tmp_path / "text"
@@ -314,13 +314,13 @@ def test_certificate_files_that_cannot_work(tls_server, authority, tmp_path, kin
             )
         )
     cert, key = {
-        "key of another": (client.cert_file, other.key_file),
+        "mismatched key": (client.cert_file, other.key_file),
         "not PEM": (str(text), client.key_file),
         "swapped": (client.key_file, client.cert_file),
         "missing": (client.cert_file, str(tmp_path / "none.pem")),
         "encrypted": (client.cert_file, str(encrypted)),
     }[kind]
-    said, _ = failure(
+    stderr, _ = failure(
         *(
             "--endpoints",
             tls_server,
@@ -335,76 +335,76 @@ def test_certificate_files_that_cannot_work(tls_server, authority, tmp_path, kin
         ),
         code=128,
     )
-    assert key in said
+    assert key in stderr
 
 
 def test_a_cacert_file_without_certificates(tls_server, tmp_path):
     text = tmp_path / "text"
     text.write_text("no certificate")
-    said, _ = failure("--endpoints", tls_server, "--cacert", str(text), "get", "k", code=128)
-    assert "no certificate" in said
+    stderr, _ = failure("--endpoints", tls_server, "--cacert", str(text), "get", "k", code=128)
+    assert "no certificate" in stderr
 
 
-def test_a_server_that_accepts_and_says_nothing(monkeypatch):
+def test_a_server_that_accepts_and_never_responds(monkeypatch):
     monkeypatch.setattr("miniraft.client.diagnosis._PROBE_TIMEOUT_S", 0.2)
     monkeypatch.setattr("miniraft.client.diagnosis._ANSWER_TIMEOUT_S", 0.2)
     with listening() as address:
-        said, _ = failure("--endpoints", address, "get", "k", "--command-timeout", "300ms")
-        assert "does not answer" in said
-        said, _ = failure("--endpoints", f"https://{address}", "get", "k", "--command-timeout", "300ms")
-        assert "TLS handshake" in said
+        stderr, _ = failure("--endpoints", address, "get", "k", "--command-timeout", "300ms")
+        assert "does not answer" in stderr
+        stderr, _ = failure("--endpoints", f"https://{address}", "get", "k", "--command-timeout", "300ms")
+        assert "TLS handshake" in stderr
 
 
-def test_a_member_that_shakes_hands_and_says_nothing_does_not_fail_the_handshake(authority, monkeypatch):
+def test_silence_after_the_handshake_is_not_reported_as_a_handshake_failure(authority, monkeypatch):
     monkeypatch.setattr("miniraft.client.diagnosis._ANSWER_TIMEOUT_S", 0.2)
-    with shaking_hands_only(authority.issue("silent")) as address:
+    with handshake_only(authority.issue("silent")) as address:
         flags = ("--cacert", authority.cert_file, "--command-timeout", "300ms")
-        said, _ = failure("--endpoints", address, *flags, "get", "k")
-        assert "accepts connections but does not answer" in said
-        assert "handshake" not in said
+        stderr, _ = failure("--endpoints", address, *flags, "get", "k")
+        assert "accepts connections but does not answer" in stderr
+        assert "handshake" not in stderr
 
 
 def test_a_host_that_drops_everything(monkeypatch):
     monkeypatch.setattr("miniraft.client.diagnosis._PROBE_TIMEOUT_S", 0.2)
     with black_hole() as address:
-        said, _ = failure("--endpoints", address, "get", "k", "--dial-timeout", "300ms")
-        assert "does not answer at all" in said
+        stderr, _ = failure("--endpoints", address, "get", "k", "--dial-timeout", "300ms")
+        assert "does not answer at all" in stderr
 
 
-def test_a_black_hole_in_front_does_not_hide_the_good_endpoint(server):
+def test_a_black_hole_listed_first_does_not_hide_the_good_endpoint(server):
     run_ours("--endpoints", server, "put", "k", "v")
     with black_hole() as address:
         start = time.monotonic()
-        ours = run_ours("--endpoints", f"{address},{server}", *PATIENT, "put", "k", "v2")
+        ours = run_ours("--endpoints", f"{address},{server}", *LONG_TIMEOUTS, "put", "k", "v2")
         assert ours.out == b"OK\n"
         assert ours.err == b""
-        assert time.monotonic() - start < PATIENCE_SECONDS / 2, "the black hole was waited for"
+        assert time.monotonic() - start < PATIENCE_SECONDS / 2, "the command waited for the black hole"
 
 
-def test_a_closed_port_in_front_does_not_hide_the_good_endpoint(server):
+def test_a_closed_port_listed_first_does_not_hide_the_good_endpoint(server):
     for words, out in ((("put", "k", "v"), b"OK\n"), (("get", "k"), b"k\nv\n")):
         ours = run_ours("--endpoints", f"127.0.0.1:{free_port()},{server}", *words)
         assert (ours.out, ours.err, ours.code) == (out, b"", 0)
 
 
-def test_one_that_closes_every_connection_does_not_pass_for_one_that_wants_a_certificate():
+def test_closed_connections_are_not_blamed_on_a_missing_certificate():
     with answering(b"") as address:
         for scheme in ("http", "https"):
-            said, _ = failure("--endpoints", f"{scheme}://{address}", "get", "k")
-            assert "certificate" not in said
-            assert "it accepts connections and closes them" in said
+            stderr, _ = failure("--endpoints", f"{scheme}://{address}", "get", "k")
+            assert "certificate" not in stderr
+            assert "it accepts connections and closes them" in stderr
 
 
-def test_a_server_of_another_kind():
+def test_a_server_that_is_not_etcd():
     with answering(b"SSH-2.0-OpenSSH\r\n") as address:
-        said, _ = failure("--endpoints", address, "get", "k")
-        assert "not in HTTP" in said
+        stderr, _ = failure("--endpoints", address, "get", "k")
+        assert "not in HTTP" in stderr
     with answering(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\nConnection: close\r\n\r\n<htm>") as address:
-        said, _ = failure("--endpoints", address, "get", "k")
-        assert "did not answer as etcd does" in said
+        stderr, _ = failure("--endpoints", address, "get", "k")
+        assert "did not answer as etcd does" in stderr
     with answering(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n") as address:
-        said, _ = failure("--endpoints", address, "get", "k")
-        assert "peer port" in said
+        stderr, _ = failure("--endpoints", address, "get", "k")
+        assert "peer port" in stderr
 
 
 @pytest.mark.parametrize(
@@ -418,7 +418,7 @@ def test_a_server_of_another_kind():
     ],
 )
 def test_errors_of_any_server_are_shown_as_etcdctl_does(code, text):
-    """Also those of a server that has no JSON gateway, nor anything else but gRPC."""
+    """Including a server that speaks only gRPC and has no JSON gateway."""
 
     def refuse(_request, context):
         context.abort(grpc.StatusCode[code], text)
@@ -439,10 +439,10 @@ def test_errors_of_any_server_are_shown_as_etcdctl_does(code, text):
     assert (ours.code, ours.last_error) == (real.code, real.last_error)
 
 
-def test_a_write_without_an_answer_may_be_carried_out_yet():
-    """A read is only repeated."""
-    told_to_end = threading.Event()
-    method = grpc.unary_unary_rpc_method_handler(lambda *_: told_to_end.wait(PATIENCE_SECONDS))
+def test_an_unanswered_write_may_still_be_applied():
+    """A read is simply retried, and gets no such warning."""
+    released = threading.Event()
+    method = grpc.unary_unary_rpc_method_handler(lambda *_: released.wait(PATIENCE_SECONDS))
     server = grpc.server(ThreadPoolExecutor(4))
     handler = grpc.method_handlers_generic_handler("etcdserverpb.KV", {"Put": method, "Range": method})
     server.add_generic_rpc_handlers([handler])
@@ -452,16 +452,16 @@ def test_a_write_without_an_answer_may_be_carried_out_yet():
         assert "may still be applied" in failure(*flags, "put", "k", "v")[0]
         assert "may still be applied" not in failure(*flags, "get", "k")[0]
     finally:
-        told_to_end.set()
+        released.set()
         server.stop(None)
 
 
-def test_a_port_that_speaks_grpc_alone():
+def test_a_port_that_speaks_only_grpc():
     settings = b"\0\0\6\4\0\0\0\0\0" + b"\0\3\0\0\0\x64"
     with answering(settings) as address:
-        said, _ = failure("--endpoints", address, "get", "k")
-        assert "only gRPC" in said
-        assert "peer port" in said
+        stderr, _ = failure("--endpoints", address, "get", "k")
+        assert "only gRPC" in stderr
+        assert "peer port" in stderr
 
 
 def test_the_peer_port_is_recognized(program, tmp_path):
@@ -477,7 +477,7 @@ def test_the_peer_port_is_recognized(program, tmp_path):
     with running_server(tmp_path, *flags, program=program):
         real, ours = (run("--endpoints", peer, "get", "k") for run in (run_real, run_ours))
         assert (ours.out, ours.code, ours.last_error) == (real.out, real.code, real.last_error)
-        # etcd's own answers there as the client port does.
+        # etcd serves client requests on its peer port too.
         assert ours.code == 0 if program != MINIRAFT else "peer port" in ours.error_text
 
 
@@ -505,18 +505,18 @@ def test_a_member_without_a_leader_says_so(program, tmp_path):
         second.__exit__(None, None, None)
         deadline = time.monotonic() + PATIENCE_SECONDS
         while True:
-            said, _ = failure("--endpoints", address, "get", "k", "--command-timeout", "200ms")
-            if "has no leader" in said:
+            stderr, _ = failure("--endpoints", address, "get", "k", "--command-timeout", "200ms")
+            if "has no leader" in stderr:
                 break
-            assert time.monotonic() < deadline, said
-        assert "Start the missing members" in said
+            assert time.monotonic() < deadline, stderr
+        assert "Start the missing members" in stderr
         stale = run_ours("--endpoints", address, "get", "k", "--consistency", "s")
         assert stale.out == b"k\nv\n"
         known = run_ours("--endpoints", address, "member", "list", "--consistency", "s")
         assert b"m1" in known.out
         assert b"m2" in known.out
-        said = run_ours("--endpoints", address, "endpoint", "status", "--cluster").error_text
-        assert "member list" not in said, "who is there is asked when there is no leader"
+        stderr = run_ours("--endpoints", address, "endpoint", "status", "--cluster").error_text
+        assert "member list" not in stderr, "--cluster must list the members without a leader"
 
 
 def test_endpoint_health_names_each_cause(server):
@@ -541,15 +541,15 @@ def test_endpoint_status_shows_the_others(server):
 
 
 def test_the_cluster_cannot_be_listed():
-    said, _ = failure("--endpoints", f"127.0.0.1:{free_port()}", "endpoint", "health", "--cluster")
-    assert "failed to fetch endpoints from etcd cluster member list" in said
+    stderr, _ = failure("--endpoints", f"127.0.0.1:{free_port()}", "endpoint", "health", "--cluster")
+    assert "failed to fetch endpoints from etcd cluster member list" in stderr
 
 
 @pytest.mark.parametrize("endpoint", ["ftp://host:1", "http://", "host:port", "[::1"])
-def test_endpoints_that_cannot_be_read(endpoint):
-    said, _ = failure("--endpoints", endpoint, "get", "k")
-    assert endpoint in said
-    assert "host:port" in said
+def test_malformed_endpoints(endpoint):
+    stderr, _ = failure("--endpoints", endpoint, "get", "k")
+    assert endpoint in stderr
+    assert "host:port" in stderr
 
 
 def test_ipv6_and_unix_sockets(program, tmp_path):
@@ -558,8 +558,8 @@ def test_ipv6_and_unix_sockets(program, tmp_path):
         pytest.skip("no IPv6 here")
     with running_server(tmp_path, program=program, name="six") as address:
         port = address.split(":")[1]
-        said, _ = failure("--endpoints", client, "get", "k")
-        assert "connection refused" in said
+        stderr, _ = failure("--endpoints", client, "get", "k")
+        assert "connection refused" in stderr
         assert run_ours("--endpoints", f"http://localhost:{port}", "put", "k", "v").code == 0
-    said, _ = failure("--endpoints", f"unix://{tmp_path}/none.sock", "get", "k")
-    assert "no socket" in said
+    stderr, _ = failure("--endpoints", f"unix://{tmp_path}/none.sock", "get", "k")
+    assert "no socket" in stderr

@@ -16,7 +16,7 @@ ODD_VALUES = (
 
 
 @pytest.mark.parametrize("output", FORMATS)
-def test_a_life_of_a_key_in_every_format(servers, output):
+def test_the_lifecycle_of_a_key_in_every_format(servers, output):
     for words in (
         ("put", "life", "one"),
         ("put", "life", "two", "--prev-kv"),
@@ -35,7 +35,7 @@ def test_a_life_of_a_key_in_every_format(servers, output):
 
 
 @pytest.mark.parametrize("output", FORMATS)
-def test_odd_bytes_pass_unharmed(servers, output):
+def test_unusual_bytes_are_preserved(servers, output):
     for index, value in enumerate(ODD_VALUES):
         key = b"odd%d/" % index + value
         servers.prepare("put", key, value)
@@ -131,7 +131,7 @@ def test_a_delete_of_two_keys_is_a_range_and_says_so(servers):
     ],
     ids=" ".join,
 )
-def test_errors_end_in_the_same_line_with_the_same_code(servers, words):
+def test_errors_have_the_same_message_and_exit_code(servers, words):
     ours = servers.compare(*words)
     assert ours.code != 0
     assert ours.last_error.startswith("Error: ")

@@ -17,7 +17,7 @@ _IDS = itertools.count(0x7000_0000_0000_0001)
 
 
 def grant(*addresses, ttl_s=600):
-    """Makes a lease with an identifier of our own choice; returns it in hexadecimal."""
+    """Grants a lease with the same id on each server; returns the id in hexadecimal."""
     lease_id = next(_IDS)
     for address in addresses:
         post(address, "/v3/lease/grant", {"TTL": str(ttl_s), "ID": str(lease_id)})
@@ -25,7 +25,7 @@ def grant(*addresses, ttl_s=600):
 
 
 def compare_seconds(servers, *words):
-    """Compares what may show the seconds that a lease has left: again if one went by in between."""
+    """Compares output that may show a remaining TTL; retries in case a second passed between the runs."""
     for _ in range(9):
         with contextlib.suppress(AssertionError):
             return servers.compare(*words)
@@ -33,7 +33,7 @@ def compare_seconds(servers, *words):
 
 
 @pytest.mark.parametrize("output", FORMATS)
-def test_looking_at_a_lease(servers, output):
+def test_inspecting_a_lease(servers, output):
     lease = grant(servers.reference, servers.etcd, servers.miniraft)
     servers.compare("put", "leased", "v", f"--lease={lease}")
     for words in (
@@ -53,7 +53,7 @@ def test_looking_at_a_lease(servers, output):
 
 @pytest.mark.parametrize("output", ["simple", "json", "fields"])
 def test_granting_and_revoking(server, output):
-    def life(run):
+    def grant_and_revoke(run):
         granted = run("--endpoints", server, "lease", "grant", "500", "-w", output)
         number = re.search(rb"lease ([0-9a-f]{16})|\"ID\"(?::| : )(\d+)", granted.out)
         lease = number[1].decode() if number[1] else f"{int(number[2]):x}"
@@ -61,7 +61,7 @@ def test_granting_and_revoking(server, output):
         outs = [each.out.replace(number[1] or number[2], b"LEASE") for each in (granted, revoked)]
         return outs, granted.code, revoked.code
 
-    assert life(run_ours) == life(run_real)
+    assert grant_and_revoke(run_ours) == grant_and_revoke(run_real)
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test_errors_are_equal(servers, words):
     assert servers.compare(*words.split()).code != 0
 
 
-def test_a_watch_that_cannot_be_shown_is_refused_at_once(server):
+def test_a_watch_with_an_unsupported_format_is_refused_immediately(server):
     ours = run_ours("--endpoints", server, "watch", "a", "-w", "table")
     assert (ours.code, ours.last_error) == (4, "Error: table not supported as output format")
 
@@ -137,13 +137,13 @@ def test_defrag(server):
     assert "Failed to defragment etcd member[127.0.0.1:1] (connection refused" in ours.error_text
 
 
-def test_a_snapshot_is_whole_private_and_readable(server, tmp_path):
+def test_a_snapshot_is_complete_private_and_readable(server, tmp_path):
     for index in range(20):
         run_ours("--endpoints", server, "put", f"snapshot/{index}", stdin=b"x" * 50_000)
     target, theirs = tmp_path / "copy.db", tmp_path / "theirs.db"
 
     def saved_alike():
-        """Unless a lease of another test ends in between."""
+        """False if another test's lease expires between the two snapshots."""
         assert run_real("--endpoints", server, "snapshot", "save", str(theirs)).code == 0
         ours = run_ours("--endpoints", server, "snapshot", "save", str(target))
         assert ours.out.decode() == f"Snapshot saved at {target}\n"
@@ -159,7 +159,7 @@ def test_a_snapshot_is_whole_private_and_readable(server, tmp_path):
     assert set(tmp_path.iterdir()) == {target, theirs}
 
 
-def test_check_perf_judges_a_run(server, monkeypatch):
+def test_check_perf_reports_pass_or_fail(server, monkeypatch):
     from etcdctl_py.commands import check
 
     monkeypatch.setattr(check, "_DURATION_S", 0.4)
@@ -193,7 +193,7 @@ def test_a_snapshot_replaces_no_device_or_folder(server, tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_snapshot_that_finds_no_room_leaves_nothing(server, tmp_path):
+def test_a_snapshot_that_runs_out_of_space_leaves_no_file(server, tmp_path):
     save = f"{sys.executable} -m etcdctl_py --endpoints {server} snapshot save {tmp_path}/x.db"
     done = subprocess.run(["sh", "-c", f"ulimit -f 2; {save}"], capture_output=True, text=True)
     assert done.returncode == 5
@@ -201,6 +201,6 @@ def test_a_snapshot_that_finds_no_room_leaves_nothing(server, tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_process_of_its_own_saves_a_snapshot(server, tmp_path):
+def test_a_subprocess_saves_a_snapshot(server, tmp_path):
     done = run_process("--endpoints", server, "snapshot", "save", str(tmp_path / "x.db"))
     assert (done.code, done.err) == (0, b"")

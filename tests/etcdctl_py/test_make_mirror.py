@@ -1,4 +1,4 @@
-"""make-mirror by both programs, between the real etcd and ours in every direction."""
+"""make-mirror by both programs, between the real etcd and miniraft in every direction."""
 
 import contextlib
 import itertools
@@ -20,7 +20,7 @@ TOOLS = ("etcdctl", "etcdctl-py")
 ALL = {"key": b"\0", "range_end": b"\0"}
 
 
-class Place:
+class Site:
     """One side of a mirror."""
 
     def __init__(self, address):
@@ -33,7 +33,7 @@ class Place:
             self.call(rpc.PutRequest(key=key.encode(), value=value.encode()))
 
     def fill(self, pairs):
-        """Holds these pairs afterwards, and nothing else. Returns the revision."""
+        """Replaces all keys with these pairs; returns the revision."""
         self.call(rpc.DeleteRangeRequest(**ALL))
         for key, value in pairs.items():
             self.call(rpc.PutRequest(key=key, value=value))
@@ -48,11 +48,11 @@ class Place:
 
 
 @pytest.fixture(scope="module")
-def places(tmp_path_factory):
-    """A source and a destination of either kind."""
+def sites(tmp_path_factory):
+    """A source and a destination of each kind."""
     with contextlib.ExitStack() as stack:
         yield {
-            (role, kind): Place(
+            (role, kind): Site(
                 stack.enter_context(
                     running_server(tmp_path_factory.mktemp(f"{role}-{kind}"), program=PROGRAMS[kind]())
                 )
@@ -113,48 +113,48 @@ FLAGS = {
 }
 
 
-def mapped(pairs, what):
+def mapped(pairs, mapping):
     """Where pairs of the source are found at the destination."""
-    if what == "everything":
+    if mapping == "everything":
         return pairs
-    new_prefix = {"a prefix": b"m/", "another prefix": b"copy/m/", "no prefix": b""}[what]
+    new_prefix = {"a prefix": b"m/", "another prefix": b"copy/m/", "no prefix": b""}[mapping]
     return {new_prefix + key[2:]: value for key, value in pairs.items() if key.startswith(b"m/")}
 
 
 @pytest.mark.parametrize(
-    ("tool", "source", "target", "what"),
+    ("tool", "source", "target", "mapping"),
     [
         *((*sides, "another prefix") for sides in itertools.product(TOOLS, KINDS, KINDS)),
         *(
-            (*sides, what)
+            (*sides, mapping)
             for sides in (("etcdctl", "miniraft", "etcd"), ("etcdctl-py", "etcd", "miniraft"))
-            for what in ("everything", "a prefix", "no prefix")
+            for mapping in ("everything", "a prefix", "no prefix")
         ),
     ],
 )
-def test_what_is_there_and_what_changes(places, tmp_path, tool, source, target, what):
-    source, target = places["source", source], places["target", target]
+def test_existing_keys_and_changes_are_copied(sites, tmp_path, tool, source, target, mapping):
+    source, target = sites["source", source], sites["target", target]
     source.fill(BEFORE)
     target.fill(ALREADY_THERE)
-    with mirror(tmp_path, tool, source, target, *FLAGS[what]) as run:
-        wait_until_holds(run, target, ALREADY_THERE | mapped(BEFORE, what))
+    with mirror(tmp_path, tool, source, target, *FLAGS[mapping]) as run:
+        wait_until_holds(run, target, ALREADY_THERE | mapped(BEFORE, mapping))
         for change in CHANGES:
             source.call(change)
-        wait_until_holds(run, target, ALREADY_THERE | mapped(AFTER, what))
+        wait_until_holds(run, target, ALREADY_THERE | mapped(AFTER, mapping))
     assert source.pairs() == AFTER
-    first, second = (target.revision_of(key) for key in mapped({b"m/4": b"", b"m/5": b""}, what))
-    assert first == second, "what was one transaction is one there too"
+    first, second = (target.revision_of(key) for key in mapped({b"m/4": b"", b"m/5": b""}, mapping))
+    assert first == second, "a transaction must be mirrored as one transaction"
 
 
 @pytest.mark.parametrize("tool", TOOLS)
-def test_more_than_a_page_while_it_changes(places, tmp_path, tool):
-    source, target = places["source", "miniraft"], places["target", "miniraft"]
+def test_several_pages_are_copied_while_keys_change(sites, tmp_path, tool):
+    source, target = sites["source", "miniraft"], sites["target", "miniraft"]
     source.fill({})
     target.fill({})
-    # The last of the first 1000 is the beginning of the next one.
+    # The last key of the first page of 1000 is a prefix of the next key.
     keys = [b"page/%03d" % (number // 2) + b"!" * (number % 2) for number in range(1, 1101)]
-    for some in (keys[start : start + 100] for start in range(0, len(keys), 100)):
-        source.call(rpc.TxnRequest(success=[put_operation(key, b"before") for key in some]))
+    for batch in (keys[start : start + 100] for start in range(0, len(keys), 100)):
+        source.call(rpc.TxnRequest(success=[put_operation(key, b"before") for key in batch]))
     with mirror(tmp_path, tool, source, target) as run:
         until(target.pairs)
         for number in range(200):  # some before they are copied, some after
@@ -163,9 +163,9 @@ def test_more_than_a_page_while_it_changes(places, tmp_path, tool):
         wait_until_holds(run, target, source.pairs())
 
 
-def test_from_a_revision_on_and_few_changes_at_once(places, tmp_path):
+def test_the_rev_and_max_txn_ops_flags(sites, tmp_path):
     """Flags of etcdctl since 3.6."""
-    source, target = places["source", "etcd"], places["target", "miniraft"]
+    source, target = sites["source", "etcd"], sites["target", "miniraft"]
     revision = source.fill({b"m/before": b"not copied", b"m/then": b"copied"})
     target.fill({})
     flags = ("--rev", str(revision), "--max-txn-ops", "2", "--dest-prefix", "copy/", "--prefix", "m/")
@@ -179,8 +179,8 @@ def test_from_a_revision_on_and_few_changes_at_once(places, tmp_path):
 
 
 @pytest.mark.parametrize("rev", ["0", "1"])
-def test_without_a_revision_before_it_everything_is_copied(places, tmp_path, rev):
-    source, target = places["source", "miniraft"], places["target", "etcd"]
+def test_rev_0_or_1_copies_everything(sites, tmp_path, rev):
+    source, target = sites["source", "miniraft"], sites["target", "etcd"]
     revision = source.fill({b"m/1": b"1"})
     source.call(rpc.CompactionRequest(revision=revision))
     target.fill({})
@@ -188,10 +188,10 @@ def test_without_a_revision_before_it_everything_is_copied(places, tmp_path, rev
         wait_until_holds(run, target, {b"m/1": b"1"})
 
 
-# What goes wrong ------------------------------------------------------------------------------
+# Errors ---------------------------------------------------------------------------------------
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_compacted_revision_ends_it(places, kind):
-    source, target = places["source", kind], places["target", kind]
+def test_a_compacted_revision_stops_the_mirror(sites, kind):
+    source, target = sites["source", kind], sites["target", kind]
     revision = source.fill({b"m/1": b"1", b"m/2": b"2"})
     source.call(rpc.CompactionRequest(revision=revision))
     ours = run_ours("--endpoints", source.address, "make-mirror", target.address, "--rev", "2")
@@ -202,9 +202,9 @@ def test_a_compacted_revision_ends_it(places, kind):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_destination_that_refuses_ends_it(places, kind):
-    """Without its prefix, a key that is the prefix is no key."""
-    source, target = places["source", kind], places["target", kind]
+def test_an_error_from_the_destination_stops_the_mirror(sites, kind):
+    """A key that equals the prefix becomes empty when the prefix is removed."""
+    source, target = sites["source", kind], sites["target", kind]
     source.fill({b"m/": b"value"})
     target.fill({})
     words = (
@@ -217,8 +217,8 @@ def test_a_destination_that_refuses_ends_it(places, kind):
 
 
 # TLS and users --------------------------------------------------------------------------------
-class Guarded(Place):
-    """Asks for names and passwords."""
+class SiteWithAuth(Site):
+    """A site that requires user names and passwords."""
 
     def __init__(self, address):
         super().__init__(address)
@@ -240,8 +240,7 @@ class Guarded(Place):
 
 @pytest.fixture(scope="module", params=KINDS)
 def secured(request, tmp_path_factory):
-    """A server behind TLS that asks for certificates, of one kind, with the flags to get there, and one
-    of the other kind with users."""
+    """Yields a server with mutual TLS, its client's files, and a server of the other kind with users."""
     authority = Authority(tmp_path_factory.mktemp("authority"))
     client, server = authority.issue("client"), authority.issue("server")
     other = KINDS[KINDS[0] == request.param]
@@ -256,7 +255,7 @@ def secured(request, tmp_path_factory):
         ) as address,
     ):
         files = {"cacert": authority.cert_file, "cert": client.cert_file, "key": client.key_file}
-        yield tls_address, files, Guarded(address)
+        yield tls_address, files, SiteWithAuth(address)
 
 
 def with_prefix(prefix, files):
@@ -265,32 +264,39 @@ def with_prefix(prefix, files):
 
 @pytest.mark.parametrize("tool", TOOLS)
 def test_between_a_server_with_tls_and_one_with_users(secured, tmp_path, tool):
-    """There and back again."""
-    tls_address, files, guarded = secured
+    """Mirrors in both directions."""
+    tls_address, files, with_auth = secured
     through_tls = ("--endpoints", f"https://{tls_address}", *with_prefix("--", files))
     real = tool == "etcdctl"
-    guarded.fill({b"m/1": b"there"})
+    with_auth.fill({b"m/1": b"there"})
     run_ours(*through_tls, "del", "", "--prefix")
     there = (
-        *("--endpoints", guarded.address, "--user", "ann:pass:word", "make-mirror", f"https://{tls_address}"),
+        *(
+            "--endpoints",
+            with_auth.address,
+            "--user",
+            "ann:pass:word",
+            "make-mirror",
+            f"https://{tls_address}",
+        ),
         *("--prefix", "m/", "--dest-prefix", "there/", "--dest-insecure-transport=false"),
         *with_prefix("--dest-", files),
     )
     back = (
-        *(*through_tls, "make-mirror", guarded.address, "--prefix", "there/", "--dest-prefix", "m/back/"),
+        *(*through_tls, "make-mirror", with_auth.address, "--prefix", "there/", "--dest-prefix", "m/back/"),
         *("--dest-user", "ann", "--dest-password", "pass:word"),
     )
     with running(tmp_path, *there, real=real) as run:
         until(lambda: run_ours(*through_tls, "get", "there/1").out == b"there/1\nthere\n")
-        guarded.call(rpc.PutRequest(key=b"m/2", value=b"changed"))
+        with_auth.call(rpc.PutRequest(key=b"m/2", value=b"changed"))
         until(lambda: run_ours(*through_tls, "get", "there/2").out == b"there/2\nchanged\n")
         assert run.process.poll() is None, run.err
     with running(tmp_path, *back, real=real) as run:
         held = {b"m/1": b"there", b"m/2": b"changed", b"m/back/1": b"there", b"m/back/2": b"changed"}
-        wait_until_holds(run, guarded, held)
+        wait_until_holds(run, with_auth, held)
         run_ours(*through_tls, "del", "there/1")
         del held[b"m/back/1"]
-        wait_until_holds(run, guarded, held)
+        wait_until_holds(run, with_auth, held)
 
 
 @pytest.mark.parametrize(
@@ -301,13 +307,13 @@ def test_between_a_server_with_tls_and_one_with_users(secured, tmp_path, tool):
         (("--dest-user", "ann:pass:word", "--dest-prefix", "elsewhere/"), 1),
         ((), 1),
     ],
-    ids=["a wrong password", "an unknown user", "a key that is not hers", "no user"],
+    ids=["a wrong password", "an unknown user", "a forbidden key", "no user"],
 )
-def test_who_may_not_write_there(secured, places, flags, code):
-    _, _, guarded = secured
-    source = places["source", "miniraft"]
+def test_a_user_that_may_not_write_to_the_destination(secured, sites, flags, code):
+    _, _, with_auth = secured
+    source = sites["source", "miniraft"]
     source.fill({b"m/1": b"1"})
-    words = ("--endpoints", source.address, "make-mirror", guarded.address, "--prefix", "m/", *flags)
+    words = ("--endpoints", source.address, "make-mirror", with_auth.address, "--prefix", "m/", *flags)
     real, ours = run_real(*words), run_ours(*words)
     assert (ours.code, ours.last_error) == (real.code, real.last_error)
     assert ours.code == code
@@ -315,14 +321,14 @@ def test_who_may_not_write_there(secured, places, flags, code):
 
 # Members that die -----------------------------------------------------------------------------
 def succeeds(endpoints, *words):
-    """A request sent to a leader that is gone is lost, and soon asked again."""
+    """A request sent to a leader that is gone is lost, and the short timeout allows a quick retry."""
     return run_ours("--endpoints", endpoints, *words, "--command-timeout", "500ms").code == 0
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_it_goes_on_at_another_member(places, tmp_path, kind):
-    """Whichever of the three each tool is connected to, it is killed once."""
-    target = places["target", "miniraft"]
+def test_the_mirror_fails_over_to_another_member(sites, tmp_path, kind):
+    """Every member is killed once, so each tool loses the one it is connected to."""
+    target = sites["target", "miniraft"]
     target.fill({})
     with Processes(tmp_path) as processes, contextlib.ExitStack() as stack:
         members = [processes.new(name) for name in ("m1", "m2", "m3")]

@@ -1,4 +1,4 @@
-"""etcd 3.4: the same commands, but for those that it does not know."""
+"""etcd 3.4: the same commands, except those it does not implement."""
 
 import pytest
 
@@ -54,8 +54,8 @@ def test_writes_and_leases(old_server):
     assert run_ours("--endpoints", old_server, "endpoint", "health").code == 0
 
 
-def test_what_it_does_not_know_is_explained(old_server):
-    """It came with etcd 3.5."""
+def test_an_unimplemented_rpc_is_explained(old_server):
+    """AuthStatus was added in etcd 3.5."""
     real, ours = (run("--endpoints", old_server, "auth", "status") for run in (run_real, run_ours))
     assert (ours.code, ours.last_error) == (real.code, real.last_error)
     assert "code = Unimplemented" in ours.last_error

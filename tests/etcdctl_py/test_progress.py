@@ -1,4 +1,4 @@
-"""Bars for those who wait at a terminal, and nothing for scripts."""
+"""Progress is shown on a terminal, and never to scripts."""
 
 import socket
 import sys
@@ -20,7 +20,7 @@ def test_saving_a_snapshot_shows_a_bar_on_a_terminal_only(server, tmp_path):
     assert unseen.err == b""
 
 
-def test_a_person_is_told_that_no_answer_has_come_yet():
+def test_a_terminal_shows_that_a_response_is_pending():
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoint = f"127.0.0.1:{silent.getsockname()[1]}"
         command = ("--endpoints", endpoint, "--command-timeout", "3s", "get", "k")

@@ -1,4 +1,4 @@
-"""`snapshot status` and `snapshot restore`, against the real etcdctl, and the drill of the courses."""
+"""`snapshot status` and `snapshot restore`, against the real etcdctl, and a backup and restore drill."""
 
 import contextlib
 import os
@@ -27,7 +27,7 @@ def saved(address, path):
 
 @pytest.fixture(scope="module")
 def snapshot(tmp_path_factory):
-    """A snapshot of a member of ours, for what is the same with every snapshot."""
+    """A miniraft snapshot, for tests in which the kind of server does not matter."""
     folder = tmp_path_factory.mktemp("snapshot")
     with running_server(folder, program=MINIRAFT) as address:
         return saved(address, folder / "snapshot.db")
@@ -40,15 +40,15 @@ def each_snapshot(server, tmp_path_factory):
 
 
 @pytest.fixture
-def etcdutl_here(monkeypatch):
-    """Runs etcdutl-py, which does the work, in this process: a new Python needs ten times as long."""
+def etcdutl_in_process(monkeypatch):
+    """Runs etcdutl-py, which does the work, in this process: a subprocess takes ten times as long."""
     monkeypatch.setattr(Console, "run", lambda console, words, _: etcdutl.run(words[4:], console))
 
 
 # --- status ---
 
 
-@pytest.mark.usefixtures("etcdutl_here")
+@pytest.mark.usefixtures("etcdutl_in_process")
 @pytest.mark.parametrize("output_format", ["simple", "json", "fields", "protobuf", "xml"])
 def test_status_is_shown_alike(each_snapshot, output_format):
     words = ("snapshot", "status", str(each_snapshot), "-w", output_format)
@@ -70,13 +70,13 @@ def test_status_draws_a_table_of_the_same_figures(each_snapshot):
 
 
 def test_the_format_may_come_from_the_variable(snapshot):
-    """As everywhere else; the real etcdctl forgets the variable for this one command."""
+    """As everywhere else; the real etcdctl ignores the variable for this one command."""
     words = ("snapshot", "status", str(snapshot))
     ours = run_process(*words, environment={"ETCDCTL_WRITE_OUT": "json"})
     assert ours.out == run_real(*words, "-w", "json").out
 
 
-@pytest.mark.usefixtures("etcdutl_here")
+@pytest.mark.usefixtures("etcdutl_in_process")
 def test_the_status_of_an_empty_store(program, tmp_path):
     path = str(tmp_path / "empty.db")
     with running_server(tmp_path, program=program) as address:
@@ -104,7 +104,7 @@ def test_the_deprecation_comes_first_and_names_both_programs(snapshot, tmp_path,
 # --- errors ---
 
 
-@pytest.mark.usefixtures("etcdutl_here")
+@pytest.mark.usefixtures("etcdutl_in_process")
 @pytest.mark.parametrize(
     "words",
     [
@@ -140,30 +140,32 @@ def test_errors_are_equal(snapshot, tmp_path, monkeypatch, words):
         "restore FILE --mark-compacted=x",
     ],
 )
-def test_bad_flags_end_in_the_same_line(words):
+def test_bad_flags_give_the_same_error(words):
     real, ours = (run("snapshot", *words.split()) for run in (run_real, run_ours))
     assert (ours.code, ours.last_error) == (real.code, real.last_error)
     assert ours.out == b""
 
 
-@pytest.mark.usefixtures("etcdutl_here")
+@pytest.mark.usefixtures("etcdutl_in_process")
 @pytest.mark.parametrize(
-    ("words", "named"),
+    ("words", "cause"),
     [
         ("nothing-here --data-dir data", "nothing-here: no such file or directory"),
         ("FILE --data-dir data --name other", 'couldn\'t find local name "other" in the initial cluster'),
     ],
 )
-def test_errors_of_restore_name_the_same(snapshot, tmp_path, monkeypatch, words, named):
+def test_restore_errors_name_the_same_cause(snapshot, tmp_path, monkeypatch, words, cause):
     monkeypatch.chdir(tmp_path)
     words = ["snapshot", "restore", *words.replace("FILE", str(snapshot)).split()]
     real, ours = (run(*words) for run in (run_real, run_ours))
     assert ours.code == real.code == 1
-    assert named in ours.last_error
-    assert named in real.last_error
+    assert cause in ours.last_error
+    assert cause in real.last_error
 
 
-def test_a_file_is_no_flag_and_the_working_directory_no_code(snapshot, tmp_path, monkeypatch):
+def test_a_file_name_is_not_parsed_as_a_flag_and_the_working_directory_is_not_imported(
+    snapshot, tmp_path, monkeypatch
+):
     (tmp_path / "-w").write_bytes(snapshot.read_bytes())
     for name in ("json.py", "miniraft.py"):
         (tmp_path / name).write_text("raise SystemExit(99)")
@@ -175,8 +177,8 @@ def test_a_file_is_no_flag_and_the_working_directory_no_code(snapshot, tmp_path,
 # --- restore ---
 
 
-def test_restore_hands_on_every_flag(each_snapshot, tmp_path):
-    """The end of the report is the command to start with; the log is where it was wanted."""
+def test_restore_passes_on_every_flag(each_snapshot, tmp_path):
+    """The report ends with the command that starts the member, and the log is in --wal-dir."""
     bare = tmp_path / "copied.db"
     bare.write_bytes(each_snapshot.read_bytes()[:-32])
     peer, cluster = "http://127.0.0.1:7", "b=http://127.0.0.1:8,a=http://127.0.0.1:7"
@@ -235,24 +237,24 @@ class ControlPlane:
 
     def _wait(self, process):
         limit = time.monotonic() + PATIENCE_SECONDS
-        while (answer := self.etcdctl("get", "x", must=False)).code != 0:
+        while (answer := self.etcdctl("get", "x", check=False)).code != 0:
             log = (self.folder / "member.log").read_text(errors="replace")[-2000:]
             assert process.poll() is None, log
             assert time.monotonic() < limit, answer.error_text + log
             time.sleep(0.1)
 
-    def etcdctl(self, *words, must=True):
-        """Runs etcdctl-py with the flags of the courses."""
+    def etcdctl(self, *words, check=True):
+        """Runs etcdctl-py with the flags that Kubernetes courses use."""
         flags = (
             *(f"--endpoints={self.client}", f"--cacert={self.authority_file}"),
             *(f"--cert={self.pair.cert_file}", f"--key={self.pair.key_file}"),
         )
         outcome = run_process(*words[:2], *flags, *words[2:], environment={"ETCDCTL_API": "3"})
-        assert outcome.code == 0 or not must, outcome.error_text
+        assert outcome.code == 0 or not check, outcome.error_text
         return outcome
 
 
-def test_the_drill_of_backup_and_restore(tmp_path, authority):
+def test_the_backup_and_restore_drill(tmp_path, authority):
     """Put, save, status, lose the data, restore with --data-dir alone, start on it as before, get."""
     machine = ControlPlane(tmp_path, authority)
     backup, restored = str(tmp_path / "backup.db"), str(tmp_path / "etcd-from-backup")

@@ -1,4 +1,4 @@
-"""Texts as Go writes them."""
+"""Formatting and parsing that match Go's."""
 
 import json
 
@@ -63,7 +63,7 @@ def test_written_durations_are_read_back(duration_ns):
         (11_500_000, "12 MB"),
     ],
 )
-def test_sizes_for_people(size_bytes, text):
+def test_human_readable_sizes(size_bytes, text):
     assert humanize_bytes(size_bytes) == text
 
 
@@ -87,7 +87,7 @@ def test_numbers_in_every_base(text, base, number):
 
 
 @pytest.mark.parametrize("text", ["", "-", "x", "1 ", "0x", "1__0", "_1", "1_", "٣", "0x1", "9" * 5000])
-def test_what_is_no_number(text):
+def test_invalid_numbers_are_refused(text):
     with pytest.raises(NumberError):
         parse_int(text, 10 if text == "0x1" else 0)
 
@@ -103,7 +103,7 @@ def test_the_bounds_of_numbers():
     assert [parse_bool(text) for text in ("t", "TRUE", "0", "F")] == [True, True, False, False]
 
 
-def test_json_is_gos():
+def test_json_is_escaped_as_in_go():
     assert to_json({"a": [1, True, None, b"\xff", "<&>\u2028\n\x01\udcff"], "b": {}, "c": []}) == (
         '{"a":[1,true,null,"/w==","\\u003c\\u0026\\u003e\\u2028\\n\\u0001\\ufffd"],"b":{},"c":[]}'
     )
@@ -115,7 +115,7 @@ def test_json_is_gos():
         lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner),
     )
 )
-def test_json_is_json(value):
+def test_json_round_trips(value):
     assert json.loads(to_json(value)) == value
 
 

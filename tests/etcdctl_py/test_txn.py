@@ -12,7 +12,7 @@ from tests.support.etcdctl import run_ours, run_real
 
 FORMATS = ("simple", "json", "fields", "protobuf")
 
-WHOLE = """\
+FULL_TXN = """\
 val("k") = "v"
 ver("k") > "0"
 create("k") != "1"
@@ -36,14 +36,14 @@ def text(*lines):
 def test_both_branches_in_every_format(servers, output):
     servers.prepare("put", "k", "v")  # the comparisons below look at it too
     servers.prepare("put", "b", "old")
-    servers.compare("txn", "-w", output, stdin=WHOLE.encode())
-    servers.compare("txn", "-w", output, stdin=WHOLE.replace('= "v"', '= "other"').encode())
+    servers.compare("txn", "-w", output, stdin=FULL_TXN.encode())
+    servers.compare("txn", "-w", output, stdin=FULL_TXN.replace('= "v"', '= "other"').encode())
     servers.compare("txn", "-w", output, stdin=b"\n\n\n")
-    servers.compare("txn", "-w", output, "--hex", stdin=WHOLE.encode())
+    servers.compare("txn", "-w", output, "--hex", stdin=FULL_TXN.encode())
 
 
 def test_interactive_prompts(servers):
-    servers.compare("txn", "-i", stdin=WHOLE.encode())
+    servers.compare("txn", "-i", stdin=FULL_TXN.encode())
     servers.compare("txn", "--interactive=true", stdin=b"\n\n\n")
 
 
@@ -87,7 +87,7 @@ COMPARES = [
 
 
 @pytest.mark.parametrize("line", COMPARES)
-def test_comparisons_are_read_alike(servers, line):
+def test_comparisons_are_parsed_alike(servers, line):
     servers.compare("txn", stdin=text(line, "", "get k", "", "", ""))
 
 
@@ -144,7 +144,7 @@ OPERATIONS = [
 
 
 @pytest.mark.parametrize("line", OPERATIONS)
-def test_operations_are_read_alike(servers, line):
+def test_operations_are_parsed_alike(servers, line):
     servers.compare("txn", stdin=text("", line, "get q", "", "", ""))
 
 
@@ -161,13 +161,13 @@ def test_server_errors(servers):
 
 
 @pytest.mark.parametrize(
-    ("line", "names"),
+    ("line", "message"),
     [('val("k") ~ "v"', "unknown operator ~"), ('mod("k") == "1"', "unknown operator ==")],
 )
-def test_what_makes_the_original_panic_is_explained(server, line, names):
+def test_input_that_makes_etcdctl_panic_is_explained(server, line, message):
     ours = run_ours("--endpoints", server, "txn", stdin=text(line, "", "", "", ""))
     assert ours.code == 3
-    assert names in ours.last_error
+    assert message in ours.last_error
 
 
 def test_a_lease_can_be_compared(server):
@@ -181,7 +181,7 @@ def test_a_lease_can_be_compared(server):
 
 
 @given(st.binary())
-def test_what_is_quoted_reads_back(value):
+def test_quoting_round_trips(value):
     assert unquote(quote(value)).encode("utf-8", "surrogateescape") == value
 
 
@@ -211,10 +211,10 @@ def test_no_line_crashes_the_parsers(line):
         assert code in {0, 3, 4, 128}
 
 
-def test_quoting_is_gos(server):
+def test_quoting_matches_go(server):
     """`-w fields` shows values through Go's %q."""
-    chance = random.Random(20)
-    values = [chance.randbytes(chance.randint(1, 12)) for _ in range(300)]
+    generator = random.Random(20)
+    values = [generator.randbytes(generator.randint(1, 12)) for _ in range(300)]
     for index, value in enumerate(values):
         run_ours("--endpoints", server, "put", f"quoted/{index:03}", stdin=value)
     shown = run_real("--endpoints", server, "get", "quoted/", "--prefix", "-w", "fields").out
@@ -223,11 +223,11 @@ def test_quoting_is_gos(server):
 
 
 def test_random_lines_are_split_alike(servers):
-    """Words of quotes, blanks and letters, a hundred at once, in the order the server gives back."""
-    chance = random.Random(20)
+    """Puts a hundred keys made of quotes, spaces and letters in one txn, and compares the stored keys."""
+    generator = random.Random(20)
     lines = []
     while len(lines) < 100:
-        line = "".join(chance.choices("ab \t'\"\\nx-", k=chance.randint(1, 12)))
+        line = "".join(generator.choices("ab \t'\"\\nx-", k=generator.randint(1, 12)))
         try:
             words = split_words(f"get {line}")
         except Exception:  # noqa: BLE001 (an escape both refuse; tested elsewhere)

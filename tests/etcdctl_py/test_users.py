@@ -1,4 +1,4 @@
-"""auth, user and role, and commands under authentication, on servers with one history."""
+"""auth, user and role, and commands under authentication, on servers with the same history."""
 
 import pytest
 
@@ -10,7 +10,7 @@ FORMATS = ("simple", "json", "fields", "protobuf")
 
 @pytest.fixture(scope="module")
 def accounts(tmp_path_factory):
-    """Servers of their own, so that users and roles are nobody else's; passwords are hashed quickly."""
+    """Separate servers, so that users and roles affect no other test; with fast password hashing."""
     with running_compared_servers(tmp_path_factory.mktemp("accounts"), "--bcrypt-cost", "4") as compared:
         yield compared
 
@@ -140,7 +140,7 @@ def test_under_authentication(accounts):
             for run, address in ((run_real, accounts.reference), (run_ours, accounts.etcd))
         )
         assert_equal(real, on_etcd, status)
-        # Since 3.6 anybody is told whether authentication is on.
+        # Since 3.6 any client may ask whether authentication is on.
         assert run_ours("--endpoints", accounts.miniraft, *status).code == 0
         accounts.compare("get", "public/k", "--user", "root", stdin=b"secret\n")
         hint = run_ours("--endpoints", accounts.miniraft, "get", "public/k").error_text

@@ -1,4 +1,4 @@
-"""watch, lock and elect: commands that last."""
+"""watch, lock and elect: the long-running commands."""
 
 import contextlib
 import os
@@ -14,7 +14,7 @@ from tests.support.patience import PATIENCE_SECONDS
 
 
 def history(address, prefix):
-    """Makes a little history; returns the revision it begins with."""
+    """Writes a short history; returns its first revision."""
     answer = post(address, "/v3/kv/put", {"key": "", "value": ""} | {"key": "eA=="})
     run = run_ours
     run("--endpoints", address, "put", f"{prefix}/1", "a")
@@ -45,7 +45,7 @@ def test_a_history_is_shown_alike(server, tmp_path, output, more):
         assert ours.err == b""
 
 
-def test_changes_are_shown_as_they_happen_and_a_range_ends(server, tmp_path):
+def test_changes_are_shown_live_and_the_range_end_is_excluded(server, tmp_path):
     with running(tmp_path, "--endpoints", server, "watch", "live/a", "live/c") as ours:
         for index in range(200):
             run_ours("--endpoints", server, "put", "live/b", f"v{index}")
@@ -131,9 +131,9 @@ def test_an_interactive_watch(server, tmp_path):
     assert outs[False] == outs[True]
 
 
-def test_a_watch_goes_on_where_it_was_when_the_member_comes_back(program, tmp_path):
-    """The member does not remember the tokens it gave: the watch logs in again."""
-    member = ComingAndGoing(tmp_path, program)
+def test_a_watch_resumes_when_the_member_restarts(program, tmp_path):
+    """A restart invalidates the member's tokens, so the watch has to log in again."""
+    member = RestartableMember(tmp_path, program)
     with contextlib.ExitStack() as stack:
         with member.serving():
             for words in (("user", "add", "root:secret"), ("auth", "enable"), ("put", "back/1", "before")):
@@ -148,8 +148,8 @@ def test_a_watch_goes_on_where_it_was_when_the_member_comes_back(program, tmp_pa
             assert ours.out == b"PUT\nback/1\nbefore\nPUT\nback/2\nafter\n"
 
 
-class ComingAndGoing:
-    """A member at a fixed address, over the same data each time."""
+class RestartableMember:
+    """A member that keeps its address and data across restarts."""
 
     def __init__(self, folder, program):
         self.address = f"127.0.0.1:{free_port()}"
@@ -180,7 +180,7 @@ class ComingAndGoing:
 
 
 @pytest.mark.parametrize("output", ["simple", "json", "fields"])
-def test_a_lock_is_shown_held_and_given_back(server, tmp_path, output):
+def test_a_lock_is_shown_held_and_released(server, tmp_path, output):
     outs = {}
     for real in (True, False):
         with running(
