@@ -1,6 +1,6 @@
 """A process that looks like a member from outside: flags, status, a log of elections.
 
-It leads when its peer port is the lowest that answers. It keeps nothing and replicates nothing.
+It leads when its peer port is the lowest that answers. It stores nothing and replicates nothing.
 """
 
 import asyncio
@@ -53,18 +53,18 @@ async def elect():
 
 
 class Service:
-    """Answers every call with its status, whose header stands where that of every answer does."""
+    """Answers every call with its status; the header is the same field in all response types."""
 
     max_message_bytes = 1000
 
     def open_stream(self, connection, stream_id, head):
-        return ServedCall(connection, stream_id, head, tell_status)
+        return ServedCall(connection, stream_id, head, send_status)
 
     def stop(self):
         pass
 
 
-async def tell_status(call):
+async def send_status(call):
     await call.read()
     number = [name for name, _ in PEERS].index(NAME) + 1
     status = StatusResponse(

@@ -104,12 +104,12 @@ def test_a_snapshot_is_restored_for_all_members(tmp_path):
         assert "nothing was changed" in refused.stderr
         assert shell(tmp_path, f"{etcdctl} get a") == "a\n2\n"
 
-        said = miniraft(tmp_path, "restore", "b.db").stdout
-        assert "etcdutl-py snapshot restore b.db --name=n3 --data-dir=cluster-data/n3.restored" in said
+        output = miniraft(tmp_path, "restore", "b.db").stdout
+        assert "etcdutl-py snapshot restore b.db --name=n3 --data-dir=cluster-data/n3.restored" in output
         for number in range(3):
             member = f"ETCDCTL_ENDPOINTS=https://127.0.0.1:{base + 2 * number}"
             assert shell(tmp_path, f"{member} {etcdctl} get a") == "a\n1\n"
-        assert kept(tmp_path) == ["n1.old", "n2.old", "n3.old"]
+        assert old_data_dirs(tmp_path) == ["n1.old", "n2.old", "n3.old"]
 
         leader = status(tmp_path)["leader"]
         assert miniraft(tmp_path, "kill", "leader").stdout.startswith(f"{leader} killed")
@@ -123,15 +123,15 @@ def test_a_snapshot_is_restored_for_all_members(tmp_path):
     assert miniraft(tmp_path, "restore", "b.db").stdout.endswith(
         "restored; the next start uses the restored data\n"
     )
-    assert kept(tmp_path) == [f"n{number}.old{again}" for number in (1, 2, 3) for again in ("", "2")]
+    assert old_data_dirs(tmp_path) == [f"n{number}.old{again}" for number in (1, 2, 3) for again in ("", "2")]
 
 
-def kept(folder):
+def old_data_dirs(folder):
     """The members' data from before restores."""
     return sorted(path.name for path in (folder / "cluster-data").glob("*.old*"))
 
 
-def test_the_view_goes_on_when_users_are_asked_who_they_are(tmp_path):
+def test_the_view_keeps_working_with_authentication_enabled(tmp_path):
     with running(tmp_path, "--base-port", str(free_ports(2)[0]), "--nodes", "1", "--no-web") as cluster:
         cluster.wait_for("^ready ")
         etcdctl = f"{sys.executable} -m etcdctl_py"
@@ -183,7 +183,7 @@ def test_without_tls_and_its_environment(tmp_path):
         assert cluster.stop() == 0
 
 
-def test_another_size_is_asked_about_and_not_made_by_accident(tmp_path):
+def test_changing_the_size_requires_confirmation(tmp_path):
     base = str(free_ports(7)[0])
     command = [sys.executable, "-m", "miniraft", "cluster", "--nodes", "3", "--no-web", "--base-port", base]
     environment = ENVIRONMENT | {"TERM": "xterm"}
@@ -221,17 +221,17 @@ def test_members_that_cannot_run_end_the_cluster_with_their_reason(tmp_path):
     assert any("delete it: --fresh" in line for line in cluster.lines), cluster.lines
 
 
-def test_who_restarts_a_member_that_cannot_start_is_told_why(tmp_path):
+def test_a_failed_restart_reports_the_reason(tmp_path):
     base = str(free_ports(2)[0])
     with running(tmp_path, "--nodes", "1", "--no-tls", "--no-web", "--base-port", base) as cluster:
         cluster.wait_for("^ready ")
         (tmp_path / "cluster-data" / "n1" / "member" / "format").write_text("something else\n")
-        told = miniraft(tmp_path, "restart", "all", check=False)
-        assert told.stdout.startswith("nothing to restart")
-        told = miniraft(tmp_path, "restart", "n1", check=False)
-        assert told.returncode == 1
-        assert re.match("miniraft cluster: n1 exited 1 immediately: .*something else.*n1.log", told.stderr)
-        assert cluster.process.wait(PATIENCE_SECONDS) == 1, "with its last member the cluster ends"
+        result = miniraft(tmp_path, "restart", "all", check=False)
+        assert result.stdout.startswith("nothing to restart")
+        result = miniraft(tmp_path, "restart", "n1", check=False)
+        assert result.returncode == 1
+        assert re.match("miniraft cluster: n1 exited 1 immediately: .*something else.*n1.log", result.stderr)
+        assert cluster.process.wait(PATIENCE_SECONDS) == 1, "the cluster exits with its last member"
 
 
 @pytest.mark.parametrize(
@@ -244,20 +244,20 @@ def test_who_restarts_a_member_that_cannot_start_is_told_why(tmp_path):
         (["logs", "n1"], "there is no cluster in cluster-data"),
     ],
 )
-def test_wrong_use_is_answered_with_what_to_type(tmp_path, words, message):
+def test_usage_errors_say_what_to_type(tmp_path, words, message):
     result = miniraft(tmp_path, *words, check=False)
     assert result.returncode == 1
     assert message in result.stderr
 
 
-def test_the_folder_that_the_environment_names_is_called_as_one_would_type_it(tmp_path):
-    there = ENVIRONMENT | {"MINIRAFT_CLUSTER": str(tmp_path / "mine")}
+def test_the_folder_from_the_environment_is_shown_as_a_relative_path(tmp_path):
+    environment = ENVIRONMENT | {"MINIRAFT_CLUSTER": str(tmp_path / "mine")}
     command = [sys.executable, "-m", "miniraft", "cluster", "status"]
-    result = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, env=there)
+    result = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, env=environment)
     assert "no cluster runs in mine; start one with: miniraft cluster --data-dir mine\n" in result.stderr
 
 
-def test_a_taken_port_and_a_foreign_folder_are_named(tmp_path):
+def test_a_port_in_use_and_an_unrelated_folder_are_reported(tmp_path):
     base = free_ports(2)[0]
     with socket.create_server(("127.0.0.1", base)):
         result = miniraft(tmp_path, "--nodes", "1", "--base-port", str(base), check=False)
@@ -271,7 +271,7 @@ def test_a_taken_port_and_a_foreign_folder_are_named(tmp_path):
     assert (tmp_path / "mine" / "letter.txt").read_text() == "dear"
 
 
-def test_a_taken_port_of_a_cluster_that_has_data_leads_to_no_command_that_deletes_it(tmp_path):
+def test_the_hint_for_a_port_in_use_does_not_delete_existing_data(tmp_path):
     port = free_ports(2)[0]
     layout = layouts.plan(tmp_path / "cluster-data", 1, port, tls=False)
     layout.folder.mkdir()
@@ -281,7 +281,7 @@ def test_a_taken_port_of_a_cluster_that_has_data_leads_to_no_command_that_delete
     assert "make cluster ARGS='--base-port 12379 --data-dir cluster-data-2'\n" in result.stderr
 
 
-def test_etcdctl_talks_to_it_with_the_printed_environment(tmp_path):
+def test_etcdctl_connects_with_the_printed_environment(tmp_path):
     from tests.support.real_etcd import real_binary
 
     etcdctl = real_binary("etcdctl")

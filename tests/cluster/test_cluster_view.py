@@ -1,4 +1,4 @@
-"""What a person sees and types: drawing, keys, the merged events."""
+"""The terminal view: rendering, key input and the merged event log."""
 
 import json
 
@@ -10,10 +10,10 @@ from miniraft.cluster.view import Answer, ClusterView, Event, MemberView, quorum
 
 
 def member(number, state="running", leader=1, term=4, answer=True):
-    said = Answer(number, leader, term, 17, 42, 4096) if answer and state == "running" else None
-    name = f"n{leader}" if said and leader else ""
+    status = Answer(number, leader, term, 17, 42, 4096) if answer and state == "running" else None
+    name = f"n{leader}" if status and leader else ""
     return MemberView(
-        number, f"n{number}", f"https://127.0.0.1:{number}2379", 100 + number, state, said, name
+        number, f"n{number}", f"https://127.0.0.1:{number}2379", 100 + number, state, status, name
     )
 
 
@@ -24,14 +24,14 @@ VIEW = ClusterView(
 )
 
 
-def test_the_drawing_fills_the_terminal_exactly():
+def test_the_view_fills_the_terminal_exactly():
     for width, height in ((120, 40), (80, 24), (40, 12), (10, 3), (1, 1)):
         lines = render(VIEW, width, height, colour=False)
         assert len(lines) == height
         assert max(map(len, lines)) <= width
 
 
-def test_the_drawing_tells_who_leads_and_what_may_be_lost():
+def test_the_view_shows_the_leader_and_the_fault_tolerance():
     text = "\n".join(render(VIEW, 140, 30, typed="k", message="kill which member?", colour=False))
     assert "n1 leads in term 4; alive 2/3, quorum 2, can lose 0; revision 17" in text
     assert "/data" in text
@@ -44,7 +44,7 @@ def test_the_drawing_tells_who_leads_and_what_may_be_lost():
     assert "> k  kill which member?" in text
 
 
-def test_a_long_answer_is_shown_as_a_whole():
+def test_a_long_message_is_shown_in_full():
     message = "n1 exited 1 immediately: " + "the reason, and what to do; " * 8 + "the end\nn2 started: pid 7"
     lines = render(VIEW, 80, 24, message=message, colour=False)
     assert len(lines) == 24
@@ -52,7 +52,7 @@ def test_a_long_answer_is_shown_as_a_whole():
     assert " ".join(lines[-5:]).endswith("the end n2 started: pid 7")
 
 
-def test_the_page_is_named():
+def test_the_page_url_is_shown():
     assert "http:" not in render(VIEW, 140, 30, colour=False)[0]
     named = VIEW._replace(page_url="http://127.0.0.1:2378/")
     assert "3 members; in the browser: http://127.0.0.1:2378/" in render(named, 80, 24, colour=False)[0]
@@ -80,7 +80,7 @@ def test_colours_do_not_change_the_text():
     assert [re.sub(r"\x1b\[[0-9;]*m", "", line) for line in coloured] == render(VIEW, 120, 30, colour=False)
 
 
-def test_a_log_cannot_steer_the_terminal():
+def test_a_log_cannot_inject_escape_sequences():
     view = VIEW._replace(events=(Event("2026-01-02T03:04:05Z", "n1", "\x1b[2J\nhaha"),))
     assert not any("\x1b" in line or "\n" in line for line in render(view, 100, 30, colour=False))
 
@@ -93,7 +93,7 @@ def test_quorum_arithmetic():
     assert quorum_words(lost) == "alive 1/3, quorum 2, quorum lost: no writes"
 
 
-def test_of_two_that_say_they_lead_the_higher_term_counts():
+def test_the_leader_with_the_higher_term_is_shown():
     view = ClusterView(
         "/d", (member(1, leader=1, term=4), member(2, leader=2, term=5), member(3, leader=2, term=5))
     )
@@ -125,7 +125,7 @@ def test_two_keys_are_a_command():
     assert line.hint == "kill which member? type its number"
 
 
-def test_stray_keys_do_not_stand_in_the_way():
+def test_stray_keys_do_not_block_a_command():
     assert typed("xk1")[0] == [("kill", "1")]
     assert typed("x" * 50 + "q")[0] == [("quit", "")]
     assert typed("ü")[1].hint == "no such command; Esc clears the line"
@@ -140,7 +140,7 @@ def test_a_line_is_a_command_too():
     assert typed("nonsense\n")[0] == [("nonsense", "")]
 
 
-def test_escape_and_backspace_take_back():
+def test_escape_and_backspace_undo_input():
     assert typed("k\x1bs1")[0] == [("stop", "1")]
     assert typed("k\x7fs1")[0] == [("stop", "1")]
     assert typed("x" * 500)[1].text == "x" * 40
@@ -150,7 +150,7 @@ def line(message, level="info", ts="2026-01-02T03:04:05.000000Z", **fields):
     return json.dumps({"level": level, "ts": ts, "caller": "x:1", "msg": message, **fields}).encode()
 
 
-def test_what_belongs_into_the_story():
+def test_which_log_lines_become_events():
     assert parse_line("n1", line("elected leader of term 2", logger="raft", term=2)).kind == "election"
     assert (
         parse_line("n1", line("elected leader of term 2", logger="raft")).text == "elected leader of term 2"
@@ -163,7 +163,7 @@ def test_what_belongs_into_the_story():
     assert parse_line("n1", b"   ") is None
 
 
-def test_what_is_no_event_is_told_as_a_problem():
+def test_a_malformed_log_line_is_shown_as_a_problem():
     assert parse_line("n1", b"ValueError: oops").text == "ValueError: oops"
     assert parse_line("n1", b'  File "x.py", line 1') is None
     for odd in (b"[]", b"7", b'"x"', b"{}", b'{"level": 1, "ts": 2, "msg": 3}', b"\xff\xfe"):
@@ -188,10 +188,10 @@ def test_logs_are_merged_by_time(tmp_path):
         file.write(line("late", logger="raft", ts="2026-01-01T00:00:02.500000Z") + b"\n")
     events.add(tails[1].read())
     assert [item.text for item in events.newest_last()] == ["one", "two", "late", "three"]
-    assert tails[0].read() == [], "half a line waits for its end"
+    assert tails[0].read() == [], "an incomplete line is held back"
 
 
-def test_a_log_that_was_there_before_is_not_told_again_and_a_cut_one_is_read_anew(tmp_path):
+def test_existing_log_lines_are_skipped_and_a_truncated_log_is_reread(tmp_path):
     file = tmp_path / "n1.log"
     file.write_bytes(line("old", logger="raft") + b"\n")
     tail = LogTail("n1", file)

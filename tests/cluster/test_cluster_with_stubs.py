@@ -100,7 +100,7 @@ async def scenario_pause(folder):
         await supervisor.execute("resume", "n3")
         await until(lambda: all_alive(supervisor), "the resumed member answers")
         await supervisor.execute("restart", "n2")
-        assert supervisor.view().members[1].answer is None, "what the process before it said counts no more"
+        assert supervisor.view().members[1].answer is None, "the old process's status is discarded"
         await until(lambda: all_alive(supervisor), "the restarted member answers")
         with pytest.raises(ClusterError, match="not paused"):
             await supervisor.execute("resume", "n3")
@@ -121,13 +121,13 @@ def test_pause_resume_and_stop_with_tls(folder):
 async def scenario_restart_all(folder):
     async with cluster(folder) as supervisor:
         await until(lambda: all_alive(supervisor), "all alive")
-        said = await supervisor.execute("restart", "all")
-        assert said.startswith("nothing to restart: all members are running")
+        output = await supervisor.execute("restart", "all")
+        assert output.startswith("nothing to restart: all members are running")
         await supervisor.execute("kill", "n1")
         await supervisor.execute("pause", "n2")
         healthy = supervisor.processes["n3"].pid
-        said = await supervisor.execute("restart", "all")
-        assert [line[:10] for line in sorted(said.splitlines())] == ["n1 started", "n2 started"]
+        output = await supervisor.execute("restart", "all")
+        assert [line[:10] for line in sorted(output.splitlines())] == ["n1 started", "n2 started"]
         assert supervisor.processes["n3"].pid == healthy
         await until(lambda: all_alive(supervisor), "all are back")
 
@@ -146,15 +146,15 @@ async def scenario_failed_start(folder):
                 ClusterError, match=r"n1 exited 1 immediately: .*address already in use.*n1\.log"
             ):
                 await supervisor.execute("restart", "n1")
-            with pytest.raises(ClusterError) as told:
+            with pytest.raises(ClusterError) as raised:
                 await asyncio.to_thread(ask, folder, "restart", "all")
-        n1, n2 = sorted(str(told.value).splitlines())
+        n1, n2 = sorted(str(raised.value).splitlines())
         assert n1.startswith("n1 exited 1 immediately: ")
         assert n2.startswith("n2 started: pid ")
         assert (await supervisor.execute("restart", "n1")).startswith("n1 started: pid ")
 
 
-def test_a_member_that_cannot_start_is_not_called_started(folder):
+def test_a_member_that_cannot_start_is_not_reported_as_started(folder):
     asyncio.run(scenario_failed_start(folder))
 
 
@@ -174,11 +174,11 @@ async def scenario_exit(folder):
     async with cluster(folder, nodes=1) as supervisor:
         await until(lambda: all_alive(supervisor), "alive")
         os.kill(supervisor.processes["n1"].pid, signal.SIGABRT)
-        await until(lambda: supervisor.all_exited, "the end is noticed")
+        await until(lambda: supervisor.all_exited, "the exit is noticed")
         assert supervisor.view().members[0].state == "exited -6"
 
 
-def test_a_member_that_ends_by_itself_is_told_apart_from_one_that_was_stopped(folder):
+def test_a_member_that_exits_is_distinguished_from_a_stopped_one(folder):
     asyncio.run(scenario_exit(folder))
 
 
@@ -203,12 +203,12 @@ async def scenario_control(folder):
     return path
 
 
-def test_another_terminal_can_ask_and_command(folder):
+def test_another_terminal_can_query_and_control_the_cluster(folder):
     path = asyncio.run(scenario_control(folder))
     assert not Path(path).exists()
 
 
-def test_another_users_cluster_is_called_that(folder, monkeypatch):
+def test_another_users_cluster_is_reported_as_such(folder, monkeypatch):
     def refuse(_path):
         raise PermissionError
 
@@ -222,17 +222,17 @@ async def scenario_new_leader(folder):
         await until(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "n1 leads")
         await supervisor.execute("kill", "leader")
         words = ["env", "leader", "--data-dir", str(folder)]
-        asked = await asyncio.to_thread(CliRunner().invoke, command, words)
-        assert asked.exit_code == 0, asked.output
-        assert f"ETCDCTL_ENDPOINTS={supervisor.view().leader.client_url}\n" in asked.output
+        result = await asyncio.to_thread(CliRunner().invoke, command, words)
+        assert result.exit_code == 0, result.output
+        assert f"ETCDCTL_ENDPOINTS={supervisor.view().leader.client_url}\n" in result.output
         await supervisor.execute("restart", "n1")
         killed = [(await supervisor.execute("kill", "leader")).partition(" ")[0] for _ in range(2)]
-        assert len({*killed}) == 2, "each a leader, the second one after an election"
+        assert len({*killed}) == 2, "the second kill must hit the newly elected leader"
         with pytest.raises(ClusterError, match=r"there is no leader \(alive 1/3, quorum 2, quorum lost"):
             await supervisor.execute("kill", "leader")
 
 
-def test_who_asks_for_the_leader_after_killing_it_gets_the_next_one(folder):
+def test_the_name_leader_resolves_to_the_new_leader_after_a_kill(folder):
     asyncio.run(scenario_new_leader(folder))
 
 
@@ -256,7 +256,7 @@ async def scenario_plain(folder):
             await until(lambda: "\nready " in written.getvalue(), "ready")
             await supervisor.execute("kill", "n1")
             await until(lambda: "leader=n2 " in written.getvalue().partition("killed: kill")[2], "n2 leads")
-        return written.getvalue().splitlines()  # what the end of the cluster adds is another matter
+        return written.getvalue().splitlines()  # without the lines that shutdown adds
 
 
 def test_plain_lines_can_be_parsed(folder):
@@ -268,7 +268,7 @@ def test_plain_lines_can_be_parsed(folder):
     assert int(fields["pid"]) > 0
     assert fields["client"].startswith("http://127.0.0.1:")
     (ready,) = [line for line in lines if line.startswith("ready ")]
-    assert re.fullmatch(r"ready leader=n1 term=[23]", ready), "3 where n2 was up before n1"
+    assert re.fullmatch(r"ready leader=n1 term=[23]", ready), "term 3 if n2 was up before n1"
     statuses = [line for line in lines if line.startswith("status ")]
     last = dict(word.split("=", 1) for word in statuses[-1].split()[1:])
     assert last["members"].startswith("n1:killed,n2:leader,n3:")
@@ -299,7 +299,7 @@ async def scenario_orphans(folder):
         await until(lambda: not process_exists(child), "the child ends with its parent")
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="the kernel's help is Linux's")
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux ends a child with its parent")
 def test_no_member_outlives_a_cluster_that_was_killed(folder):
     asyncio.run(scenario_orphans(folder))
 
@@ -327,7 +327,7 @@ async def scenario_fork_server(folder, forks):
             await supervisor.execute("restart", "n2")
 
 
-def test_what_starts_members_outlives_their_signals_and_its_end_is_told(folder):
+def test_the_fork_server_survives_sigterm_and_its_death_is_reported(folder):
     with contextlib.closing(ForkServer(STUBS)) as forks:
         asyncio.run(scenario_fork_server(folder, forks))
 
@@ -349,7 +349,7 @@ def test_the_layout_is_kept_and_not_changed_by_accident(folder):
             prepare(Options(folder))
 
 
-def test_a_start_that_came_to_nothing_does_not_stand_in_the_way(folder, monkeypatch):
+def test_a_failed_start_does_not_block_the_next_one(folder, monkeypatch):
     with pytest.raises(ClusterError, match="--web-port 99999: that is no port"):
         prepare(Options(folder, 3, 21000, False, web_port=99999))
     (folder / ".cluster.json").touch()  # the disk was full
@@ -384,7 +384,7 @@ def test_impossible_layouts_are_refused(folder, nodes, base_port, words):
         prepare(Options(folder, nodes, base_port, False))
 
 
-def test_the_status_line_tells_of_a_lost_quorum():
+def test_the_status_line_shows_a_lost_quorum():
     members = tuple(MemberView(n, f"n{n}", "http://x", None, "killed", None, "") for n in (1, 2, 3))
     assert status_line(ClusterView("/data", members)) == (
         "status alive=0/3 quorum=2 can-lose=0 leader=- term=0 members=n1:killed,n2:killed,n3:killed"

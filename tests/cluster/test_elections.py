@@ -1,4 +1,4 @@
-"""What the log tells of elections, read back: the lines are the narrator's own."""
+"""Parsing election steps from log lines, which are produced by the real Narrator."""
 
 import json
 
@@ -25,8 +25,8 @@ NONE, BEHIND = RejectReason.NONE, RejectReason.LOG_BEHIND
 WHY_BEHIND = "the candidate's log lacks entries that the voter has"
 
 
-def told(observation, own_id=1):
-    """The step that a member's log line about an observation is read as."""
+def parsed_step(observation, own_id=1):
+    """Logs an observation as a member does, and returns the step parsed from that line."""
     event = Narrator(own_id, 100, lambda member: f"n{member}").describe(observation, 5000)
     fields = {key.replace("_", "-"): value for key, value in event.fields.items()}
     line = {"level": event.level, "ts": "2026-01-02T03:04:05.000006Z", "msg": event.message, "logger": "raft"}
@@ -61,11 +61,11 @@ def told(observation, own_id=1):
         (TransferAborted(3, 2), None),
     ],
 )
-def test_every_line_of_raft_is_understood(observation, step):
-    assert told(observation) == step
+def test_every_raft_log_line_is_parsed(observation, step):
+    assert parsed_step(observation) == step
 
 
-def test_another_versions_words_are_told_without_being_understood():
+def test_a_line_from_another_version_is_shown_without_a_step():
     line = {"level": "info", "ts": "2026-01-02T03:04:05Z", "msg": "voted", "logger": "raft", "term": "soon"}
     assert parse_line("n1", json.dumps(line).encode())[1:5] == ("n1", "voted", "election", None)
     assert step_of("voted", {}) is None
@@ -122,7 +122,7 @@ def test_a_member_that_votes():
     )
     assert [(state.role, state.term, state.leader) for state in found] == [
         ("follower", 2, "n3"),
-        ("follower", 2, "n3"),  # a pre-vote moves nothing
+        ("follower", 2, "n3"),  # a pre-vote changes no state
         ("follower", 3, ""),
         ("follower", 3, ""),
         ("follower", 3, ""),

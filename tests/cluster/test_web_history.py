@@ -1,4 +1,4 @@
-"""What the page is told: only what changed, when it changed, and never more than there is room for."""
+"""The records sent to the web page: only changes, with their times, in a bounded history."""
 
 from miniraft.cluster.elections import Step
 from miniraft.cluster.view import Answer, ClusterView, Event, MemberView
@@ -14,9 +14,9 @@ def at(seconds):
 
 
 def member(state="running", answer=None, *, pid=100, started=0.0, asked=0.0, leader=""):
-    said = answer and Answer(1, 1, answer, 17, 41, 4096, (), 42)
+    status = answer and Answer(1, 1, answer, 17, 41, 4096, (), 42)
     started_at, asked_at = START + started, START + asked
-    return MemberView(1, "n1", "http://x", pid, state, said, leader, started_at, asked_at)
+    return MemberView(1, "n1", "http://x", pid, state, status, leader, started_at, asked_at)
 
 
 def observe(observer, view_member, *events, seconds=0.0):
@@ -26,16 +26,16 @@ def observe(observer, view_member, *events, seconds=0.0):
     ]
 
 
-def test_a_moment_of_the_log_is_exact_to_the_microsecond():
+def test_log_timestamps_keep_their_microseconds():
     assert milliseconds(at(5.000006)) == START * 1000 + 5000.006
 
 
-def test_nothing_new_is_nothing():
+def test_no_change_produces_no_record():
     observer = Observer()
     up = member(answer=2, asked=1.0, leader="n1")
     assert [record["kind"] for record in observe(observer, up, seconds=1.1)] == ["process", "answer"]
     assert observe(observer, up, seconds=1.3) == []
-    assert observe(observer, up._replace(asked_at=START + 1.25), seconds=1.3) == [], "asked again, the same"
+    assert observe(observer, up._replace(asked_at=START + 1.25), seconds=1.3) == [], "same status as before"
 
 
 def test_an_answer_says_when_it_was_asked_and_when_it_came():
@@ -58,7 +58,7 @@ def test_an_answer_says_when_it_was_asked_and_when_it_came():
     assert (silent["kind"], silent["answer"]) == ("answer", None)
 
 
-def test_what_was_done_by_hand_counts_from_then():
+def test_a_manual_action_is_recorded_at_the_time_it_was_taken():
     observer = Observer()
     observe(observer, member(), seconds=0.1)
     killed = Event(at(4.0), "n1", "killed: kill -9 100", "action")
@@ -73,10 +73,10 @@ def test_what_was_done_by_hand_counts_from_then():
     again = Event(at(3.0), "n1", "started: pid 101", "action")
     back = member(pid=101, started=5.0)._replace(changed_at=START + 3.0)
     (process, _) = observe(observer, back, again, seconds=5.1)
-    assert process["time"] == START * 1000 + 4000, "never before what is known already"
+    assert process["time"] == START * 1000 + 4000, "time must not go backwards"
 
 
-def test_a_member_that_ended_by_itself_is_noticed():
+def test_a_member_that_exited_is_noticed():
     observer = Observer()
     observe(observer, member(answer=2, asked=1.0), seconds=1.1)
     records = observe(observer, member("exited 1", pid=None, asked=1.0), seconds=2.0)
@@ -87,7 +87,7 @@ def election(seconds, what, term, **fields):
     return Event(at(seconds), "n1", what, "election", Step(what, term, **fields))
 
 
-def test_the_log_of_a_process_that_is_no_more_changes_nothing():
+def test_the_log_of_a_previous_process_changes_no_state():
     observer = Observer()
     leads = observe(observer, member(), election(1.0, "elected", 2), seconds=1.1)
     assert [record["role"] for record in leads if record["kind"] == "raft"] == ["leader"]
@@ -108,12 +108,12 @@ def test_the_log_of_a_process_that_is_no_more_changes_nothing():
     )
 
 
-def test_the_same_answer_of_another_process_is_told_again():
+def test_the_same_answer_from_a_new_process_is_recorded_again():
     observer = Observer()
     observe(observer, member(answer=2, asked=1.0), seconds=1.1)
     observe(observer, member("killed", pid=None, asked=1.0), seconds=2.0)
     stale = observe(observer, member(answer=2, pid=101, started=5.0, asked=1.0), seconds=5.1)
-    assert [record["kind"] for record in stale] == ["process"], "asked before the start: of the other process"
+    assert [record["kind"] for record in stale] == ["process"], "the answer is from the previous process"
     fresh = observe(observer, member(answer=2, pid=101, started=5.0, asked=5.5), seconds=5.6)
     assert [record["kind"] for record in fresh] == ["answer"]
 
@@ -132,7 +132,7 @@ def test_the_votes_come_with_their_reasons():
     }
 
 
-def test_long_values_are_cut():
+def test_long_values_are_truncated():
     request = KeyRequest("put", "k", "v" * 5000, "any", False)
     record = request_record(request, KeyAnswer(True, "OK", "n2", 3), 1.0, writer=False)
     assert record["value"] == "v" * MAX_SHOWN + "… (5000 characters)"
@@ -143,7 +143,7 @@ def record(kind, number, name="n1"):
     return {"kind": kind, "member": name, "time": float(number)}
 
 
-def test_the_oldest_give_way_and_what_they_said_of_a_member_stays():
+def test_old_records_are_evicted_but_the_last_state_of_each_member_stays():
     history = History(capacity=3)
     history.add(record("process", 1))
     history.add(record("answer", 2))
@@ -165,10 +165,10 @@ def test_the_oldest_give_way_and_what_they_said_of_a_member_stays():
     assert [each["time"] for each in history.all()] == [8, 2, 9, 10, 11], "the later one of n1 replaced it"
 
 
-def test_news_are_what_came_after():
+def test_after_returns_the_newer_records():
     history = History(capacity=3)
     for number in range(5):
         history.add(record("event", number))
     assert [each["time"] for each in history.after(3)] == [3, 4]
     assert history.after(5) == []
-    assert history.after(1) is None, "too slow: some are gone"
+    assert history.after(1) is None, "some of these records were evicted"

@@ -13,7 +13,7 @@ from tests.support.requirements import require
 
 BROWSER = shutil.which("chromium")
 PATIENCE_MS = 60_000
-NETWORK_CHANGED = "ERR_NETWORK_CHANGED"  # Docker's tests run beside: the page loads again
+NETWORK_CHANGED = "ERR_NETWORK_CHANGED"  # caused by concurrent Docker tests; the page reloads
 LEADS = re.compile(r"^(n\d) leads in term (\d+)$")
 
 
@@ -45,20 +45,20 @@ def browser(cluster):
 
 @pytest.fixture(scope="module")
 def tab(browser):
-    """One for all tests: to make another takes the browser as long as to load the page."""
+    """One tab for all tests: opening a tab takes as long as loading the page."""
     return browser.new_page()
 
 
 @pytest.fixture
 def page(cluster, tab):
-    """The page, all members up. Fails at its end for anything on the console or a request elsewhere."""
+    """The page, with all members up. Teardown fails on console output or a request to another origin."""
     tab.set_viewport_size({"width": 1440, "height": 900})
     tab.set_default_timeout(PATIENCE_MS)
-    said, asked = [], []
+    console, requested = [], []
     listeners = {
-        "console": lambda message: said.append(message.text),
-        "pageerror": lambda error: said.append(str(error)),
-        "request": lambda request: asked.append(request.url),
+        "console": lambda message: console.append(message.text),
+        "pageerror": lambda error: console.append(str(error)),
+        "request": lambda request: requested.append(request.url),
     }
     for event, listener in listeners.items():
         tab.on(event, listener)
@@ -69,15 +69,15 @@ def page(cluster, tab):
     for event, listener in listeners.items():
         tab.remove_listener(event, listener)
     tab.goto("about:blank")
-    assert [text for text in said if NETWORK_CHANGED not in text] == []
-    assert [url for url in asked if not url.startswith(cluster.url)] == []
+    assert [text for text in console if NETWORK_CHANGED not in text] == []
+    assert [url for url in requested if not url.startswith(cluster.url)] == []
 
 
 def wait_for_text(page, selector, words):
-    """Waits until an element that is shown has the words and returns its text."""
-    place = page.locator(selector).filter(has_text=words).first
-    place.wait_for()
-    return place.inner_text()
+    """Waits until a visible element contains the words; returns its text."""
+    element = page.locator(selector).filter(has_text=words).first
+    element.wait_for()
+    return element.inner_text()
 
 
 def leader(page):
@@ -86,8 +86,8 @@ def leader(page):
     return found[1], int(found[2])
 
 
-def drawn(page):
-    """Waits until what was pressed is drawn, be it without a frame of the browser's."""
+def wait_for_frame(page):
+    """Waits for the next animation frame, or 1.5 s if the browser produces none."""
     page.evaluate("() => new Promise((done) => { requestAnimationFrame(done); setTimeout(done, 1500); })")
 
 
@@ -95,9 +95,9 @@ def press(page, name, command):
     page.locator(f"[data-member={name}] [data-command={command}]").click()
 
 
-def ask(page, operation, whom="any", consistency="l"):
+def ask(page, operation, target="any", consistency="l"):
     """Presses put or get and returns the answer with its class, once it has come."""
-    page.locator("#target").select_option(whom)
+    page.locator("#target").select_option(target)
     page.locator("#consistency").select_option(consistency)
     page.locator(f"#{operation}").click()
     answer = page.locator("#answers li").first
@@ -105,7 +105,7 @@ def ask(page, operation, whom="any", consistency="l"):
     return answer.get_attribute("class"), answer.locator("b").inner_text()
 
 
-def test_a_leader_is_killed_the_quorum_is_lost_and_both_can_be_looked_at_again(page):
+def test_a_leader_kill_and_a_quorum_loss_are_shown_and_can_be_replayed(page):
     first, term = leader(page)
     others = [name for name in ("n1", "n2", "n3") if name != first]
     assert page.locator("#picture .node.leader .name").text_content() == first
@@ -138,10 +138,10 @@ def test_a_leader_is_killed_the_quorum_is_lost_and_both_can_be_looked_at_again(p
     press(page, second, "kill")
     wait_for_text(page, "#quorum-words", "alive 1/3, quorum 2, quorum lost: no writes")
     (last,) = set(others) - {second}
-    how, words = ask(page, "put", last)
-    assert how == "refused"
+    outcome, words = ask(page, "put", last)
+    assert outcome == "refused"
     assert f"{last} has no leader: 1 of 3 members answer, and a quorum is 2" in words
-    assert ask(page, "get", last, "s") == ("ok", "✓ hello"), "a serializable read asks nobody else"
+    assert ask(page, "get", last, "s") == ("ok", "✓ hello"), "a serializable read needs no quorum"
     assert ask(page, "put", first)[1].startswith(f"✗ {first} refuses connections: its process is killed")
 
     press(page, first, "restart")
@@ -156,16 +156,16 @@ def test_a_leader_is_killed_the_quorum_is_lost_and_both_can_be_looked_at_again(p
     assert leader(page) == (second, later)
     assert page.locator(f"[data-member={first}] .badge").inner_text() == "killed"
     assert page.locator("#picture rect.tag.granted").count() == 1, "the vote that was given"
-    assert page.locator(f"[data-member={first}] [data-command=restart]").is_disabled(), "the past is over"
+    assert page.locator(f"[data-member={first}] [data-command=restart]").is_disabled(), "disabled in replay"
     page.locator("#scrub").focus()
     roles = []
     for _ in range(100):
         page.keyboard.press("ArrowLeft")
-        drawn(page)
+        wait_for_frame(page)
         roles.append(page.locator(f"[data-member={second}] .badge").inner_text())
         if page.locator("#leads").inner_text() == f"{first} leads in term {term}":
             break
-    # A first attempt may have been in vain, since both who are left stood at once.
+    # The first election may have been a split vote between the two survivors.
     assert [role for role in dict.fromkeys(roles) if role != "no leader"] == [
         "candidate",
         "pre-candidate",
@@ -180,7 +180,7 @@ def test_a_leader_is_killed_the_quorum_is_lost_and_both_can_be_looked_at_again(p
     wait_for_text(page, "#mode", "● live")
 
 
-def test_what_members_and_people_write_is_shown_as_text(page):
+def test_keys_and_values_are_shown_as_text_not_markup(page):
     markup = "<img src=x onerror=alert(1)>"
     page.locator("#key").fill("it's & <b>")
     page.locator("#value").fill(markup)
@@ -191,37 +191,37 @@ def test_what_members_and_people_write_is_shown_as_text(page):
     assert page.locator("img").count() == 0
 
 
-def test_the_story_can_be_narrowed(page):
+def test_the_event_list_can_be_filtered(page):
     page.locator("#events li.election").first.wait_for()
     page.get_by_role("checkbox", name="elections").uncheck()
     page.locator("#events li.election").first.wait_for(state="detached")
     members = set(page.locator("#events .who").all_inner_texts())
     assert members == {"n1", "n2", "n3"}
     page.get_by_role("checkbox", name="n2").uncheck()
-    drawn(page)
+    wait_for_frame(page)
     assert set(page.locator("#events .who").all_inner_texts()) == {"n1", "n3"}
 
 
-NEWEST_IN_SIGHT = """() => {
+NEWEST_IS_VISIBLE = """() => {
     const list = document.getElementById("events");
     const [line, place] = [list.lastElementChild, list].map((node) => node.getBoundingClientRect());
     return line.top >= place.top && line.bottom <= place.bottom + 1;
 }"""
 
 
-def test_the_newest_line_of_the_story_stays_in_sight(page):
+def test_the_newest_event_stays_visible(page):
     for height in (900, 600, 800):
         page.set_viewport_size({"width": 1440, "height": height})
         page.locator("#key").fill(f"at {height}")
         assert ask(page, "put") == ("ok", "✓ OK")
         wait_for_text(page, "#events li.request", f"put at {height} ")
-        drawn(page)
-        drawn(page)
-        assert page.evaluate(NEWEST_IN_SIGHT), height
+        wait_for_frame(page)
+        wait_for_frame(page)
+        assert page.evaluate(NEWEST_IS_VISIBLE), height
     page.set_viewport_size({"width": 1440, "height": 600})
-    drawn(page)
-    drawn(page)
-    assert page.evaluate(NEWEST_IN_SIGHT)
+    wait_for_frame(page)
+    wait_for_frame(page)
+    assert page.evaluate(NEWEST_IS_VISIBLE)
 
 
 @pytest.mark.parametrize(("width", "height"), [(1400, 600), (400, 800)], ids=["in a panel", "on a phone"])
@@ -242,14 +242,14 @@ def test_a_scenario_leads_through_a_restart_of_everything(page, width, height):
     assert seen[3] == "✓ the answer is yes"
 
 
-def test_a_scenario_counts_its_own_writes_and_names_who_leads(page):
+def test_a_scenario_counts_its_own_writes_and_names_the_leader(page):
     page.locator("#writer").click()
     wait_for_text(page, "#written", re.compile(r"acknowledged [6-9]"))
     first, _ = leader(page)
     page.locator("#scenario").select_option(label="Kill the leader")
     page.locator(".steps li").nth(0).get_by_role("button", name="do it").click()
     seen = wait_for_text(page, ".steps li:nth-child(1) p.seen", "writes acknowledged")
-    assert int(seen.split()[1]) < 6, "the writes of before do not count"
+    assert int(seen.split()[1]) < 6, "earlier writes do not count"
     press(page, first, "kill")
     wait_for_text(page, "#leads", re.compile(rf"^(?!{first})n\d leads in term "))
     press(page, first, "restart")
@@ -272,17 +272,17 @@ window.WebSocket = function (url) {
 """
 
 
-@pytest.mark.parametrize("trouble", [NO_FRAMES, NO_FIRST_CONNECTION], ids=["no frames", "no connection"])
-def test_a_browser_in_trouble_shows_the_cluster_all_the_same(cluster, browser, trouble):
+@pytest.mark.parametrize("fault", [NO_FRAMES, NO_FIRST_CONNECTION], ids=["no frames", "no connection"])
+def test_the_cluster_is_shown_despite_browser_faults(cluster, browser, fault):
     with contextlib.closing(browser.new_page()) as page:
         page.set_default_timeout(PATIENCE_MS)
-        page.add_init_script(trouble)
+        page.add_init_script(fault)
         page.goto(cluster.url)
         wait_for_text(page, "#quorum-words", "alive 3/3, quorum 2, can lose 1")
 
 
-def test_a_page_that_was_not_loaded_whole_is_loaded_again(cluster, browser):
-    """As a browser leaves it when a network comes or goes meanwhile."""
+def test_a_partly_loaded_page_reloads(cluster, browser):
+    """Browsers abort requests when a network interface is added or removed."""
     with contextlib.closing(browser.new_page()) as page:
         page.set_default_timeout(PATIENCE_MS)
         page.route("**/words.js", lambda route: route.abort(), times=1)
@@ -290,23 +290,23 @@ def test_a_page_that_was_not_loaded_whole_is_loaded_again(cluster, browser):
         wait_for_text(page, "#quorum-words", "alive 3/3, quorum 2, can lose 1")
 
 
-def test_nothing_lies_beside_a_narrow_window(page):
+def test_a_narrow_window_does_not_scroll_horizontally(page):
     for width in (1440, 900, 758, 375):
         page.set_viewport_size({"width": width, "height": 900})
-        drawn(page)
+        wait_for_frame(page)
         assert page.evaluate("() => document.documentElement.scrollWidth") <= width
 
 
 def test_a_phone_shows_what_to_try_below_the_picture(page):
     """On its first screen, without scrolling."""
     page.set_viewport_size({"width": 390, "height": 844})
-    drawn(page)
+    wait_for_frame(page)
     picture, step = (page.locator(selector).first.bounding_box() for selector in ("#picture", ".steps .do"))
     assert picture["y"] + picture["height"] < step["y"]
     assert step["y"] + step["height"] < 844
 
 
-MISPLACED_WORDS = """async (sizes) => {
+MISPLACED_LABELS = """async (sizes) => {
     const { Picture } = await import("/picture.js");
     const drawing = document.getElementById("picture").cloneNode();
     document.getElementById("picture").after(drawing);
@@ -346,17 +346,17 @@ MISPLACED_WORDS = """async (sizes) => {
 }"""
 
 
-def test_words_in_the_picture_are_whole_and_on_no_arrow(page):
-    assert page.evaluate(MISPLACED_WORDS, [[358, 240], [430, 620], [520, 350], [700, 620]]) == []
+def test_labels_in_the_picture_are_not_clipped_and_overlap_no_arrow(page):
+    assert page.evaluate(MISPLACED_LABELS, [[358, 240], [430, 620], [520, 350], [700, 620]]) == []
 
 
 def test_a_phone_shows_the_quorum_on_one_line(page):
     page.set_viewport_size({"width": 390, "height": 844})
-    drawn(page)
+    wait_for_frame(page)
     assert "can\xa0lose\xa01" in page.locator("#quorum-words").text_content()
 
 
-def test_when_the_cluster_has_ended_nobody_leads(browser, tmp_path):
+def test_a_stopped_cluster_shows_no_leader(browser, tmp_path):
     base = str(free_ports(3)[0] + 1)
     with running(tmp_path, "--nodes", "1", "--no-tls", "--base-port", base) as cluster:
         url = cluster.wait_for("^web url=").partition("=")[2]
@@ -395,15 +395,15 @@ MOMENTS = """async () => {
     const history = new History(["a", "b", "c"], 0);
     const up = (member, time, state = "running") =>
         ({ kind: "process", member, time, state, pid: 1, started: time });
-    const said = (member, time, asked, term, leader) => ({ kind: "answer", member, time, asked,
+    const answered = (member, time, asked, term, leader) => ({ kind: "answer", member, time, asked,
         answer: { term, leader, leads: leader === member, revision: 1, applied: 1, committed: 1 } });
     const raft = (member, time, role, term, leader) => ({ kind: "raft", member, time, role, term, leader });
     history.add([up("a", 1), up("b", 1), up("c", 1)]);
-    history.add([said("a", 10, 9, 1, "a"), said("b", 10, 9, 1, "a"), said("c", 10, 9, 1, "a")]);
+    history.add([answered("a", 10, 9, 1, "a"), answered("b", 10, 9, 1, "a"), answered("c", 10, 9, 1, "a")]);
     history.add([{ ...up("a", 20, "killed"), started: 1 }]);
-    history.add([said("b", 33, 25, 1, "a")]);  // asked before what the log tells, came after it
+    history.add([answered("b", 33, 25, 1, "a")]);  // requested before the log lines, received after
     history.add([raft("b", 30, "pre-candidate", 1, ""), raft("b", 31, "candidate", 2, "")]);
-    history.add([raft("b", 32, "leader", 2, "b"), said("c", 40, 39, 2, "b")]);
+    history.add([raft("b", 32, "leader", 2, "b"), answered("c", 40, 39, 2, "b")]);
     history.add([up("a", 50), { ...up("c", 60, "paused"), started: 1 }]);
     const words = (time) => {
         const { members, alive, canLose, leader } = history.at(time);
@@ -415,7 +415,7 @@ MOMENTS = """async () => {
 }"""
 
 
-def test_a_moment_is_put_together_from_what_is_newest(page):
+def test_the_state_at_a_time_is_built_from_the_newest_records(page):
     found = page.evaluate(MOMENTS)
     assert found["words"] == [
         "running  0, running  0, running  0; 0; -2; ",

@@ -1,4 +1,4 @@
-"""Which requests the page's server takes, and what it makes of them."""
+"""Which requests the web server accepts, and how it parses and executes them."""
 
 import base64
 import hashlib
@@ -75,7 +75,7 @@ def test_port_80_may_be_left_out():
     assert refused("GET", {"Host": "localhost:80"}, port=80) is None
 
 
-def test_the_policy_lets_in_nothing_from_elsewhere_and_nothing_inline():
+def test_the_content_security_policy_allows_only_the_pages_own_content():
     policy = protecting_headers(2378, b"<script>own()</script>")["Content-Security-Policy"]
     own = base64.b64encode(hashlib.sha256(b"own()").digest()).decode()
     assert policy.startswith(f"default-src 'none'; script-src 'self' 'sha256-{own}'; style-src 'self';")
@@ -83,7 +83,7 @@ def test_the_policy_lets_in_nothing_from_elsewhere_and_nothing_inline():
     assert "frame-ancestors 'none'" in policy
 
 
-def test_what_is_asked_for_is_read():
+def test_valid_requests_are_parsed():
     assert read_action(b'{"command": "kill", "member": "n1"}') == ("kill", "n1")
     assert read_writer_switch(b'{"on": true, "member": "any"}') == (True, "any")
     body = {"operation": "get", "key": "k", "value": "x", "member": "n2", "serializable": True}
@@ -111,13 +111,13 @@ KEY = {"operation": "put", "key": "k", "value": "v", "member": "any"}
         (read_key_request, KEY | {"operation": "get"}, '"serializable" is missing'),
     ],
 )
-def test_bad_input_is_named(read, document, words):
+def test_bad_input_is_explained(read, document, words):
     with pytest.raises(BadRequest, match=words):
         read(json.dumps(document).encode())
 
 
 @pytest.mark.parametrize("body", [b"", b"{", b"\xff", b"[" * 100_000])
-def test_what_is_no_json_is_refused(body):
+def test_invalid_json_is_refused(body):
     with pytest.raises(BadRequest, match="not a JSON object"):
         read_action(body)
 
@@ -127,14 +127,14 @@ GET = KeyRequest("get", "k", "", "any", True)
 
 
 class Transport:
-    """Answers every request with the same."""
+    """Gives the same answer to every request."""
 
     def __init__(self, answer):
         self.answer = answer
-        self.asked = None
+        self.last_call = None
 
     async def call(self, endpoint, path, request, _metadata, _timeout):
-        self.asked = endpoint, path, request
+        self.last_call = endpoint, path, request
         if isinstance(self.answer, Exception):
             raise self.answer
         return self.answer.SerializeToString()
@@ -142,17 +142,20 @@ class Transport:
 
 def exchanged(request, answer):
     transport = Transport(answer)
-    return Threads().run(exchange(transport, "http://n1", "n1", request)), transport.asked
+    return Threads().run(exchange(transport, "http://n1", "n1", request)), transport.last_call
 
 
-def test_a_request_as_members_take_it():
-    _, asked = exchanged(PUT, pb.PutResponse())
-    assert asked == ("http://n1", rpcs.PUT.path, pb.PutRequest(key=b"k", value=b"v").SerializeToString())
-    _, asked = exchanged(GET, pb.RangeResponse())
-    assert asked[1:] == (rpcs.RANGE.path, pb.RangeRequest(key=b"k", serializable=True).SerializeToString())
+def test_key_requests_are_sent_as_rpcs():
+    _, last_call = exchanged(PUT, pb.PutResponse())
+    assert last_call == ("http://n1", rpcs.PUT.path, pb.PutRequest(key=b"k", value=b"v").SerializeToString())
+    _, last_call = exchanged(GET, pb.RangeResponse())
+    assert last_call[1:] == (
+        rpcs.RANGE.path,
+        pb.RangeRequest(key=b"k", serializable=True).SerializeToString(),
+    )
 
 
-def test_answers_in_words():
+def test_answers_are_formatted_as_text():
     def found(**pair):
         return exchanged(GET, pb.RangeResponse(header=header, kvs=[pb.KeyValue(mod_revision=4, **pair)]))[0]
 
@@ -179,15 +182,15 @@ def test_answers_in_words():
         (ConnectionFailure(Code.UNAVAILABLE, "reset"), ConnectionError),
     ],
 )
-def test_a_request_without_an_answer_is_told_apart_by_what_may_have_become_of_it(failure, raised):
+def test_failures_are_classified_by_whether_the_request_was_sent(failure, raised):
     with pytest.raises(raised):
         exchanged(PUT, failure)
 
 
-def test_why_there_is_no_answer():
-    def view(state, said):
+def test_a_missing_answer_is_explained():
+    def view(state, status):
         members = (
-            MemberView(1, "n1", "http://x", 5, state, said, ""),
+            MemberView(1, "n1", "http://x", 5, state, status, ""),
             MemberView(2, "n2", "http://y", None, "killed", None, ""),
             MemberView(3, "n3", "http://z", None, "killed", None, ""),
         )

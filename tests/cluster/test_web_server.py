@@ -1,4 +1,4 @@
-"""The page's server over HTTP, with stub members: what it serves, tells, does and refuses."""
+"""The web server over HTTP, with stub members: files, the record stream, actions and refusals."""
 
 import asyncio
 import contextlib
@@ -35,7 +35,7 @@ def is_up(supervisor):
 
 
 class Page:
-    """What a browser would do, by hand."""
+    """Makes the requests that a browser would make."""
 
     def __init__(self, supervisor, url, session):
         self.supervisor, self.url, self.session = supervisor, url, session
@@ -101,7 +101,7 @@ async def scenario_files(folder):
             assert "Content-Security-Policy" in headers
 
 
-def test_the_files_of_the_page_and_no_others(folder):
+def test_only_the_files_of_the_page_are_served(folder):
     asyncio.run(scenario_files(folder))
 
 
@@ -149,18 +149,18 @@ async def scenario_stream(folder):
             status, answer = await browser.post("member", {"command": "kill", "member": "n2"})
             assert (status, answer["ok"]) == (200, True)
             assert answer["message"].startswith("n2 killed: kill -9 ")
-            told = []
-            while not any(record["kind"] == "process" and record["state"] == "killed" for record in told):
+            records = []
+            while not any(record["kind"] == "process" and record["state"] == "killed" for record in records):
                 message = await asyncio.wait_for(stream.receive_json(), PATIENCE_SECONDS)
                 assert message["type"] == "news"
-                told += message["records"]
-            assert any(record.get("action") == "killed" for record in told)
+                records += message["records"]
+            assert any(record.get("action") == "killed" for record in records)
         status, answer = await browser.post("member", {"command": "kill", "member": "n2"})
         assert (status, answer["ok"]) == (409, False)
         assert "restart n2" in answer["message"]
 
 
-def test_a_page_is_told_everything_and_then_what_is_new(folder):
+def test_a_page_gets_the_full_history_and_then_updates(folder):
     asyncio.run(scenario_stream(folder))
 
 
@@ -175,20 +175,20 @@ async def scenario_keys(folder):
         assert (answer["ok"], answer["member"]) == (False, "n1")
         assert "n1 refuses connections: its process is killed" in answer["text"]
         _, answer = await browser.post("key", put | {"member": "any"})
-        assert (answer["ok"], answer["member"]) == (True, "n2"), "the next one is asked"
+        assert (answer["ok"], answer["member"]) == (True, "n2"), "the next member is tried"
         status, answer = await browser.post("key", put | {"member": "n9"})
         assert status == 409
         assert "no member 'n9'" in answer["message"]
         records = (await browser.hello())["records"]
-        asked = [
+        requests = [
             (record["member"], record["ok"], record["writer"])
             for record in records
             if record["kind"] == "request"
         ]
-        assert asked == [("n1", True, False), ("n1", False, False), ("n2", True, False)]
+        assert requests == [("n1", True, False), ("n1", False, False), ("n2", True, False)]
 
 
-def test_puts_over_tls_go_to_whom_one_asks(folder):
+def test_puts_over_tls_go_to_the_chosen_member(folder):
     asyncio.run(scenario_keys(folder))
 
 
@@ -210,7 +210,7 @@ async def scenario_writer(folder):
             while writer["on"]:
                 writer = (await asyncio.wait_for(stream.receive_json(), PATIENCE_SECONDS))["writer"]
         await browser.post("writer", {"on": True, "member": "any"})
-        assert (await browser.hello())["writer"]["refused"] == 0, "counted anew"
+        assert (await browser.hello())["writer"]["refused"] == 0, "the counters are reset"
 
 
 def test_the_writer_counts_until_it_is_stopped(folder, monkeypatch):
@@ -250,7 +250,7 @@ async def scenario_slow_page(folder):
             message = await asyncio.wait_for(stream.receive_json(), PATIENCE_SECONDS)
 
 
-def test_a_page_that_missed_something_is_told_everything_again(folder, monkeypatch):
+def test_a_page_that_missed_records_gets_the_full_history_again(folder, monkeypatch):
     monkeypatch.setattr(web_server, "History", functools.partial(History, 1))
     asyncio.run(scenario_slow_page(folder))
 
@@ -260,7 +260,7 @@ async def served_url(supervisor, place):
         return supervisor.page_url, why_no_page
 
 
-def test_a_taken_port_is_done_without_unless_somebody_named_it(folder):
+def test_a_port_in_use_disables_the_page_unless_it_was_chosen_explicitly(folder):
     layout = prepare(Options(folder / "cluster", 1, free_ports(3)[0] + 1, False))
     supervisor = Supervisor(layout, fork_server(STUBS))
 
@@ -277,7 +277,7 @@ def test_a_taken_port_is_done_without_unless_somebody_named_it(folder):
     assert served(has_page=False) == ("", "")
 
 
-def test_where_the_page_goes(folder):
+def test_the_choice_of_the_web_port(folder):
     layout = plan(folder / "cluster", 3, None, tls=False)
     options = Options(folder)
     assert page_place(layout, options) == WebPort(2378)

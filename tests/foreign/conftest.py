@@ -1,4 +1,4 @@
-"""Our servers for foreign clients: one member without TLS, and three with mutual TLS."""
+"""Servers for third-party clients: one member without TLS, and three with mutual TLS."""
 
 import pytest
 
@@ -16,6 +16,6 @@ def single(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def tls_cluster(tmp_path_factory):
-    """Three members; every client shows a certificate."""
+    """Three members; every client presents a certificate."""
     with TlsCluster(tmp_path_factory.mktemp("tls")) as cluster:
         yield cluster

@@ -11,7 +11,7 @@ from tests.support.tls_cluster import NAMES, PROGRAMS
 from tests.support.venvs import plain_environment, venv_python
 
 FOLDER = Path(__file__).parent / "programs"
-# What each needs; python-etcd3's generated messages want a protobuf of their time.
+# The requirements of each; python-etcd3's generated messages need an old protobuf.
 LIBRARIES = {
     "etcd3gw": ("etcd3gw==2.7.0",),
     "etcd3": ("etcd3==0.12.0", "protobuf==3.20.3"),
@@ -22,9 +22,9 @@ WITH_TLS = ("etcd3gw", "etcd3", "pyetcd")  # aetcd offers none
 
 
 def run_all(library, server):
-    """Runs every scenario of the library's program; who fails is named, and the others run all the same."""
+    """Runs every scenario of the library's program; a failure is reported and the rest still run."""
     python = venv_python(library, *LIBRARIES[library])
-    program = "etcd3" if library == "pyetcd" else library  # they have one interface
+    program = "etcd3" if library == "pyetcd" else library  # they have the same interface
     command = [python, FOLDER / f"{program}_program.py", json.dumps(server)]
     done = subprocess.run(
         command, capture_output=True, text=True, timeout=PATIENCE_SECONDS, env=plain_environment()
@@ -33,13 +33,13 @@ def run_all(library, server):
 
 
 @pytest.mark.parametrize("library", LIBRARIES)
-def test_all_of_it_against_one_member(single, library):
+def test_all_scenarios_against_one_member(single, library):
     host, port = single.split(":")
     run_all(library, {"host": host, "port": int(port)})
 
 
 @pytest.mark.parametrize("library", WITH_TLS)
-def test_all_of_it_against_a_follower_of_three_with_tls(tls_cluster, library):
+def test_all_scenarios_against_a_follower_of_three_with_tls(tls_cluster, library):
     leader = tls_cluster.wait_leader(PROGRAMS["etcdctl-py"]())
     follower = next(name for name in NAMES if name != leader)
     server = {

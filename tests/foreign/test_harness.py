@@ -1,5 +1,7 @@
-"""Ours in place of both programs of a test suite that starts `etcd` by its flags, waits for its log
-line, and drives it with `etcdctl` in a terminal, as etcd's own integration suites do."""
+"""miniraft and etcdctl-py as drop-in replacements in a test suite like etcd's own integration suites.
+
+Such a suite starts `etcd` with flags, waits for its log line, and drives it with `etcdctl` in a terminal.
+"""
 
 import contextlib
 import os
@@ -63,13 +65,13 @@ class Harness:
     def spawn(self, *command):
         return Terminal(*command, environment=self.environment, folder=self.folder)
 
-    def control(self, *words):
-        """Spawns an etcdctl command that knows every member."""
+    def etcdctl(self, *words):
+        """Spawns an etcdctl command with all members as endpoints."""
         return self.spawn("etcdctl", f"--endpoints={','.join(self.clients)}", "--dial-timeout=7s", *words)
 
     def expect(self, words, *lines, code=0):
-        """Runs one command and expects lines in their order."""
-        with self.control(*words) as command:
+        """Runs one command and expects lines in this order."""
+        with self.etcdctl(*words) as command:
             for line in lines:
                 command.expect(line)
             assert command.finish() == code, command.text
@@ -87,7 +89,7 @@ def test_the_programs_say_they_are_etcd(harness):
             assert command.finish() == 0
 
 
-def test_a_member_through_its_life(harness):
+def test_a_member_starts_serves_stops_and_restarts(harness):
     with harness.start(0) as member:
         member.expect(READY)
         harness.expect(("put", "foo", "bar"), "OK")
@@ -126,7 +128,7 @@ def running(tmp_path_factory, environment):
 
 
 def test_watching(running):
-    with running.control("watch", "watched", "--prefix", "--rev=1") as watch:
+    with running.etcdctl("watch", "watched", "--prefix", "--rev=1") as watch:
         for value in ("1", "2"):
             running.expect(("put", "watched/a", value), "OK")
             watch.expect(f"PUT\nwatched/a\n{value}\n")
@@ -135,22 +137,22 @@ def test_watching(running):
 
 
 def test_watching_interactively(running):
-    with running.control("watch", "-i") as watch:
-        # From the first revision: nothing tells when etcdctl has sent off what was typed.
+    with running.etcdctl("watch", "-i") as watch:
+        # From the first revision: etcdctl does not show when it has created the watch.
         watch.type("watch typed --rev=1")
         watch.type("watch typed/ --prefix --rev=1")
         running.expect(("put", "typed", "1"), "OK")
         watch.expect("PUT\ntyped\n1\n")
         running.expect(("put", "typed/b", "2"), "OK")
         watch.expect("PUT\ntyped/b\n2\n")
-        # The answer goes to the watches that stand: asked earlier, it could have found none.
+        # Progress goes to established watches, so an earlier request might have found none.
         watch.type("progress")
         watch.expect("progress notify: ")
 
 
 def test_a_transaction_interactively(running):
     running.expect(("put", "txn", "old"), "OK")
-    with running.control("txn", "-i") as txn:
+    with running.etcdctl("txn", "-i") as txn:
         txn.expect("compares:")
         txn.type('value("txn") = "old"')
         txn.type("")
@@ -166,7 +168,7 @@ def test_a_transaction_interactively(running):
 
 
 def test_a_password_is_asked_for_and_not_shown(running):
-    with running.control("user", "add", "reader") as add:
+    with running.etcdctl("user", "add", "reader") as add:
         for prompt in ("Password of reader: ", "Type password of reader again for confirmation: "):
             add.expect(prompt)
             add.type("hidden-word")
@@ -177,7 +179,7 @@ def test_a_password_is_asked_for_and_not_shown(running):
 
 
 def test_a_lock_is_held_until_control_c(running):
-    with running.control("lock", "mutex") as first, running.control("lock", "mutex") as second:
+    with running.etcdctl("lock", "mutex") as first, running.etcdctl("lock", "mutex") as second:
         holder, waiter = _holder_and_waiter(first, second)
         holder.press(b"\x03")
         assert holder.finish() in (0, 130)
@@ -197,7 +199,7 @@ def _holder_and_waiter(first, second):
     raise AssertionError(f"nobody got the lock: {first.text}{second.text}")
 
 
-def test_three_members_by_their_flags(tmp_path, environment):
+def test_three_members_configured_by_flags(tmp_path, environment):
     harness = Harness(tmp_path, environment, 3)
     with contextlib.ExitStack() as stack:
         members = [stack.enter_context(harness.start(number)) for number in range(3)]
@@ -211,7 +213,7 @@ def test_three_members_by_their_flags(tmp_path, environment):
         assert [member.finish() for member in members] == [0, 0, 0]
 
 
-def test_the_real_etcdctl_in_the_same_place(running, tmp_path):
+def test_the_real_etcdctl_in_the_same_harness(running, tmp_path):
     program = str(real_binary("etcdctl"))
     endpoints = f"--endpoints={running.clients[0]}"
     with running.spawn(program, endpoints, "watch", "-i") as watch:

@@ -17,7 +17,7 @@ ETCDCTL = PROGRAMS["etcdctl-py"]()
 
 @pytest.fixture
 def folder():
-    """A folder that the user of PostgreSQL reaches, as the ones of pytest are not."""
+    """A folder that the PostgreSQL user can access, unlike pytest's."""
     folder = Path(tempfile.mkdtemp(prefix="miniraft-patroni-"))
     folder.chmod(0o755)
     yield folder
@@ -52,7 +52,7 @@ def instances(folder, cluster):
 
 
 def until(condition, instances, seconds=2 * PATIENCE_SECONDS):
-    """Waits for a condition; a failure shows what the Patronis said last."""
+    """Waits for a condition; a failure shows the end of each Patroni log."""
     deadline = time.monotonic() + seconds
     while not (value := condition()):
         if time.monotonic() > deadline:
@@ -69,7 +69,7 @@ def test_a_primary_is_elected_kept_and_replaced(cluster, instances):
     second.start()
     until(second.is_streaming, instances)
     first.sql("CREATE TABLE fruit (name text)")
-    write_and_see(first, second, "apple")
+    write_and_replicate(first, second, "apple")
     assert leader_key(cluster)["value"] == "pg1"
 
     # The cluster loses its leader: the primary stays, on the same lease.
@@ -78,30 +78,30 @@ def test_a_primary_is_elected_kept_and_replaced(cluster, instances):
     cluster.kill(lost)
     rest = [name for name in NAMES if name != lost]
     cluster.wait_leader(ETCDCTL, rest)
-    # A new leader gives every lease its whole time again. Only what is kept alive stays there.
+    # A new leader may extend the lease. After a few seconds, only renewals keep it near its full TTL.
     time.sleep(5)
     until(lambda: remaining_seconds(cluster, lease, rest) >= LEASE_TTL_S - 2, instances)
     assert first.is_primary()
     assert second.is_streaming()
     assert first.sql("SELECT timeline_id FROM pg_control_checkpoint()") == "1"
-    write_and_see(first, second, "banana")
+    write_and_replicate(first, second, "banana")
     cluster.start(lost)
     cluster.wait_serving(lost)
 
-    # The primary is lost: the other takes over when the lease has ended.
+    # The primary is lost: the other takes over when the lease has expired.
     first.kill()
     until(second.is_primary, instances)
     assert second.sql("SELECT string_agg(name, ' ' ORDER BY name) FROM fruit") == "apple banana"
     assert leader_key(cluster)["value"] == "pg2"
     assert leader_key(cluster)["lease"] != lease
 
-    # It comes back, and follows.
+    # The old primary rejoins as a replica.
     first.start()
     until(first.is_streaming, instances)
-    write_and_see(second, first, "cherry")
+    write_and_replicate(second, first, "cherry")
 
 
-def write_and_see(primary, replica, name):
+def write_and_replicate(primary, replica, name):
     """Writes on the primary and waits for it on the replica."""
     until(lambda: primary.sql(f"INSERT INTO fruit VALUES ('{name}')", check=False) is not None, [primary])
     statement = f"SELECT count(*) FROM fruit WHERE name = '{name}'"
@@ -116,5 +116,5 @@ def leader_key(cluster):
 
 
 def remaining_seconds(cluster, lease, names):
-    told = cluster.run(ETCDCTL, "lease", "timetolive", lease, "-w", "json", names=names)
-    return json.loads(told)["ttl"]
+    output = cluster.run(ETCDCTL, "lease", "timetolive", lease, "-w", "json", names=names)
+    return json.loads(output)["ttl"]

@@ -1,4 +1,4 @@
-"""Programs that keep what they know in etcd, unmodified, while its members die and are restarted."""
+"""Programs that store their state in etcd, unmodified, while its members die and are restarted."""
 
 import os
 import shutil
@@ -24,7 +24,7 @@ ETCDCTL = PROGRAMS["etcdctl-py"]()
 
 @contextmanager
 def running(folder, *command):
-    """Runs a program in a folder; a failure shows what it said last."""
+    """Runs a program in a folder; a failure shows the end of its log."""
     program = shutil.which(command[0])
     require(program is not None, command[0], "put it on the PATH (github.com has releases of it)")
     log = folder / f"{command[0]}.log"
@@ -65,7 +65,7 @@ def until(condition):
 
 # Traefik --------------------------------------------------------------------------------------
 class Backend(BaseHTTPRequestHandler):
-    """What requests are routed to."""
+    """The server that Traefik routes requests to."""
 
     def do_GET(self):
         self.send_response(200)
@@ -120,7 +120,7 @@ def test_traefik_follows_its_routes_when_the_leader_is_lost(tls_cluster, tmp_pat
 
 
 # SeaweedFS ------------------------------------------------------------------------------------
-def test_seaweedfs_writes_on_while_each_member_is_restarted(tls_cluster, tmp_path):
+def test_seaweedfs_keeps_writing_while_each_member_is_restarted(tls_cluster, tmp_path):
     cluster = tls_cluster
     endpoints = ",".join(f"https://127.0.0.1:{port}" for port in cluster.client_ports.values())
     (tmp_path / "filer.toml").write_text(f"""
@@ -137,12 +137,12 @@ def test_seaweedfs_writes_on_while_each_member_is_restarted(tls_cluster, tmp_pat
     flags += [f"-{name}.port.grpc={free_port()}" for name in ports]
     flags += ["-filer.saveToFilerLimit=1024"]  # small files are in etcd, content and all
     folder = f"http://127.0.0.1:{ports['filer']}/fruit"
-    is_over = Event()
+    finished = Event()
 
     def write(worker):
         """Writes files until all members are back; returns how many."""
         number = 0
-        while not is_over.is_set():
+        while not finished.is_set():
             status, content = ask(f"{folder}/{worker}-{number}", b"%d" % number)
             assert status == 201, content
             number += 1
@@ -160,7 +160,7 @@ def test_seaweedfs_writes_on_while_each_member_is_restarted(tls_cluster, tmp_pat
                     cluster.start(name)
                     cluster.wait_serving(name)
             finally:
-                is_over.set()
+                finished.set()
         for worker, writer in enumerate(writers):
             assert writer.result()
             for number in range(writer.result()):

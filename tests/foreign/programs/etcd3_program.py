@@ -1,4 +1,4 @@
-"""python-etcd3, with the messages of etcd 3.1, and its kept descendant etcd-sdk-python (pyetcd)."""
+"""python-etcd3, with the messages of etcd 3.1, and its maintained fork etcd-sdk-python (pyetcd)."""
 
 import io
 import queue
@@ -143,7 +143,7 @@ def locks(server):
         assert mine.acquire(timeout=5)
         assert mine.is_acquired()
         assert mine.refresh()[0].TTL == 30
-        if etcd3.__name__ == "etcd3":  # to wait for a lock it would need a library of its time (tenacity)
+        if etcd3.__name__ == "etcd3":  # waiting for a lock would need an old version of tenacity
             assert mine.release()
             assert other.acquire(timeout=5)
         else:

@@ -1,4 +1,4 @@
-"""What the programs of the foreign clients share; it runs in their environments, without ours.
+"""Shared code of the third-party client programs; runs in their virtual environments, without miniraft.
 
     PROGRAM SERVER [SCENARIO...]
 
@@ -16,7 +16,7 @@ import traceback
 
 
 class Server:
-    """Where the cluster is reached."""
+    """The address and TLS files of the cluster."""
 
     def __init__(self, host, port, ca=None, cert=None, key=None):
         self.host = host
@@ -67,7 +67,7 @@ def main(module):
             result = scenarios[name](server)
             if inspect.isawaitable(result):
                 asyncio.run(asyncio.wait_for(result, 30))
-        except Exception:  # noqa: BLE001 (told, and the next one runs)
+        except Exception:  # noqa: BLE001 (printed, and the next one runs)
             traceback.print_exc()
             failed.append(name)
     if failed:
