@@ -16,12 +16,6 @@ from tests.support.memory_service import CLUSTER_ID, MEMBER_ID, MemoryService
 KEY, VALUE = encoded(b"key"), encoded(b"value")
 
 
-@pytest.fixture
-def api():
-    with served(MemoryService()) as api:
-        yield api
-
-
 def test_put_and_range(api):
     put = api.post("/v3/kv/put", {"key": KEY, "value": VALUE})
     assert put.status == 200

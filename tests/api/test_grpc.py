@@ -18,18 +18,6 @@ PUT = "/etcdserverpb.KV/Put"
 FRAME = framed(PutRequest(key=b"k", value=b"v" * 100))
 
 
-@pytest.fixture
-def api():
-    with served(MemoryService()) as api:
-        yield api
-
-
-@pytest.fixture(scope="module")
-def shared_api():
-    with served(MemoryService()) as api:
-        yield api
-
-
 # Messages -------------------------------------------------------------------------------------
 @pytest.mark.parametrize(
     "pieces",

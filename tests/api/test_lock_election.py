@@ -8,9 +8,8 @@ from miniraft.pb import election_pb2 as election
 from miniraft.pb import lock_pb2 as lock
 from miniraft.pb.rpc_pb2 import PutRequest
 from tests.storage.keyspace.helpers import compact, delete_keys
-from tests.support.client_api import failure_of, served, wait_until
+from tests.support.client_api import failure_of, wait_until
 from tests.support.http_client import encoded
-from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
 
 
@@ -58,12 +57,6 @@ class Locks:
     def wait_for_waiters(self, count):
         """Waits until `count` calls are waiting."""
         wait_until(lambda: self.api.watches("stream_count") == count)
-
-
-@pytest.fixture
-def api():
-    with served(MemoryService()) as api:
-        yield api
 
 
 @pytest.fixture

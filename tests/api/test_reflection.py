@@ -7,8 +7,6 @@ from google.protobuf.message_factory import GetMessageClass
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 
 from miniraft.pb.reflection_pb2 import ServerReflectionRequest, ServerReflectionResponse
-from tests.support.client_api import served
-from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
 
 SERVICES = [
@@ -27,9 +25,8 @@ SERVICES = [
 
 
 @pytest.fixture(scope="module")
-def channel():
-    with served(MemoryService()) as api:
-        yield api.own_channel
+def channel(shared_api):
+    return shared_api.own_channel
 
 
 @pytest.fixture

@@ -18,15 +18,9 @@ from miniraft.pb.rpc_pb2 import (
     StatusRequest,
     TxnRequest,
 )
-from tests.support.client_api import served, wait_until
-from tests.support.memory_service import CLUSTER_ID, MEMBER_ID, MemoryService
+from tests.support.client_api import wait_until
+from tests.support.memory_service import CLUSTER_ID, MEMBER_ID
 from tests.support.patience import PATIENCE_SECONDS
-
-
-@pytest.fixture
-def api():
-    with served(MemoryService()) as api:
-        yield api
 
 
 # KV -------------------------------------------------------------------------------------------
@@ -243,12 +237,6 @@ def test_health_watch_stays_open_until_the_client_leaves(api):
 
 
 # Errors ---------------------------------------------------------------------------------------
-@pytest.fixture(scope="module")
-def refusing_api():
-    with served(MemoryService()) as api:
-        yield api
-
-
 @pytest.mark.parametrize(
     ("name", "request_", "code", "text"),
     [
@@ -289,8 +277,8 @@ def refusing_api():
         ("KV/Txn", TxnRequest(success=[RequestOp()]), "INVALID_ARGUMENT", "etcdserver: key not found"),
     ],
 )
-def test_errors_match_etcds(refusing_api, name, request_, code, text):
-    assert refusing_api.failure(name, request_) == (code, text)
+def test_errors_match_etcds(shared_api, name, request_, code, text):
+    assert shared_api.failure(name, request_) == (code, text)
 
 
 def test_the_quota_is_checked_first(api):

@@ -20,6 +20,7 @@ from miniraft.client import (
     prefix,
 )
 from tests.client.clusters import on_one_cluster
+from tests.support.etcdctl import until
 from tests.support.patience import PATIENCE_SECONDS
 
 PAGE = (Path(__file__).parents[2] / "docs" / "client.md").read_text()
@@ -63,13 +64,6 @@ class Programs:
         client.close()
         thread.join(PATIENCE_SECONDS)
         assert not thread.is_alive(), f"{name} does not end"
-
-
-def until(condition):
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, "waited in vain"
-        time.sleep(0.02)
 
 
 @on_one_cluster

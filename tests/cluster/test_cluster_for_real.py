@@ -1,6 +1,5 @@
 """`miniraft cluster` as people run it: real members, TLS, from a script, a second terminal and tmux."""
 
-import os
 import re
 import shutil
 import socket
@@ -12,19 +11,13 @@ from pathlib import Path
 import pytest
 
 from miniraft.cluster import layout as layouts
+from tests.cluster.helpers import process_exists
 from tests.support.free_ports import free_ports
 from tests.support.local_cluster import ENVIRONMENT, Running, miniraft, running, status
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.real_etcd import real_binary
 from tests.support.requirements import require
 from tests.support.terminal import Terminal
-
-
-def exists(pid):
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    return True
 
 
 def test_three_members_lose_their_leader_and_come_back_with_their_data(tmp_path):
@@ -67,7 +60,7 @@ def test_three_members_lose_their_leader_and_come_back_with_their_data(tmp_path)
 
         assert cluster.stop() == 0
         assert cluster.lines[-1] == "stopped"
-        assert not any(exists(member["pid"]) for member in found["members"])
+        assert not any(process_exists(member["pid"]) for member in found["members"])
     assert miniraft(tmp_path, "status", check=False).returncode == 1
 
     with running(tmp_path) as cluster:
@@ -161,7 +154,7 @@ def test_without_tls_and_its_environment(tmp_path):
         cluster.process.wait()
     if sys.platform == "linux":
         deadline = time.monotonic() + PATIENCE_SECONDS
-        while exists(pid):
+        while process_exists(pid):
             assert time.monotonic() < deadline, "a member outlived its cluster"
             time.sleep(0.05)
     message = miniraft(tmp_path, "--data-dir", "d", "--nodes", "3", check=False).stderr
@@ -282,24 +275,11 @@ def test_the_hint_for_a_port_in_use_does_not_delete_existing_data(tmp_path):
 
 
 def test_etcdctl_connects_with_the_printed_environment(tmp_path):
-    from tests.support.real_etcd import real_binary
-
     etcdctl = real_binary("etcdctl")
     with running(tmp_path, "--base-port", str(free_ports(6)[0])) as cluster:
         cluster.wait_for("^ready ")
-        script = (
-            f'eval "$({sys.executable} -m miniraft cluster env)"; '
-            f"{etcdctl} put greeting hello && {etcdctl} get greeting"
-        )
-        result = subprocess.run(
-            ["sh", "-c", script],
-            capture_output=True,
-            text=True,
-            timeout=PATIENCE_SECONDS,
-            cwd=tmp_path,
-            env=ENVIRONMENT,
-        )
-        assert result.stdout.splitlines() == ["OK", "greeting", "hello"], result.stderr
+        output = shell(tmp_path, f"{etcdctl} put greeting hello && {etcdctl} get greeting")
+        assert output.splitlines() == ["OK", "greeting", "hello"]
         assert cluster.stop() == 0
 
 

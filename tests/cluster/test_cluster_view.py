@@ -1,6 +1,7 @@
 """The terminal view: rendering, key input and the merged event log."""
 
 import json
+import re
 
 from miniraft.cluster.events import EventLog, LogTail, parse_line
 from miniraft.cluster.plain import agrees, status_line
@@ -73,8 +74,6 @@ def test_the_help_and_the_members_with_their_urls_fit_on_80_columns():
 
 
 def test_colours_do_not_change_the_text():
-    import re
-
     coloured = render(VIEW, 120, 30)
     assert any("\x1b[" in line for line in coloured)
     assert [re.sub(r"\x1b\[[0-9;]*m", "", line) for line in coloured] == render(VIEW, 120, 30, colour=False)

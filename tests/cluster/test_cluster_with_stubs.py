@@ -21,18 +21,9 @@ from miniraft.cluster.plain import PlainOutput, status_line
 from miniraft.cluster.run import Options, locked, prepare
 from miniraft.cluster.supervisor import Supervisor
 from miniraft.cluster.view import ClusterView, MemberView
+from tests.cluster.helpers import STUBS, async_test, process_exists, until
 from tests.support.free_ports import free_ports
-from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import fork_server
-
-STUBS = "tests.cluster.stub_member"
-
-
-async def until(condition, what, timeout_seconds=PATIENCE_SECONDS):
-    deadline = asyncio.get_running_loop().time() + timeout_seconds
-    while not condition():
-        assert asyncio.get_running_loop().time() < deadline, what
-        await asyncio.sleep(0.05)
 
 
 @contextlib.asynccontextmanager
@@ -55,14 +46,6 @@ def all_alive(supervisor):
     return supervisor.view().alive == len(supervisor.layout.members)
 
 
-def process_exists(pid):
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    return True
-
-
 @pytest.fixture
 def folder(tmp_path):
     path = tmp_path / "cluster"
@@ -70,7 +53,8 @@ def folder(tmp_path):
     return path
 
 
-async def scenario_kill(folder):
+@async_test
+async def test_a_killed_leader_is_replaced_and_comes_back(folder):
     async with cluster(folder) as supervisor:
         await until(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "n1 leads")
         pid = supervisor.processes["n1"].pid
@@ -85,11 +69,8 @@ async def scenario_kill(folder):
         assert any("leader of term" in item.text for item in supervisor.events.newest_last())
 
 
-def test_a_killed_leader_is_replaced_and_comes_back(folder):
-    asyncio.run(scenario_kill(folder))
-
-
-async def scenario_pause(folder):
+@async_test
+async def test_pause_resume_and_stop_with_tls(folder):
     async with cluster(folder, tls=True) as supervisor:
         await until(lambda: all_alive(supervisor), "all alive")
         await supervisor.execute("pause", "n3")
@@ -114,11 +95,8 @@ async def scenario_pause(folder):
             await supervisor.execute("explode", "n1")
 
 
-def test_pause_resume_and_stop_with_tls(folder):
-    asyncio.run(scenario_pause(folder))
-
-
-async def scenario_restart_all(folder):
+@async_test
+async def test_restarting_all_brings_back_those_that_are_down(folder):
     async with cluster(folder) as supervisor:
         await until(lambda: all_alive(supervisor), "all alive")
         output = await supervisor.execute("restart", "all")
@@ -132,11 +110,8 @@ async def scenario_restart_all(folder):
         await until(lambda: all_alive(supervisor), "all are back")
 
 
-def test_restarting_all_brings_back_those_that_are_down(folder):
-    asyncio.run(scenario_restart_all(folder))
-
-
-async def scenario_failed_start(folder):
+@async_test
+async def test_a_member_that_cannot_start_is_not_reported_as_started(folder):
     async with cluster(folder) as supervisor, control_server(supervisor):
         await until(lambda: all_alive(supervisor), "all alive")
         await supervisor.execute("kill", "n1")
@@ -154,11 +129,8 @@ async def scenario_failed_start(folder):
         assert (await supervisor.execute("restart", "n1")).startswith("n1 started: pid ")
 
 
-def test_a_member_that_cannot_start_is_not_reported_as_started(folder):
-    asyncio.run(scenario_failed_start(folder))
-
-
-async def scenario_shut_down(folder):
+@async_test
+async def test_shutting_down_ends_paused_members_too(folder):
     async with cluster(folder) as supervisor:
         pids = [process.pid for process in supervisor.processes.values()]
         await supervisor.execute("pause", "n2")
@@ -166,11 +138,8 @@ async def scenario_shut_down(folder):
     assert {process.state for process in supervisor.processes.values()} == {"stopped"}
 
 
-def test_shutting_down_ends_paused_members_too(folder):
-    asyncio.run(scenario_shut_down(folder))
-
-
-async def scenario_exit(folder):
+@async_test
+async def test_a_member_that_exits_is_distinguished_from_a_stopped_one(folder):
     async with cluster(folder, nodes=1) as supervisor:
         await until(lambda: all_alive(supervisor), "alive")
         os.kill(supervisor.processes["n1"].pid, signal.SIGABRT)
@@ -178,11 +147,8 @@ async def scenario_exit(folder):
         assert supervisor.view().members[0].state == "exited -6"
 
 
-def test_a_member_that_exits_is_distinguished_from_a_stopped_one(folder):
-    asyncio.run(scenario_exit(folder))
-
-
-async def scenario_control(folder):
+@async_test
+async def test_another_terminal_can_query_and_control_the_cluster(folder):
     async with cluster(folder) as supervisor, control_server(supervisor):
         await until(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "all alive, n1 leads")
         found = (await asyncio.to_thread(ask, folder, "status"))["status"]
@@ -200,12 +166,7 @@ async def scenario_control(folder):
         writer.write(b"[1, 2]\n")
         assert b"unknown request" in await reader.readline()
         writer.close()
-    return path
-
-
-def test_another_terminal_can_query_and_control_the_cluster(folder):
-    path = asyncio.run(scenario_control(folder))
-    assert not Path(path).exists()
+    assert not await asyncio.to_thread(Path(path).exists)
 
 
 def test_another_users_cluster_is_reported_as_such(folder, monkeypatch):
@@ -217,7 +178,8 @@ def test_another_users_cluster_is_reported_as_such(folder, monkeypatch):
         ask(folder, "status")
 
 
-async def scenario_new_leader(folder):
+@async_test
+async def test_the_name_leader_resolves_to_the_new_leader_after_a_kill(folder):
     async with cluster(folder) as supervisor, control_server(supervisor):
         await until(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "n1 leads")
         await supervisor.execute("kill", "leader")
@@ -232,22 +194,16 @@ async def scenario_new_leader(folder):
             await supervisor.execute("kill", "leader")
 
 
-def test_the_name_leader_resolves_to_the_new_leader_after_a_kill(folder):
-    asyncio.run(scenario_new_leader(folder))
-
-
-async def scenario_long_path(folder):
+@async_test
+async def test_the_control_socket_works_in_a_folder_with_a_long_name(tmp_path):
+    folder = tmp_path / ("long" * 30)
+    folder.mkdir()
     async with cluster(folder, nodes=1) as supervisor, control_server(supervisor):
         assert (await asyncio.to_thread(ask, folder, "status"))["status"]["quorum"] == 1
 
 
-def test_the_control_socket_works_in_a_folder_with_a_long_name(tmp_path):
-    folder = tmp_path / ("long" * 30)
-    folder.mkdir()
-    asyncio.run(scenario_long_path(folder))
-
-
-async def scenario_plain(folder):
+@async_test
+async def test_plain_lines_can_be_parsed(folder):
     written = io.StringIO()
     async with cluster(folder) as supervisor:
         output = PlainOutput(supervisor, stream=written)
@@ -256,11 +212,7 @@ async def scenario_plain(folder):
             await until(lambda: "\nready " in written.getvalue(), "ready")
             await supervisor.execute("kill", "n1")
             await until(lambda: "leader=n2 " in written.getvalue().partition("killed: kill")[2], "n2 leads")
-        return written.getvalue().splitlines()  # without the lines that shutdown adds
-
-
-def test_plain_lines_can_be_parsed(folder):
-    lines = asyncio.run(scenario_plain(folder))
+        lines = written.getvalue().splitlines()  # without the lines that shutdown adds
     members = [line for line in lines if line.startswith("member ")]
     assert len(members) == 3
     fields = dict(word.split("=", 1) for word in members[0].split()[1:])
@@ -277,7 +229,9 @@ def test_plain_lines_can_be_parsed(folder):
     assert any(line.startswith("event ") and "n1   killed: kill -9" in line for line in lines)
 
 
-async def scenario_orphans(folder):
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux ends a child with its parent")
+@async_test
+async def test_no_member_outlives_a_cluster_that_was_killed(folder):
     async with cluster(folder, nodes=1) as supervisor:
         flags = supervisor.layout.member_flags(supervisor.layout.members[0])
         script = (
@@ -297,11 +251,6 @@ async def scenario_orphans(folder):
         parent.kill()
         await parent.wait()
         await until(lambda: not process_exists(child), "the child ends with its parent")
-
-
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux ends a child with its parent")
-def test_no_member_outlives_a_cluster_that_was_killed(folder):
-    asyncio.run(scenario_orphans(folder))
 
 
 async def scenario_fork_server(folder, forks):

@@ -15,18 +15,10 @@ from miniraft.cluster.supervisor import Supervisor
 from miniraft.cluster.web import server as web_server
 from miniraft.cluster.web.records import History
 from miniraft.cluster.web.server import served_page
+from tests.cluster.helpers import STUBS, async_test, until
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import fork_server
-
-STUBS = "tests.cluster.stub_member"
-
-
-async def until(condition, what, timeout_seconds=PATIENCE_SECONDS):
-    deadline = asyncio.get_running_loop().time() + timeout_seconds
-    while not condition():
-        assert asyncio.get_running_loop().time() < deadline, what
-        await asyncio.sleep(0.02)
 
 
 def is_up(supervisor):
@@ -85,7 +77,8 @@ def folder(tmp_path):
     return tmp_path
 
 
-async def scenario_files(folder):
+@async_test
+async def test_only_the_files_of_the_page_are_served(folder):
     async with page(folder, 1) as browser:
         status, text, headers = await browser.get()
         assert (status, headers["Content-Type"]) == (200, "text/html; charset=utf-8")
@@ -101,11 +94,8 @@ async def scenario_files(folder):
             assert "Content-Security-Policy" in headers
 
 
-def test_only_the_files_of_the_page_are_served(folder):
-    asyncio.run(scenario_files(folder))
-
-
-async def scenario_refusals(folder):
+@async_test
+async def test_other_sites_and_bad_input_are_refused(folder):
     async with page(folder, 1) as browser:
         await browser.hello()
         kill = {"command": "kill", "member": "n1"}
@@ -132,11 +122,8 @@ async def scenario_refusals(folder):
         assert (await browser.get("member"))[0] == 405
 
 
-def test_other_sites_and_bad_input_are_refused(folder):
-    asyncio.run(scenario_refusals(folder))
-
-
-async def scenario_stream(folder):
+@async_test
+async def test_a_page_gets_the_full_history_and_then_updates(folder):
     async with page(folder) as browser:
         hello = await browser.hello()
         assert [member["name"] for member in hello["members"]] == ["n1", "n2", "n3"]
@@ -160,11 +147,8 @@ async def scenario_stream(folder):
         assert "restart n2" in answer["message"]
 
 
-def test_a_page_gets_the_full_history_and_then_updates(folder):
-    asyncio.run(scenario_stream(folder))
-
-
-async def scenario_keys(folder):
+@async_test
+async def test_puts_over_tls_go_to_the_chosen_member(folder):
     async with page(folder, tls=True) as browser:
         await browser.hello()
         put = {"operation": "put", "key": "k", "value": "v", "member": "n1"}
@@ -188,11 +172,9 @@ async def scenario_keys(folder):
         assert requests == [("n1", True, False), ("n1", False, False), ("n2", True, False)]
 
 
-def test_puts_over_tls_go_to_the_chosen_member(folder):
-    asyncio.run(scenario_keys(folder))
-
-
-async def scenario_writer(folder):
+@async_test
+async def test_the_writer_counts_until_it_is_stopped(folder, monkeypatch):
+    monkeypatch.setattr("miniraft.cluster.web.writer.PERIOD_SECONDS", 0.05)
     async with page(folder) as browser:
         await browser.hello()
         assert (await browser.post("writer", {"on": True, "member": "n9"}))[0] == 409
@@ -213,12 +195,11 @@ async def scenario_writer(folder):
         assert (await browser.hello())["writer"]["refused"] == 0, "the counters are reset"
 
 
-def test_the_writer_counts_until_it_is_stopped(folder, monkeypatch):
-    monkeypatch.setattr("miniraft.cluster.web.writer.PERIOD_SECONDS", 0.05)
-    asyncio.run(scenario_writer(folder))
-
-
-async def scenario_too_many(folder):
+@async_test
+async def test_pages_and_waiting_requests_are_bounded_and_a_paused_member_is_named(folder, monkeypatch):
+    monkeypatch.setattr(web_server, "MAX_PAGES", 2)
+    monkeypatch.setattr(web_server, "MAX_WAITING_REQUESTS", 2)
+    monkeypatch.setattr("miniraft.cluster.web.members.ANSWER_TIMEOUT_SECONDS", 0.5)
     async with page(folder, 1) as browser, contextlib.AsyncExitStack() as open_pages:
         for _ in range(2):
             stream = await open_pages.enter_async_context(browser.stream())
@@ -233,14 +214,9 @@ async def scenario_too_many(folder):
         assert all("n1 is paused. Resume n1" in answer["text"] for status, answer in answers if status == 200)
 
 
-def test_pages_and_waiting_requests_are_bounded_and_a_paused_member_is_named(folder, monkeypatch):
-    monkeypatch.setattr(web_server, "MAX_PAGES", 2)
-    monkeypatch.setattr(web_server, "MAX_WAITING_REQUESTS", 2)
-    monkeypatch.setattr("miniraft.cluster.web.members.ANSWER_TIMEOUT_SECONDS", 0.5)
-    asyncio.run(scenario_too_many(folder))
-
-
-async def scenario_slow_page(folder):
+@async_test
+async def test_a_page_that_missed_records_gets_the_full_history_again(folder, monkeypatch):
+    monkeypatch.setattr(web_server, "History", functools.partial(History, 1))
     async with page(folder, 1) as browser, browser.stream() as stream:
         browser.token = (await stream.receive_json())["token"]
         status, _ = await browser.post("member", {"command": "kill", "member": "n1"})
@@ -248,11 +224,6 @@ async def scenario_slow_page(folder):
         message = await asyncio.wait_for(stream.receive_json(), PATIENCE_SECONDS)
         while message["type"] != "hello":
             message = await asyncio.wait_for(stream.receive_json(), PATIENCE_SECONDS)
-
-
-def test_a_page_that_missed_records_gets_the_full_history_again(folder, monkeypatch):
-    monkeypatch.setattr(web_server, "History", functools.partial(History, 1))
-    asyncio.run(scenario_slow_page(folder))
 
 
 async def served_url(supervisor, place):

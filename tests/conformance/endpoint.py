@@ -61,9 +61,6 @@ class KeyspaceEndpoint:
         if not self.keyspace.leases.exists(lease):
             self.keyspace.leases.grant(lease, 60)
 
-    def close(self):
-        pass
-
 
 def header(revision):
     return rpc.ResponseHeader(revision=revision)

@@ -61,7 +61,7 @@ class Create(NamedTuple):
 class Phase(NamedTuple):
     compact_back: int | None  # how many revisions before the current one
     cancelled: list
-    changes: list  # of (request, way) and Create
+    changes: list  # of (request, protocol) and Create
 
 
 _filters = [rpc.WatchCreateRequest.NOPUT, rpc.WatchCreateRequest.NODELETE]

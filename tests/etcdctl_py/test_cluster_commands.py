@@ -2,10 +2,12 @@
 
 import contextlib
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from tests.support.etcdctl import Outcome, as_in_3_5, post, run_ours, run_real, until
+from tests.support.free_ports import free_port
 from tests.support.server_under_test import running_server
 
 _TOOK = re.compile(rb"\d+(\.\d+)?(ns|\xc2\xb5s|ms|s)")
@@ -211,12 +213,8 @@ def fill(address):
 
 
 def test_move_leader_in_a_cluster_of_three(program, tmp_path):
-    from tests.support.free_ports import free_port
-
     peers = {name: f"http://127.0.0.1:{free_port()}" for name in ("m1", "m2", "m3")}
     cluster = ",".join(f"{name}={url}" for name, url in peers.items())
-    from concurrent.futures import ThreadPoolExecutor
-
     with contextlib.ExitStack() as stack, ThreadPoolExecutor(3) as pool:
         managers = [
             running_server(

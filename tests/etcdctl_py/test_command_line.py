@@ -1,6 +1,8 @@
 """Flags, environment variables, help, and behaviour as a process."""
 
+import shutil
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -10,6 +12,7 @@ import pytest
 from etcdctl_py.cli import ROOT
 from etcdctl_py.command import Command, Group
 from etcdctl_py.options import GLOBAL_FLAGS
+from miniraft.version import API_VERSION, SERVER_VERSION
 from tests.support.etcdctl import ROOT as REPOSITORY
 from tests.support.etcdctl import run_ours, run_process, run_real, without_program_name
 from tests.support.free_ports import free_port
@@ -138,8 +141,6 @@ def test_no_arguments_show_help():
 
 
 def test_the_version_is_that_of_the_etcd_api():
-    from miniraft.version import API_VERSION, SERVER_VERSION
-
     assert (
         run_ours("version").out.decode() == f"etcdctl version: {SERVER_VERSION}\nAPI version: {API_VERSION}\n"
     )
@@ -221,7 +222,7 @@ def test_what_completion_offers(words, offered):
     assert [line.split("\t")[0] for line in lines] == offered
 
 
-@pytest.mark.skipif(not __import__("shutil").which("bash"), reason="bash is not installed")
+@pytest.mark.skipif(not shutil.which("bash"), reason="bash is not installed")
 def test_bash_accepts_its_script():
     done = subprocess.run(["bash", "-n"], input=run_ours("completion", "bash").out, capture_output=True)
     assert done.stderr == b""
@@ -253,8 +254,6 @@ def test_bytes_pass_through_the_process(server):
 
 
 def test_an_interrupt_ends_quietly_with_130(tmp_path):
-    import socket
-
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen()

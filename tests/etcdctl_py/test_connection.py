@@ -11,6 +11,8 @@ from functools import partial
 
 import grpc
 import pytest
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from tests.support.certificates import Authority
 from tests.support.etcdctl import as_in_3_5, run_ours, run_real, until
@@ -303,9 +305,6 @@ def test_certificate_files_that_cannot_work(tls_server, authority, tmp_path, kin
     text.write_text("no certificate")
     encrypted = tmp_path / "encrypted.pem"
     if kind == "encrypted":
-        from cryptography.hazmat.primitives import serialization
-        from cryptography.hazmat.primitives.asymmetric import ec
-
         encrypted.write_bytes(
             ec.generate_private_key(ec.SECP256R1()).private_bytes(
                 serialization.Encoding.PEM,

@@ -7,9 +7,11 @@ import re
 import stat
 import subprocess
 import sys
+from threading import Timer
 
 import pytest
 
+from etcdctl_py.commands import check
 from tests.support.etcdctl import assert_equal, post, run_ours, run_process, run_real, until
 
 FORMATS = ("simple", "json", "fields", "protobuf")
@@ -115,8 +117,6 @@ def test_a_watch_with_an_unsupported_format_is_refused_immediately(server):
 
 def test_keep_alive_renews_until_the_lease_is_gone(server):
     lease = grant(server, ttl_s=2)
-    from threading import Timer
-
     timer = Timer(3.0, post, (server, "/v3/lease/revoke", {"ID": str(int(lease, 16))}))
     timer.start()
     ours = run_ours("--endpoints", server, "lease", "keep-alive", lease)
@@ -160,8 +160,6 @@ def test_a_snapshot_is_complete_private_and_readable(server, tmp_path):
 
 
 def test_check_perf_reports_pass_or_fail(server, monkeypatch):
-    from etcdctl_py.commands import check
-
     monkeypatch.setattr(check, "_DURATION_S", 0.4)
     ours = run_ours("--endpoints", server, "check", "perf", "--auto-compact", "--auto-defrag")
     lines = ours.out.decode().splitlines()
@@ -180,8 +178,6 @@ def test_check_perf_refuses_a_prefix_in_use(server):
 
 
 def test_check_datascale(server, monkeypatch):
-    from etcdctl_py.commands import check
-
     monkeypatch.setitem(check._SCALE, "s", check.ScaleLoad(100, 1024, 10))
     ours = run_ours("--endpoints", server, "check", "datascale")
     assert ours.out.decode().splitlines()[-1].startswith("PASS: Approximate")

@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from etcdctl_py.commands.txn import parse_compare, parse_operation, split_words
+from etcdctl_py.failure import CommandError
 from miniraft.gotext import quote, unquote
 from tests.support.etcdctl import run_ours, run_real
 
@@ -199,8 +200,6 @@ def test_any_key_and_value_can_be_compared(key, operator, value):
 
 @given(st.text(max_size=60))
 def test_no_line_crashes_the_parsers(line):
-    from etcdctl_py.failure import CommandError
-
     for parse in (parse_compare, parse_operation):
         try:
             parse(line)

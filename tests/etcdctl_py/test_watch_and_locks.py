@@ -15,7 +15,7 @@ from tests.support.patience import PATIENCE_SECONDS
 
 def history(address, prefix):
     """Writes a short history; returns its first revision."""
-    answer = post(address, "/v3/kv/put", {"key": "", "value": ""} | {"key": "eA=="})
+    answer = post(address, "/v3/kv/put", {"key": "eA=="})
     run = run_ours
     run("--endpoints", address, "put", f"{prefix}/1", "a")
     run("--endpoints", address, "put", f"{prefix}/1", "b")
@@ -200,29 +200,22 @@ def test_a_lock_is_shown_held_and_released(server, tmp_path, output):
 
 
 def test_two_locks_of_both_programs_exclude_each_other(server, tmp_path):
+    def has_waiter():
+        keys = run_ours("--endpoints", server, "get", "shared/", "--prefix", "--keys-only").out
+        return keys.count(b"shared/") >= 2
+
     with (
         running(tmp_path, "--endpoints", server, "lock", "shared", real=True) as first,
         contextlib.ExitStack() as stack,
     ):
         first.wait_for(b"shared/")
         second = stack.enter_context(running(tmp_path, "--endpoints", server, "lock", "shared"))
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while (
-            run_ours("--endpoints", server, "get", "shared/", "--prefix", "--keys-only").out.count(b"shared/")
-            < 2
-        ):
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
+        until(has_waiter)
         assert second.out == b""
         first.interrupt()
         second.wait_for(b"shared/")
         third = stack.enter_context(running(tmp_path, "--endpoints", server, "lock", "shared"))
-        while (
-            run_ours("--endpoints", server, "get", "shared/", "--prefix", "--keys-only").out.count(b"shared/")
-            < 2
-        ):
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
+        until(has_waiter)
         assert third.interrupt() == 1
         assert third.err.decode().splitlines() == ["Error: context canceled"]
         assert second.interrupt() == 0
@@ -260,10 +253,7 @@ def test_an_election(server, tmp_path):
             waiting = stack.enter_context(
                 running(tmp_path, "--endpoints", server, "elect", "vote", "you", real=real)
             )
-            deadline = time.monotonic() + PATIENCE_SECONDS
-            while b"you" not in run_ours("--endpoints", server, "get", "vote/", "--prefix").out:
-                assert time.monotonic() < deadline
-                time.sleep(0.01)
+            until(lambda: b"you" in run_ours("--endpoints", server, "get", "vote/", "--prefix").out)
             assert waiting.out == b""
             assert leader.interrupt() == 0
             waiting.wait_for(b"you\n")

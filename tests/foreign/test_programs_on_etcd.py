@@ -4,7 +4,6 @@ import os
 import shutil
 import signal
 import subprocess
-import time
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
@@ -14,6 +13,7 @@ from threading import Event, Thread
 
 import pytest
 
+from tests.support.etcdctl import until
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
@@ -54,13 +54,6 @@ def ask(url, body=None, **headers):
             return error.code, error.read()
     except OSError:
         return 0, b""
-
-
-def until(condition):
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 # Traefik --------------------------------------------------------------------------------------
