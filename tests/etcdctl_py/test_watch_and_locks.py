@@ -141,7 +141,7 @@ def test_a_watch_resumes_when_the_member_restarts(program, tmp_path):
             words = ("--endpoints", member.address, "watch", "back", "--prefix", "--rev", "1")
             ours = stack.enter_context(running(tmp_path, *words, environment=member.environment))
             ours.wait_for(b"before")
-        ours.wait_for(b"taken up again")
+        ours.wait_for(b"the watch will resume")
         with member.serving():
             member.run("put", "back/2", "after")
             ours.wait_for(b"after")
