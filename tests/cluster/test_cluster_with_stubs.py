@@ -21,11 +21,9 @@ from miniraft.cluster.plain import PlainOutput, status_line
 from miniraft.cluster.run import Options, locked, prepare
 from miniraft.cluster.supervisor import Supervisor
 from miniraft.cluster.view import ClusterView, MemberView
+from tests.cluster.helpers import STUBS, async_test, process_exists, until
 from tests.support.free_ports import free_ports
 from tests.support.processes import fork_server
-from tests.support.waiting import eventually
-
-STUBS = "tests.cluster.stub_member"
 
 
 @contextlib.asynccontextmanager
@@ -48,14 +46,6 @@ def all_alive(supervisor):
     return supervisor.view().alive == len(supervisor.layout.members)
 
 
-def process_exists(pid):
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    return True
-
-
 @pytest.fixture
 def folder(tmp_path):
     path = tmp_path / "cluster"
@@ -63,38 +53,36 @@ def folder(tmp_path):
     return path
 
 
-async def scenario_kill(folder):
+@async_test
+async def test_a_killed_leader_is_replaced_and_comes_back(folder):
     async with cluster(folder) as supervisor:
-        await eventually(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "n1 leads")
+        await until(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "n1 leads")
         pid = supervisor.processes["n1"].pid
         assert await supervisor.execute("kill", "1") == f"n1 killed: kill -9 {pid}"
         assert not process_exists(pid)
-        await eventually(lambda: leader(supervisor) == "n2", "n2 leads after n1 was killed")
+        await until(lambda: leader(supervisor) == "n2", "n2 leads after n1 was killed")
         view = supervisor.view()
         assert (view.alive, view.quorum, view.can_lose) == (2, 2, 0)
         assert view.members[0].state == "killed"
         await supervisor.execute("restart", "n1")
-        await eventually(lambda: all_alive(supervisor), "n1 is back")
+        await until(lambda: all_alive(supervisor), "n1 is back")
         assert any("leader of term" in item.text for item in supervisor.events.newest_last())
 
 
-def test_a_killed_leader_is_replaced_and_comes_back(folder):
-    asyncio.run(scenario_kill(folder))
-
-
-async def scenario_pause(folder):
+@async_test
+async def test_pause_resume_and_stop_with_tls(folder):
     async with cluster(folder, tls=True) as supervisor:
-        await eventually(lambda: all_alive(supervisor), "all alive")
+        await until(lambda: all_alive(supervisor), "all alive")
         await supervisor.execute("pause", "n3")
-        await eventually(lambda: supervisor.view().alive == 2, "a paused member is not alive")
+        await until(lambda: supervisor.view().alive == 2, "a paused member is not alive")
         assert supervisor.view().members[2].state == "paused"
         with pytest.raises(ClusterError, match="already paused; resume n3"):
             await supervisor.execute("pause", "n3")
         await supervisor.execute("resume", "n3")
-        await eventually(lambda: all_alive(supervisor), "the resumed member answers")
+        await until(lambda: all_alive(supervisor), "the resumed member answers")
         await supervisor.execute("restart", "n2")
-        assert supervisor.view().members[1].answer is None, "what the process before it said counts no more"
-        await eventually(lambda: all_alive(supervisor), "the restarted member answers")
+        assert supervisor.view().members[1].answer is None, "the old process's status is discarded"
+        await until(lambda: all_alive(supervisor), "the restarted member answers")
         with pytest.raises(ClusterError, match="not paused"):
             await supervisor.execute("resume", "n3")
         await supervisor.execute("stop", "n3")
@@ -107,31 +95,25 @@ async def scenario_pause(folder):
             await supervisor.execute("explode", "n1")
 
 
-def test_pause_resume_and_stop_with_tls(folder):
-    asyncio.run(scenario_pause(folder))
-
-
-async def scenario_restart_all(folder):
+@async_test
+async def test_restarting_all_brings_back_those_that_are_down(folder):
     async with cluster(folder) as supervisor:
-        await eventually(lambda: all_alive(supervisor), "all alive")
-        said = await supervisor.execute("restart", "all")
-        assert said.startswith("nothing to restart: all members are running")
+        await until(lambda: all_alive(supervisor), "all alive")
+        output = await supervisor.execute("restart", "all")
+        assert output.startswith("nothing to restart: all members are running")
         await supervisor.execute("kill", "n1")
         await supervisor.execute("pause", "n2")
         healthy = supervisor.processes["n3"].pid
-        said = await supervisor.execute("restart", "all")
-        assert [line[:10] for line in sorted(said.splitlines())] == ["n1 started", "n2 started"]
+        output = await supervisor.execute("restart", "all")
+        assert [line[:10] for line in sorted(output.splitlines())] == ["n1 started", "n2 started"]
         assert supervisor.processes["n3"].pid == healthy
-        await eventually(lambda: all_alive(supervisor), "all are back")
+        await until(lambda: all_alive(supervisor), "all are back")
 
 
-def test_restarting_all_brings_back_those_that_are_down(folder):
-    asyncio.run(scenario_restart_all(folder))
-
-
-async def scenario_failed_start(folder):
+@async_test
+async def test_a_member_that_cannot_start_is_not_reported_as_started(folder):
     async with cluster(folder) as supervisor, control_server(supervisor):
-        await eventually(lambda: all_alive(supervisor), "all alive")
+        await until(lambda: all_alive(supervisor), "all alive")
         await supervisor.execute("kill", "n1")
         await supervisor.execute("kill", "n2")
         with socket.create_server(("127.0.0.1", supervisor.layout.members[0].peer_port)):
@@ -139,19 +121,16 @@ async def scenario_failed_start(folder):
                 ClusterError, match=r"n1 exited 1 immediately: .*address already in use.*n1\.log"
             ):
                 await supervisor.execute("restart", "n1")
-            with pytest.raises(ClusterError) as told:
+            with pytest.raises(ClusterError) as raised:
                 await asyncio.to_thread(ask, folder, "restart", "all")
-        n1, n2 = sorted(str(told.value).splitlines())
+        n1, n2 = sorted(str(raised.value).splitlines())
         assert n1.startswith("n1 exited 1 immediately: ")
         assert n2.startswith("n2 started: pid ")
         assert (await supervisor.execute("restart", "n1")).startswith("n1 started: pid ")
 
 
-def test_a_member_that_cannot_start_is_not_called_started(folder):
-    asyncio.run(scenario_failed_start(folder))
-
-
-async def scenario_shut_down(folder):
+@async_test
+async def test_shutting_down_ends_paused_members_too(folder):
     async with cluster(folder) as supervisor:
         pids = [process.pid for process in supervisor.processes.values()]
         await supervisor.execute("pause", "n2")
@@ -159,25 +138,19 @@ async def scenario_shut_down(folder):
     assert {process.state for process in supervisor.processes.values()} == {"stopped"}
 
 
-def test_shutting_down_ends_paused_members_too(folder):
-    asyncio.run(scenario_shut_down(folder))
-
-
-async def scenario_exit(folder):
+@async_test
+async def test_a_member_that_exits_is_distinguished_from_a_stopped_one(folder):
     async with cluster(folder, nodes=1) as supervisor:
-        await eventually(lambda: all_alive(supervisor), "alive")
+        await until(lambda: all_alive(supervisor), "alive")
         os.kill(supervisor.processes["n1"].pid, signal.SIGABRT)
-        await eventually(lambda: supervisor.all_exited, "the end is noticed")
+        await until(lambda: supervisor.all_exited, "the exit is noticed")
         assert supervisor.view().members[0].state == "exited -6"
 
 
-def test_a_member_that_ends_by_itself_is_told_apart_from_one_that_was_stopped(folder):
-    asyncio.run(scenario_exit(folder))
-
-
-async def scenario_control(folder):
+@async_test
+async def test_another_terminal_can_query_and_control_the_cluster(folder):
     async with cluster(folder) as supervisor, control_server(supervisor):
-        await eventually(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "all alive, n1 leads")
+        await until(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "all alive, n1 leads")
         found = (await asyncio.to_thread(ask, folder, "status"))["status"]
         assert [member["name"] for member in found["members"]] == ["n1", "n2", "n3"]
         assert found["leader"] == "n1"
@@ -193,15 +166,10 @@ async def scenario_control(folder):
         writer.write(b"[1, 2]\n")
         assert b"unknown request" in await reader.readline()
         writer.close()
-    return path
+    assert not await asyncio.to_thread(Path(path).exists)
 
 
-def test_another_terminal_can_ask_and_command(folder):
-    path = asyncio.run(scenario_control(folder))
-    assert not Path(path).exists()
-
-
-def test_another_users_cluster_is_called_that(folder, monkeypatch):
+def test_another_users_cluster_is_reported_as_such(folder, monkeypatch):
     def refuse(_path):
         raise PermissionError
 
@@ -210,52 +178,41 @@ def test_another_users_cluster_is_called_that(folder, monkeypatch):
         ask(folder, "status")
 
 
-async def scenario_new_leader(folder):
+@async_test
+async def test_the_name_leader_resolves_to_the_new_leader_after_a_kill(folder):
     async with cluster(folder) as supervisor, control_server(supervisor):
-        await eventually(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "n1 leads")
+        await until(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "n1 leads")
         await supervisor.execute("kill", "leader")
         words = ["env", "leader", "--data-dir", str(folder)]
-        asked = await asyncio.to_thread(CliRunner().invoke, command, words)
-        assert asked.exit_code == 0, asked.output
-        assert f"ETCDCTL_ENDPOINTS={supervisor.view().leader.client_url}\n" in asked.output
+        result = await asyncio.to_thread(CliRunner().invoke, command, words)
+        assert result.exit_code == 0, result.output
+        assert f"ETCDCTL_ENDPOINTS={supervisor.view().leader.client_url}\n" in result.output
         await supervisor.execute("restart", "n1")
         killed = [(await supervisor.execute("kill", "leader")).partition(" ")[0] for _ in range(2)]
-        assert len({*killed}) == 2, "each a leader, the second one after an election"
+        assert len({*killed}) == 2, "the second kill must hit the newly elected leader"
         with pytest.raises(ClusterError, match=r"there is no leader \(alive 1/3, quorum 2, quorum lost"):
             await supervisor.execute("kill", "leader")
 
 
-def test_who_asks_for_the_leader_after_killing_it_gets_the_next_one(folder):
-    asyncio.run(scenario_new_leader(folder))
-
-
-async def scenario_long_path(folder):
+@async_test
+async def test_the_control_socket_works_in_a_folder_with_a_long_name(tmp_path):
+    folder = tmp_path / ("long" * 30)
+    folder.mkdir()
     async with cluster(folder, nodes=1) as supervisor, control_server(supervisor):
         assert (await asyncio.to_thread(ask, folder, "status"))["status"]["quorum"] == 1
 
 
-def test_the_control_socket_works_in_a_folder_with_a_long_name(tmp_path):
-    folder = tmp_path / ("long" * 30)
-    folder.mkdir()
-    asyncio.run(scenario_long_path(folder))
-
-
-async def scenario_plain(folder):
+@async_test
+async def test_plain_lines_can_be_parsed(folder):
     written = io.StringIO()
     async with cluster(folder) as supervisor:
         output = PlainOutput(supervisor, stream=written)
         supervisor.observers.append(output.changed)
         with output.shown():
-            await eventually(lambda: "\nready " in written.getvalue(), "ready")
+            await until(lambda: "\nready " in written.getvalue(), "ready")
             await supervisor.execute("kill", "n1")
-            await eventually(
-                lambda: "leader=n2 " in written.getvalue().partition("killed: kill")[2], "n2 leads"
-            )
-        return written.getvalue().splitlines()  # what the end of the cluster adds is another matter
-
-
-def test_plain_lines_can_be_parsed(folder):
-    lines = asyncio.run(scenario_plain(folder))
+            await until(lambda: "leader=n2 " in written.getvalue().partition("killed: kill")[2], "n2 leads")
+        lines = written.getvalue().splitlines()  # without the lines that shutdown adds
     members = [line for line in lines if line.startswith("member ")]
     assert len(members) == 3
     fields = dict(word.split("=", 1) for word in members[0].split()[1:])
@@ -263,7 +220,7 @@ def test_plain_lines_can_be_parsed(folder):
     assert int(fields["pid"]) > 0
     assert fields["client"].startswith("http://127.0.0.1:")
     (ready,) = [line for line in lines if line.startswith("ready ")]
-    assert re.fullmatch(r"ready leader=n1 term=[23]", ready), "3 where n2 was up before n1"
+    assert re.fullmatch(r"ready leader=n1 term=[23]", ready), "term 3 if n2 was up before n1"
     statuses = [line for line in lines if line.startswith("status ")]
     last = dict(word.split("=", 1) for word in statuses[-1].split()[1:])
     assert last["members"].startswith("n1:killed,n2:leader,n3:")
@@ -272,7 +229,9 @@ def test_plain_lines_can_be_parsed(folder):
     assert any(line.startswith("event ") and "n1   killed: kill -9" in line for line in lines)
 
 
-async def scenario_orphans(folder):
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux ends a child with its parent")
+@async_test
+async def test_no_member_outlives_a_cluster_that_was_killed(folder):
     async with cluster(folder, nodes=1) as supervisor:
         flags = supervisor.layout.member_flags(supervisor.layout.members[0])
         script = (
@@ -288,24 +247,19 @@ async def scenario_orphans(folder):
             stdout=asyncio.subprocess.PIPE,
         )
         child = int(await parent.stdout.readline())
-        await eventually(lambda: "ready to serve" in (folder / "x.log").read_text(), "the child runs")
+        await until(lambda: "ready to serve" in (folder / "x.log").read_text(), "the child runs")
         parent.kill()
         await parent.wait()
-        await eventually(lambda: not process_exists(child), "the child ends with its parent")
-
-
-@pytest.mark.skipif(sys.platform != "linux", reason="the kernel's help is Linux's")
-def test_no_member_outlives_a_cluster_that_was_killed(folder):
-    asyncio.run(scenario_orphans(folder))
+        await until(lambda: not process_exists(child), "the child ends with its parent")
 
 
 async def scenario_fork_server(folder, forks):
     async with cluster(folder, nodes=2, forks=forks) as supervisor:
-        await eventually(lambda: all_alive(supervisor), "both are up")
+        await until(lambda: all_alive(supervisor), "both are up")
         first, second = supervisor.processes.values()
         group = os.getpgid(first.pid)  # the fork server leads it
         os.killpg(group, signal.SIGTERM)
-        await eventually(lambda: supervisor.all_exited, "the members have ended")
+        await until(lambda: supervisor.all_exited, "the members have ended")
         assert {first.state, second.state} == {f"exited {-signal.SIGTERM}"}
 
         log = supervisor.layout.log_file(supervisor.layout.members[0])
@@ -314,15 +268,15 @@ async def scenario_fork_server(folder, forks):
         with pytest.raises(ClusterError, match=f"Is a directory: '{log}'"):
             await supervisor.execute("restart", "n1")
         await supervisor.execute("restart", "n2")
-        await eventually(lambda: supervisor.view().alive == 1, "n2 is up")
+        await until(lambda: supervisor.view().alive == 1, "n2 is up")
 
         os.kill(group, signal.SIGKILL)
-        await eventually(lambda: supervisor.all_exited, "n2 has ended")
+        await until(lambda: supervisor.all_exited, "n2 has ended")
         with pytest.raises(ClusterError, match="restart the cluster"):
             await supervisor.execute("restart", "n2")
 
 
-def test_what_starts_members_outlives_their_signals_and_its_end_is_told(folder):
+def test_the_fork_server_survives_sigterm_and_its_death_is_reported(folder):
     with contextlib.closing(ForkServer(STUBS)) as forks:
         asyncio.run(scenario_fork_server(folder, forks))
 
@@ -344,7 +298,7 @@ def test_the_layout_is_kept_and_not_changed_by_accident(folder):
             prepare(Options(folder))
 
 
-def test_a_start_that_came_to_nothing_does_not_stand_in_the_way(folder, monkeypatch):
+def test_a_failed_start_does_not_block_the_next_one(folder, monkeypatch):
     with pytest.raises(ClusterError, match="--web-port 99999: that is no port"):
         prepare(Options(folder, 3, 21000, False, web_port=99999))
     (folder / ".cluster.json").touch()  # the disk was full
@@ -379,7 +333,7 @@ def test_impossible_layouts_are_refused(folder, nodes, base_port, words):
         prepare(Options(folder, nodes, base_port, False))
 
 
-def test_the_status_line_tells_of_a_lost_quorum():
+def test_the_status_line_shows_a_lost_quorum():
     members = tuple(MemberView(n, f"n{n}", "http://x", None, "killed", None, "") for n in (1, 2, 3))
     assert status_line(ClusterView("/data", members)) == (
         "status alive=0/3 quorum=2 can-lose=0 leader=- term=0 members=n1:killed,n2:killed,n3:killed"

@@ -1,4 +1,4 @@
-"""The page's server over HTTP, with stub members: what it serves, tells, does and refuses."""
+"""The web server over HTTP, with stub members: files, the record stream, actions and refusals."""
 
 import asyncio
 import contextlib
@@ -15,12 +15,10 @@ from miniraft.cluster.supervisor import Supervisor
 from miniraft.cluster.web import server as web_server
 from miniraft.cluster.web.records import History
 from miniraft.cluster.web.server import served_page
+from tests.cluster.helpers import STUBS, async_test, until
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import fork_server
-from tests.support.waiting import eventually
-
-STUBS = "tests.cluster.stub_member"
 
 
 def is_up(supervisor):
@@ -29,7 +27,7 @@ def is_up(supervisor):
 
 
 class Page:
-    """What a browser would do, by hand."""
+    """Makes the requests that a browser would make."""
 
     def __init__(self, supervisor, url, session):
         self.supervisor, self.url, self.session = supervisor, url, session
@@ -67,7 +65,7 @@ async def page(folder, nodes=3, tls=False):
         await supervisor.start()
         async with aiohttp.ClientSession() as session:
             try:
-                await eventually(lambda: is_up(supervisor), "all up")
+                await until(lambda: is_up(supervisor), "all up")
                 yield Page(supervisor, supervisor.page_url, session)
             finally:
                 await supervisor.shut_down()
@@ -79,7 +77,8 @@ def folder(tmp_path):
     return tmp_path
 
 
-async def scenario_files(folder):
+@async_test
+async def test_only_the_files_of_the_page_are_served(folder):
     async with page(folder, 1) as browser:
         status, text, headers = await browser.get()
         assert (status, headers["Content-Type"]) == (200, "text/html; charset=utf-8")
@@ -95,11 +94,8 @@ async def scenario_files(folder):
             assert "Content-Security-Policy" in headers
 
 
-def test_the_files_of_the_page_and_no_others(folder):
-    asyncio.run(scenario_files(folder))
-
-
-async def scenario_refusals(folder):
+@async_test
+async def test_other_sites_and_bad_input_are_refused(folder):
     async with page(folder, 1) as browser:
         await browser.hello()
         kill = {"command": "kill", "member": "n1"}
@@ -126,11 +122,8 @@ async def scenario_refusals(folder):
         assert (await browser.get("member"))[0] == 405
 
 
-def test_other_sites_and_bad_input_are_refused(folder):
-    asyncio.run(scenario_refusals(folder))
-
-
-async def scenario_stream(folder):
+@async_test
+async def test_a_page_gets_the_full_history_and_then_updates(folder):
     async with page(folder) as browser:
         hello = await browser.hello()
         assert [member["name"] for member in hello["members"]] == ["n1", "n2", "n3"]
@@ -143,22 +136,19 @@ async def scenario_stream(folder):
             status, answer = await browser.post("member", {"command": "kill", "member": "n2"})
             assert (status, answer["ok"]) == (200, True)
             assert answer["message"].startswith("n2 killed: kill -9 ")
-            told = []
-            while not any(record["kind"] == "process" and record["state"] == "killed" for record in told):
+            records = []
+            while not any(record["kind"] == "process" and record["state"] == "killed" for record in records):
                 message = await asyncio.wait_for(stream.receive_json(), PATIENCE_SECONDS)
                 assert message["type"] == "news"
-                told += message["records"]
-            assert any(record.get("action") == "killed" for record in told)
+                records += message["records"]
+            assert any(record.get("action") == "killed" for record in records)
         status, answer = await browser.post("member", {"command": "kill", "member": "n2"})
         assert (status, answer["ok"]) == (409, False)
         assert "restart n2" in answer["message"]
 
 
-def test_a_page_is_told_everything_and_then_what_is_new(folder):
-    asyncio.run(scenario_stream(folder))
-
-
-async def scenario_keys(folder):
+@async_test
+async def test_puts_over_tls_go_to_the_chosen_member(folder):
     async with page(folder, tls=True) as browser:
         await browser.hello()
         put = {"operation": "put", "key": "k", "value": "v", "member": "n1"}
@@ -169,24 +159,22 @@ async def scenario_keys(folder):
         assert (answer["ok"], answer["member"]) == (False, "n1")
         assert "n1 refuses connections: its process is killed" in answer["text"]
         _, answer = await browser.post("key", put | {"member": "any"})
-        assert (answer["ok"], answer["member"]) == (True, "n2"), "the next one is asked"
+        assert (answer["ok"], answer["member"]) == (True, "n2"), "the next member is tried"
         status, answer = await browser.post("key", put | {"member": "n9"})
         assert status == 409
         assert "no member 'n9'" in answer["message"]
         records = (await browser.hello())["records"]
-        asked = [
+        requests = [
             (record["member"], record["ok"], record["writer"])
             for record in records
             if record["kind"] == "request"
         ]
-        assert asked == [("n1", True, False), ("n1", False, False), ("n2", True, False)]
+        assert requests == [("n1", True, False), ("n1", False, False), ("n2", True, False)]
 
 
-def test_puts_over_tls_go_to_whom_one_asks(folder):
-    asyncio.run(scenario_keys(folder))
-
-
-async def scenario_writer(folder):
+@async_test
+async def test_the_writer_counts_until_it_is_stopped(folder, monkeypatch):
+    monkeypatch.setattr("miniraft.cluster.web.writer.PERIOD_SECONDS", 0.05)
     async with page(folder) as browser:
         await browser.hello()
         assert (await browser.post("writer", {"on": True, "member": "n9"}))[0] == 409
@@ -204,15 +192,14 @@ async def scenario_writer(folder):
             while writer["on"]:
                 writer = (await asyncio.wait_for(stream.receive_json(), PATIENCE_SECONDS))["writer"]
         await browser.post("writer", {"on": True, "member": "any"})
-        assert (await browser.hello())["writer"]["refused"] == 0, "counted anew"
+        assert (await browser.hello())["writer"]["refused"] == 0, "the counters are reset"
 
 
-def test_the_writer_counts_until_it_is_stopped(folder, monkeypatch):
-    monkeypatch.setattr("miniraft.cluster.web.writer.PERIOD_SECONDS", 0.05)
-    asyncio.run(scenario_writer(folder))
-
-
-async def scenario_too_many(folder):
+@async_test
+async def test_pages_and_waiting_requests_are_bounded_and_a_paused_member_is_named(folder, monkeypatch):
+    monkeypatch.setattr(web_server, "MAX_PAGES", 2)
+    monkeypatch.setattr(web_server, "MAX_WAITING_REQUESTS", 2)
+    monkeypatch.setattr("miniraft.cluster.web.members.ANSWER_TIMEOUT_SECONDS", 0.5)
     async with page(folder, 1) as browser, contextlib.AsyncExitStack() as open_pages:
         for _ in range(2):
             stream = await open_pages.enter_async_context(browser.stream())
@@ -227,14 +214,9 @@ async def scenario_too_many(folder):
         assert all("n1 is paused. Resume n1" in answer["text"] for status, answer in answers if status == 200)
 
 
-def test_pages_and_waiting_requests_are_bounded_and_a_paused_member_is_named(folder, monkeypatch):
-    monkeypatch.setattr(web_server, "MAX_PAGES", 2)
-    monkeypatch.setattr(web_server, "MAX_WAITING_REQUESTS", 2)
-    monkeypatch.setattr("miniraft.cluster.web.members.ANSWER_TIMEOUT_SECONDS", 0.5)
-    asyncio.run(scenario_too_many(folder))
-
-
-async def scenario_slow_page(folder):
+@async_test
+async def test_a_page_that_missed_records_gets_the_full_history_again(folder, monkeypatch):
+    monkeypatch.setattr(web_server, "History", functools.partial(History, 1))
     async with page(folder, 1) as browser, browser.stream() as stream:
         browser.token = (await stream.receive_json())["token"]
         status, _ = await browser.post("member", {"command": "kill", "member": "n1"})
@@ -244,17 +226,12 @@ async def scenario_slow_page(folder):
             message = await asyncio.wait_for(stream.receive_json(), PATIENCE_SECONDS)
 
 
-def test_a_page_that_missed_something_is_told_everything_again(folder, monkeypatch):
-    monkeypatch.setattr(web_server, "History", functools.partial(History, 1))
-    asyncio.run(scenario_slow_page(folder))
-
-
 async def served_url(supervisor, place):
     async with served_page(supervisor, place) as why_no_page:
         return supervisor.page_url, why_no_page
 
 
-def test_a_taken_port_is_done_without_unless_somebody_named_it(folder):
+def test_a_port_in_use_disables_the_page_unless_it_was_chosen_explicitly(folder):
     layout = prepare(Options(folder / "cluster", 1, free_ports(3)[0] + 1, False))
     supervisor = Supervisor(layout, fork_server(STUBS))
 
@@ -271,7 +248,7 @@ def test_a_taken_port_is_done_without_unless_somebody_named_it(folder):
     assert served(has_page=False) == ("", "")
 
 
-def test_where_the_page_goes(folder):
+def test_the_choice_of_the_web_port(folder):
     layout = plan(folder / "cluster", 3, None, tls=False)
     options = Options(folder)
     assert page_place(layout, options) == WebPort(2378)

@@ -1,4 +1,4 @@
-"""watch, lock and elect: commands that last."""
+"""watch, lock and elect: the long-running commands."""
 
 import contextlib
 import os
@@ -15,8 +15,8 @@ from tests.support.waiting import until
 
 
 def history(address, prefix):
-    """Makes a little history; returns the revision it begins with."""
-    answer = post(address, "/v3/kv/put", {"key": "", "value": ""} | {"key": "eA=="})
+    """Writes a short history; returns its first revision."""
+    answer = post(address, "/v3/kv/put", {"key": "eA=="})
     run = run_ours
     run("--endpoints", address, "put", f"{prefix}/1", "a")
     run("--endpoints", address, "put", f"{prefix}/1", "b")
@@ -46,7 +46,7 @@ def test_a_history_is_shown_alike(server, tmp_path, output, more):
         assert ours.err == b""
 
 
-def test_changes_are_shown_as_they_happen_and_a_range_ends(server, tmp_path):
+def test_changes_are_shown_live_and_the_range_end_is_excluded(server, tmp_path):
     with running(tmp_path, "--endpoints", server, "watch", "live/a", "live/c") as ours:
         for index in range(200):
             run_ours("--endpoints", server, "put", "live/b", f"v{index}")
@@ -132,9 +132,9 @@ def test_an_interactive_watch(server, tmp_path):
     assert outs[False] == outs[True]
 
 
-def test_a_watch_goes_on_where_it_was_when_the_member_comes_back(program, tmp_path):
-    """The member does not remember the tokens it gave: the watch logs in again."""
-    member = ComingAndGoing(tmp_path, program)
+def test_a_watch_resumes_when_the_member_restarts(program, tmp_path):
+    """A restart invalidates the member's tokens, so the watch has to log in again."""
+    member = RestartableMember(tmp_path, program)
     with contextlib.ExitStack() as stack:
         with member.serving():
             for words in (("user", "add", "root:secret"), ("auth", "enable"), ("put", "back/1", "before")):
@@ -142,15 +142,15 @@ def test_a_watch_goes_on_where_it_was_when_the_member_comes_back(program, tmp_pa
             words = ("--endpoints", member.address, "watch", "back", "--prefix", "--rev", "1")
             ours = stack.enter_context(running(tmp_path, *words, environment=member.environment))
             ours.wait_for(b"before")
-        ours.wait_for(b"taken up again")
+        ours.wait_for(b"the watch will resume")
         with member.serving():
             member.run("put", "back/2", "after")
             ours.wait_for(b"after")
             assert ours.out == b"PUT\nback/1\nbefore\nPUT\nback/2\nafter\n"
 
 
-class ComingAndGoing:
-    """A member at a fixed address, over the same data each time."""
+class RestartableMember:
+    """A member that keeps its address and data across restarts."""
 
     def __init__(self, folder, program):
         self.address = f"127.0.0.1:{free_port()}"
@@ -181,7 +181,7 @@ class ComingAndGoing:
 
 
 @pytest.mark.parametrize("output", ["simple", "json", "fields"])
-def test_a_lock_is_shown_held_and_given_back(server, tmp_path, output):
+def test_a_lock_is_shown_held_and_released(server, tmp_path, output):
     outs = {}
     for real in (True, False):
         with running(
@@ -201,29 +201,22 @@ def test_a_lock_is_shown_held_and_given_back(server, tmp_path, output):
 
 
 def test_two_locks_of_both_programs_exclude_each_other(server, tmp_path):
+    def has_waiter():
+        keys = run_ours("--endpoints", server, "get", "shared/", "--prefix", "--keys-only").out
+        return keys.count(b"shared/") >= 2
+
     with (
         running(tmp_path, "--endpoints", server, "lock", "shared", real=True) as first,
         contextlib.ExitStack() as stack,
     ):
         first.wait_for(b"shared/")
         second = stack.enter_context(running(tmp_path, "--endpoints", server, "lock", "shared"))
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while (
-            run_ours("--endpoints", server, "get", "shared/", "--prefix", "--keys-only").out.count(b"shared/")
-            < 2
-        ):
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
+        until(has_waiter)
         assert second.out == b""
         first.interrupt()
         second.wait_for(b"shared/")
         third = stack.enter_context(running(tmp_path, "--endpoints", server, "lock", "shared"))
-        while (
-            run_ours("--endpoints", server, "get", "shared/", "--prefix", "--keys-only").out.count(b"shared/")
-            < 2
-        ):
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
+        until(has_waiter)
         assert third.interrupt() == 1
         assert third.err.decode().splitlines() == ["Error: context canceled"]
         assert second.interrupt() == 0
@@ -261,10 +254,7 @@ def test_an_election(server, tmp_path):
             waiting = stack.enter_context(
                 running(tmp_path, "--endpoints", server, "elect", "vote", "you", real=real)
             )
-            deadline = time.monotonic() + PATIENCE_SECONDS
-            while b"you" not in run_ours("--endpoints", server, "get", "vote/", "--prefix").out:
-                assert time.monotonic() < deadline
-                time.sleep(0.01)
+            until(lambda: b"you" in run_ours("--endpoints", server, "get", "vote/", "--prefix").out)
             assert waiting.out == b""
             assert leader.interrupt() == 0
             waiting.wait_for(b"you\n")
