@@ -1,4 +1,4 @@
-"""Whoever looks up a public method finds what it does, said where the method is declared first."""
+"""Every public method has a docstring, either its own or that of the method that it overrides."""
 
 import importlib
 import inspect
@@ -21,7 +21,7 @@ def public_methods(module):
 
 
 @pytest.mark.parametrize("package", [miniraft, etcdctl_py])
-def test_public_methods_are_described(package):
+def test_public_methods_have_docstrings(package):
     found = pkgutil.walk_packages(package.__path__, package.__name__ + ".")
     names = {module.name for module in found if not module.name.endswith(("_pb2", "__main__"))}
     missing = [

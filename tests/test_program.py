@@ -1,4 +1,4 @@
-"""Programs whose standard output takes no more, or is closed: a line at most, and no traceback."""
+"""A program whose standard output is full or closed prints at most one error line, and no traceback."""
 
 import os
 import subprocess
@@ -18,9 +18,9 @@ PROGRAMS = {
 }
 
 
-def run(words, stdout):
+def run(arguments, stdout):
     done = subprocess.run(
-        [sys.executable, "-m", *words],
+        [sys.executable, "-m", *arguments],
         stdout=stdout,
         stderr=subprocess.PIPE,
         text=True,
@@ -30,10 +30,10 @@ def run(words, stdout):
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
-def test_output_that_nobody_takes(name):
+def test_a_full_disk_a_broken_pipe_and_a_closed_stdout(name):
     with Path("/dev/full").open("wb") as full:
-        code, told = run(PROGRAMS[name], full)
-    assert (code, told.partition(": ")[2]) == (1, "No space left on device\n")
+        code, stderr = run(PROGRAMS[name], full)
+    assert (code, stderr.partition(": ")[2]) == (1, "No space left on device\n")
 
     reader, writer = os.pipe()
     os.close(reader)

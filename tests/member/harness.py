@@ -1,4 +1,4 @@
-"""Real members wired together without time or disk: what they hand out is done at once."""
+"""A cluster of real members without clock, disk or network: their effects are carried out immediately."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ class Answers:
             assert reply.future not in self.replies, f"{reply.future} was answered twice"
             self.replies[reply.future] = reply
 
-    def result(self, handle):
-        reply = self.replies[handle]
+    def result(self, future):
+        reply = self.replies[future]
         assert reply.error is None, reply.error
         return reply.result
 
-    def error(self, handle):
+    def error(self, future):
         """Returns the class of the error, or None."""
-        error = self.replies[handle].error
+        error = self.replies[future].error
         return error and type(error)
 
 
@@ -53,24 +53,27 @@ REQUEST_KINDS = {kind for kind in vars(RequestKind).values() if isinstance(kind,
 class Node:
     """One member; `hold_log` keeps its writes from becoming durable."""
 
-    def __init__(self, first, name, number, **settings):
+    def __init__(self, initial_state, name, number, **settings):
         self.name = name
-        self.first = first
+        self.initial_state = initial_state
         self.store = MemoryStore()
-        seed_store(self.store, first)
+        seed_store(self.store, initial_state)
         self.answers = Answers()
         self.hold_log = False
         self.written = 0  # the sequence of the last Persist
         self.effects = []
         self.stopped = ""
-        self.config = make_config(first, name, **settings)
+        self.config = make_config(initial_state, name, **settings)
         log = RecoveredLog(
-            WalMetadata(first.cluster_id, first.member_id), HardState(1, 0, 1), first.snapshot, []
+            WalMetadata(initial_state.cluster_id, initial_state.member_id),
+            HardState(1, 0, 1),
+            initial_state.snapshot,
+            [],
         )
         self.member = restore_member(self.config, log, self.store, Random(number), number << 48, 0)
 
-    def put(self, handle, key=b"k", value=b"v", now_ms=0):
-        self.member.requests.propose(handle, RequestKind.PUT, put(key, value), b"", now_ms)
+    def put(self, future, key=b"k", value=b"v", now_ms=0):
+        self.member.requests.propose(future, RequestKind.PUT, put(key, value), b"", now_ms)
 
     def commit_store(self):
         commit = self.store.begin_commit()
@@ -80,11 +83,11 @@ class Node:
         self.member.store_committed(self.member.applied_snapshot.index)
 
 
-def make_config(first, name, **settings):
+def make_config(initial_state, name, **settings):
     raft_settings = {key: settings.pop(key) for key in ("max_append_bytes",) if key in settings}
     return MemberConfig(
-        cluster_id=first.cluster_id,
-        raft=RaftConfig(first.member_id, **raft_settings),
+        cluster_id=initial_state.cluster_id,
+        raft=RaftConfig(initial_state.member_id, **raft_settings),
         name=name,
         client_urls=(f"http://{name}:2379",),
         tick_ms=TICK_MS,
@@ -93,8 +96,8 @@ def make_config(first, name, **settings):
     )
 
 
-class Wired:
-    """A cluster whose messages arrive at once, except over links that are cut."""
+class MemoryCluster:
+    """A cluster whose messages arrive immediately, unless `down` or `lose` drops them."""
 
     def __init__(self, count=3, **settings):
         names = [f"n{number}" for number in range(1, count + 1)]
@@ -104,17 +107,17 @@ class Wired:
             for number, name in enumerate(names, start=1)
         ]
         self.now_ms = 0
-        self.down = set()  # nothing reaches or leaves these
+        self.down = set()  # nodes that are partitioned from all others
         self.lose = lambda message: False  # messages to drop
         self.by_id = {node.member.member_id: node for node in self.nodes}
 
     def pump(self):
-        """Lets everything happen that needs no time."""
-        moved = True
-        while moved:
-            moved = False
+        """Drains all members until they are idle, without advancing the time."""
+        is_busy = True
+        while is_busy:
+            is_busy = False
             for node in self.nodes:
-                moved |= self.step(node)
+                is_busy |= self.step(node)
 
     def step(self, node):
         effects = node.member.drain()
@@ -132,7 +135,7 @@ class Wired:
         return bool(sequence or effects.messages or effects.replies or effects.is_unfinished)
 
     def release(self, node):
-        """Everything that was held becomes durable."""
+        """Ends `hold_log`: all log records of the node become durable."""
         node.hold_log = False
         self.send(node, node.member.persisted(node.written))
         self.pump()
@@ -155,7 +158,7 @@ class Wired:
             self.pump()
 
     def elect(self, node=None):
-        """Makes a node leader (the first by default) and lets its housekeeping happen."""
+        """Elects a node (the first by default) and ticks until the members have made their own proposals."""
         node = node or self.nodes[0]
         node.member.raft.campaign()
         self.pump()
@@ -164,6 +167,8 @@ class Wired:
         return node
 
 
-def joiner_log(first):
-    """What the log of a member that joins a running cluster holds."""
-    return RecoveredLog(WalMetadata(first.cluster_id, first.member_id), HardState(0, 0, 0), NOTHING, [])
+def joiner_log(initial_state):
+    """Returns the empty log of a member that joins a running cluster."""
+    return RecoveredLog(
+        WalMetadata(initial_state.cluster_id, initial_state.member_id), HardState(0, 0, 0), NOTHING, []
+    )

@@ -1,4 +1,4 @@
-"""Alarms and the quota: what they refuse, how they are kept, who raises them."""
+"""Alarms and the quota: which requests they refuse, and how alarms are stored and raised."""
 
 import pytest
 
@@ -20,7 +20,7 @@ from miniraft.pb.rpc_pb2 import (
     TxnRequest,
 )
 from miniraft.storage.store import Bucket
-from tests.member.harness import Wired, put
+from tests.member.harness import MemoryCluster, put
 from tests.support.dict_store import DictStore
 
 PUT_TXN = TxnRequest(failure=[RequestOp(request_put=PutRequest(key=b"k"))]).SerializeToString()
@@ -36,7 +36,7 @@ def request(action, member_id=7, alarm=NOSPACE):
     return AlarmRequest(action=action, memberID=member_id, alarm=alarm)
 
 
-def test_alarms_are_kept_in_etcds_form_and_read_back():
+def test_alarms_are_stored_in_etcds_format_and_read_back():
     store = DictStore()
     alarms = Alarms(store)
     assert alarms.apply(store, request(AlarmRequest.ACTIVATE)) == [Alarm(7, NOSPACE)]
@@ -49,7 +49,7 @@ def test_alarms_are_kept_in_etcds_form_and_read_back():
     assert Alarms(store).all() == (Alarm(7, NOSPACE), Alarm(9, CORRUPT))
 
 
-def test_alarms_can_be_asked_for_by_type():
+def test_alarms_can_be_listed_by_type():
     store = DictStore()
     alarms = Alarms(store)
     alarms.apply(store, request(AlarmRequest.ACTIVATE))
@@ -71,7 +71,7 @@ def test_disarming_needs_member_and_type_and_raising_none_does_nothing():
     assert list(store.scan(Bucket.ALARM)) == []
 
 
-def test_an_alarm_that_cannot_be_read_is_named():
+def test_a_damaged_alarm_is_reported():
     store = DictStore()
     store.put(Bucket.ALARM, b"\xff\xff", b"")
     with pytest.raises(ValueError, match="an alarm in the store cannot be read"):
@@ -89,16 +89,16 @@ def test_an_alarm_that_cannot_be_read_is_named():
         (RequestKind.COMPACT, COMPACT, 0),
     ],
 )
-def test_what_takes_space(kind, raw, cost):
+def test_the_quota_cost_of_requests(kind, raw, cost):
     command = by_kind(COMMANDS)[kind]
     assert (0 if command.cost is None else command.cost(command.request.FromString(raw))) == cost
 
 
-class Proposing:
-    """A cluster of one whose proposals are answered at once."""
+class Proposer:
+    """Proposes requests to a single-member cluster and waits for their replies."""
 
     def __init__(self, **settings):
-        self.cluster = Wired(1, **settings)
+        self.cluster = MemoryCluster(1, **settings)
         self.node = self.cluster.elect()
         self.count = 0
 
@@ -114,8 +114,8 @@ class Proposing:
         assert self(RequestKind.ALARM, raw) is None
 
 
-def test_nospace_refuses_what_takes_space_and_nothing_else():
-    propose = Proposing()
+def test_nospace_refuses_only_requests_that_need_space():
+    propose = Proposer()
     propose(RequestKind.PUT, put(b"k"))
     propose.alarm(AlarmRequest.ACTIVATE, NOSPACE)
     for kind, raw in (
@@ -135,7 +135,7 @@ def test_nospace_refuses_what_takes_space_and_nothing_else():
 
 
 def test_corrupt_refuses_every_write_and_comes_before_nospace():
-    propose = Proposing()
+    propose = Proposer()
     propose.alarm(AlarmRequest.ACTIVATE, NOSPACE)
     propose.alarm(AlarmRequest.ACTIVATE, CORRUPT)
     for kind, raw in (
@@ -151,15 +151,15 @@ def test_corrupt_refuses_every_write_and_comes_before_nospace():
 
 
 def test_status_names_the_alarms():
-    propose = Proposing()
+    propose = Proposer()
     propose.alarm(AlarmRequest.ACTIVATE, NOSPACE)
     own_id = propose.node.member.member_id
     assert propose.node.member.status().errors == (f"memberID:{own_id} alarm:NOSPACE",)
 
 
-def test_a_write_beyond_the_quota_at_apply_stands_and_raises_the_alarm():
-    """The check before the proposal is the API's; entries under way when the store fills up come here."""
-    propose = Proposing(limits=Limits(quota_backend_bytes=2000))
+def test_a_write_that_exceeds_the_quota_at_apply_takes_effect_and_raises_the_alarm():
+    """The API checks the quota before proposing, but entries may be in flight when the store fills up."""
+    propose = Proposer(limits=Limits(quota_backend_bytes=2000))
     while propose(RequestKind.PUT, put(b"k%d" % propose.count, b"v" * 100)) is None:
         propose.node.commit_store()
     refused = propose.count
@@ -181,7 +181,7 @@ def test_a_write_beyond_the_quota_at_apply_stands_and_raises_the_alarm():
 
 
 def test_alarms_reach_every_member_and_survive_a_snapshot():
-    cluster = Wired(3, snapshot_count=5, catchup_entries=1)
+    cluster = MemoryCluster(3, snapshot_count=5, catchup_entries=1)
     leader = cluster.elect()
     late = cluster.nodes[2]
     cluster.down.add(late)
@@ -200,8 +200,8 @@ def test_alarms_reach_every_member_and_survive_a_snapshot():
     assert late.answers.error("refused").message == errors.NoSpace.message
 
 
-def test_a_change_of_members_is_noted_with_before_and_after():
-    cluster = Wired(3)
+def test_the_note_of_a_membership_change_has_the_old_and_new_members():
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     change = ConfigChange(kind=ConfigChange.ADD_VOTER, member_id=77, peer_urls=["http://n4:2380"])
     leader.member.requests.propose_config_change("add", change.SerializeToString(), cluster.now_ms)

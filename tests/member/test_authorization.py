@@ -1,4 +1,4 @@
-"""Who may do what: every check, for every kind of caller, and what reaches apply."""
+"""Authorization: every check for every kind of caller, the checks at apply, and tokens."""
 
 import base64
 
@@ -35,7 +35,7 @@ def store():
 
 @pytest.fixture
 def authorization(store):
-    """Authentication is on. `ann` may read [a, c) and write [b, d); a lease hangs on b, one on x."""
+    """Authentication is on. `ann` may read [a, c) and write [b, d); keys b and x have a lease each."""
     authorization = Authorization(store, token_ttl_ms=1000)
     authorization.leases = Lessor(store)
     for lease_id, key in ((LEASE, b"b"), (FOREIGN_LEASE, b"x")):
@@ -53,8 +53,8 @@ def authorization(store):
     return authorization
 
 
-class Applying:
-    """The state machine around `authorization`: applies entries, tells the message of their errors."""
+class Applier:
+    """A state machine that uses `authorization`. A call applies one entry and returns its error message."""
 
     def __init__(self, authorization, store):
         leases = authorization.leases
@@ -75,7 +75,7 @@ class Applying:
 
 @pytest.fixture
 def apply(authorization, store):
-    return Applying(authorization, store)
+    return Applier(authorization, store)
 
 
 def callers(authorization):
@@ -85,11 +85,11 @@ def callers(authorization):
         "root": Caller("root", revision),
         "anonymous": ANONYMOUS,
         "stale": Caller("ann", revision - 1),
-        "gone": Caller("nobody", revision),
+        "deleted": Caller("nobody", revision),
     }
 
 
-def outcome(check, *arguments):
+def refusal_of(check, *arguments):
     try:
         check(*arguments)
     except EtcdError as error:
@@ -131,8 +131,8 @@ def nested(*operations, **fields):
         (put(b"c"), True),
         (put(b"c", prev_kv=True), False),  # c may be written, but not read
         (put(b"b", lease=LEASE), True),
-        (put(b"b", lease=FOREIGN_LEASE), False),  # its end would delete x
-        (put(b"b", lease=99), True),  # there is none: the keyspace says so
+        (put(b"b", lease=FOREIGN_LEASE), False),  # its revocation would delete x
+        (put(b"b", lease=99), True),  # no such lease, which the keyspace reports
         (delete(b"b", b"d"), True),
         (delete(b"b", b"\0"), False),
         (delete(b"b", b"c", prev_kv=True), True),
@@ -147,7 +147,7 @@ def nested(*operations, **fields):
         (nested(failure=[put(b"x")]), False),
     ],
 )
-def test_every_operation_of_a_txn_wherever_it_stands(authorization, operation, is_allowed):
+def test_every_operation_of_a_txn_is_checked_in_any_position(authorization, operation, is_allowed):
     ann = callers(authorization)["ann"]
     expected = None if is_allowed else DENIED
     for txn in (
@@ -156,58 +156,58 @@ def test_every_operation_of_a_txn_wherever_it_stands(authorization, operation, i
         rpc.TxnRequest(success=[read(b"a"), operation]),
         rpc.TxnRequest(success=[nested(operation)]),
     ):
-        assert outcome(authorization.check_txn, ann, txn) == expected
-        assert outcome(authorization.check_txn, callers(authorization)["root"], txn) is None
+        assert refusal_of(authorization.check_txn, ann, txn) == expected
+        assert refusal_of(authorization.check_txn, callers(authorization)["root"], txn) is None
     kind = operation.WhichOneof("request")
     if kind == "request_put":
-        assert outcome(authorization.check_put, ann, operation.request_put) == expected
+        assert refusal_of(authorization.check_put, ann, operation.request_put) == expected
     elif kind == "request_delete_range":
-        assert outcome(authorization.check_delete_range, ann, operation.request_delete_range) == expected
+        assert refusal_of(authorization.check_delete_range, ann, operation.request_delete_range) == expected
 
 
 @pytest.mark.parametrize(("end", "is_allowed"), [(b"", True), (b"c", True), (b"d", False), (b"\0", False)])
 def test_a_comparison_reads_its_whole_range(authorization, end, is_allowed):
     txn = rpc.TxnRequest(compare=[rpc.Compare(key=b"a", range_end=end)])
     expected = None if is_allowed else DENIED
-    assert outcome(authorization.check_txn, callers(authorization)["ann"], txn) == expected
+    assert refusal_of(authorization.check_txn, callers(authorization)["ann"], txn) == expected
 
 
-def test_what_each_kind_of_caller_is_told(authorization):
+def test_the_errors_for_each_kind_of_caller(authorization):
     empty, old = errors.UserNameEmpty.message, errors.AuthRevisionOld.message
     expected = {
         # caller: (key check, root check, user check)
         "ann": (None, DENIED, None),
         "root": (None, None, None),
         "anonymous": (empty, empty, empty),
-        "stale": (old, DENIED, None),  # the role is looked at, not the revision
-        "gone": (DENIED, errors.UserNotFound.message, None),
+        "stale": (old, DENIED, None),  # the root check ignores the revision
+        "deleted": (DENIED, errors.UserNotFound.message, None),
     }
     for name, caller in callers(authorization).items():
-        told = (
-            outcome(authorization.check_read, caller, b"a"),
-            outcome(authorization.check_root, caller),
-            outcome(authorization.check_user, caller),
+        actual = (
+            refusal_of(authorization.check_read, caller, b"a"),
+            refusal_of(authorization.check_root, caller),
+            refusal_of(authorization.check_user, caller),
         )
-        assert told == expected[name], name
+        assert actual == expected[name], name
 
 
 def test_users_see_themselves_and_their_roles_only(authorization):
     ann = callers(authorization)["ann"]
-    assert outcome(authorization.check_user_shown, ann, "ann") is None
-    assert outcome(authorization.check_user_shown, ann, "root") == DENIED
-    assert outcome(authorization.check_role_shown, ann, "r") is None
-    assert outcome(authorization.check_role_shown, ann, "root") == DENIED
-    assert outcome(authorization.check_role_shown, ANONYMOUS, "r") == errors.UserNameEmpty.message
+    assert refusal_of(authorization.check_user_shown, ann, "ann") is None
+    assert refusal_of(authorization.check_user_shown, ann, "root") == DENIED
+    assert refusal_of(authorization.check_role_shown, ann, "r") is None
+    assert refusal_of(authorization.check_role_shown, ann, "root") == DENIED
+    assert refusal_of(authorization.check_role_shown, ANONYMOUS, "r") == errors.UserNameEmpty.message
 
 
-def test_leases_are_judged_by_their_keys(authorization):
-    who = callers(authorization)
-    assert outcome(authorization.check_lease_write, who["ann"], LEASE) is None
-    assert outcome(authorization.check_lease_write, who["ann"], FOREIGN_LEASE) == DENIED
-    assert outcome(authorization.check_lease_write, who["root"], FOREIGN_LEASE) is None
-    assert outcome(authorization.check_lease_read, who["ann"], LEASE) is None
-    assert outcome(authorization.check_lease_read, who["ann"], FOREIGN_LEASE) == DENIED
-    assert outcome(authorization.check_lease_write, ANONYMOUS, LEASE) == errors.UserNameEmpty.message
+def test_access_to_a_lease_requires_access_to_its_keys(authorization):
+    by_name = callers(authorization)
+    assert refusal_of(authorization.check_lease_write, by_name["ann"], LEASE) is None
+    assert refusal_of(authorization.check_lease_write, by_name["ann"], FOREIGN_LEASE) == DENIED
+    assert refusal_of(authorization.check_lease_write, by_name["root"], FOREIGN_LEASE) is None
+    assert refusal_of(authorization.check_lease_read, by_name["ann"], LEASE) is None
+    assert refusal_of(authorization.check_lease_read, by_name["ann"], FOREIGN_LEASE) == DENIED
+    assert refusal_of(authorization.check_lease_write, ANONYMOUS, LEASE) == errors.UserNameEmpty.message
 
 
 # At apply -------------------------------------------------------------------------------------
@@ -223,12 +223,12 @@ INTERNAL_COMMANDS = {
     RequestKind.SET_CLUSTER_VERSION,
     RequestKind.PUBLISH_MEMBER,
 }
-JUDGED_BEFORE = {RequestKind.COMPACT, RequestKind.LEASE_GRANT, RequestKind.ALARM}
+CHECKED_BEFORE_PROPOSAL = {RequestKind.COMPACT, RequestKind.LEASE_GRANT, RequestKind.ALARM}
 
 
-@pytest.mark.parametrize("kind", sorted(REQUEST_KINDS - INTERNAL_COMMANDS - JUDGED_BEFORE))
-def test_no_kind_of_request_is_forgotten(apply, kind):
-    """An entry of nobody is refused, unless the member that took it has judged it for good."""
+@pytest.mark.parametrize("kind", sorted(REQUEST_KINDS - INTERNAL_COMMANDS - CHECKED_BEFORE_PROPOSAL))
+def test_every_kind_of_request_is_authorized(apply, kind):
+    """An anonymous entry is refused, except for the kinds that are authorized only before the proposal."""
     requests = {
         RequestKind.TXN: rpc.TxnRequest(success=[put(b"b")]),
         RequestKind.LEASE_REVOKE: rpc.LeaseRevokeRequest(ID=LEASE),
@@ -239,11 +239,11 @@ def test_no_kind_of_request_is_forgotten(apply, kind):
     assert apply(kind, b"", requests.get(kind)) == refusal.message
 
 
-def test_administration_is_for_root(apply, authorization):
-    who = callers(authorization)
+def test_administration_requires_root(apply, authorization):
+    by_name = callers(authorization)
     request = rpc.AuthRoleAddRequest(name="another")
-    assert apply(RequestKind.ROLE_ADD, header(who["ann"]), request) == DENIED
-    assert apply(RequestKind.ROLE_ADD, header(who["root"]), request) is None
+    assert apply(RequestKind.ROLE_ADD, header(by_name["ann"]), request) == DENIED
+    assert apply(RequestKind.ROLE_ADD, header(by_name["root"]), request) is None
 
 
 def test_an_entry_is_checked_against_the_users_as_they_are_when_it_is_applied(apply, authorization):
@@ -253,7 +253,7 @@ def test_an_entry_is_checked_against_the_users_as_they_are_when_it_is_applied(ap
     assert apply(RequestKind.PUT, entry, PUT) == errors.AuthRevisionOld.message
 
 
-def test_what_the_members_decide_themselves_needs_no_user(apply):
+def test_a_members_own_proposal_needs_no_user(apply):
     entry = header(ANONYMOUS, leader_term=3)
     assert apply(RequestKind.LEASE_REVOKE, entry, rpc.LeaseRevokeRequest(ID=FOREIGN_LEASE)) is None
 
@@ -268,13 +268,13 @@ def token_of(apply, authorization, name="ann"):
     return apply.result
 
 
-def test_a_token_is_not_given_out_for_users_as_they_were(apply, authorization):
+def test_no_token_is_issued_for_an_old_auth_revision(apply, authorization):
     entry = header(callers(authorization)["stale"])
     assert apply(RequestKind.AUTHENTICATE, entry, LETTERS) == errors.AuthRevisionOld.message
     assert len(authorization.tokens) == 0
 
 
-def test_a_token_ends_with_the_password_the_user_and_authentication(apply, authorization):
+def test_changing_the_password_deleting_the_user_or_disabling_auth_invalidates_tokens(apply, authorization):
     encoded = base64.b64encode(b"other").decode()
     for change, request in (
         (
@@ -285,11 +285,11 @@ def test_a_token_ends_with_the_password_the_user_and_authentication(apply, autho
         (RequestKind.AUTH_DISABLE, rpc.AuthDisableRequest()),
     ):
         token = authorization.tokens.create("a", 1, "ann")
-        roots = authorization.tokens.create("b", 1, "root")
+        root_token = authorization.tokens.create("b", 1, "root")
         assert apply(change, header(callers(authorization)["root"]), request) is None
         assert authorization.tokens.use(token) is None
         expected = None if change == RequestKind.AUTH_DISABLE else "root"
-        assert authorization.tokens.use(roots) == expected
+        assert authorization.tokens.use(root_token) == expected
     assert not authorization.enabled
     assert apply(RequestKind.AUTHENTICATE, b"", LETTERS) == errors.AuthNotEnabled.message
 
@@ -300,11 +300,11 @@ def test_other_changes_leave_tokens_alone(apply, authorization):
     assert authorization.tokens.use(token) == "ann"
 
 
-def test_a_snapshot_with_other_users_ends_all_tokens(apply, authorization, store):
+def test_a_snapshot_with_different_users_invalidates_all_tokens(apply, authorization, store):
     token = token_of(apply, authorization)
     authorization.load(store)
     assert authorization.enabled
-    assert authorization.tokens.use(token) == "ann"  # nobody has changed
+    assert authorization.tokens.use(token) == "ann"  # the users are unchanged
     other = Authorization(store, 1000)
     other.users.add_role("another")
     authorization.load(store)
@@ -315,13 +315,13 @@ def test_everything_passes_while_authentication_is_off(store):
     authorization = Authorization(store, 1000)
     assert not authorization.enabled
     for check in (authorization.check_user, authorization.check_root):
-        assert outcome(check, ANONYMOUS) is None
-    assert outcome(authorization.check_read, ANONYMOUS, b"a") is None
-    assert outcome(authorization.check_txn, ANONYMOUS, rpc.TxnRequest(success=[put(b"a")])) is None
+        assert refusal_of(check, ANONYMOUS) is None
+    assert refusal_of(authorization.check_read, ANONYMOUS, b"a") is None
+    assert refusal_of(authorization.check_txn, ANONYMOUS, rpc.TxnRequest(success=[put(b"a")])) is None
 
 
-def test_a_hash_that_is_none_is_refused(apply, authorization):
+def test_an_invalid_password_hash_is_refused(apply, authorization):
     request = rpc.AuthUserAddRequest(name="u", hashedPassword="!")
-    told = apply(RequestKind.USER_ADD, header(callers(authorization)["root"]), request)
-    assert told == errors.NoPasswordUser.message
+    actual = apply(RequestKind.USER_ADD, header(callers(authorization)["root"]), request)
+    assert actual == errors.NoPasswordUser.message
     assert authorization.users.user("u") is None

@@ -1,3 +1,5 @@
+"""Parsing --initial-cluster, and the initial state of a member that forms or joins a cluster."""
+
 import pytest
 
 from miniraft.member.bootstrap import (
@@ -30,7 +32,7 @@ def test_a_name_may_have_several_urls():
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ("", "--initial-cluster is empty"),
         (",", "--initial-cluster is empty"),
@@ -47,12 +49,12 @@ def test_a_name_may_have_several_urls():
         ("a=http://x:1,b=http://x:1", "names http://x:1 for a and b"),
     ],
 )
-def test_a_wrong_initial_cluster_is_explained(text, said):
-    with pytest.raises(ValueError, match=said):
+def test_a_wrong_initial_cluster_is_explained(text, message):
+    with pytest.raises(ValueError, match=message):
         parse_initial_cluster(text)
 
 
-def test_all_members_of_a_new_cluster_begin_alike():
+def test_all_members_of_a_new_cluster_have_the_same_initial_state():
     parsed = parse_initial_cluster(THREE)
     states = [new_cluster(parsed, name, "token") for name in parsed]
     assert len({state.member_id for state in states}) == 3
@@ -70,12 +72,12 @@ def test_all_members_of_a_new_cluster_begin_alike():
     assert states[0].snapshot.config.voters == tuple(sorted(state.member_id for state in states))
 
 
-def test_another_token_is_another_cluster():
+def test_the_cluster_id_depends_on_the_token():
     parsed = parse_initial_cluster(THREE)
     assert new_cluster(parsed, "a", "one").cluster_id != new_cluster(parsed, "a", "two").cluster_id
 
 
-def test_new_cluster_without_the_own_name():
+def test_the_initial_cluster_must_contain_the_local_name():
     with pytest.raises(BootstrapError, match='couldn\'t find local name "x"'):
         new_cluster(parse_initial_cluster(THREE), "x", "token")
 
@@ -90,7 +92,7 @@ def test_a_joining_member_finds_its_entry():
     assert "http://old:2380" in str(caught.value)
 
 
-def test_a_member_that_lost_its_data_is_told_how_to_come_back():
+def test_the_error_for_a_member_that_lost_its_data_explains_how_to_rejoin():
     old = MemberInfo(0xDEF, "old", ("http://old:2380",), (), False)
     with pytest.raises(BootstrapError) as caught:
         find_own_member([old], "old", ["http://old:2380"])

@@ -1,4 +1,4 @@
-"""A member that meets damage in its keyspace: it ends before anybody could take it for data."""
+"""A member that finds damage in its keyspace stops before it can serve damaged data."""
 
 from random import Random
 
@@ -6,12 +6,12 @@ from miniraft.errors import ServerStopped
 from miniraft.member.commands import RequestKind
 from miniraft.pb.rpc_pb2 import CompactionRequest, PutRequest
 from miniraft.storage.store import Bucket, StoreDamaged
-from tests.member.harness import Wired
+from tests.member.harness import MemoryCluster
 
 
 def damaged_follower(*values):
-    """A cluster that has written a key so often, and a follower whose disk has damaged one of the pairs."""
-    cluster = Wired()
+    """Puts the values in one key and damages a revision on a follower; returns cluster, leader, follower."""
+    cluster = MemoryCluster()
     leader = cluster.elect()
     for value in values:
         leader.put(value, b"a", value)
@@ -23,7 +23,7 @@ def damaged_follower(*values):
     return cluster, leader, follower
 
 
-def test_an_entry_that_needs_a_damaged_value_ends_the_member_and_no_other():
+def test_an_entry_that_reads_a_damaged_value_stops_only_that_member():
     cluster, leader, follower = damaged_follower(b"1")
     request = PutRequest(key=b"a", value=b"2", prev_kv=True).SerializeToString()
     follower.member.requests.propose("asked", RequestKind.PUT, request, b"", cluster.now_ms)
@@ -35,7 +35,7 @@ def test_an_entry_that_needs_a_damaged_value_ends_the_member_and_no_other():
     assert leader.member.keyspace.revision == cluster.nodes[2].member.keyspace.revision == 3
 
 
-def test_a_compaction_that_meets_damage_ends_the_member():
+def test_a_compaction_that_finds_damage_stops_the_member():
     cluster, leader, follower = damaged_follower(b"1", b"2")
     request = CompactionRequest(revision=3).SerializeToString()
     leader.member.requests.propose("compact", RequestKind.COMPACT, request, b"", cluster.now_ms)

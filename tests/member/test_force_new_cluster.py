@@ -42,7 +42,7 @@ def store_of(members, applied=APPLIED):
     return store
 
 
-def key(index, term=TERM):
+def put_entry(index, term=TERM):
     data = encode_proposal(index, RequestKind.PUT, put(b"k%d" % index))
     return Entry(term, index, EntryKind.NORMAL, data)
 
@@ -53,9 +53,9 @@ def change(index, kind, member_id, **fields):
 
 
 def log_of(*entries, commit=COMMITTED, members=THREE, term=TERM):
-    """The log of member 1, with keys where nothing else is given, up to entry 16."""
+    """Returns the log of member 1 up to entry 16: the given entries, and puts at all other indexes."""
     given = {entry.index: entry for entry in entries}
-    listed = [given.get(index) or key(index) for index in range(START + 1, max([16, *given]) + 1)]
+    listed = [given.get(index) or put_entry(index) for index in range(START + 1, max([16, *given]) + 1)]
     snapshot = SnapshotMetadata(START, TERM, config_of(members))
     return RecoveredLog(WalMetadata(9, 1), HardState(term, 3, commit), snapshot, listed)
 
@@ -65,8 +65,8 @@ def kinds(plan):
     return [(ConfigChange.Kind.Name(change.kind), change.member_id) for change in changes]
 
 
-def carried_out(recovered, plan, store):
-    """The member that starts with what was planned, its log replayed and itself elected."""
+def start_with_plan(recovered, plan, store):
+    """Starts a member with the plan in its log; checks that it replays the log and is elected."""
     last = plan.hard_state.commit + len(plan.changes)
     entries = [entry for entry in recovered.entries if entry.index <= plan.hard_state.commit]
     log = RecoveredLog(
@@ -88,7 +88,7 @@ def carried_out(recovered, plan, store):
 
 
 def drain(member):
-    """Everything is durable at once; nothing goes to anybody else."""
+    """Returns the member's replies. Log records are durable immediately, and messages are dropped."""
     replies = []
     while True:
         effects = member.drain()
@@ -103,14 +103,14 @@ def key_count(member):
     return member.keyspace.range(RangeRequest(key=b"\0", range_end=b"\0")).count
 
 
-def test_the_others_leave_and_the_end_of_the_log_stays():
+def test_the_other_members_are_removed_and_uncommitted_entries_are_kept():
     recovered, store = log_of(), store_of(THREE)
     plan = plan_new_cluster(recovered, store, 1)
     assert plan.hard_state == HardState(TERM + 1, 1, 16), "all 16 count as committed, 15 and 16 too"
     assert kinds(plan) == [("REMOVE", 2), ("REMOVE", 3)]
     assert [(entry.term, entry.index) for entry in plan.changes] == [(TERM + 1, 17), (TERM + 1, 18)]
     assert plan.others == THREE[1:]
-    member = carried_out(recovered, plan, store)
+    member = start_with_plan(recovered, plan, store)
     assert [(one.id, one.name, one.peer_urls) for one in member.cluster.members()] == [
         (1, "n1", ("http://n1:2380",))
     ]
@@ -138,11 +138,11 @@ def test_changes_that_are_only_in_the_log_count():
     store = store_of(THREE)
     plan = plan_new_cluster(recovered, store, 1)
     assert kinds(plan) == [("REMOVE", 3), ("REMOVE", 4)]
-    carried_out(recovered, plan, store)
+    start_with_plan(recovered, plan, store)
 
 
-def test_changes_already_applied_are_not_judged_again():
-    """Entry 11 was refused, for member 3 was a learner then; today it would be taken."""
+def test_applied_changes_are_not_evaluated_again():
+    """Entry 11 was refused because member 3 was still a learner; now it would be accepted."""
     recovered = log_of(
         change(11, ConfigChange.ADD_LEARNER, 4, peer_urls=["http://n4:2380"]),
         change(12, ConfigChange.PROMOTE, 3),
@@ -150,31 +150,31 @@ def test_changes_already_applied_are_not_judged_again():
     assert kinds(plan_new_cluster(recovered, store_of(THREE), 1)) == [("REMOVE", 2), ("REMOVE", 3)]
 
 
-def test_a_learner_that_is_left_becomes_a_voter():
+def test_a_surviving_learner_becomes_a_voter():
     members = (info(1, is_learner=True), info(2))
     recovered, store = log_of(members=members), store_of(members)
     plan = plan_new_cluster(recovered, store, 1)
     assert kinds(plan) == [("PROMOTE", 1), ("REMOVE", 2)]
-    carried_out(recovered, plan, store)
+    start_with_plan(recovered, plan, store)
 
 
-def test_one_that_is_alone_already_is_left_as_it_is():
+def test_a_single_member_needs_no_changes():
     plan = plan_new_cluster(log_of(members=THREE[:1]), store_of(THREE[:1]), 1)
     assert not plan.is_needed
     assert not plan.others
 
 
-def test_one_whose_others_left_at_the_end_of_the_log_has_that_committed():
-    """As a crash leaves it that came before the last change was committed."""
+def test_an_uncommitted_last_removal_is_committed():
+    """This is the state after a crash just before the last change was committed."""
     recovered = log_of(change(15, ConfigChange.REMOVE, 2), change(16, ConfigChange.REMOVE, 3), commit=15)
     store = store_of(THREE)
     plan = plan_new_cluster(recovered, store, 1)
     assert plan.is_needed
     assert (plan.hard_state.commit, plan.changes) == (16, ())
-    carried_out(recovered, plan, store)
+    start_with_plan(recovered, plan, store)
 
 
-def test_the_term_goes_beyond_everything_on_disk():
+def test_the_new_term_is_above_every_term_on_disk():
     assert plan_new_cluster(log_of(term=7), store_of(THREE), 1).hard_state.term == 8
     empty = RecoveredLog(WalMetadata(9, 1), HardState(2, 0, 0), SnapshotMetadata(12, 5, ConfigState(())), [])
     plan = plan_new_cluster(empty, store_of(THREE), 1)
@@ -182,7 +182,7 @@ def test_the_term_goes_beyond_everything_on_disk():
     assert plan.changes[0].index == 13
 
 
-def test_entries_that_a_snapshot_has_voided_are_not_brought_back():
+def test_entries_superseded_by_a_snapshot_are_not_restored():
     recovered = log_of()
     recovered.snapshot = SnapshotMetadata(START, TERM + 1, ConfigState((1, 2, 3)))
     plan = plan_new_cluster(recovered, store_of(THREE, applied=START), 1)
@@ -191,15 +191,15 @@ def test_entries_that_a_snapshot_has_voided_are_not_brought_back():
 
 
 @pytest.mark.parametrize(
-    ("members", "entries", "applied", "words"),
+    ("members", "entries", "applied", "message"),
     [
         (THREE, [change(15, ConfigChange.REMOVE, 1)], APPLIED, "has been removed from its cluster"),
         (THREE[1:], [], APPLIED, "etcdutl-py snapshot restore"),
         (THREE, [], 17, "the keyspace contains log entry 17, but the log ends at entry 16"),
     ],
 )
-def test_what_cannot_be_is_refused_in_words(members, entries, applied, words):
-    with pytest.raises((BootstrapError, RestoreError), match=words):
+def test_an_impossible_plan_is_refused_with_the_reason(members, entries, applied, message):
+    with pytest.raises((BootstrapError, RestoreError), match=message):
         plan_new_cluster(log_of(*entries), store_of(members, applied), 1)
 
 

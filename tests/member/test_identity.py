@@ -1,7 +1,9 @@
+"""Member and cluster ids are computed as in etcd."""
+
 from miniraft.member.identity import added_member_id, bootstrap_member_id, cluster_id, format_id
 
 
-def test_ids_are_those_every_default_etcd_shows():
+def test_the_default_ids_equal_etcds():
     member = bootstrap_member_id(["http://localhost:2380"], "etcd-cluster")
     assert format_id(member) == "8e9e05c52164694d"
     assert format_id(cluster_id([member])) == "cdf818194e3a8c32"
@@ -13,7 +15,7 @@ def test_order_does_not_matter():
     assert cluster_id([3, 1, 2]) == cluster_id([1, 2, 3])
 
 
-def test_token_and_time_make_other_ids():
+def test_ids_depend_on_token_and_time():
     urls = ["http://a:2380"]
     ids = {
         bootstrap_member_id(urls, "one"),

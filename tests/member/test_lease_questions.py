@@ -1,4 +1,4 @@
-"""Questions about leases on their way from a member to the one that leads, and the answers back."""
+"""A follower forwards questions about leases to the leader."""
 
 from miniraft.api.operations import COMMANDS
 from miniraft.errors import EtcdError, LeaderReplaced, TimedOut
@@ -12,12 +12,12 @@ LEADER, FOLLOWER = 1, 2
 
 
 class Network(VirtualHost):
-    """Brings each question to the leader, whose member answers as the test says."""
+    """Delivers each question to the leader, whose answers are scripted by the test."""
 
     def __init__(self):
         super().__init__()
-        self.answers = {}  # by lease: what the leader's member says in turn
-        self.wanted = []  # what it was asked for
+        self.answers = {}  # by lease: the leader's answers, in order
+        self.flags = []  # the flags that were set in each question
         self.leader, self.follower = self._service(LEADER), self._service(FOLLOWER)
         self.leader.member.requests.ask_about_leases = self._answer
 
@@ -33,7 +33,7 @@ class Network(VirtualHost):
         return answer
 
     def _answer(self, future, lease_ids, now_ms, **what):
-        self.wanted.append({name for name, is_wanted in what.items() if is_wanted})
+        self.flags.append({name for name, is_set in what.items() if is_set})
         answers = [self.answers[lease_id].pop(0) for lease_id in lease_ids]
         if isinstance(answers[0], EtcdError):
             future.fail(answers[0])
@@ -41,7 +41,7 @@ class Network(VirtualHost):
             future.resolve(answers)
 
     def ask(self, question):
-        """Returns what a question of the follower's is answered, or its error's message."""
+        """Returns the answer to a question of the follower, or the error message."""
         outcomes = []
         Task(question, lambda result, error: outcomes.append(result if error is None else error.message))
         self.pass_time(1000)
@@ -49,7 +49,7 @@ class Network(VirtualHost):
         return outcome
 
 
-def test_what_is_wanted_and_what_is_answered_arrive():
+def test_flags_and_answers_are_forwarded():
     network = Network()
     ask, service = network.ask, network.follower
     times = LeaseTimes(30, 12, [b"a", b"b"])
@@ -58,10 +58,10 @@ def test_what_is_wanted_and_what_is_answered_arrive():
     assert ask(service.lease_time_to_live(8, with_keys=False)) is None
     assert ask(service.renew_leases([7, 8])) == [times, None]
     assert ask(service.renew_leases_at_once([7, 8])) == [AWAITS_ENTRY, None]
-    assert network.wanted == [{"with_keys"}, set(), {"renew"}, {"renew", "at_once"}]
+    assert network.flags == [{"with_keys"}, set(), {"renew"}, {"renew", "at_once"}]
 
 
-def test_only_one_that_may_wait_asks_again():
+def test_only_a_renewal_that_may_wait_is_retried():
     network = Network()
     ask, service = network.ask, network.follower
     network.answers = {7: [LeaderReplaced(), LeaderReplaced(), AWAITS_ENTRY, TimedOut()]}

@@ -1,4 +1,4 @@
-"""Leases over real members: who keeps their time, and what a change of leader does to it."""
+"""Leases in a cluster: grants, renewals and expiry, and how a leader change affects them."""
 
 import pytest
 
@@ -14,7 +14,7 @@ from miniraft.pb.rpc_pb2 import LeaseCheckpointRequest, LeaseRevokeRequest, PutR
 from miniraft.raft.entry import Entry, EntryKind
 from miniraft.raft.message import AppendEntries, HeartbeatReply
 from miniraft.raft.state import RaftConfig
-from tests.member.harness import TICK_MS, Wired
+from tests.member.harness import TICK_MS, MemoryCluster
 
 ELECTION_MS = 1000
 PASS_MS = 500
@@ -22,21 +22,21 @@ PASS_MS = 500
 
 @pytest.fixture
 def cluster():
-    wired = Wired()
-    wired.elect()
-    return wired
+    cluster = MemoryCluster()
+    cluster.elect()
+    return cluster
 
 
 def ticks(milliseconds):
     return -(-milliseconds // TICK_MS)
 
 
-def grant(cluster, lease_id, ttl, node=None):
+def grant(cluster, lease_id, ttl_seconds, node=None):
     node = node or cluster.nodes[0]
-    handle = f"grant {lease_id} {cluster.now_ms} {len(node.answers.replies)}"
-    node.member.requests.grant_lease(handle, lease_id, ttl, b"", cluster.now_ms)
+    future = f"grant {lease_id} {cluster.now_ms} {len(node.answers.replies)}"
+    node.member.requests.grant_lease(future, lease_id, ttl_seconds, b"", cluster.now_ms)
     cluster.pump()
-    return node.answers.result(handle)
+    return node.answers.result(future)
 
 
 def put(cluster, key, lease, node=None):
@@ -45,36 +45,36 @@ def put(cluster, key, lease, node=None):
 
 
 def propose(cluster, node, kind, request, header=b""):
-    handle = f"{kind} {len(node.answers.replies)} {cluster.now_ms}"
-    node.member.requests.propose(handle, kind, request, header, cluster.now_ms)
+    future = f"{kind} {len(node.answers.replies)} {cluster.now_ms}"
+    node.member.requests.propose(future, kind, request, header, cluster.now_ms)
     cluster.pump()
-    return handle
+    return future
 
 
 def renew(cluster, lease_id, node=None):
     node = node or cluster.nodes[0]
-    handle = f"renewal {lease_id} {cluster.now_ms} {len(node.answers.replies)}"
-    node.member.requests.ask_about_leases(handle, (lease_id,), cluster.now_ms, renew=True)
+    future = f"renewal {lease_id} {cluster.now_ms} {len(node.answers.replies)}"
+    node.member.requests.ask_about_leases(future, (lease_id,), cluster.now_ms, renew=True)
     cluster.pump()
-    return handle
+    return future
 
 
-def answered(node, handle):
-    """What a renewal was answered with."""
-    (times,) = node.answers.result(handle)
+def lease_times(node, future):
+    """Returns the answer to a question about one lease."""
+    (times,) = node.answers.result(future)
     return times
 
 
 def time_left(cluster, lease_id, node=None):
     node = node or cluster.nodes[0]
-    handle = f"time of {lease_id} {cluster.now_ms} {len(node.answers.replies)}"
-    node.member.requests.ask_about_leases(handle, (lease_id,), cluster.now_ms, renew=False, with_keys=True)
+    future = f"time of {lease_id} {cluster.now_ms} {len(node.answers.replies)}"
+    node.member.requests.ask_about_leases(future, (lease_id,), cluster.now_ms, renew=False, with_keys=True)
     cluster.pump()
-    return answered(node, handle)
+    return lease_times(node, future)
 
 
-def lives(cluster, lease_id):
-    """Whether the lease exists: the same on every member that is up."""
+def exists(cluster, lease_id):
+    """Whether the lease exists. All members that are up must agree."""
     answers = {
         node.member.keyspace.leases.exists(lease_id) for node in cluster.nodes if node not in cluster.down
     }
@@ -95,8 +95,8 @@ def checkpoints(node):
             if entry.kind == EntryKind.NORMAL and entry.data:
                 _, kind, _, request = decode_proposal(entry.data)
                 if kind == RequestKind.LEASE_CHECKPOINT:
-                    noted = LeaseCheckpointRequest.FromString(request).checkpoints
-                    found.append([(one.ID, one.remaining_TTL) for one in noted])
+                    batch = LeaseCheckpointRequest.FromString(request).checkpoints
+                    found.append([(one.ID, one.remaining_TTL) for one in batch])
     return found
 
 
@@ -104,10 +104,10 @@ def checkpoints(node):
 def test_a_lease_is_granted_through_any_member_and_exists_on_all(cluster):
     granted = grant(cluster, 7, 60, cluster.nodes[1])
     assert granted == (7, 60)
-    assert lives(cluster, 7)
+    assert exists(cluster, 7)
 
 
-def test_a_short_lease_gets_etcds_shortest_time(cluster):
+def test_a_short_ttl_is_raised_to_etcds_minimum(cluster):
     assert grant(cluster, 1, 1).ttl_seconds == 2  # an election timeout and a half, in whole seconds
     assert grant(cluster, 2, 0).ttl_seconds == 2
     assert grant(cluster, 3, -5).ttl_seconds == 2
@@ -115,14 +115,14 @@ def test_a_short_lease_gets_etcds_shortest_time(cluster):
     assert slow.min_lease_ttl_seconds == 8
 
 
-def test_ids_are_chosen_positive_and_different_on_different_members(cluster):
+def test_generated_ids_are_positive_and_unique_across_members(cluster):
     chosen = [grant(cluster, 0, 60, node).lease_id for node in cluster.nodes for _ in range(2)]
     assert len(set(chosen)) == 6
     assert all(0 < lease_id < 1 << 63 for lease_id in chosen)
 
 
-# Ending ----------------------------------------------------------------------------------------
-def test_a_lease_ends_after_its_time_and_all_its_keys_go_in_one_revision(cluster):
+# Expiry ----------------------------------------------------------------------------------------
+def test_a_lease_expires_after_its_ttl_and_its_keys_are_deleted_in_one_revision(cluster):
     grant(cluster, 7, 5)
     for key in (b"b", b"a", b"c"):
         put(cluster, key, 7)
@@ -131,9 +131,9 @@ def test_a_lease_ends_after_its_time_and_all_its_keys_go_in_one_revision(cluster
     started = cluster.now_ms
     while cluster.now_ms + TICK_MS < started + 5000:
         cluster.tick()
-        assert lives(cluster, 7)
+        assert exists(cluster, 7)
     cluster.tick(ticks(PASS_MS) + 2)
-    assert not lives(cluster, 7)
+    assert not exists(cluster, 7)
     for node in cluster.nodes:
         assert keys(node) == [b"other"]
         assert node.member.keyspace.revision == before + 1
@@ -142,14 +142,14 @@ def test_a_lease_ends_after_its_time_and_all_its_keys_go_in_one_revision(cluster
     assert cluster.nodes[1].member.requests.lessor.counters.expired == 0
 
 
-def test_a_renewed_lease_lives_on(cluster):
+def test_a_lease_does_not_expire_while_it_is_renewed(cluster):
     grant(cluster, 7, 3)
     for _ in range(10):
         cluster.tick(ticks(2000))
-        handle = renew(cluster, 7)
-        assert answered(cluster.nodes[0], handle).granted_ttl_seconds == 3
+        future = renew(cluster, 7)
+        assert lease_times(cluster.nodes[0], future).granted_ttl_seconds == 3
     cluster.tick(ticks(3000 + PASS_MS) + 2)
-    assert not lives(cluster, 7)
+    assert not exists(cluster, 7)
 
 
 def test_renewals_of_a_session_stay_out_of_the_log(cluster):
@@ -160,29 +160,29 @@ def test_renewals_of_a_session_stay_out_of_the_log(cluster):
     for _ in range(12):
         cluster.tick(ticks(10_000))
         renew(cluster, 7)
-    assert cluster.nodes[0].member.raft.last_index - before <= 10  # of the first interval
+    assert cluster.nodes[0].member.raft.last_index - before <= 10  # the first interval's checkpoints
 
 
-def test_an_unknown_lease_is_answered_with_nothing(cluster):
-    assert answered(cluster.nodes[0], renew(cluster, 99)) is None
+def test_an_unknown_lease_is_answered_with_none(cluster):
+    assert lease_times(cluster.nodes[0], renew(cluster, 99)) is None
     assert time_left(cluster, 99) is None
 
 
-def test_a_renewal_that_comes_too_late_waits_for_the_end(cluster):
+def test_the_renewal_of_an_expired_lease_waits_for_its_revocation(cluster):
     grant(cluster, 7, 2)
     cluster.tick(ticks(2000) + 1)
     leader = cluster.nodes[0]
     cluster.tick(0)
-    assert lives(cluster, 7)  # has ended, but the next pass is still to come
-    handle = renew(cluster, 7)
-    assert handle not in leader.answers.replies
+    assert exists(cluster, 7)  # expired, but not revoked until the next pass
+    future = renew(cluster, 7)
+    assert future not in leader.answers.replies
     cluster.tick(ticks(PASS_MS))
-    assert answered(leader, handle) is None
-    assert not lives(cluster, 7)
+    assert lease_times(leader, future) is None
+    assert not exists(cluster, 7)
 
 
-def test_leases_asked_about_together_are_answered_together_once_all_is_certain(cluster):
-    """Of four leases one has a checkpoint to put an end to, one has ended, and one never was."""
+def test_a_batch_of_renewals_is_answered_once_all_its_entries_are_applied(cluster):
+    """Lease 1 has a checkpoint to clear, 2 has expired, 3 needs no entry, and 4 does not exist."""
     grant(cluster, 1, 60)
     cluster.tick(ticks(45_000))
     grant(cluster, 2, 2)
@@ -226,7 +226,7 @@ def test_a_question_that_waits_for_several_entries_fails_once(cluster, end):
     assert leader.answers.error("both") is not None  # the harness refuses a second answer
 
 
-def test_time_to_live_tells_whole_seconds_and_keys(cluster):
+def test_time_to_live_returns_whole_seconds_and_keys(cluster):
     grant(cluster, 7, 10)
     put(cluster, b"b", 7)
     put(cluster, b"a", 7)
@@ -235,15 +235,15 @@ def test_time_to_live_tells_whole_seconds_and_keys(cluster):
     assert (times.granted_ttl_seconds, times.remaining_ttl_seconds, list(times.keys)) == (10, 7, [b"a", b"b"])
 
 
-def test_a_member_that_does_not_lead_says_so(cluster):
+def test_a_follower_answers_not_primary_lessor(cluster):
     grant(cluster, 7, 10)
     follower = cluster.nodes[1]
     assert follower.answers.error(renew(cluster, 7, follower)) == NotPrimaryLessor
 
 
-def test_the_list_is_ordered_by_what_is_left(cluster):
-    for lease_id, ttl in ((1, 30), (2, 10), (3, 20)):
-        grant(cluster, lease_id, ttl)
+def test_leases_are_listed_by_remaining_time(cluster):
+    for lease_id, ttl_seconds in ((1, 30), (2, 10), (3, 20)):
+        grant(cluster, lease_id, ttl_seconds)
     assert [list(node.member.leases()) for node in cluster.nodes] == [[2, 3, 1]] * 3
     cluster.tick(ticks(5000))
     renew(cluster, 2)
@@ -252,13 +252,13 @@ def test_the_list_is_ordered_by_what_is_left(cluster):
     assert list(cluster.nodes[0].member.leases()) == [2, 3, 1]
 
 
-def test_many_ends_at_once_do_not_hold_up_a_write(cluster):
+def test_mass_expiry_does_not_delay_writes(cluster):
     leader = cluster.nodes[0]
     for number in range(1, 2001):
         leader.member.requests.grant_lease(("grant", number), number, 2, b"", cluster.now_ms)
     cluster.pump()
     cluster.tick(ticks(2000))
-    worst = 0
+    largest_batch = 0
     for _ in range(60):
         before, seen = leader.member.raft.last_index, len(leader.effects)
         cluster.tick()
@@ -267,14 +267,14 @@ def test_many_ends_at_once_do_not_hold_up_a_write(cluster):
         assert leader.answers.result(f"w{cluster.now_ms}").revision
         for effects in leader.effects[seen:]:
             if effects.persist is not None:
-                worst = max(worst, len(effects.persist.entries))
+                largest_batch = max(largest_batch, len(effects.persist.entries))
         assert leader.member.raft.last_index - before <= 500 + 10  # one pass at most
-    assert worst <= 64 + 1
+    assert largest_batch <= 64 + 1
     assert not list(leader.member.keyspace.leases)
 
 
-def test_what_is_granted_between_two_ticks_of_the_leader_does_not_end_early(cluster):
-    """The leader looks at its clock only when it ticks; a grant through a follower comes later."""
+def test_a_lease_granted_between_two_ticks_does_not_expire_early(cluster):
+    """The leader reads its clock only when it ticks; a grant through a follower arrives later."""
     follower = cluster.nodes[1]
     granted_ms = {}
     for lease_id in range(1, 7):
@@ -284,13 +284,13 @@ def test_what_is_granted_between_two_ticks_of_the_leader_does_not_end_early(clus
         cluster.pump()
     while granted_ms:
         cluster.tick()
-        for lease_id in [one for one in granted_ms if not lives(cluster, one)]:
+        for lease_id in [one for one in granted_ms if not exists(cluster, one)]:
             assert cluster.now_ms >= granted_ms.pop(lease_id) + 3000
 
 
-# Another leader --------------------------------------------------------------------------------
+# Leader changes --------------------------------------------------------------------------------
 def change_leader(cluster, new):
-    """The first node is cut off; `new` takes over."""
+    """Partitions the first node and makes `new` the leader."""
     old = cluster.nodes[0]
     cluster.down.add(old)
     others = [node for node in cluster.nodes if node is not old]
@@ -307,7 +307,7 @@ def change_leader(cluster, new):
     raise AssertionError("no new leader")
 
 
-def test_a_change_of_leader_neither_shortens_nor_restarts_what_is_left(cluster):
+def test_a_leader_change_neither_shortens_nor_resets_the_remaining_ttl(cluster):
     grant(cluster, 7, 60)
     granted = cluster.now_ms
     cluster.tick(ticks(30_000))
@@ -318,8 +318,8 @@ def test_a_change_of_leader_neither_shortens_nor_restarts_what_is_left(cluster):
     assert exactly - 1 <= left <= exactly + 60 / 20 + 2 * ELECTION_MS / 1000 + 2
 
 
-def test_a_chain_of_leaders_does_not_keep_a_lease_alive():
-    cluster = Wired(5)
+def test_repeated_leader_changes_do_not_keep_a_lease_alive():
+    cluster = MemoryCluster(5)
     cluster.elect()
     grant(cluster, 7, 20)
     granted = cluster.now_ms
@@ -333,26 +333,26 @@ def test_a_chain_of_leaders_does_not_keep_a_lease_alive():
         leader = new
         assert leader.member.raft.role == "leader"
     cluster.tick(ticks(20_000 + 4 * (ELECTION_MS + 1000 + 1000) + PASS_MS - (cluster.now_ms - granted)))
-    assert not lives(cluster, 7)
+    assert not exists(cluster, 7)
 
 
-def test_a_renewal_counts_for_the_next_leader_even_behind_a_checkpoint(cluster):
+def test_a_renewal_after_a_checkpoint_survives_a_leader_change(cluster):
     grant(cluster, 7, 20)
     cluster.tick(ticks(15_000))
     assert cluster.nodes[1].member.keyspace.leases.find(7).seconds_left < 10
-    handle = renew(cluster, 7)
+    future = renew(cluster, 7)
     renewed = cluster.now_ms
-    assert answered(cluster.nodes[0], handle).granted_ttl_seconds == 20
+    assert lease_times(cluster.nodes[0], future).granted_ttl_seconds == 20
     change_leader(cluster, cluster.nodes[1])
     while cluster.now_ms < renewed + 20_000:
         cluster.tick(nodes=cluster.nodes[1:])
-        assert lives(cluster, 7)
+        assert exists(cluster, 7)
     cluster.tick(ticks(10_000), nodes=cluster.nodes[1:])
-    assert not lives(cluster, 7)
+    assert not exists(cluster, 7)
 
 
-def test_a_new_leader_first_applies_all_that_the_old_one_decided(cluster):
-    """The next leader has the renewal in its log, but has not been told that it is committed."""
+def test_a_new_leader_first_applies_the_entries_of_the_old_one(cluster):
+    """The next leader has the renewal in its log, but does not know that it is committed."""
     old, new = cluster.nodes[0], cluster.nodes[1]
     grant(cluster, 7, 20)
     cluster.tick(ticks(15_000))
@@ -360,30 +360,30 @@ def test_a_new_leader_first_applies_all_that_the_old_one_decided(cluster):
     cluster.lose = lambda message: (
         message.sender == old.member.member_id and getattr(message, "commit", 0) >= renewal
     )
-    handle = renew(cluster, 7)
+    future = renew(cluster, 7)
     renewed = cluster.now_ms
-    assert answered(old, handle).granted_ttl_seconds == 20
+    assert lease_times(old, future).granted_ttl_seconds == 20
     assert new.member.raft.last_index == renewal > new.member.raft.committed
     change_leader(cluster, new)
     while cluster.now_ms < renewed + 20_000:
         cluster.tick(nodes=cluster.nodes[1:])
-        assert lives(cluster, 7)
+        assert exists(cluster, 7)
 
 
-def test_a_renewal_is_answered_only_when_the_checkpoint_is_out_of_force(cluster):
+def test_a_renewal_is_answered_only_after_the_checkpoint_is_cleared(cluster):
     grant(cluster, 7, 20)
     cluster.tick(ticks(15_000))
     leader = cluster.nodes[0]
     cluster.lose = lambda message: type(message) is AppendEntries and bool(message.entries)
-    handle = renew(cluster, 7)
-    assert handle not in leader.answers.replies
+    future = renew(cluster, 7)
+    assert future not in leader.answers.replies
     cluster.lose = lambda message: False
     cluster.tick(2)
-    assert answered(leader, handle).granted_ttl_seconds == 20
+    assert lease_times(leader, future).granted_ttl_seconds == 20
     assert cluster.nodes[1].member.keyspace.leases.find(7).seconds_left == 20
 
 
-def test_a_checkpoint_on_its_way_is_put_out_of_force_too(cluster):
+def test_a_renewal_also_clears_an_uncommitted_checkpoint(cluster):
     """The renewal comes when the checkpoint is in the leader's log, and nowhere else yet."""
     grant(cluster, 7, 20)
     cluster.tick(ticks(900))
@@ -392,30 +392,30 @@ def test_a_checkpoint_on_its_way_is_put_out_of_force_too(cluster):
     cluster.tick(ticks(600))
     assert checkpoints(leader), "it should be in the leader's log by now"
     assert leader.member.keyspace.leases.find(7).seconds_left == 20
-    handle = renew(cluster, 7)
+    future = renew(cluster, 7)
     cluster.lose = lambda message: False
     cluster.tick(3)
-    assert answered(leader, handle).granted_ttl_seconds == 20
+    assert lease_times(leader, future).granted_ttl_seconds == 20
     assert cluster.nodes[1].member.keyspace.leases.find(7).seconds_left == 20
 
 
-def test_a_leader_that_was_cut_off_renews_nothing(cluster):
+def test_a_partitioned_leader_renews_nothing(cluster):
     grant(cluster, 7, 20)
     leader = cluster.nodes[0]
     cluster.down.add(leader)
-    handle = renew(cluster, 7)
+    future = renew(cluster, 7)
     cluster.tick(ticks(3 * ELECTION_MS))
-    assert leader.answers.error(handle) == NotPrimaryLessor
+    assert leader.answers.error(future) == NotPrimaryLessor
 
 
-def test_a_paused_leader_that_wakes_ends_nothing_that_its_successor_has_renewed(cluster):
+def test_a_resumed_leader_does_not_revoke_a_lease_that_its_successor_has_renewed(cluster):
     old, new = cluster.nodes[0], cluster.nodes[1]
     grant(cluster, 7, 3)
-    change_leader(cluster, new)  # `old` stands still: it neither ticks nor hears anything
+    change_leader(cluster, new)  # `old` is paused: it gets no ticks and no messages
     for _ in range(4):
         cluster.tick(ticks(2000), nodes=cluster.nodes[1:])
-        assert answered(new, renew(cluster, 7, new)).granted_ttl_seconds == 3
-    # It wakes with its clock far ahead, and for some ticks still believes that it leads.
+        assert lease_times(new, renew(cluster, 7, new)).granted_ttl_seconds == 3
+    # It resumes with its clock far ahead, and for some ticks still believes that it leads.
     for _ in range(8):
         old.member.tick(cluster.now_ms)
         cluster.step(old)
@@ -423,13 +423,13 @@ def test_a_paused_leader_that_wakes_ends_nothing_that_its_successor_has_renewed(
     cluster.down.clear()
     cluster.tick(ticks(1000))
     assert old.member.raft.leader == new.member.member_id
-    answered(new, renew(cluster, 7, new))
+    lease_times(new, renew(cluster, 7, new))
     cluster.tick(ticks(1000))
-    assert lives(cluster, 7)
+    assert exists(cluster, 7)
 
 
-def test_what_a_deposed_leader_decided_has_no_effect_in_a_later_term(cluster):
-    """Its revocation reaches the successor's log after all, passed on as a follower's proposal."""
+def test_a_deposed_leaders_proposals_have_no_effect_in_a_later_term(cluster):
+    """Its revocation reaches the successor's log after all, forwarded as a follower's proposal."""
     grant(cluster, 7, 60)
     term = cluster.nodes[0].member.raft.term
     stale = ProposalHeader(leader_term=term - 1).SerializeToString()
@@ -438,28 +438,28 @@ def test_what_a_deposed_leader_decided_has_no_effect_in_a_later_term(cluster):
     request = LeaseCheckpointRequest()
     request.checkpoints.add(ID=7, remaining_TTL=1)
     propose(cluster, cluster.nodes[1], RequestKind.LEASE_CHECKPOINT, request.SerializeToString(), stale)
-    assert lives(cluster, 7)
+    assert exists(cluster, 7)
     assert cluster.nodes[0].member.keyspace.leases.find(7).seconds_left == 60
     valid = ProposalHeader(leader_term=term).SerializeToString()
     propose(cluster, cluster.nodes[1], RequestKind.LEASE_REVOKE, revoke, valid)
-    assert not lives(cluster, 7)
+    assert not exists(cluster, 7)
 
 
 def test_a_pause_of_the_leader_does_not_count_against_leases():
-    cluster = Wired(1)
+    cluster = MemoryCluster(1)
     leader = cluster.nodes[0]
     cluster.tick(2)
     grant(cluster, 7, 10)
     cluster.tick(ticks(5000))
     cluster.now_ms += 60_000  # suspended
     cluster.tick(2)
-    assert lives(cluster, 7)
-    assert answered(leader, renew(cluster, 7)).granted_ttl_seconds == 10
+    assert exists(cluster, 7)
+    assert lease_times(leader, renew(cluster, 7)).granted_ttl_seconds == 10
     cluster.tick(ticks(10_000 + PASS_MS) + 2)
-    assert not lives(cluster, 7)
+    assert not exists(cluster, 7)
 
 
-def test_stopping_answers_who_waits(cluster):
+def test_stop_fails_pending_renewals(cluster):
     grant(cluster, 7, 2)
     cluster.tick(ticks(2000) + 1)
     leader = cluster.nodes[0]
@@ -467,22 +467,22 @@ def test_stopping_answers_who_waits(cluster):
     leader.member.requests.ask_about_leases("unconfirmed", (7,), cluster.now_ms, renew=True)
     leader.member.stop()
     leader.answers.take(leader.member.drain().replies)
-    assert {leader.answers.error(handle).message for handle in (late, "unconfirmed")} == {
+    assert {leader.answers.error(future).message for future in (late, "unconfirmed")} == {
         "etcdserver: server stopped"
     }
 
 
-def test_a_renewal_that_nobody_confirms_times_out(cluster):
+def test_a_renewal_fails_unless_a_majority_confirms_the_leader(cluster):
     grant(cluster, 7, 60)
     leader = cluster.nodes[0]
     cluster.lose = lambda message: type(message) is HeartbeatReply
-    handle = renew(cluster, 7)
+    future = renew(cluster, 7)
     cluster.tick(ticks(8000), nodes=[leader])
-    assert leader.answers.error(handle) is not None
+    assert leader.answers.error(future) is not None
 
 
-def test_an_entry_of_the_log_is_what_it_was(cluster):
-    """The format of the log: a revocation that the leader decided carries its term."""
+def test_the_revocation_of_an_expired_lease_carries_the_leaders_term(cluster):
+    """This is part of the log's format."""
     grant(cluster, 7, 2)
     cluster.tick(ticks(2000 + PASS_MS) + 2)
     term = cluster.nodes[0].member.raft.term

@@ -1,4 +1,4 @@
-"""Requests that take long: in steps, with heartbeats and other requests between two of them."""
+"""Long requests are applied in steps, with heartbeats and other requests in between."""
 
 from miniraft.member.commands import RequestKind
 from miniraft.pb.rpc_pb2 import (
@@ -9,15 +9,15 @@ from miniraft.pb.rpc_pb2 import (
     RangeRequest,
 )
 from miniraft.raft.message import CommitNotice
-from tests.member.harness import Wired
+from tests.member.harness import MemoryCluster
 
 KEYS = 5000
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 
 
 def filled(lease=0):
-    """A cluster whose members have many keys, and its leader."""
-    cluster = Wired()
+    """Returns a cluster whose members have many keys, and its leader."""
+    cluster = MemoryCluster()
     leader = cluster.elect()
     if lease:
         grant = LeaseGrantRequest(ID=lease, TTL=60)
@@ -46,17 +46,17 @@ def begin(cluster, leader, kind, request):
             return
         for node in cluster.nodes[1:]:
             cluster.step(node)
-    raise AssertionError("it was applied in one piece")
+    raise AssertionError("it was applied in one step")
 
 
-def test_heartbeats_and_reads_go_on_while_everything_is_deleted():
+def test_heartbeats_and_reads_continue_during_a_large_delete():
     cluster, leader = filled()
     begin(cluster, leader, RequestKind.DELETE_RANGE, DeleteRangeRequest(**EVERYTHING))
     steps = 0
     while leader.effects[-1].is_unfinished:
         steps += 1
         assert count(leader) == KEYS, "all or nothing"
-        assert leader.store.begin_commit() is None, "no half of it gets to the disk"
+        assert leader.store.begin_commit() is None, "a partial delete is never committed"
         cluster.now_ms += 100
         leader.member.tick(cluster.now_ms)
         cluster.step(leader)
@@ -68,7 +68,7 @@ def test_heartbeats_and_reads_go_on_while_everything_is_deleted():
     assert leader.member.raft.role == "leader"
 
 
-def test_a_put_waits_for_what_was_committed_before():
+def test_a_put_waits_for_earlier_entries():
     cluster, leader = filled()
     begin(cluster, leader, RequestKind.DELETE_RANGE, DeleteRangeRequest(**EVERYTHING))
     leader.put("later", b"k00001")
@@ -79,7 +79,7 @@ def test_a_put_waits_for_what_was_committed_before():
     assert [count(node) for node in cluster.nodes] == [1, 1, 1]
 
 
-def test_a_lease_with_many_keys_ends_in_steps():
+def test_a_lease_with_many_keys_is_revoked_in_steps():
     cluster, leader = filled(lease=7)
     begin(cluster, leader, RequestKind.LEASE_REVOKE, LeaseRevokeRequest(ID=7))
     cluster.pump()
@@ -87,7 +87,7 @@ def test_a_lease_with_many_keys_ends_in_steps():
     assert [list(node.member.leases()) for node in cluster.nodes] == [[], [], []]
 
 
-def test_a_member_that_stops_in_the_midst_of_it_has_nothing_of_it():
+def test_a_member_that_stops_during_a_delete_commits_none_of_it():
     cluster, leader = filled()
     begin(cluster, leader, RequestKind.DELETE_RANGE, DeleteRangeRequest(**EVERYTHING))
     leader.member.stop()
@@ -97,8 +97,8 @@ def test_a_member_that_stops_in_the_midst_of_it_has_nothing_of_it():
 
 
 def test_entries_go_to_the_disk_before_earlier_ones_are_applied():
-    """Whoever waits for an entry waits for the disk, and need not wait for the keyspace as well."""
-    cluster = Wired()
+    """Otherwise the acknowledgement of an entry would wait for the keyspace as well as for the disk."""
+    cluster = MemoryCluster()
     leader = cluster.elect()
     follower = cluster.nodes[1]
     cluster.lose = lambda message: type(message) is CommitNotice

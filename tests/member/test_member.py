@@ -16,7 +16,7 @@ from miniraft.raft.state import HardState, ProposalDropped
 from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
 from miniraft.version import CLUSTER_VERSION
-from tests.member.harness import TICK_MS, Wired, put
+from tests.member.harness import TICK_MS, MemoryCluster, put
 
 TIMEOUT_MS = 5000 + 2 * 1000
 TICKS_TO_TIMEOUT = TIMEOUT_MS // TICK_MS
@@ -29,7 +29,7 @@ def value_of(node, key=b"k"):
 
 # Writes ------------------------------------------------------------------------------------
 def test_single_member_leads_at_once_and_answers_a_put():
-    cluster = Wired(1)
+    cluster = MemoryCluster(1)
     node = cluster.nodes[0]
     node.put("a")
     cluster.pump()
@@ -37,8 +37,8 @@ def test_single_member_leads_at_once_and_answers_a_put():
     assert node.answers.result("a").revision == 2
 
 
-def test_put_at_a_follower_is_forwarded_and_answered_there_only():
-    cluster = Wired(3)
+def test_a_put_at_a_follower_is_forwarded_and_answered_only_there():
+    cluster = MemoryCluster(3)
     cluster.elect()
     follower = cluster.nodes[1]
     follower.put("a")
@@ -50,7 +50,7 @@ def test_put_at_a_follower_is_forwarded_and_answered_there_only():
 
 
 def test_put_is_not_answered_before_it_is_durable_on_a_majority():
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     for node in cluster.nodes[1:]:
         node.hold_log = True
@@ -62,8 +62,8 @@ def test_put_is_not_answered_before_it_is_durable_on_a_majority():
     assert leader.answers.result("a").revision == 2
 
 
-def test_committed_put_is_not_applied_before_the_own_disk_has_it():
-    cluster = Wired(3)
+def test_a_committed_put_is_not_applied_before_it_is_durable_locally():
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     leader.hold_log = True
     leader.put("a")
@@ -74,8 +74,8 @@ def test_committed_put_is_not_applied_before_the_own_disk_has_it():
     assert leader.answers.result("a").revision == 2
 
 
-def test_put_waits_for_an_election_and_is_then_taken():
-    cluster = Wired(3)
+def test_a_put_waits_for_an_election():
+    cluster = MemoryCluster(3)
     node = cluster.nodes[2]
     node.put("a")
     cluster.pump()
@@ -85,7 +85,7 @@ def test_put_waits_for_an_election_and_is_then_taken():
 
 
 def test_all_writes_of_one_drain_make_one_record():
-    cluster = Wired(1)
+    cluster = MemoryCluster(1)
     cluster.pump()
     node = cluster.nodes[0]
     for number in range(100):
@@ -97,8 +97,8 @@ def test_all_writes_of_one_drain_make_one_record():
     assert [node.answers.result(number).revision for number in range(100)] == list(range(2, 102))
 
 
-def test_without_a_leader_a_put_ends_with_deadline_exceeded():
-    cluster = Wired(3)
+def test_without_a_leader_a_put_fails_with_deadline_exceeded():
+    cluster = MemoryCluster(3)
     cluster.down.update(cluster.nodes)
     node = cluster.nodes[0]
     node.put("a")
@@ -108,8 +108,8 @@ def test_without_a_leader_a_put_ends_with_deadline_exceeded():
     assert node.answers.error("a") == errors.DeadlineExceeded
 
 
-def test_put_that_ended_without_leader_is_not_proposed_later():
-    cluster = Wired(3)
+def test_a_put_that_timed_out_without_a_leader_is_not_proposed_later():
+    cluster = MemoryCluster(3)
     cluster.down.update(cluster.nodes)
     node = cluster.nodes[0]
     node.put("a")
@@ -121,21 +121,21 @@ def test_put_that_ended_without_leader_is_not_proposed_later():
 
 
 def test_a_forwarded_put_times_out_when_nothing_reaches_the_leader():
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     cluster.elect()
     follower = cluster.nodes[1]
-    cluster.tick(30)  # so that the election is not to blame
+    cluster.tick(30)  # so that the timeout is not attributed to the election
     cluster.lose = lambda message: type(message) is ForwardProposals
     follower.put("a", now_ms=cluster.now_ms)
     cluster.tick(TICKS_TO_TIMEOUT)
     assert follower.answers.error("a") == errors.TimedOut
     cluster.lose = lambda message: False
     cluster.tick(3)
-    assert value_of(follower) is None, "nobody waits for it any more"
+    assert value_of(follower) is None, "a put that has timed out is not retried"
 
 
-def test_timeout_around_a_change_of_leader_names_it():
-    cluster = Wired(3)
+def test_a_timeout_during_a_leader_change_reports_leader_failure():
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     follower, successor = cluster.nodes[1:]
     cluster.tick(30)
@@ -148,8 +148,8 @@ def test_timeout_around_a_change_of_leader_names_it():
     assert follower.answers.error("a") == errors.TimedOutLeaderFailure
 
 
-def test_timeout_after_messages_to_the_leader_were_lost():
-    cluster = Wired(3)
+def test_a_timeout_after_lost_messages_reports_a_lost_connection():
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     cluster.tick(30)
     follower = cluster.nodes[1]
@@ -161,13 +161,13 @@ def test_timeout_after_messages_to_the_leader_were_lost():
     assert follower.answers.error("a") == errors.TimedOutConnectionLost
 
 
-def test_too_large_and_too_many():
-    cluster = Wired(3, limits=Limits(max_request_bytes=100, max_unapplied_entries=2))
+def test_request_size_and_apply_backlog_are_limited():
+    cluster = MemoryCluster(3, limits=Limits(max_request_bytes=100, max_unapplied_entries=2))
     leader = cluster.elect()
     leader.put("large", value=b"x" * 100)
     cluster.pump()
     assert leader.answers.error("large") == errors.RequestTooLarge
-    leader.hold_log = True  # the others commit what this one may not apply yet
+    leader.hold_log = True  # the followers commit entries that the leader may not apply yet
     for number in range(4):
         leader.put(number)
     cluster.pump()
@@ -178,9 +178,9 @@ def test_too_large_and_too_many():
 
 
 @pytest.mark.parametrize("prefers", [False, True])
-def test_revocations_may_come_where_other_requests_are_too_many(prefers):
-    """Feature gate PriorityRequest. A change of membership may always come."""
-    cluster = Wired(3, limits=Limits(max_unapplied_entries=2), prefers_revocations=prefers)
+def test_revocations_can_have_priority_under_overload(prefers):
+    """Feature gate PriorityRequest. A membership change is always accepted."""
+    cluster = MemoryCluster(3, limits=Limits(max_unapplied_entries=2), prefers_revocations=prefers)
     leader = cluster.elect()
     leader.hold_log = True
     revoke = LeaseRevokeRequest(ID=7).SerializeToString()
@@ -200,7 +200,7 @@ def test_revocations_may_come_where_other_requests_are_too_many(prefers):
     assert "change" not in leader.answers.replies
     leader.member.requests.propose("too late", RequestKind.LEASE_REVOKE, revoke, b"", cluster.now_ms)
     cluster.pump()
-    assert leader.answers.error("too late") == errors.TooManyRequests, "twice as much is the limit"
+    assert leader.answers.error("too late") == errors.TooManyRequests, "their limit is twice as high"
 
     cluster.release(leader)
     cluster.tick()
@@ -209,8 +209,8 @@ def test_revocations_may_come_where_other_requests_are_too_many(prefers):
     assert leader.answers.error("revoke").message == expected.message
 
 
-def test_too_much_that_is_not_on_disk_is_too_many_requests():
-    cluster = Wired(1, limits=Limits(max_unstored_bytes=10_000))
+def test_writes_are_refused_while_the_store_has_too_many_uncommitted_bytes():
+    cluster = MemoryCluster(1, limits=Limits(max_unstored_bytes=10_000))
     (node,) = cluster.nodes
     cluster.elect()
     for number in range(30):
@@ -225,8 +225,8 @@ def test_too_much_that_is_not_on_disk_is_too_many_requests():
     assert node.answers.error("after") is None
 
 
-def test_what_waits_for_a_leader_is_bounded():
-    cluster = Wired(3, max_buffered_bytes=1000)
+def test_writes_waiting_for_a_leader_are_bounded():
+    cluster = MemoryCluster(3, max_buffered_bytes=1000)
     node = cluster.nodes[0]
     for number in range(20):
         node.put(number, value=b"x" * 100)
@@ -237,7 +237,7 @@ def test_what_waits_for_a_leader_is_bounded():
 
 
 def test_a_put_that_raft_drops_during_a_transfer_is_offered_again():
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     leader, target = cluster.elect(), cluster.nodes[1]
     cluster.lose = lambda message: type(message) is TimeoutNow
     leader.member.requests.transfer_leadership("move", target.member.member_id, cluster.now_ms)
@@ -246,12 +246,12 @@ def test_a_put_that_raft_drops_during_a_transfer_is_offered_again():
     leader.put("a", now_ms=cluster.now_ms)
     cluster.pump()
     assert "a" not in leader.answers.replies
-    cluster.tick(15)  # the transfer is given up
+    cluster.tick(15)  # the transfer is aborted
     assert leader.answers.result("a").revision == 2
 
 
-def test_errors_of_apply_are_answers():
-    cluster = Wired(1)
+def test_a_failed_command_is_answered_with_its_error():
+    cluster = MemoryCluster(1)
     node = cluster.nodes[0]
     request = PutRequest(key=b"missing", ignore_value=True).SerializeToString()
     node.member.requests.propose("a", RequestKind.PUT, request, b"", 0)
@@ -265,7 +265,7 @@ def test_errors_of_apply_are_answers():
 # Reads -------------------------------------------------------------------------------------
 @pytest.mark.parametrize("number", [0, 1])
 def test_linearizable_read_sees_what_was_acknowledged_elsewhere(number):
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     reader = cluster.nodes[number]
     cluster.lose = lambda message: message.receiver == reader.member.member_id
@@ -284,7 +284,7 @@ def test_linearizable_read_sees_what_was_acknowledged_elsewhere(number):
 
 
 def test_many_reads_share_one_round():
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     cluster.elect()
     follower = cluster.nodes[1]
     asked = []
@@ -296,8 +296,8 @@ def test_many_reads_share_one_round():
     assert all(follower.answers.error(number) is None for number in range(50))
 
 
-def test_read_whose_question_is_lost_is_asked_again():
-    cluster = Wired(3)
+def test_a_lost_read_index_request_is_retried():
+    cluster = MemoryCluster(3)
     cluster.elect()
     follower = cluster.nodes[1]
     cluster.lose = lambda message: type(message) is ReadIndex
@@ -311,7 +311,7 @@ def test_read_whose_question_is_lost_is_asked_again():
 
 
 def test_read_without_leader_times_out():
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     cluster.down.update(cluster.nodes)
     node = cluster.nodes[0]
     node.member.requests.read_index("a", 0)
@@ -320,7 +320,7 @@ def test_read_without_leader_times_out():
 
 
 def test_read_that_waited_for_an_election_is_served_by_the_new_leader():
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     node = cluster.nodes[1]
     node.member.requests.read_index("a", 0)
     cluster.pump()
@@ -328,8 +328,8 @@ def test_read_that_waited_for_an_election_is_served_by_the_new_leader():
     assert node.answers.result("a") is None
 
 
-def test_read_asked_of_a_leader_that_is_replaced_is_asked_of_the_next():
-    cluster = Wired(3)
+def test_a_pending_read_survives_an_election_after_a_partition():
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     other = cluster.nodes[1]
     cluster.lose = lambda message: type(message) is ReadIndex
@@ -347,7 +347,7 @@ def test_read_asked_of_a_leader_that_is_replaced_is_asked_of_the_next():
 
 # Leadership --------------------------------------------------------------------------------
 def test_leadership_moves_and_the_request_is_answered():
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     leader, target = cluster.elect(), cluster.nodes[2]
     leader.member.requests.transfer_leadership("move", target.member.member_id, cluster.now_ms)
     cluster.pump()
@@ -356,7 +356,7 @@ def test_leadership_moves_and_the_request_is_answered():
 
 
 def test_leadership_transfer_refusals():
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     own = leader.member.member_id
     cluster.nodes[1].member.requests.transfer_leadership("not here", own, 0)
@@ -369,7 +369,7 @@ def test_leadership_transfer_refusals():
 
 
 def test_leadership_transfer_times_out():
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     cluster.lose = lambda message: type(message) is TimeoutNow
     leader.member.requests.transfer_leadership("move", cluster.nodes[1].member.member_id, cluster.now_ms)
@@ -377,8 +377,8 @@ def test_leadership_transfer_times_out():
     assert leader.answers.error("move") == errors.TransferTimedOut
 
 
-def test_a_transfer_to_a_member_that_has_ended_is_over_at_once():
-    cluster = Wired(3)
+def test_a_transfer_fails_immediately_if_its_target_disconnects():
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     cluster.lose = lambda message: type(message) is TimeoutNow
     target = cluster.nodes[1].member.member_id
@@ -393,7 +393,7 @@ def test_a_transfer_to_a_member_that_has_ended_is_over_at_once():
 
 # Membership and housekeeping ---------------------------------------------------------------
 def test_members_publish_themselves_and_agree_on_a_version():
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     cluster.elect()
     cluster.tick(3)
     for node in cluster.nodes:
@@ -415,10 +415,10 @@ def add_learner(cluster, leader, member_id=77):
 
 
 def test_membership_change_is_answered_with_the_members():
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
-    handle = add_learner(cluster, leader)
-    members = leader.answers.result(handle)
+    future = add_learner(cluster, leader)
+    members = leader.answers.result(future)
     assert [member.id for member in members] == sorted([77, *cluster.by_id])
     assert leader.member.raft.config.learners == (77,)
     assert any(effects.membership_changed for effects in leader.effects)
@@ -426,7 +426,7 @@ def test_membership_change_is_answered_with_the_members():
 
 
 def test_refused_membership_change_does_not_block_the_next():
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     add_learner(cluster, leader)
     refused = add_learner(cluster, leader, 78)
@@ -441,17 +441,17 @@ def test_refused_membership_change_does_not_block_the_next():
 
 @pytest.mark.parametrize("number", [0, 1])
 def test_removed_member_stops_after_the_others_know(number):
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
-    gone = cluster.nodes[number]
-    change = ConfigChange(kind=ConfigChange.REMOVE, member_id=gone.member.member_id)
+    removed = cluster.nodes[number]
+    change = ConfigChange(kind=ConfigChange.REMOVE, member_id=removed.member.member_id)
     leader.member.requests.propose_config_change("remove", change.SerializeToString(), cluster.now_ms)
     cluster.pump()
     assert leader.answers.error("remove") is None
-    assert not gone.stopped
+    assert not removed.stopped
     cluster.tick(11 if number else 51)  # a leader stays longer: its successor may need its vote
-    assert gone.stopped == REMOVED
-    others = [node for node in cluster.nodes if node is not gone]
+    assert removed.stopped == REMOVED
+    others = [node for node in cluster.nodes if node is not removed]
     assert all(len(node.member.cluster.members()) == 2 and not node.stopped for node in others)
     cluster.tick(40)
     others[0].put("after", now_ms=cluster.now_ms)
@@ -460,51 +460,51 @@ def test_removed_member_stops_after_the_others_know(number):
 
 
 def test_a_removed_member_that_is_started_again_stops_by_itself():
-    """Whoever it knows may be gone as well: nobody would tell it."""
-    cluster = Wired(3)
+    """All peers that it knows may be gone too, so it cannot rely on them to report its removal."""
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
-    gone = next(node for node in cluster.nodes if node is not leader)
-    change = ConfigChange(kind=ConfigChange.REMOVE, member_id=gone.member.member_id)
+    removed = next(node for node in cluster.nodes if node is not leader)
+    change = ConfigChange(kind=ConfigChange.REMOVE, member_id=removed.member.member_id)
     leader.member.requests.propose_config_change("remove", change.SerializeToString(), cluster.now_ms)
     cluster.pump()
-    position = gone.member.applied_snapshot
+    position = removed.member.applied_snapshot
     log = RecoveredLog(
-        WalMetadata(gone.first.cluster_id, gone.first.member_id),
+        WalMetadata(removed.initial_state.cluster_id, removed.initial_state.member_id),
         HardState(position.term, 0, position.index),
         position,
         [],
     )
-    again = restore_member(gone.config, log, gone.store, Random(1), 1 << 50, 0)
+    restarted = restore_member(removed.config, log, removed.store, Random(1), 1 << 50, 0)
     reasons = []
     for now_ms in range(0, 6000, 100):
-        again.tick(now_ms)
-        reasons.append(again.drain().stop_reason)
-    assert reasons[0] == ""  # others, who do not know yet, may still need its vote
+        restarted.tick(now_ms)
+        reasons.append(restarted.drain().stop_reason)
+    assert reasons[0] == ""  # peers that have not learned of the removal may still need its vote
     assert REMOVED in reasons
 
 
 # Compaction --------------------------------------------------------------------------------
 def test_physical_compaction_is_answered_when_it_is_done():
-    cluster = Wired(1)
+    cluster = MemoryCluster(1)
     node = cluster.nodes[0]
     for number in range(3000):
         node.put(number)
     cluster.pump()
-    for handle, physical in (("recorded", False), ("done", True)):
+    for future, physical in (("recorded", False), ("done", True)):
         request = CompactionRequest(revision=2000 + physical, physical=physical).SerializeToString()
-        node.member.requests.propose(handle, RequestKind.COMPACT, request, b"", 0)
+        node.member.requests.propose(future, RequestKind.COMPACT, request, b"", 0)
         cluster.step(node)
         cluster.step(node)
-        if handle == "recorded":
-            assert node.answers.result(handle).revision == 3001
+        if future == "recorded":
+            assert node.answers.result(future).revision == 3001
     assert "done" not in node.answers.replies
     cluster.tick(10)
     assert node.answers.result("done").revision == 3001
 
 
 # The log -----------------------------------------------------------------------------------
-def test_log_is_cut_behind_what_the_store_has_committed_only():
-    cluster = Wired(1, snapshot_count=100, catchup_entries=30)
+def test_the_log_is_compacted_only_after_the_store_has_committed():
+    cluster = MemoryCluster(1, snapshot_count=100, catchup_entries=30)
     cluster.tick(2)
     node = cluster.nodes[0]
     for number in range(150):
@@ -521,27 +521,27 @@ def test_log_is_cut_behind_what_the_store_has_committed_only():
 
 
 def test_follower_far_behind_installs_a_snapshot():
-    cluster = Wired(3, snapshot_count=50, catchup_entries=5)
+    cluster = MemoryCluster(3, snapshot_count=50, catchup_entries=5)
     leader = cluster.elect()
-    away = cluster.nodes[2]
-    cluster.down.add(away)
+    lagging = cluster.nodes[2]
+    cluster.down.add(lagging)
     for number in range(100):
         leader.put(number, key=b"k%d" % number)
     cluster.pump()
     for node in cluster.nodes[:2]:
         node.commit_store()
     cluster.down.clear()
-    away.put("while away", now_ms=cluster.now_ms)
+    lagging.put("while away", now_ms=cluster.now_ms)
     cluster.tick(20)
-    assert any(effects.install_snapshot for effects in away.effects)
-    assert away.member.applied_snapshot == leader.member.applied_snapshot
-    assert away.member.keyspace.hash_kv(0) == leader.member.keyspace.hash_kv(0)
-    assert away.member.cluster.members() == leader.member.cluster.members()
+    assert any(effects.install_snapshot for effects in lagging.effects)
+    assert lagging.member.applied_snapshot == leader.member.applied_snapshot
+    assert lagging.member.keyspace.hash_kv(0) == leader.member.keyspace.hash_kv(0)
+    assert lagging.member.cluster.members() == leader.member.cluster.members()
 
 
 # The end -----------------------------------------------------------------------------------
-def test_stop_answers_everything_once():
-    cluster = Wired(3)
+def test_stop_fails_every_request_once():
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     leader.hold_log = True
     cluster.down.update(cluster.nodes[1:])
@@ -555,38 +555,38 @@ def test_stop_answers_everything_once():
     leader.member.requests.read_index("late read", 0)
     leader.member.requests.transfer_leadership("late move", 1, 0)
     cluster.pump()
-    handles = ("write", "read", "move", "buffered", "late", "late read", "late move")
-    assert {leader.answers.error(handle) for handle in handles} == {errors.ServerStopped}
+    futures = ("write", "read", "move", "buffered", "late", "late read", "late move")
+    assert {leader.answers.error(future) for future in futures} == {errors.ServerStopped}
     cluster.tick(TICKS_TO_TIMEOUT)
 
 
 @pytest.mark.parametrize(
-    ("data", "said"),
+    ("data", "reason"),
     [
         (b"short", "shorter than its prefix"),
         (encode_proposal(1, 4242, b""), "kind 4242"),
         (encode_proposal(1, RequestKind.PUT, b"\xff\xff\xff"), "could not be applied"),
     ],
 )
-def test_entry_that_cannot_be_applied_stops_the_member(data, said):
-    cluster = Wired(1)
+def test_entry_that_cannot_be_applied_stops_the_member(data, reason):
+    cluster = MemoryCluster(1)
     cluster.pump()
     node = cluster.nodes[0]
     node.put("before")
     cluster.pump()
     node.member.raft.propose([data])
-    node.put("behind")
+    node.put("after")
     cluster.pump()
-    assert said in node.stopped
+    assert reason in node.stopped
     assert "log entry" in node.stopped
-    assert node.answers.error("behind") == errors.ServerStopped
+    assert node.answers.error("after") == errors.ServerStopped
     node.put("late")
     cluster.pump()
     assert node.answers.error("late") == errors.ServerStopped
 
 
-def test_a_contradiction_in_raft_stops_the_member():
-    cluster = Wired(3)
+def test_a_violated_raft_invariant_stops_the_member():
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     sender, receiver = cluster.nodes[1].member.member_id, leader.member.member_id
     impostor = AppendEntries(sender, receiver, leader.member.raft.term, 0, 0, 0)
@@ -598,7 +598,7 @@ def test_a_contradiction_in_raft_stops_the_member():
 
 
 def test_entries_of_a_stopped_member_stay_unapplied():
-    cluster = Wired(1)
+    cluster = MemoryCluster(1)
     cluster.pump()
     node = cluster.nodes[0]
     before = load_position(node.store)
@@ -608,15 +608,15 @@ def test_entries_of_a_stopped_member_stay_unapplied():
 
 
 def test_bytes_of_a_put_reach_the_keyspace():
-    cluster = Wired(1)
+    cluster = MemoryCluster(1)
     node = cluster.nodes[0]
     node.member.requests.propose("a", RequestKind.PUT, put(b"k", b"some value"), b"", 0)
     cluster.pump()
     assert b"some value" in value_of(node)
 
 
-def test_status_tells_the_figures():
-    cluster = Wired(3)
+def test_status_reports_leader_indexes_and_pending_proposals():
+    cluster = MemoryCluster(3)
     node = cluster.nodes[0]
     node.put("a")
     status = node.member.status()

@@ -1,4 +1,4 @@
-"""What a member counts: slow and failed reads, requests given up, slow applies, compactions."""
+"""What a member counts: slow and failed reads, failed proposals, slow applies, compactions."""
 
 import pytest
 
@@ -12,12 +12,12 @@ from miniraft.member.figures import ApplyFigures, CompactionFigures, MemberFigur
 from miniraft.member.reads import ReadRequests
 from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.raft.read_index import ReadState
-from tests.member.harness import REQUEST_KINDS, Wired
-from tests.member.test_waiting import RaftEar
+from tests.member.harness import REQUEST_KINDS, MemoryCluster
+from tests.member.test_waiting import FakeRaft
 
 
 class Clock:
-    """Seconds, as far as they are told."""
+    """A clock in seconds that the test advances."""
 
     def __init__(self):
         self.now = 50.0
@@ -27,7 +27,7 @@ class Clock:
 
 
 # Histograms ----------------------------------------------------------------------------------
-def test_a_value_at_a_bound_counts_below_it():
+def test_the_upper_bound_of_a_bucket_is_inclusive():
     histogram = Histogram(exponential(1.0, 2, 3))
     for value in (0, 1, 1.5, 2, 4, 4.5):
         histogram.observe(value)
@@ -44,7 +44,7 @@ def test_every_kind_of_entry_has_etcds_name():
     assert len({command.name for command in commands.values()}) == len(commands)
 
 
-def test_each_request_has_the_time_since_the_one_before():
+def test_each_apply_is_timed_from_the_end_of_the_previous_one():
     clock, slow = Clock(), []
     figures = ApplyFigures(clock, slow_seconds=0.1)
     figures.on_slow = lambda operation, seconds: slow.append((operation, round(seconds, 3)))
@@ -70,7 +70,7 @@ def test_each_request_has_the_time_since_the_one_before():
 
 
 def test_all_members_count_what_they_apply():
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     for number in range(5):
         leader.put(number)
@@ -84,8 +84,8 @@ def test_all_members_count_what_they_apply():
 
 
 # Waiting -------------------------------------------------------------------------------------
-def test_a_request_given_up_is_a_proposal_that_failed():
-    cluster = Wired(3)
+def test_a_timed_out_write_counts_as_a_failed_proposal():
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     cluster.down = set(cluster.nodes[1:])
     leader.put("lost", now_ms=cluster.now_ms)
@@ -105,10 +105,10 @@ def reads(figures):
     return ReadRequests(iter(range(1, 1000)).__next__, 100, 20, figures)
 
 
-def test_a_round_without_an_answer_is_slow_once(reads, figures):
+def test_an_unanswered_round_counts_as_slow_once(reads, figures):
     for started in (0, 10, 20):
         reads.add(started, started)
-        reads.ask(RaftEar(), started)
+        reads.ask(FakeRaft(), started)
     for now_ms in range(90, 130, 5):
         reads.take_expired(now_ms)
     assert figures.read_rounds_slow == 1, "however many reads there were in it"
@@ -117,24 +117,24 @@ def test_a_round_without_an_answer_is_slow_once(reads, figures):
     assert figures.read_rounds_slow == 2
 
 
-def test_a_read_that_waits_for_apply_is_no_slow_round(reads, figures):
+def test_waiting_for_apply_does_not_count_as_a_slow_round(reads, figures):
     reads.add("a", 0)
-    reads.ask(RaftEar(), 0)
+    reads.ask(FakeRaft(), 0)
     reads.answered([ReadState(1, 50)], 0)
     assert reads.take_expired(100) == ["a"]
     assert figures.read_rounds_slow == 0
 
 
-def test_a_round_asked_of_a_leader_that_is_gone_fails(reads, figures):
+def test_a_round_sent_to_a_replaced_leader_counts_as_failed(reads, figures):
     reads.add("a", 0)
-    reads.ask(RaftEar(), 0)
+    reads.ask(FakeRaft(), 0)
     reads.leader_changed(2)
     reads.leader_changed(3)
     assert figures.read_rounds_failed == 1
 
 
 def test_reads_of_a_member_are_counted():
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     cluster.down = set(cluster.nodes[1:])
     leader.member.requests.read_index("lost", cluster.now_ms)
@@ -155,15 +155,15 @@ def test_a_compaction_is_timed_slice_by_slice():
         return left.pop(0)
 
     while figures.time(step, 10):
-        clock.now += 0.5  # others work
+        clock.now += 0.5  # other work between the steps
     assert figures.pause_ms.count == 3
     assert figures.pause_ms.sum == pytest.approx(9)
     assert figures.total_ms.count == 1
     assert figures.total_ms.sum == pytest.approx(1009)
 
 
-def test_the_end_of_a_compaction_is_told_with_its_hash():
-    cluster = Wired(1)
+def test_a_finished_compaction_is_reported_with_its_hash():
+    cluster = MemoryCluster(1)
     cluster.pump()
     leader = cluster.elect()
     for number in range(9):
@@ -175,8 +175,8 @@ def test_the_end_of_a_compaction_is_told_with_its_hash():
     leader.member.requests.propose("compact", RequestKind.COMPACT, request, b"", cluster.now_ms)
     cluster.pump()
     cluster.tick(3)
-    told = [note for effects in leader.effects for note in effects.notes]
-    (finished,) = [note for note in told if isinstance(note, CompactionFinished)]
+    notes = [note for effects in leader.effects for note in effects.notes]
+    (finished,) = [note for note in notes if isinstance(note, CompactionFinished)]
     assert (finished.revision, finished.revision_hash.hash) == (8, expected)
     assert leader.member.figures.operations.compacted_revisions == 6
     assert leader.member.figures.compactions.total_ms.count == 1

@@ -1,3 +1,5 @@
+"""The list of members: how it is stored, and which changes it accepts."""
+
 import json
 
 import pytest
@@ -40,7 +42,7 @@ def test_members_are_stored_as_etcd_stores_them():
 
 
 @pytest.mark.parametrize("member", [ONE, TWO, LEARNER, ONE._replace(id=(1 << 64) - 1, name="ünïcode")])
-def test_members_come_back_as_they_were(member):
+def test_members_are_read_back_unchanged(member):
     cluster, _ = cluster_of(member)
     assert cluster.members() == (member,)
 
@@ -71,7 +73,7 @@ def test_changes_survive_a_restart():
         (
             change(ConfigChange.ADD_VOTER, 9, "http://one:2380"),
             errors.MemberNotFound,
-        ),  # removed comes first
+        ),  # a removed id is checked before the URLs
         (change(ConfigChange.REMOVE, 9), errors.MemberNotFound),
         (change(ConfigChange.PROMOTE, 9), errors.MemberNotFound),
         (change(ConfigChange.ADD_VOTER, 1, "http://one:2380"), errors.MemberIdExists),
@@ -95,7 +97,7 @@ def test_refused_changes_change_nothing(refused, error):
     assert (cluster.members(), list(store.scan(Bucket.MEMBERS))) == before
 
 
-def test_a_learner_that_moves_stays_one_21694():
+def test_a_learner_stays_a_learner_when_its_urls_change_21694():
     """etcd forgot that it was a learner, while its Raft did not: such a member could never be promoted."""
     cluster, store = cluster_of(ONE, LEARNER)
     cluster.apply(store, change(ConfigChange.UPDATE, LEARNER.id, "http://moved:2380"))
@@ -105,19 +107,19 @@ def test_a_learner_that_moves_stays_one_21694():
     assert config_of(cluster.members()) == ((1, LEARNER.id), ())
 
 
-def test_own_urls_are_no_conflict():
+def test_an_update_may_keep_the_members_own_urls():
     cluster, store = cluster_of(ONE, TWO)
     cluster.apply(store, change(ConfigChange.UPDATE, 1, "http://one:2380", "http://more:2380"))
     assert cluster.member(1).peer_urls == ("http://one:2380", "http://more:2380")
 
 
-def test_more_learners_where_allowed():
+def test_max_learners_allows_more_learners():
     cluster, store = cluster_of(ONE, LEARNER, max_learners=2)
     cluster.apply(store, change(ConfigChange.ADD_LEARNER, 7, "http://x:1"))
     assert config_of(cluster.members()) == ((1,), (3, 7))
 
 
-def test_publishing_again_or_for_a_stranger_is_no_news():
+def test_publishing_again_or_for_an_unknown_member_changes_nothing():
     cluster, store = cluster_of(ONE)
     same = PublishMember(member_id=1, name="one", client_urls=["http://one:2379"])
     assert not cluster.publish(store, same)
@@ -125,7 +127,7 @@ def test_publishing_again_or_for_a_stranger_is_no_news():
     assert cluster.members() == (ONE,)
 
 
-def test_a_joining_member_is_told_the_others_addresses_in_memory_only():
+def test_a_joining_member_keeps_assumed_members_only_in_memory():
     cluster, store = cluster_of()
     cluster.assume([TWO, ONE])
     assert cluster.members() == (ONE, TWO)
@@ -138,6 +140,6 @@ def test_a_joining_member_is_told_the_others_addresses_in_memory_only():
 
 
 @pytest.mark.parametrize("value", [b"", b"{", b"[]", b'{"name":"x"}', b'{"id":"x"}'])
-def test_a_damaged_member_is_named(value):
+def test_a_damaged_member_record_is_reported(value):
     with pytest.raises(ValueError, match="a member in the store cannot be read"):
         decode_member(value)

@@ -1,4 +1,4 @@
-"""A write that a living member has accepted is done, once, whatever becomes of the leader it was given to."""
+"""A write that a running member has accepted is applied exactly once, whatever happens to the leader."""
 
 import pytest
 
@@ -13,20 +13,20 @@ from miniraft.raft.message import (
     HeartbeatReply,
     ReadIndex,
 )
-from tests.member.harness import Wired
+from tests.member.harness import MemoryCluster
 
-TELLS_COMMIT = (AppendEntries, CommitNotice, Heartbeat)
+CARRY_COMMIT_INDEX = (AppendEntries, CommitNotice, Heartbeat)
 
 
 @pytest.fixture
 def cluster():
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     cluster.elect()
     return cluster
 
 
-def replace(cluster, leader, successor):
-    """The leader's process ends, as the others notice, and one of them is elected."""
+def replace_leader(cluster, leader, successor):
+    """Disconnects the leader as if its process had exited, and elects `successor`."""
     cluster.down.add(leader)
     for node in cluster.nodes:
         node.member.report_disconnected(leader.member.member_id)
@@ -42,71 +42,71 @@ def versions(node, key=b"k"):
     return [KeyValue.FromString(pair).version for pair in found.kvs]
 
 
-def test_what_the_dead_leader_never_got_is_given_to_the_next(cluster):
+def test_a_write_that_never_reached_the_old_leader_is_proposed_again(cluster):
     leader, follower, successor = cluster.nodes
     cluster.down.add(leader)
     follower.put("a", now_ms=cluster.now_ms)
     cluster.pump()
     assert "a" not in follower.answers.replies
-    replace(cluster, leader, successor)
+    replace_leader(cluster, leader, successor)
     assert follower.answers.result("a").revision == 2
     assert versions(successor) == [1]
 
 
-def test_what_its_client_has_given_up_is_not_given_to_the_next(cluster):
-    """Nobody would expect it any more, least of all a user who was told that there is no leader."""
+def test_a_withdrawn_write_is_not_proposed_again(cluster):
+    """A user who got the error that there is no leader does not expect the value to appear later."""
     leader, follower, successor = cluster.nodes
     cluster.down.add(leader)
-    for handle in ("lost with the leader", "kept"):
-        follower.put(handle, key=handle.encode(), now_ms=cluster.now_ms)
+    for future in ("lost with the leader", "kept"):
+        follower.put(future, key=future.encode(), now_ms=cluster.now_ms)
     cluster.pump()
     follower.member.report_disconnected(leader.member.member_id)
     follower.put("without a leader", key=b"without a leader", now_ms=cluster.now_ms)
     cluster.pump()
-    for handle in ("lost with the leader", "without a leader"):
-        follower.member.requests.writes.withdraw(handle)
-    replace(cluster, leader, successor)
+    for future in ("lost with the leader", "without a leader"):
+        follower.member.requests.writes.withdraw(future)
+    replace_leader(cluster, leader, successor)
     assert set(follower.answers.replies) == {"kept"}
     assert [len(versions(successor, key)) for key in (b"lost with the leader", b"without a leader")] == [0, 0]
     assert follower.member.status().pending_proposals == 0
 
 
-def test_what_the_dead_leader_appended_alone_is_given_to_the_next(cluster):
+def test_a_write_that_only_the_old_leader_appended_is_proposed_again(cluster):
     leader, follower, successor = cluster.nodes
     cluster.lose = lambda message: type(message) is AppendEntries
     follower.put("a", now_ms=cluster.now_ms)
     cluster.pump()
     assert leader.member.raft.last_index > leader.member.raft.committed
     cluster.lose = lambda message: False
-    replace(cluster, leader, successor)
+    replace_leader(cluster, leader, successor)
     assert follower.answers.error("a") is None
     cluster.down.clear()
     cluster.tick(5)
     assert [versions(node) for node in cluster.nodes] == [[1], [1], [1]]
 
 
-def test_what_the_dead_leader_replicated_is_not_proposed_again(cluster):
+def test_a_write_that_the_old_leader_replicated_is_not_proposed_again(cluster):
     leader, follower, successor = cluster.nodes
     committed = leader.member.raft.committed
-    cluster.lose = lambda message: type(message) in TELLS_COMMIT and message.commit > committed
+    cluster.lose = lambda message: type(message) in CARRY_COMMIT_INDEX and message.commit > committed
     follower.put("a", now_ms=cluster.now_ms)
     cluster.pump()
     assert leader.member.raft.committed > committed
     assert "a" not in follower.answers.replies
     cluster.lose = lambda message: False
     last_index = successor.member.raft.last_index
-    replace(cluster, leader, successor)
+    replace_leader(cluster, leader, successor)
     assert follower.answers.error("a") is None
     assert versions(successor) == [1]
     assert successor.member.raft.last_index == last_index + 1, "the new leader's own entry"
 
 
-def test_a_leader_that_was_cut_off_and_lives_on_has_its_writes_done_by_the_next(cluster):
+def test_a_partitioned_leader_later_forwards_its_writes_to_its_successor(cluster):
     leader, _, successor = cluster.nodes
     cluster.down.add(leader)
     leader.put("a", now_ms=cluster.now_ms)
     cluster.pump()
-    replace(cluster, leader, successor)
+    replace_leader(cluster, leader, successor)
     assert "a" not in leader.answers.replies
     cluster.down.clear()
     cluster.tick(3)
@@ -114,7 +114,7 @@ def test_a_leader_that_was_cut_off_and_lives_on_has_its_writes_done_by_the_next(
     assert [versions(node) for node in cluster.nodes] == [[1], [1], [1]]
 
 
-def test_a_leader_that_is_elected_again_has_its_entries_still(cluster):
+def test_a_reelected_leader_commits_its_earlier_entries_once(cluster):
     leader, voter, _ = cluster.nodes
     cluster.lose = lambda message: type(message) is AppendEntries
     leader.put("a", now_ms=cluster.now_ms)
@@ -134,27 +134,27 @@ def test_a_leader_that_is_elected_again_has_its_entries_still(cluster):
     assert versions(leader) == [1]
 
 
-def test_a_message_that_arrives_terms_later_counts_for_nothing(cluster):
+def test_forwarded_proposals_of_an_earlier_term_are_ignored(cluster):
     leader, follower, successor = cluster.nodes
     late = []
     cluster.lose = lambda message: type(message) is ForwardProposals and not late.append(message)
     follower.put("a", now_ms=cluster.now_ms)
     cluster.pump()
     cluster.lose = lambda message: False
-    replace(cluster, leader, successor)
+    replace_leader(cluster, leader, successor)
     assert follower.answers.error("a") is None
     cluster.down.clear()
     cluster.tick(3)
     successor.member.requests.transfer_leadership("back", leader.member.member_id, cluster.now_ms)
     cluster.pump()
     assert leader.member.raft.role == "leader"
-    late[0].previous = 0  # as if it had been the first in its term: nothing else would tell that it is late
+    late[0].previous = 0  # as if it had been the first in its term: only the term shows that it is stale
     leader.member.receive(late)
     cluster.tick(3)
     assert versions(successor) == [1]
 
 
-def test_a_lost_message_is_made_up_for_while_the_leader_lives(cluster):
+def test_lost_forwarded_proposals_are_resent_to_the_same_leader(cluster):
     leader, follower, _ = cluster.nodes
     lost = []
     cluster.lose = lambda message: type(message) is ForwardProposals and not lost and not lost.append(message)
@@ -168,7 +168,7 @@ def test_a_lost_message_is_made_up_for_while_the_leader_lives(cluster):
     assert versions(leader) == [1]
 
 
-def test_a_write_waits_out_a_handover(cluster):
+def test_a_write_waits_for_a_leadership_transfer(cluster):
     leader, follower, target = cluster.nodes
     leader.hold_log = False
     target.hold_log = True  # so that it takes a while
@@ -186,15 +186,15 @@ def test_a_write_waits_out_a_handover(cluster):
 
 
 @pytest.mark.parametrize("is_committed", [False, True])
-def test_what_a_snapshot_may_hold_ends_soon_and_is_not_proposed_again(is_committed):
-    cluster = Wired(3, snapshot_count=5, catchup_entries=0)
-    leader, behind, successor = cluster.nodes
+def test_a_write_that_may_be_in_a_snapshot_fails_early_and_is_not_proposed_again(is_committed):
+    cluster = MemoryCluster(3, snapshot_count=5, catchup_entries=0)
+    leader, lagging, successor = cluster.nodes
     cluster.elect()
-    own_id = behind.member.member_id
+    own_id = lagging.member.member_id
     cluster.lose = lambda message: (
         message.receiver == own_id or (type(message) is ForwardProposals and not is_committed)
     )
-    behind.put("a", now_ms=cluster.now_ms)
+    lagging.put("a", now_ms=cluster.now_ms)
     cluster.pump()
     cluster.lose = lambda message: own_id in (message.receiver, message.sender)
     for node in (leader, successor):
@@ -208,14 +208,14 @@ def test_what_a_snapshot_may_hold_ends_soon_and_is_not_proposed_again(is_committ
         node.commit_store()
     cluster.lose = lambda message: False
     cluster.tick(5)
-    assert any(effects.install_snapshot for effects in behind.effects)
-    assert behind.answers.error("a") == errors.TimedOutLeaderFailure
+    assert any(effects.install_snapshot for effects in lagging.effects)
+    assert lagging.answers.error("a") == errors.TimedOutLeaderFailure
     cluster.tick(5)
-    assert versions(behind) == [1] * is_committed
+    assert versions(lagging) == [1] * is_committed
 
 
-def test_what_waits_for_an_answer_is_bounded():
-    cluster = Wired(3, max_buffered_bytes=1000)
+def test_unanswered_forwarded_writes_are_bounded():
+    cluster = MemoryCluster(3, max_buffered_bytes=1000)
     leader, follower, _ = cluster.nodes
     cluster.elect()
     cluster.down.add(leader)
@@ -227,11 +227,11 @@ def test_what_waits_for_an_answer_is_bounded():
     assert {follower.answers.error(number) for number in refused} == {errors.TooManyRequests}
 
 
-def test_a_read_is_asked_of_the_next_leader(cluster):
+def test_a_read_is_retried_with_the_next_leader(cluster):
     leader, reader, successor = cluster.nodes
     cluster.lose = lambda message: type(message) is ReadIndex
     reader.member.requests.read_index("read", cluster.now_ms)
     cluster.pump()
     cluster.lose = lambda message: False
-    replace(cluster, leader, successor)
+    replace_leader(cluster, leader, successor)
     assert reader.answers.error("read") is None

@@ -1,3 +1,5 @@
+"""Restoring a member from its log and store, and joining a cluster with neither."""
+
 from random import Random
 
 import pytest
@@ -15,7 +17,7 @@ from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import Bucket
-from tests.member.harness import Node, Wired, joiner_log, make_config, put
+from tests.member.harness import MemoryCluster, Node, joiner_log, make_config, put
 
 CONFIG = ConfigState((1, 2, 3))
 MEMBER = MemberConfig(cluster_id=9, raft=RaftConfig(1), commands=COMMANDS)
@@ -42,14 +44,14 @@ def restore(log, store, config=MEMBER):
 
 
 @pytest.mark.parametrize("applied", [10, 15, 20])
-def test_a_store_within_the_log_is_taken_up(applied):
+def test_a_store_whose_position_is_within_the_log_is_accepted(applied):
     member = restore(log_of(10, 20, commit=applied), store_at(applied))
     assert member.applied_snapshot == SnapshotMetadata(applied, 2, CONFIG)
     assert (member.raft.first_index, member.raft.last_index) == (11, 20)
     assert member.raft.config == CONFIG
 
 
-def test_what_is_committed_and_not_applied_is_applied():
+def test_committed_entries_are_replayed():
     member = restore(log_of(10, 20, commit=18), store_at(15))
     member.drain()
     assert member.applied_snapshot.index == 18
@@ -57,7 +59,7 @@ def test_what_is_committed_and_not_applied_is_applied():
     assert load_position(member.store).index == 18
 
 
-def test_store_behind_the_log_is_refused():
+def test_a_store_that_ends_before_the_log_begins_is_refused():
     with pytest.raises(RestoreError) as caught:
         restore(log_of(10, 20), store_at(9))
     text = str(caught.value)
@@ -84,13 +86,13 @@ def test_another_members_log_is_refused():
 
 
 @pytest.mark.parametrize(
-    ("key", "value", "said"),
+    ("key", "value", "message"),
     [(b"consistent_index", b"x", "consistent_index"), (b"confState", b"{]", "confState")],
 )
-def test_damaged_position_is_named(key, value, said):
+def test_a_damaged_position_is_reported(key, value, message):
     store = store_at(10)
     store.put(Bucket.META, key, value)
-    with pytest.raises(ValueError, match=said):
+    with pytest.raises(ValueError, match=message):
         load_position(store)
 
 
@@ -101,8 +103,8 @@ def test_position_is_kept_under_etcds_names():
     assert store.get(Bucket.META, b"confState") == b'{"voters":[1,2,3],"auto_leave":false}'
 
 
-def test_a_member_that_joins_gets_everything_by_a_snapshot():
-    cluster = Wired(3)
+def test_a_joining_member_gets_its_state_from_a_snapshot():
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     leader.put("before", value=b"old")
     cluster.pump()
@@ -121,9 +123,9 @@ def test_a_member_that_joins_gets_everything_by_a_snapshot():
     assert joiner.member.cluster.members() == leader.member.cluster.members()
 
 
-def test_a_learner_stays_that_was_removed_and_added_before_21610():
-    """The snapshot that a learner begins with tells of members that are gone: it must not be meant itself."""
-    cluster = Wired(3)
+def test_a_learner_that_was_removed_and_added_again_keeps_running_21610():
+    """A learner's first snapshot lists removed members; it must not mistake itself for one of them."""
+    cluster = MemoryCluster(3)
     leader = cluster.elect()
     for kind, member_id in (
         (ConfigChange.ADD_LEARNER, 76),
@@ -145,11 +147,11 @@ def test_a_learner_stays_that_was_removed_and_added_before_21610():
 
 
 def join(cluster, leader):
-    first = leader.first._replace(member_id=77)
-    joiner = Node(first, "new", 9)
+    initial_state = leader.initial_state._replace(member_id=77)
+    joiner = Node(initial_state, "new", 9)
     joiner.store = MemoryStore()
-    config = make_config(first, "new")
-    joiner.member = restore_member(config, joiner_log(first), joiner.store, Random(9), 9 << 48, 0)
+    config = make_config(initial_state, "new")
+    joiner.member = restore_member(config, joiner_log(initial_state), joiner.store, Random(9), 9 << 48, 0)
     joiner.member.cluster.assume(leader.member.cluster.members())
     cluster.nodes.append(joiner)
     cluster.by_id[77] = joiner

@@ -1,3 +1,5 @@
+"""The checks of requests that need no keyspace, in etcd's order, and the quota cost of requests."""
+
 import pytest
 
 from miniraft.errors import EtcdError
@@ -65,7 +67,7 @@ def test_delete_range():
     assert txn_refusal([delete_operation(b"")]) == "key is not provided"
 
 
-def test_each_error_is_raised_anew():
+def test_each_error_is_a_new_object():
     errors = []
     for _ in range(2):
         with pytest.raises(EtcdError) as caught:
@@ -81,7 +83,7 @@ def test_each_list_is_bounded(list_name):
     assert txn_refusal(**{list_name: [item] * 5}, limit=4) == "too many operations in txn request"
 
 
-def test_a_nested_txn_gets_what_the_longest_outer_list_leaves():
+def test_the_limit_of_a_nested_txn_is_reduced_by_the_longest_outer_list():
     inner = txn_operation(failure=[range_operation(b"k")] * 2)
     assert txn_refusal([inner], [range_operation(b"k")] * 2, limit=4) is None
     assert txn_refusal([inner], [range_operation(b"k")] * 3, limit=4) == "too many operations in txn request"
@@ -89,12 +91,12 @@ def test_a_nested_txn_gets_what_the_longest_outer_list_leaves():
 
 
 def test_order_of_checks_in_a_txn():
-    no_key, odd = put_operation(b""), rpc.RequestOp()
+    no_key, empty = put_operation(b""), rpc.RequestOp()
     twice = [put_operation(b"k"), put_operation(b"k")]
-    assert txn_refusal([odd], compare=[rpc.Compare()]) == "key is not provided"
-    assert txn_refusal([odd, no_key]) == "key not found"
-    assert txn_refusal([no_key, odd]) == "key is not provided"
-    assert txn_refusal(twice, [odd]) == "key not found"
+    assert txn_refusal([empty], compare=[rpc.Compare()]) == "key is not provided"
+    assert txn_refusal([empty, no_key]) == "key not found"
+    assert txn_refusal([no_key, empty]) == "key is not provided"
+    assert txn_refusal(twice, [empty]) == "key not found"
     assert txn_refusal(twice) == txn_refusal((), twice) == "duplicate key given in txn request"
 
 
@@ -120,7 +122,7 @@ THREE_OVERLAPPING_DELETES = [
         ([*THREE_OVERLAPPING_DELETES, PUT_K], True),
         ([*THREE_OVERLAPPING_DELETES, put_operation(b"z")], False),
         ([delete_operation(b"k", b"a"), PUT_K], False),
-        ([delete_operation(b"k", b"\0"), PUT_K], False),  # etcd does not see it
+        ([delete_operation(b"k", b"\0"), PUT_K], False),  # etcd misses this overlap
         ([delete_operation(b"a", b"z"), delete_operation(b"b", b"y")], False),
         ([range_operation(b"k"), PUT_K, range_operation(b"k")], False),
         ([txn_operation(success=[PUT_K], failure=[PUT_K])], False),
@@ -131,7 +133,7 @@ THREE_OVERLAPPING_DELETES = [
         ([txn_operation(failure=[delete_operation(b"k")]), PUT_K], True),
         ([txn_operation(failure=[PUT_K]), delete_operation(b"k")], True),
         ([txn_operation(success=[delete_operation(b"k")], failure=[PUT_K])], False),
-        # Beside each other the order counts.
+        # For sibling transactions the order matters.
         ([txn_operation(success=[delete_operation(b"k")]), txn_operation(success=[PUT_K])], True),
         ([txn_operation(success=[PUT_K]), txn_operation(success=[delete_operation(b"k")])], False),
         ([txn_operation(success=[txn_operation(failure=[PUT_K])]), PUT_K], True),
@@ -144,7 +146,7 @@ def test_overlaps(operations, is_refused):
     assert txn_refusal([txn_operation(success=operations)]) == expected
 
 
-def test_the_two_sides_do_not_disturb_each_other():
+def test_success_and_failure_branches_may_overlap():
     assert txn_refusal([PUT_K], [PUT_K]) is None
     assert txn_refusal([PUT_K], [delete_operation(b"k")]) is None
     assert txn_refusal(compare=[rpc.Compare(key=b"k")] * 2) is None

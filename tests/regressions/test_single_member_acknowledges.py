@@ -6,7 +6,7 @@ import contextlib
 from miniraft.server.server import start_server
 from miniraft.server.storage.disk import RealAppendFile
 from miniraft.server.storage.syncs import Syncs
-from tests.member.harness import Wired
+from tests.member.harness import MemoryCluster
 from tests.support.member_processes import Processes, Writer, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import get, put, single_config
@@ -33,7 +33,7 @@ def test_acknowledged_writes_of_a_single_member_survive_a_crash_14370(tmp_path):
 
 
 def test_a_single_member_replies_only_to_durable_writes_14370():
-    cluster = Wired(1)
+    cluster = MemoryCluster(1)
     cluster.pump()
     node = cluster.elect()
     node.hold_log = True

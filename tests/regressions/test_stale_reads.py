@@ -11,7 +11,7 @@ import pytest
 
 from miniraft import errors
 from miniraft.raft.message import HeartbeatReply, ReadIndex, ReadIndexReply
-from tests.member.harness import Wired
+from tests.member.harness import MemoryCluster
 
 
 class Network:
@@ -44,7 +44,7 @@ def elect_without(cluster, network, paused):
 
 @pytest.mark.parametrize("count", [3, 5])
 def test_late_heartbeat_replies_do_not_confirm_later_reads_20418(count):
-    cluster = Wired(count)
+    cluster = MemoryCluster(count)
     old, reader = cluster.elect(), cluster.nodes[1]
     network = Network(cluster)
     for node_asked in (old, reader):
@@ -82,7 +82,7 @@ def test_late_heartbeat_replies_do_not_confirm_later_reads_20418(count):
 
 @pytest.mark.parametrize("read_first", [True, False])
 def test_a_replaced_leaders_reply_does_not_serve_a_later_read_21375(read_first):
-    cluster = Wired(3)
+    cluster = MemoryCluster(3)
     old, *followers = cluster.elect(), *cluster.nodes[1:]
     network = Network(cluster)
     network.lost = lambda message: type(message) is ReadIndexReply
