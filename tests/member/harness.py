@@ -12,17 +12,46 @@ from miniraft.member.position import load_position
 from miniraft.member.restore import restore_member
 from miniraft.pb.rpc_pb2 import PutRequest
 from miniraft.raft.message import InstallSnapshot
-from miniraft.raft.state import HardState, RaftConfig
+from miniraft.raft.state import HardState, ProposalDropped, RaftConfig
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
 from miniraft.storage.memory_store import MemoryStore
 
 TICK_MS = 100
+TICKS_TO_TIMEOUT = (5000 + 2 * 1000) // TICK_MS  # of a request: 5 s and two election timeouts, as in etcd
 
 
 def put(key: bytes, value: bytes = b"v") -> bytes:
     return PutRequest(key=key, value=value).SerializeToString()
+
+
+class FakeRaft:
+    """Records proposals and read index requests. Drops proposals that exceed its remaining `capacity`."""
+
+    leader = 1
+    term = 1
+
+    def __init__(self, capacity=1000, forward_number=0):
+        self.capacity = capacity
+        self.forward_number = forward_number  # of the next ForwardProposals; 0: this member leads
+        self.proposed = []
+        self.read_contexts = []
+
+    def propose(self, payloads):
+        if len(payloads) > self.capacity:
+            raise ProposalDropped("no capacity")
+        self.capacity -= len(payloads)
+        self.proposed.append(list(payloads))
+        number = self.forward_number
+        self.forward_number += bool(number)
+        return number
+
+    def propose_config_change(self, payload):
+        return self.propose([payload])
+
+    def read_index(self, context):
+        self.read_contexts.append(context)
 
 
 class Answers:

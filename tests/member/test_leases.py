@@ -172,7 +172,6 @@ def test_the_renewal_of_an_expired_lease_waits_for_its_revocation(cluster):
     grant(cluster, 7, 2)
     cluster.tick(ticks(2000) + 1)
     leader = cluster.nodes[0]
-    cluster.tick(0)
     assert exists(cluster, 7)  # expired, but not revoked until the next pass
     future = renew(cluster, 7)
     assert future not in leader.answers.replies

@@ -12,8 +12,7 @@ from miniraft.member.figures import ApplyFigures, CompactionFigures, MemberFigur
 from miniraft.member.reads import ReadRequests
 from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.raft.read_index import ReadState
-from tests.member.harness import REQUEST_KINDS, MemoryCluster
-from tests.member.test_waiting import FakeRaft
+from tests.member.harness import REQUEST_KINDS, FakeRaft, MemoryCluster
 
 
 class Clock:
@@ -142,6 +141,20 @@ def test_reads_of_a_member_are_counted():
     cluster.tick(leader.config.request_timeout_ms // 100 + 1, [leader])
     assert leader.answers.error("lost") == errors.TimedOut
     assert leader.member.figures.read_rounds_slow == 1
+
+
+def test_status_reports_leader_indexes_and_pending_proposals():
+    cluster = MemoryCluster(3)
+    node = cluster.nodes[0]
+    node.put("a")
+    status = node.member.status()
+    assert (status.leader, status.errors, status.pending_proposals) == (0, ("etcdserver: no leader",), 1)
+    leader = cluster.elect(cluster.nodes[1])
+    status = node.member.status()
+    assert status.leader == leader.member.member_id
+    assert status.errors == ()
+    assert status.pending_proposals == 0
+    assert status.applied_index == status.commit_index > 1
 
 
 # Compactions ---------------------------------------------------------------------------------

@@ -121,9 +121,7 @@ def test_a_reelected_leader_commits_its_earlier_entries_once(cluster):
     cluster.pump()
     cluster.lose = lambda message: False
     own_id, term = leader.member.member_id, leader.member.raft.term
-    leader.member.receive(
-        [HeartbeatReply(voter.member.member_id, own_id, term + 1)]
-    )  # it hears of a new term
+    leader.member.receive([HeartbeatReply(voter.member.member_id, own_id, term + 1)])
     assert leader.member.raft.role == "follower"
     for node in cluster.nodes[1:]:
         node.member.report_disconnected(own_id)
@@ -170,7 +168,6 @@ def test_lost_forwarded_proposals_are_resent_to_the_same_leader(cluster):
 
 def test_a_write_waits_for_a_leadership_transfer(cluster):
     leader, follower, target = cluster.nodes
-    leader.hold_log = False
     target.hold_log = True  # so that it takes a while
     leader.put("before", key=b"other", now_ms=cluster.now_ms)
     cluster.pump()

@@ -3,7 +3,6 @@
 import pytest
 
 from miniraft.member.commands import RequestKind
-from miniraft.member.compaction import LogCompactor
 from miniraft.member.config import MemberConfig
 from miniraft.member.effects import Replies
 from miniraft.member.figures import MemberFigures
@@ -11,40 +10,10 @@ from miniraft.member.leadership import Connectivity
 from miniraft.member.proposals import ProposalBuffer
 from miniraft.member.reads import ReadRequests
 from miniraft.member.writes import WriteRequests
-from miniraft.raft.entry import Entry
-from miniraft.raft.log import RaftLog
 from miniraft.raft.proposals import Refused
 from miniraft.raft.read_index import ReadState
-from miniraft.raft.state import ConfigState, ProposalDropped, RaftConfig, SnapshotMetadata
-
-
-class FakeRaft:
-    """Records proposals and read index requests. Drops proposals that exceed its remaining `capacity`."""
-
-    leader = 1
-    term = 1
-
-    def __init__(self, capacity=1000, forward_number=0):
-        self.capacity = capacity
-        self.forward_number = forward_number  # of the next ForwardProposals; 0: this member leads
-        self.proposed = []
-        self.read_contexts = []
-
-    def propose(self, payloads):
-        if len(payloads) > self.capacity:
-            raise ProposalDropped("no capacity")
-        self.capacity -= len(payloads)
-        self.proposed.append(list(payloads))
-        number = self.forward_number
-        self.forward_number += bool(number)
-        return number
-
-    def propose_config_change(self, payload):
-        return self.propose([payload])
-
-    def read_index(self, context):
-        self.read_contexts.append(context)
-
+from miniraft.raft.state import RaftConfig
+from tests.member.harness import FakeRaft
 
 # Writes ------------------------------------------------------------------------------------
 TIMEOUT_MS = 10
@@ -306,67 +275,3 @@ def test_a_round_is_retried_immediately_only_with_a_different_leader(reads):
     assert raft.read_contexts == [1, 2]
     reads.answered([ReadState(2, 5)], 0)
     assert reads.take_applied(5) == ["a"]
-
-
-# Log cuts ----------------------------------------------------------------------------------
-OLD, NEW = ConfigState((1,)), ConfigState((1, 2))
-
-
-def log_to(last, data=b"", after=1):
-    """Returns a log with the entries from `after` + 1 to `last`, each with this data."""
-    log = RaftLog(after, 1)
-    log.append([Entry(7, index, 0, data) for index in range(after + 1, last + 1)])
-    return log
-
-
-def compactor_of(snapshot_count, catchup_entries, applied, catchup_bytes=1_000_000):
-    config = MemberConfig(
-        1,
-        RaftConfig(1),
-        snapshot_count=snapshot_count,
-        catchup_entries=catchup_entries,
-        catchup_bytes=catchup_bytes,
-    )
-    return LogCompactor(config, log_start=1, applied=applied)
-
-
-def test_the_log_is_compacted_every_snapshot_count_entries_with_the_right_term_and_members():
-    compactor, log = compactor_of(100, 10, SnapshotMetadata(1, 1, OLD)), log_to(210)
-    compactor.applied(50, 2, OLD)
-    compactor.applied(95, 2, NEW)
-    compactor.applied(105, 3, NEW)
-    assert compactor.committed(100, log) is None
-    compaction = compactor.committed(104, log)
-    assert compaction.first == SnapshotMetadata(94, 2, OLD)
-    assert compaction.available == SnapshotMetadata(104, 2, NEW)
-    assert compactor.committed(203, log) is None
-    assert compactor.committed(210, log).first == SnapshotMetadata(200, 3, NEW)
-
-
-def test_large_entries_are_compacted_earlier_and_fewer_are_kept():
-    """1,800 puts of 1.4 MB took 2.5 GB: a limit on the number of entries does not bound memory."""
-    compactor = compactor_of(10_000, 5_000, SnapshotMetadata(1, 1, OLD), catchup_bytes=100_000)
-    log = log_to(100, data=bytes(10_000))
-    assert compactor.committed(10, log) is None
-    assert compactor.committed(11, log).first.index == 2
-    assert compactor.committed(20, log) is None
-    assert compactor.committed(90, log).first.index == 81
-
-
-def test_an_entry_larger_than_catchup_bytes_is_not_kept():
-    compactor = compactor_of(100, 50, SnapshotMetadata(1, 1, OLD), catchup_bytes=100)
-    assert compactor.committed(2, log_to(2, data=bytes(1000))).first.index == 2
-
-
-def test_the_log_is_not_compacted_at_an_index_whose_membership_is_unknown():
-    compactor = compactor_of(100, 50, SnapshotMetadata(120, 2, NEW))
-    assert compactor.committed(165, log_to(200)) is None
-    assert compactor.committed(170, log_to(200)).first.index == 120
-
-
-def test_an_installed_snapshot_restarts_the_count():
-    compactor = compactor_of(100, 0, SnapshotMetadata(1, 1, OLD))
-    compactor.restarted(SnapshotMetadata(500, 7, NEW))
-    log = log_to(600, after=500)
-    assert compactor.committed(599, log) is None
-    assert compactor.committed(600, log).first == SnapshotMetadata(600, 7, NEW)

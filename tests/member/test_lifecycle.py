@@ -1,0 +1,179 @@
+"""Members publish themselves, are added and removed, and stop on request or after a fatal error."""
+
+from random import Random
+
+import pytest
+
+from miniraft import errors
+from miniraft.member.commands import RequestKind
+from miniraft.member.member import REMOVED
+from miniraft.member.position import load_position
+from miniraft.member.proposals import encode_proposal
+from miniraft.member.restore import restore_member
+from miniraft.pb.log_pb2 import ConfigChange
+from miniraft.raft.message import AppendEntries
+from miniraft.raft.state import HardState
+from miniraft.storage.log.records import WalMetadata
+from miniraft.storage.log.recovery import RecoveredLog
+from miniraft.version import CLUSTER_VERSION
+from tests.member.harness import TICKS_TO_TIMEOUT, MemoryCluster
+
+
+# Membership --------------------------------------------------------------------------------
+def test_members_publish_themselves_and_agree_on_a_version():
+    cluster = MemoryCluster(3)
+    cluster.elect()
+    cluster.tick(3)
+    for node in cluster.nodes:
+        assert node.member.cluster.version == CLUSTER_VERSION
+        assert [member.client_urls for member in node.member.cluster.members()] == [
+            (f"http://{member.name}:2379",) for member in node.member.cluster.members()
+        ]
+
+
+def add_learner(cluster, leader, member_id=77):
+    change = ConfigChange(
+        kind=ConfigChange.ADD_LEARNER, member_id=member_id, peer_urls=[f"http://x{member_id}:2380"]
+    )
+    leader.member.requests.propose_config_change(
+        f"add {member_id}", change.SerializeToString(), cluster.now_ms
+    )
+    cluster.pump()
+    return f"add {member_id}"
+
+
+def test_membership_change_is_answered_with_the_members():
+    cluster = MemoryCluster(3)
+    leader = cluster.elect()
+    future = add_learner(cluster, leader)
+    members = leader.answers.result(future)
+    assert [member.id for member in members] == sorted([77, *cluster.by_id])
+    assert leader.member.raft.config.learners == (77,)
+    assert any(effects.membership_changed for effects in leader.effects)
+    assert load_position(leader.store).config.learners == (77,)
+
+
+def test_refused_membership_change_does_not_block_the_next():
+    cluster = MemoryCluster(3)
+    leader = cluster.elect()
+    add_learner(cluster, leader)
+    refused = add_learner(cluster, leader, 78)
+    assert leader.answers.error(refused).message == errors.TooManyLearners.message
+    assert 78 not in leader.member.raft.config.learners
+    remove = ConfigChange(kind=ConfigChange.REMOVE, member_id=77).SerializeToString()
+    leader.member.requests.propose_config_change("remove", remove, cluster.now_ms)
+    cluster.pump()
+    assert leader.answers.error("remove") is None
+    assert leader.member.raft.config.learners == ()
+
+
+@pytest.mark.parametrize("number", [0, 1])
+def test_removed_member_stops_after_the_others_know(number):
+    cluster = MemoryCluster(3)
+    leader = cluster.elect()
+    removed = cluster.nodes[number]
+    change = ConfigChange(kind=ConfigChange.REMOVE, member_id=removed.member.member_id)
+    leader.member.requests.propose_config_change("remove", change.SerializeToString(), cluster.now_ms)
+    cluster.pump()
+    assert leader.answers.error("remove") is None
+    assert not removed.stopped
+    cluster.tick(11 if number else 51)  # a leader stays longer: its successor may need its vote
+    assert removed.stopped == REMOVED
+    others = [node for node in cluster.nodes if node is not removed]
+    assert all(len(node.member.cluster.members()) == 2 and not node.stopped for node in others)
+    cluster.tick(40)
+    others[0].put("after", now_ms=cluster.now_ms)
+    cluster.tick(30)
+    assert others[0].answers.result("after").revision == 2
+
+
+def test_a_removed_member_that_is_started_again_stops_by_itself():
+    """All peers that it knows may be gone too, so it cannot rely on them to report its removal."""
+    cluster = MemoryCluster(3)
+    leader = cluster.elect()
+    removed = next(node for node in cluster.nodes if node is not leader)
+    change = ConfigChange(kind=ConfigChange.REMOVE, member_id=removed.member.member_id)
+    leader.member.requests.propose_config_change("remove", change.SerializeToString(), cluster.now_ms)
+    cluster.pump()
+    position = removed.member.applied_snapshot
+    log = RecoveredLog(
+        WalMetadata(removed.initial_state.cluster_id, removed.initial_state.member_id),
+        HardState(position.term, 0, position.index),
+        position,
+        [],
+    )
+    restarted = restore_member(removed.config, log, removed.store, Random(1), 1 << 50, 0)
+    reasons = []
+    for now_ms in range(0, 6000, 100):
+        restarted.tick(now_ms)
+        reasons.append(restarted.drain().stop_reason)
+    assert reasons[0] == ""  # peers that have not learned of the removal may still need its vote
+    assert REMOVED in reasons
+
+
+# Stopping ----------------------------------------------------------------------------------
+def test_stop_fails_every_request_once():
+    cluster = MemoryCluster(3)
+    leader = cluster.elect()
+    leader.hold_log = True
+    cluster.down.update(cluster.nodes[1:])
+    leader.put("write", now_ms=cluster.now_ms)
+    leader.member.requests.read_index("read", cluster.now_ms)
+    leader.member.requests.transfer_leadership("move", cluster.nodes[1].member.member_id, cluster.now_ms)
+    cluster.pump()
+    leader.put("buffered", now_ms=cluster.now_ms)
+    leader.member.stop()
+    leader.put("late")
+    leader.member.requests.read_index("late read", 0)
+    leader.member.requests.transfer_leadership("late move", 1, 0)
+    cluster.pump()
+    futures = ("write", "read", "move", "buffered", "late", "late read", "late move")
+    assert {leader.answers.error(future) for future in futures} == {errors.ServerStopped}
+    cluster.tick(TICKS_TO_TIMEOUT)
+
+
+@pytest.mark.parametrize(
+    ("data", "reason"),
+    [
+        (b"short", "shorter than its prefix"),
+        (encode_proposal(1, 4242, b""), "kind 4242"),
+        (encode_proposal(1, RequestKind.PUT, b"\xff\xff\xff"), "could not be applied"),
+    ],
+)
+def test_entry_that_cannot_be_applied_stops_the_member(data, reason):
+    cluster = MemoryCluster(1)
+    cluster.pump()
+    node = cluster.nodes[0]
+    node.put("before")
+    cluster.pump()
+    node.member.raft.propose([data])
+    node.put("after")
+    cluster.pump()
+    assert reason in node.stopped
+    assert "log entry" in node.stopped
+    assert node.answers.error("after") == errors.ServerStopped
+    node.put("late")
+    cluster.pump()
+    assert node.answers.error("late") == errors.ServerStopped
+
+
+def test_a_violated_raft_invariant_stops_the_member():
+    cluster = MemoryCluster(3)
+    leader = cluster.elect()
+    sender, receiver = cluster.nodes[1].member.member_id, leader.member.member_id
+    impostor = AppendEntries(sender, receiver, leader.member.raft.term, 0, 0, 0)
+    leader.put("a", now_ms=cluster.now_ms)
+    leader.member.receive([impostor])
+    cluster.pump()
+    assert "two leaders" in leader.stopped
+    assert leader.answers.error("a") == errors.ServerStopped
+
+
+def test_entries_of_a_stopped_member_stay_unapplied():
+    cluster = MemoryCluster(1)
+    cluster.pump()
+    node = cluster.nodes[0]
+    before = load_position(node.store)
+    node.member.raft.propose([b"x"])
+    cluster.pump()
+    assert load_position(node.store) == before
