@@ -40,9 +40,6 @@ def test_a_full_disk_a_broken_pipe_and_a_closed_stdout(name):
     assert run(PROGRAMS[name], writer) == (1, "")
     os.close(writer)
 
-    closed = [
-        "-c",
-        f"import os, sys; os.close(1); os.execv(sys.executable, {['python', '-m', *PROGRAMS[name]]})",
-    ]
-    done = subprocess.run([sys.executable, *closed], stderr=subprocess.PIPE, timeout=PATIENCE_SECONDS)
+    with_closed_output = ["sh", "-c", 'exec "$@" >&-', "sh", sys.executable, "-m", *PROGRAMS[name]]
+    done = subprocess.run(with_closed_output, stderr=subprocess.PIPE, timeout=PATIENCE_SECONDS)
     assert (done.returncode, done.stderr) == (0, b"")

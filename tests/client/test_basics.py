@@ -182,8 +182,12 @@ def test_loops_over_a_watch_end_when_it_is_closed(server):
     async def follow():
         async with AsyncClient(address) as client, client.watch("loop") as watch:
             await client.put("loop", "a")
-            asyncio.get_running_loop().call_later(0.1, lambda: asyncio.ensure_future(watch.close()))
-            return [event.text async for event in watch]
+            texts = []
+            async for event in watch:
+                texts.append(event.text)
+                closing = asyncio.create_task(watch.close())  # runs while the loop waits for the next event
+            await closing
+            return texts
 
     assert asyncio.run(follow()) == ["a"]
     with Client(address) as client, client.watch("loop") as watch:

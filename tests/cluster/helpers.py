@@ -4,8 +4,6 @@ import asyncio
 import functools
 import os
 
-from tests.support.patience import PATIENCE_SECONDS
-
 STUBS = "tests.cluster.stub_member"
 
 
@@ -17,14 +15,6 @@ def async_test(test):
         asyncio.run(test(**fixtures))
 
     return run
-
-
-async def until(condition, what):
-    """Waits for a condition; fails with the message `what` on timeout."""
-    deadline = asyncio.get_running_loop().time() + PATIENCE_SECONDS
-    while not condition():
-        assert asyncio.get_running_loop().time() < deadline, what
-        await asyncio.sleep(0.02)
 
 
 def process_exists(pid):

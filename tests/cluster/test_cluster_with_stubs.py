@@ -21,9 +21,10 @@ from miniraft.cluster.plain import PlainOutput, status_line
 from miniraft.cluster.run import Options, locked, prepare
 from miniraft.cluster.supervisor import Supervisor
 from miniraft.cluster.view import ClusterView, MemberView
-from tests.cluster.helpers import STUBS, async_test, process_exists, until
+from tests.cluster.helpers import STUBS, async_test, process_exists
 from tests.support.free_ports import free_ports
 from tests.support.processes import fork_server
+from tests.support.waiting import eventually
 
 
 @contextlib.asynccontextmanager
@@ -56,33 +57,33 @@ def folder(tmp_path):
 @async_test
 async def test_a_killed_leader_is_replaced_and_comes_back(folder):
     async with cluster(folder) as supervisor:
-        await until(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "n1 leads")
+        await eventually(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "n1 leads")
         pid = supervisor.processes["n1"].pid
         assert await supervisor.execute("kill", "1") == f"n1 killed: kill -9 {pid}"
         assert not process_exists(pid)
-        await until(lambda: leader(supervisor) == "n2", "n2 leads after n1 was killed")
+        await eventually(lambda: leader(supervisor) == "n2", "n2 leads after n1 was killed")
         view = supervisor.view()
         assert (view.alive, view.quorum, view.can_lose) == (2, 2, 0)
         assert view.members[0].state == "killed"
         await supervisor.execute("restart", "n1")
-        await until(lambda: all_alive(supervisor), "n1 is back")
+        await eventually(lambda: all_alive(supervisor), "n1 is back")
         assert any("leader of term" in item.text for item in supervisor.events.newest_last())
 
 
 @async_test
 async def test_pause_resume_and_stop_with_tls(folder):
     async with cluster(folder, tls=True) as supervisor:
-        await until(lambda: all_alive(supervisor), "all alive")
+        await eventually(lambda: all_alive(supervisor), "all alive")
         await supervisor.execute("pause", "n3")
-        await until(lambda: supervisor.view().alive == 2, "a paused member is not alive")
+        await eventually(lambda: supervisor.view().alive == 2, "a paused member is not alive")
         assert supervisor.view().members[2].state == "paused"
         with pytest.raises(ClusterError, match="already paused; resume n3"):
             await supervisor.execute("pause", "n3")
         await supervisor.execute("resume", "n3")
-        await until(lambda: all_alive(supervisor), "the resumed member answers")
+        await eventually(lambda: all_alive(supervisor), "the resumed member answers")
         await supervisor.execute("restart", "n2")
         assert supervisor.view().members[1].answer is None, "the old process's status is discarded"
-        await until(lambda: all_alive(supervisor), "the restarted member answers")
+        await eventually(lambda: all_alive(supervisor), "the restarted member answers")
         with pytest.raises(ClusterError, match="not paused"):
             await supervisor.execute("resume", "n3")
         await supervisor.execute("stop", "n3")
@@ -98,7 +99,7 @@ async def test_pause_resume_and_stop_with_tls(folder):
 @async_test
 async def test_restarting_all_brings_back_those_that_are_down(folder):
     async with cluster(folder) as supervisor:
-        await until(lambda: all_alive(supervisor), "all alive")
+        await eventually(lambda: all_alive(supervisor), "all alive")
         output = await supervisor.execute("restart", "all")
         assert output.startswith("nothing to restart: all members are running")
         await supervisor.execute("kill", "n1")
@@ -107,13 +108,13 @@ async def test_restarting_all_brings_back_those_that_are_down(folder):
         output = await supervisor.execute("restart", "all")
         assert [line[:10] for line in sorted(output.splitlines())] == ["n1 started", "n2 started"]
         assert supervisor.processes["n3"].pid == healthy
-        await until(lambda: all_alive(supervisor), "all are back")
+        await eventually(lambda: all_alive(supervisor), "all are back")
 
 
 @async_test
 async def test_a_member_that_cannot_start_is_not_reported_as_started(folder):
     async with cluster(folder) as supervisor, control_server(supervisor):
-        await until(lambda: all_alive(supervisor), "all alive")
+        await eventually(lambda: all_alive(supervisor), "all alive")
         await supervisor.execute("kill", "n1")
         await supervisor.execute("kill", "n2")
         with socket.create_server(("127.0.0.1", supervisor.layout.members[0].peer_port)):
@@ -141,16 +142,16 @@ async def test_shutting_down_ends_paused_members_too(folder):
 @async_test
 async def test_a_member_that_exits_is_distinguished_from_a_stopped_one(folder):
     async with cluster(folder, nodes=1) as supervisor:
-        await until(lambda: all_alive(supervisor), "alive")
+        await eventually(lambda: all_alive(supervisor), "alive")
         os.kill(supervisor.processes["n1"].pid, signal.SIGABRT)
-        await until(lambda: supervisor.all_exited, "the exit is noticed")
+        await eventually(lambda: supervisor.all_exited, "the exit is noticed")
         assert supervisor.view().members[0].state == "exited -6"
 
 
 @async_test
 async def test_another_terminal_can_query_and_control_the_cluster(folder):
     async with cluster(folder) as supervisor, control_server(supervisor):
-        await until(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "all alive, n1 leads")
+        await eventually(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "all alive, n1 leads")
         found = (await asyncio.to_thread(ask, folder, "status"))["status"]
         assert [member["name"] for member in found["members"]] == ["n1", "n2", "n3"]
         assert found["leader"] == "n1"
@@ -181,7 +182,7 @@ def test_another_users_cluster_is_reported_as_such(folder, monkeypatch):
 @async_test
 async def test_the_name_leader_resolves_to_the_new_leader_after_a_kill(folder):
     async with cluster(folder) as supervisor, control_server(supervisor):
-        await until(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "n1 leads")
+        await eventually(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "n1 leads")
         await supervisor.execute("kill", "leader")
         words = ["env", "leader", "--data-dir", str(folder)]
         result = await asyncio.to_thread(CliRunner().invoke, command, words)
@@ -209,9 +210,11 @@ async def test_plain_lines_can_be_parsed(folder):
         output = PlainOutput(supervisor, stream=written)
         supervisor.observers.append(output.changed)
         with output.shown():
-            await until(lambda: "\nready " in written.getvalue(), "ready")
+            await eventually(lambda: "\nready " in written.getvalue(), "ready")
             await supervisor.execute("kill", "n1")
-            await until(lambda: "leader=n2 " in written.getvalue().partition("killed: kill")[2], "n2 leads")
+            await eventually(
+                lambda: "leader=n2 " in written.getvalue().partition("killed: kill")[2], "n2 leads"
+            )
         lines = written.getvalue().splitlines()  # without the lines that shutdown adds
     members = [line for line in lines if line.startswith("member ")]
     assert len(members) == 3
@@ -247,19 +250,19 @@ async def test_no_member_outlives_a_cluster_that_was_killed(folder):
             stdout=asyncio.subprocess.PIPE,
         )
         child = int(await parent.stdout.readline())
-        await until(lambda: "ready to serve" in (folder / "x.log").read_text(), "the child runs")
+        await eventually(lambda: "ready to serve" in (folder / "x.log").read_text(), "the child runs")
         parent.kill()
         await parent.wait()
-        await until(lambda: not process_exists(child), "the child ends with its parent")
+        await eventually(lambda: not process_exists(child), "the child ends with its parent")
 
 
 async def scenario_fork_server(folder, forks):
     async with cluster(folder, nodes=2, forks=forks) as supervisor:
-        await until(lambda: all_alive(supervisor), "both are up")
+        await eventually(lambda: all_alive(supervisor), "both are up")
         first, second = supervisor.processes.values()
         group = os.getpgid(first.pid)  # the fork server leads it
         os.killpg(group, signal.SIGTERM)
-        await until(lambda: supervisor.all_exited, "the members have ended")
+        await eventually(lambda: supervisor.all_exited, "the members have ended")
         assert {first.state, second.state} == {f"exited {-signal.SIGTERM}"}
 
         log = supervisor.layout.log_file(supervisor.layout.members[0])
@@ -268,10 +271,10 @@ async def scenario_fork_server(folder, forks):
         with pytest.raises(ClusterError, match=f"Is a directory: '{log}'"):
             await supervisor.execute("restart", "n1")
         await supervisor.execute("restart", "n2")
-        await until(lambda: supervisor.view().alive == 1, "n2 is up")
+        await eventually(lambda: supervisor.view().alive == 1, "n2 is up")
 
         os.kill(group, signal.SIGKILL)
-        await until(lambda: supervisor.all_exited, "n2 has ended")
+        await eventually(lambda: supervisor.all_exited, "n2 has ended")
         with pytest.raises(ClusterError, match="restart the cluster"):
             await supervisor.execute("restart", "n2")
 

@@ -15,10 +15,11 @@ from miniraft.cluster.supervisor import Supervisor
 from miniraft.cluster.web import server as web_server
 from miniraft.cluster.web.records import History
 from miniraft.cluster.web.server import served_page
-from tests.cluster.helpers import STUBS, async_test, until
+from tests.cluster.helpers import STUBS, async_test
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import fork_server
+from tests.support.waiting import eventually
 
 
 def is_up(supervisor):
@@ -65,7 +66,7 @@ async def page(folder, nodes=3, tls=False):
         await supervisor.start()
         async with aiohttp.ClientSession() as session:
             try:
-                await until(lambda: is_up(supervisor), "all up")
+                await eventually(lambda: is_up(supervisor), "all up")
                 yield Page(supervisor, supervisor.page_url, session)
             finally:
                 await supervisor.shut_down()

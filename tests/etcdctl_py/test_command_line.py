@@ -1,6 +1,5 @@
 """Flags, environment variables, help, and behaviour as a process."""
 
-import shutil
 import signal
 import socket
 import subprocess
@@ -17,6 +16,7 @@ from tests.support.etcdctl import ROOT as REPOSITORY
 from tests.support.etcdctl import run_ours, run_process, run_real, without_program_name
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import require_program
 
 
 def commands(group=ROOT, path=()):
@@ -222,8 +222,8 @@ def test_what_completion_offers(words, offered):
     assert [line.split("\t")[0] for line in lines] == offered
 
 
-@pytest.mark.skipif(not shutil.which("bash"), reason="bash is not installed")
 def test_bash_accepts_its_script():
+    require_program("bash")
     done = subprocess.run(["bash", "-n"], input=run_ours("completion", "bash").out, capture_output=True)
     assert done.stderr == b""
 

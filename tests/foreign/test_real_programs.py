@@ -4,6 +4,7 @@ import json
 import re
 import signal
 import subprocess
+import time
 
 import pytest
 
@@ -60,10 +61,12 @@ def test_watch(etcdctl, old):
 
 
 def test_lease(etcdctl):
+    started = time.monotonic()
     lease = etcdctl("lease", "grant", "60").split()[1]
     etcdctl("put", "leased", "value", f"--lease={lease}")
     output = etcdctl("lease", "timetolive", lease, "--keys")
-    assert re.search(r"granted with TTL\(60s\), remaining\((59|60)s\), attached keys\(\[leased\]\)", output)
+    found = re.search(r"granted with TTL\(60s\), remaining\((\d+)s\), attached keys\(\[leased\]\)", output)
+    assert int(60 - (time.monotonic() - started)) <= int(found[1]) <= 60
     assert lease in etcdctl("lease", "list").splitlines()
     assert etcdctl("lease", "keep-alive", "--once", lease) == f"lease {lease} keepalived with TTL(60)\n"
     with etcdctl.spawn("lease", "keep-alive", lease) as keeping:

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import http.client
 import json
-import shutil
 import socket
 import struct
 
@@ -14,6 +13,7 @@ import pytest
 from miniraft.http.http1 import Http1Connection
 from tests.support.http_connections import Request, listening
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import require_program
 
 LARGE = b"0123456789abcdef" * 64 * 1024  # 1 MiB
 
@@ -95,8 +95,8 @@ async def run(program, *arguments):
     return output
 
 
-@pytest.mark.skipif(shutil.which("curl") is None, reason="needs curl")
 def test_curl(tmp_path):
+    require_program("curl")
     upload = tmp_path / "upload"
     upload.write_bytes(LARGE)
 
@@ -121,8 +121,8 @@ def test_curl(tmp_path):
     serve(scenario)
 
 
-@pytest.mark.skipif(shutil.which("wrk") is None, reason="needs wrk")
 def test_wrk(tmp_path):
+    require_program("wrk")
     script = tmp_path / "pipeline.lua"
     script.write_text(
         "init = function() pipeline = string.rep(wrk.format('POST', '/echo', {}, '{}'), 16) end\n"

@@ -2,7 +2,6 @@
 
 import asyncio
 import random
-import shutil
 import subprocess
 
 import grpc
@@ -19,6 +18,7 @@ from miniraft.http.http2 import Http2Exchange
 from tests.http.driver import connect, running_loop, served
 from tests.http.wire import REQUEST, Server
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import require_program
 
 SIZES = [0, 1, 100, 16_379, 16_380, 70_000, 3_000_000]
 TEXT = "not so: 100 % – ünïcödé\nsecond line"
@@ -133,8 +133,8 @@ def test_grpcio_reconnects_after_drain(server):
         assert connections[-2].is_over
 
 
-@pytest.mark.skipif(not shutil.which("curl"), reason="curl is not installed")
 def test_curl(server, tmp_path):
+    require_program("curl")
     port, _, _ = server
     body = tmp_path / "body"
     body.write_bytes(b"x" * 2_000_000)
@@ -147,8 +147,8 @@ def test_curl(server, tmp_path):
     assert text == b"2000000\n" + b"x" * 3_000_000
 
 
-@pytest.mark.skipif(not shutil.which("h2load"), reason="nghttp2's tools are not installed")
 def test_nghttp2(server, tmp_path):
+    require_program("h2load")
     port, _, _ = server
     message = tmp_path / "message"
     message.write_bytes(b"\0\0\0\0\3abc")

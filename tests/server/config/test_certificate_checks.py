@@ -10,6 +10,7 @@ from miniraft.certs.make import Member, Request, make
 from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import load
 from tests.support.certificates import Authority
+from tests.support.requirements import require_program
 
 
 @pytest.fixture(scope="module")
@@ -93,8 +94,8 @@ def test_a_key_that_does_not_match_the_certificate(certs):
     assert "n2-server.key is not the key of" in message
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl on PATH")
 def test_an_encrypted_key(certs, tmp_path):
+    require_program("openssl")
     encrypted = tmp_path / "encrypted.key"
     options = ["-aes256", "-passout", "pass:x", "-out", encrypted]
     subprocess.run(["openssl", "pkey", "-in", certs / "n1-server.key", *options], check=True)
