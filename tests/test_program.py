@@ -42,7 +42,7 @@ def test_a_full_disk_a_broken_pipe_and_a_closed_stdout(name):
 
     closed = [
         "-c",
-        f"import os, sys; os.close(1); os.execv(sys.executable, {['python', '-m', *PROGRAMS[name]]})",
+        f"import os, sys; os.close(1); os.execv(sys.executable, {[sys.executable, '-m', *PROGRAMS[name]]})",
     ]
     done = subprocess.run([sys.executable, *closed], stderr=subprocess.PIPE, timeout=PATIENCE_SECONDS)
     assert (done.returncode, done.stderr) == (0, b"")
