@@ -59,6 +59,21 @@ def test_put_is_not_answered_before_it_is_durable_on_a_majority():
     assert leader.answers.result("a").revision == 2
 
 
+def test_each_acknowledgement_waits_for_its_own_log_record_and_none_follows_a_stop():
+    cluster = MemoryCluster(3)
+    leader, follower = cluster.elect(), cluster.nodes[1]
+    follower.hold_log = True
+    leader.put("a")
+    cluster.pump()
+    first_sequence, first_index = follower.written, follower.member.raft.last_index
+    leader.put("b")
+    cluster.pump()
+    assert follower.written > first_sequence
+    assert {reply.match_index for reply in follower.member.persisted(first_sequence)} == {first_index}
+    follower.member.stop()
+    assert follower.member.persisted(follower.written) == []
+
+
 def test_a_committed_put_is_not_applied_before_it_is_durable_locally():
     cluster = MemoryCluster(3)
     leader = cluster.elect()
