@@ -61,7 +61,7 @@ class Node(Host, PeerEvents):
     Everything runs on one event loop. `stopped` is resolved with the reason when the member cannot continue,
     because of a disk failure, its removal or a violated invariant; the process must end then.
 
-    Invariant: after a failure, nothing is sent or written.
+    Invariant: after a failure, replies are the only effects that are carried out.
     """
 
     transport: PeerTransport  # set by `start`
@@ -171,6 +171,7 @@ class Node(Host, PeerEvents):
         self._failed = True  # from now on, effects other than replies are dropped
         self._replayer.stop()
         self._compactor.stop()
+        self._snapshots.cancel()
         self.member.stop()
         _reply(self.member.drain().replies)
 
@@ -287,9 +288,7 @@ class Node(Host, PeerEvents):
         if effects.messages:
             self._send(effects.messages)
         if effects.persist is not None and not self._snapshots.postpone(effects.persist):
-            self._log_writer.submit(
-                effects.persist
-            )  # after `_send`, so that the followers write concurrently
+            self._log_writer.submit(effects.persist)  # after `_send`: the followers write concurrently
         if effects.replies:
             _reply(effects.replies)
         if effects.notes or effects.compacted_snapshot or effects.membership_changed:

@@ -21,7 +21,7 @@ from miniraft.server.server import StartError, start_server
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import as_asyncio, get, linearizable_get, put, single_config
-from tests.support.waiting import until
+from tests.support.waiting import eventually, until
 
 
 def test_a_put_is_readable_and_survives_a_restart(tmp_path):
@@ -204,3 +204,25 @@ def test_acknowledged_writes_survive_sigkill(tmp_path):
     finally:
         again.process.kill()
         again.process.wait()
+
+
+def test_a_member_that_fails_while_installing_a_snapshot_does_not_continue(tmp_path):
+    async def scenario():
+        server = await start_server(single_config(tmp_path))
+        node, exchange, folder = server.node, server.node._snapshots, server.node._snapshots._folder
+        try:
+            on_recorded = []
+            node._log_writer.submit_snapshot = lambda _metadata, done: on_recorded.append(done)
+            exchange._offered = folder.next_outgoing_file()
+            exchange.install(await node._committer.copy_to(exchange._offered))
+            await eventually(lambda: on_recorded)
+            store_file = folder.store_file.stat().st_ino
+
+            node.fail("for the test")
+            on_recorded[0]([])
+            await eventually(lambda: not exchange._tasks)
+            assert folder.store_file.stat().st_ino == store_file
+        finally:
+            await server.stop()
+
+    asyncio.run(scenario())

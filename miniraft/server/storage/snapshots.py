@@ -147,13 +147,12 @@ class SnapshotExchange:
         return self._installing
 
     async def _install(self, path: Path, metadata: SnapshotMetadata) -> None:
-        loop = asyncio.get_running_loop()
         member, folder = self._member, self._folder
         try:
             received = await asyncio.to_thread(folder.keep_received, path, metadata)
-            recorded = loop.create_future()
-            self._log_writer.submit_snapshot(metadata, lambda _removed: recorded.set_result(None))
-            await recorded
+            recorded = asyncio.Event()
+            self._log_writer.submit_snapshot(metadata, lambda _removed: recorded.set())
+            await recorded.wait()
             # The old store continues to serve reads while the new one is loaded, which can take long.
             store, keyspace = await asyncio.to_thread(self._open, received)
         except (OSError, ValueError) as error:
@@ -193,10 +192,14 @@ class SnapshotExchange:
             raise
 
     # Tasks ---------------------------------------------------------------------------------
-    async def close(self) -> None:
+    def cancel(self) -> None:
         """Cancels running transfers and installations. The next start finishes an installation."""
         for task in self._tasks:
             task.cancel()
+
+    async def close(self) -> None:
+        """Like `cancel`, but waits until they have ended."""
+        self.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
