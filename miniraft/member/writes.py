@@ -14,6 +14,7 @@ from miniraft.errors import (
 from miniraft.member.commands import RequestKind
 from miniraft.member.proposals import ProposalBuffer, encode_proposal
 from miniraft.pb.log_pb2 import ConfigChange, ProposalHeader
+from miniraft.raft.state import InvariantViolation
 from miniraft.storage.keyspace.results import PutResult
 
 if TYPE_CHECKING:
@@ -217,8 +218,9 @@ class WriteRequests:
 
     def _fail(self, request_id: int, error: EtcdError) -> None:
         future = self.take(request_id)
-        if future is not None:
-            self._replies.fail(future, error)
+        if future is None:
+            raise InvariantViolation(f"request {request_id:x} failed, but is not pending")
+        self._replies.fail(future, error)
 
     def _forget_withdrawn(self) -> None:
         if self._withdrawn:
