@@ -11,12 +11,7 @@ import binascii
 from typing import TYPE_CHECKING
 
 from miniraft.api.operation import replicated, unary
-from miniraft.errors import (
-    AuthFailed,
-    AuthNotEnabled,
-    AuthRevisionOld,
-    NoPasswordUser,
-)
+from miniraft.errors import AuthFailed, AuthNotEnabled, AuthRevisionOld, NoPasswordUser
 from miniraft.member.auth.users import Caller
 from miniraft.member.commands import Command, RequestKind
 from miniraft.pb import rpc_pb2 as rpc

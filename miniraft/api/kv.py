@@ -40,12 +40,7 @@ if TYPE_CHECKING:
     from miniraft.api.call import Call, StreamCall
     from miniraft.member.apply import StateMachine
     from miniraft.storage.keyspace.keyspace import Keyspace
-    from miniraft.storage.keyspace.results import (
-        CompactionResult,
-        DeleteRangeResult,
-        PutResult,
-        TxnResult,
-    )
+    from miniraft.storage.keyspace.results import CompactionResult, DeleteRangeResult, PutResult, TxnResult
     from miniraft.storage.steps import Steps
 
 Result = TypeVar("Result")

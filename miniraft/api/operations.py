@@ -6,14 +6,7 @@ from miniraft.api import auth, cluster, election, health, kv, lease, lock, maint
 from miniraft.api.auth import ASSIGN_TOKEN
 from miniraft.api.operation import Operation
 from miniraft.api.reflection import reflection_operations
-from miniraft.pb import (
-    election_pb2,
-    health_pb2,
-    lock_pb2,
-    reflection_pb2,
-    reflection_v1alpha_pb2,
-    rpc_pb2,
-)
+from miniraft.pb import election_pb2, health_pb2, lock_pb2, reflection_pb2, reflection_v1alpha_pb2, rpc_pb2
 
 # The files that define the services, for gRPC server reflection
 _SERVICE_FILES = (

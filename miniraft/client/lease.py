@@ -6,13 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple, SupportsInt
 
 from miniraft.client import messages as pb
 from miniraft.client.errors import LeaseExpiredError, UnavailableError, lease_expired
-from miniraft.client.rpcs import (
-    LEASE_GRANT,
-    LEASE_KEEP_ALIVE,
-    LEASE_LEASES,
-    LEASE_REVOKE,
-    LEASE_TIME_TO_LIVE,
-)
+from miniraft.client.rpcs import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_LEASES, LEASE_REVOKE, LEASE_TIME_TO_LIVE
 from miniraft.client.sync_or_async import Handle, Mode, Part, sync_or_async
 from miniraft.errors import EtcdError
 

@@ -13,12 +13,7 @@ from miniraft.member.alarms import NOSPACE, alarm_name
 from miniraft.member.apply import ApplyError, StateMachine
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.committed import CommittedEntries
-from miniraft.member.effects import (
-    CompactionFinished,
-    Effects,
-    Persist,
-    merge,
-)
+from miniraft.member.effects import CompactionFinished, Effects, Persist, merge
 from miniraft.member.figures import MemberFigures
 from miniraft.member.housekeeping import Housekeeping
 from miniraft.member.membership import RemovalGracePeriod

@@ -10,13 +10,7 @@ from miniraft.cluster.web.counted_writes import PERIOD_SECONDS, CountedWrites
 from miniraft.cluster.web.members import Members
 from miniraft.cluster.web.observer import Observer
 from miniraft.cluster.web.records import request_record
-from miniraft.cluster.web.requests import (
-    ANY,
-    BadRequest,
-    read_action,
-    read_key_request,
-    read_writer_switch,
-)
+from miniraft.cluster.web.requests import ANY, BadRequest, read_action, read_key_request, read_writer_switch
 from miniraft.playground.cluster import TabCluster
 from miniraft.playground.pace import Pace
 from miniraft.playground.prompt import Prompt

@@ -20,12 +20,7 @@ from miniraft.http.http2 import Http2Settings
 from miniraft.http.http2.frames import PREFACE
 from miniraft.http.http2.server import IDLE_DRAIN_PING_TIMEOUT_MS, Http2Server
 from miniraft.server.connections import SocketConnection
-from miniraft.server.sockets import (
-    ListenError,
-    SocketOptions,
-    bound_url,
-    listen,
-)
+from miniraft.server.sockets import ListenError, SocketOptions, bound_url, listen
 from miniraft.server.tls.context import TlsError
 from miniraft.server.tls.handshake import describe_tls_error
 from miniraft.server.tls.reloading import ReloadingContext

@@ -13,14 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.api.direct import DirectStreamCall, DirectUnaryCall
 from miniraft.api.operations import OPERATIONS
-from miniraft.errors import (
-    AuthRevisionOld,
-    Code,
-    EtcdError,
-    InvalidAuthToken,
-    KnownError,
-    UserNameEmpty,
-)
+from miniraft.errors import AuthRevisionOld, Code, EtcdError, InvalidAuthToken, KnownError, UserNameEmpty
 from miniraft.pb.rpc_pb2 import AuthenticateRequest
 from miniraft.sim.world import Observer, must_not_fail
 from miniraft.tasks import Future, Signal, Task

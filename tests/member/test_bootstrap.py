@@ -2,12 +2,7 @@
 
 import pytest
 
-from miniraft.member.bootstrap import (
-    BootstrapError,
-    find_own_member,
-    new_cluster,
-    seed_store,
-)
+from miniraft.member.bootstrap import BootstrapError, find_own_member, new_cluster, seed_store
 from miniraft.member.identity import format_id
 from miniraft.member.membership import Cluster, MemberInfo
 from miniraft.member.position import load_position

@@ -13,20 +13,9 @@ from miniraft.raft.message import (
     RequestVote,
     RequestVoteReply,
 )
-from miniraft.raft.state import (
-    HardState,
-)
+from miniraft.raft.state import HardState
 from tests.raft.harness import Cluster, entries_of
-from tests.raft.single import (
-    LEADER_MESSAGES,
-    ack,
-    drain,
-    lead,
-    member,
-    of_type,
-    receive,
-    step,
-)
+from tests.raft.single import LEADER_MESSAGES, ack, drain, lead, member, of_type, receive, step
 
 
 # Figure 2: AppendEntries ---------------------------------------------------------------------

@@ -15,14 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
 from miniraft.pb.lock_pb2 import LockRequest, LockResponse
-from tests.support.auth_client import (
-    METHODS,
-    PATIENCE_SECONDS,
-    Failure,
-    GrpcClient,
-    JsonClient,
-    tls_context,
-)
+from tests.support.auth_client import METHODS, PATIENCE_SECONDS, Failure, GrpcClient, JsonClient, tls_context
 from tests.support.certificates import Authority
 from tests.support.etcdctl import run_ours, run_real
 from tests.support.server_under_test import MINIRAFT, Tls, running_server

@@ -9,13 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.errors import (
-    AuthNotEnabled,
-    AuthRevisionOld,
-    PermissionDenied,
-    UserNameEmpty,
-    UserNotFound,
-)
+from miniraft.errors import AuthNotEnabled, AuthRevisionOld, PermissionDenied, UserNameEmpty, UserNotFound
 from miniraft.member.auth.simple_tokens import SimpleTokens
 from miniraft.member.auth.users import AuthStore, Caller
 
@@ -23,12 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from miniraft.member.auth.permissions import UserPermissions
-    from miniraft.pb.rpc_pb2 import (
-        DeleteRangeRequest,
-        PutRequest,
-        RequestOp,
-        TxnRequest,
-    )
+    from miniraft.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
     from miniraft.storage.leases import Lessor
     from miniraft.storage.store import Store
 

@@ -18,13 +18,7 @@ import shutil
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.member.bootstrap import (
-    FIRST_INDEX,
-    FIRST_TERM,
-    FirstState,
-    new_cluster,
-    seed_store,
-)
+from miniraft.member.bootstrap import FIRST_INDEX, FIRST_TERM, FirstState, new_cluster, seed_store
 from miniraft.member.position import APPLIED_INDEX_KEY
 from miniraft.migrate.snapshot.contents import (
     BUCKETS,

@@ -42,11 +42,7 @@ if TYPE_CHECKING:
     )
     from miniraft.storage.keyspace.hashes import RevisionHash
     from miniraft.storage.keyspace.plain_puts import PlainPut
-    from miniraft.storage.keyspace.results import (
-        ChangeListener,
-        DeleteRangeResult,
-        OperationCounters,
-    )
+    from miniraft.storage.keyspace.results import ChangeListener, DeleteRangeResult, OperationCounters
     from miniraft.storage.steps import Steps
     from miniraft.storage.store import Store
 

@@ -8,14 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from miniraft.migrate.bolt.meta import checksum
-from miniraft.migrate.bolt.pages import (
-    BUCKET_HEADER,
-    HEADER,
-    LEAF,
-    LEAF_ELEMENT,
-    LEAF_IS_BUCKET,
-    PAGE_BYTES,
-)
+from miniraft.migrate.bolt.pages import BUCKET_HEADER, HEADER, LEAF, LEAF_ELEMENT, LEAF_IS_BUCKET, PAGE_BYTES
 from miniraft.migrate.bolt.reader import Database
 from miniraft.migrate.bolt.writer import packed, write_database
 from tests.migrate.bolt.bolt_file import bolt_file
