@@ -1,4 +1,4 @@
-"""For all tests."""
+"""The environment and the order of all tests."""
 
 import contextlib
 import gc
@@ -9,24 +9,31 @@ from pathlib import Path
 
 from hypothesis import settings
 
-# The README has people set these in their terminal, for a cluster that is theirs and none of the tests'.
+# The README sets these in the user's terminal. Tests must not talk to that cluster.
 for _name in [name for name in os.environ if name.startswith("ETCD") or name == "MINIRAFT_CLUSTER"]:
     del os.environ[_name]
 
-# The real etcd and its tools are written in Go: on one processor, and with hardly any garbage collected, a
-# server takes a fifth less of its time and a command half.
+# The real etcd and its tools are written in Go: on one processor and with hardly any garbage collection, a
+# server needs a fifth less processor time, and a command half.
 os.environ |= {"GOMAXPROCS": "1", "GOGC": "off", "GOMEMLIMIT": "200MiB"}
 
-# A shell starts what runs in its background with interrupts ignored, and children would ignore them too.
+# Parsing the system's bundle of certificate authorities takes 0.1 s, in each process that imports aiohttp.
+# Tests create their own authorities.
+os.environ["SSL_CERT_FILE"] = os.devnull
+
+# With the default of 700, a twentieth of the time goes to garbage collection.
+gc.set_threshold(50_000)
+
+# A shell starts background jobs with SIGINT ignored, and child processes would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# How long an example takes says more of the machine than of the code.
+# How long an example takes says more about the machine than about the code.
 settings.register_profile("miniraft", deadline=None)
 settings.load_profile("miniraft")
 
-# These take minutes, mostly of waiting. Begun last, they would have all processors wait for them.
-_BEGUN_FIRST = (
+# These take longest, and mostly wait. If they started last, the processors would be idle at the end.
+_RUN_FIRST = (
     "test_compose.py",
     "test_commands.py",
     "test_promises.py",
@@ -44,10 +51,10 @@ _BEGUN_FIRST = (
 
 
 def pytest_sessionstart(session):
-    """Has each worker load the tests from another one on.
+    """Imports the test modules, each worker starting at a different one.
 
-    In a new clone pytest compiles them, for ten seconds. So each finds most of them compiled by another;
-    side by side, each would do them all.
+    In a fresh clone, pytest takes ten seconds to compile them. This way the workers share that work, instead
+    of each doing all of it.
     """
     worker = getattr(session.config, "workerinput", None)
     if worker is None:
@@ -56,16 +63,16 @@ def pytest_sessionstart(session):
     files = sorted(file for folder in folders for file in folder.rglob("test_*.py"))
     begin = len(files) * int(worker["workerid"].removeprefix("gw")) // worker["workercount"]
     for file in files[begin:] + files[:begin]:
-        with contextlib.suppress(Exception):  # it is told when the file's turn comes
+        with contextlib.suppress(Exception):  # pytest reports it when it collects the file
             importlib.import_module(".".join(file.relative_to(session.config.rootpath).with_suffix("").parts))
 
 
 def pytest_collection_finish():
-    """Has nobody look for garbage in what is loaded by now: that took a tenth of the processor time."""
+    """Excludes the loaded modules from garbage collection, which saves a tenth of the processor time."""
     gc.freeze()
 
 
 def pytest_collection_modifyitems(items):
     """Sorts the tests so that no processor is idle at the end."""
-    order = {name: place for place, name in enumerate(_BEGUN_FIRST)}
+    order = {name: place for place, name in enumerate(_RUN_FIRST)}
     items.sort(key=lambda item: order.get(item.path.name, len(order)))

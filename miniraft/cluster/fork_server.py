@@ -206,10 +206,11 @@ def main(program: str, notify: int) -> None:
     os.set_blocking(notify, False)
     signal.signal(signal.SIGCHLD, lambda *_: None)  # without a handler, nothing is written to `notify`
     signal.set_wakeup_fd(notify, warn_on_full_buffer=False)
+    gc.disable()  # importing creates hardly any garbage
     for module in _MEMBER_NEEDS:
         importlib.import_module(module)
-    gc.collect()
     gc.freeze()  # keeps the collector from writing to memory that is shared with the members
+    gc.enable()
     children = _Children(program, notify)
     try:
         for line in sys.stdin:

@@ -1,17 +1,14 @@
 """The page in a real browser, on a real cluster of three: what it shows is what happens."""
 
 import contextlib
-import importlib.util
 import re
-import shutil
 
 import pytest
 
+from tests.support.browser import running_browser, wait_for_text
 from tests.support.free_ports import free_ports
 from tests.support.local_cluster import running
-from tests.support.requirements import require
 
-BROWSER = shutil.which("chromium")
 PATIENCE_MS = 60_000
 NETWORK_CHANGED = "ERR_NETWORK_CHANGED"  # caused by concurrent Docker tests; the page reloads
 LEADS = re.compile(r"^(n\d) leads in term (\d+)$")
@@ -19,12 +16,6 @@ LEADS = re.compile(r"^(n\d) leads in term (\d+)$")
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    require(BROWSER is not None, "Chromium", "install it with: apt-get install chromium")
-    require(
-        importlib.util.find_spec("playwright") is not None,
-        "playwright",
-        "install it with: pip install playwright",
-    )
     base = str(free_ports(7)[0] + 1)
     with running(tmp_path_factory.mktemp("web"), "--nodes", "3", "--base-port", base) as cluster:
         cluster.url = cluster.wait_for("^web url=").partition("=")[2]
@@ -34,13 +25,9 @@ def cluster(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def browser(cluster):
-    from playwright.sync_api import sync_playwright
-
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=BROWSER)
-        with contextlib.closing(browser):
-            yield browser
+def browser():
+    with running_browser() as browser:
+        yield browser
 
 
 @pytest.fixture(scope="module")
@@ -71,13 +58,6 @@ def page(cluster, tab):
     tab.goto("about:blank")
     assert [text for text in console if NETWORK_CHANGED not in text] == []
     assert [url for url in requested if not url.startswith(cluster.url)] == []
-
-
-def wait_for_text(page, selector, words):
-    """Waits until a visible element contains the words; returns its text."""
-    element = page.locator(selector).filter(has_text=words).first
-    element.wait_for()
-    return element.inner_text()
 
 
 def leader(page):

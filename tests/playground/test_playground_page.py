@@ -2,9 +2,7 @@
 
 import contextlib
 import gzip
-import importlib.util
 import re
-import shutil
 import threading
 from functools import partial
 from http.server import ThreadingHTTPServer
@@ -12,9 +10,8 @@ from http.server import ThreadingHTTPServer
 import pytest
 
 from documentation import playground
-from tests.support.requirements import require
+from tests.support.browser import running_browser, wait_for_text
 
-BROWSER = shutil.which("chromium")
 TIMEOUT_MS = 120_000  # the browser compiles Python, possibly on a busy machine
 LEADS = re.compile(r"^(n\d) leads in term \d+$")
 
@@ -38,18 +35,8 @@ def url(folder):
 
 @pytest.fixture(scope="module")
 def browser():
-    require(BROWSER is not None, "Chromium", "install it with: apt-get install chromium")
-    require(
-        importlib.util.find_spec("playwright") is not None,
-        "playwright",
-        "install it with: pip install playwright",
-    )
-    from playwright.sync_api import sync_playwright
-
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=BROWSER)
-        with contextlib.closing(browser):
-            yield browser
+    with running_browser() as browser:
+        yield browser
 
 
 @pytest.fixture(scope="module")
@@ -81,16 +68,9 @@ def test_nothing_is_built_when_the_port_is_taken(monkeypatch, capsys):
     assert "to use another port: make playground ARGS=" in output
 
 
-def text_of(page, selector, words):
-    """Waits until an element has the words and returns its text."""
-    element = page.locator(selector).filter(has_text=words).first
-    element.wait_for()
-    return element.inner_text()
-
-
 def leader(page, other_than=""):
     leads = re.compile(f"^(?!{other_than})n\\d leads in term") if other_than else LEADS
-    return LEADS.match(text_of(page, "#leads", leads))[1]
+    return LEADS.match(wait_for_text(page, "#leads", leads))[1]
 
 
 def ask(page, operation):
@@ -113,13 +93,13 @@ def test_the_leader_is_killed_and_another_one_takes_writes(page):
     first = leader(page)
     assert ask(page, "put") == "✓ OK"
     page.locator(f"[data-member={first}] [data-command=kill]").click()
-    text_of(page, "#result", f"{first} killed")
+    wait_for_text(page, "#result", f"{first} killed")
     second = leader(page, other_than=first)
-    text_of(page, "#events li", f"gave its vote to {second}")
+    wait_for_text(page, "#events li", f"gave its vote to {second}")
     assert ask(page, "put") == "✓ OK"
     assert ask(page, "get") == "✓ hello"
     page.locator(f"[data-member={first}] [data-command=restart]").click()
-    text_of(page, "#quorum-words", "alive 3/3, quorum 2, can lose 1")
+    wait_for_text(page, "#quorum-words", "alive 3/3, quorum 2, can lose 1")
     assert leader(page) == second
 
 
@@ -143,7 +123,7 @@ def test_a_scenario_leads_through_a_restart_of_everything(page):
     page.locator("#scenario").select_option(label="Restart everything")
     for step in range(4):
         page.locator(".steps li").nth(step).get_by_role("button", name="do it").click()
-        text_of(page, f".steps li:nth-child({step + 1}) p.seen", "✓")
+        wait_for_text(page, f".steps li:nth-child({step + 1}) p.seen", "✓")
     assert page.locator(".steps p.seen").all_inner_texts()[3] == "✓ the answer is yes"
 
 
@@ -169,11 +149,11 @@ def test_an_unsupported_browser_shows_an_error(url, browser):
         page.set_default_timeout(TIMEOUT_MS)
         page.route("**/python/pyodide.mjs", lambda route: route.abort())
         page.goto(url)
-        text_of(page, ".welcome .bad", "This does not work in this browser")
+        wait_for_text(page, ".welcome .bad", "This does not work in this browser")
 
 
 def test_the_page_opened_as_a_file_says_how_to_serve_it(folder, browser):
     with contextlib.closing(browser.new_page()) as page:
         page.goto((folder / "index.html").as_uri())
-        text_of(page, "#leads", "run make playground")
+        wait_for_text(page, "#leads", "run make playground")
         assert page.locator("main").is_hidden()

@@ -1,0 +1,27 @@
+"""Chromium, controlled by Playwright."""
+
+import contextlib
+import shutil
+
+from tests.support.requirements import require
+
+
+@contextlib.contextmanager
+def running_browser():
+    """Prefers the headless shell: the same engine without the browser around it, for less processor time."""
+    from playwright.sync_api import sync_playwright
+
+    program = shutil.which("chromium-headless-shell") or shutil.which("chromium")
+    require(program is not None, "Chromium", "install it with: apt-get install chromium-headless-shell")
+    with (
+        sync_playwright() as playwright,
+        contextlib.closing(playwright.chromium.launch(executable_path=program)) as browser,
+    ):
+        yield browser
+
+
+def wait_for_text(page, selector, words):
+    """Waits until a visible element contains the words; returns its text."""
+    element = page.locator(selector).filter(has_text=words).first
+    element.wait_for()
+    return element.inner_text()
