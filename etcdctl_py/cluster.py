@@ -59,9 +59,9 @@ class Cluster:
 
         Raises CommandError, which for a failed connection has the cause.
         """
-        timeout_s = self._options["command-timeout"] if limited else math.inf
+        timeout_seconds = self._options["command-timeout"] if limited else math.inf
         with self.explaining():
-            return self.client.within(timeout_s, wait_for_ready=False).call(rpc, request)
+            return self.client.within(timeout_seconds, wait_for_ready=False).call(rpc, request)
 
     @contextmanager
     def explaining(self) -> Iterator[None]:

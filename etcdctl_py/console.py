@@ -16,8 +16,8 @@ if TYPE_CHECKING:
 
     from miniraft.client.transport import Runtime, Transport
 
-_TERMINAL_INTERVAL_S, _PLAIN_INTERVAL_S = 0.2, 10.0  # of Progress
-_NOTICE_AFTER_S = 1.0
+_TERMINAL_INTERVAL_SECONDS, _PLAIN_INTERVAL_SECONDS = 0.2, 10.0  # of Progress
+_NOTICE_AFTER_SECONDS = 1.0
 
 
 def to_bytes(text: str) -> bytes:
@@ -94,7 +94,7 @@ class Console:
             sys.stderr.flush()
 
         signal.signal(signal.SIGALRM, show)
-        signal.setitimer(signal.ITIMER_REAL, _NOTICE_AFTER_S)
+        signal.setitimer(signal.ITIMER_REAL, _NOTICE_AFTER_SECONDS)
         try:
             yield
         finally:
@@ -151,8 +151,8 @@ class Progress:
         self._console = console
         self._label = label
         self._is_terminal = console.uses_process_streams and console.stderr.isatty()
-        self._interval_s = _TERMINAL_INTERVAL_S if self._is_terminal else _PLAIN_INTERVAL_S
-        self._next_s = time.monotonic() + (0 if self._is_terminal else self._interval_s)
+        self._interval_seconds = _TERMINAL_INTERVAL_SECONDS if self._is_terminal else _PLAIN_INTERVAL_SECONDS
+        self._next_seconds = time.monotonic() + (0 if self._is_terminal else self._interval_seconds)
         self._is_open = False  # the terminal's cursor is in the progress line
         self._is_complete = False  # 100 % has been shown
         self._lock = Lock()  # several threads may do the work
@@ -160,11 +160,11 @@ class Progress:
     def __call__(self, done: int, total: int) -> None:
         """Reports that `done` of `total` units of the work are done."""
         with self._lock:
-            now_s, is_done = time.monotonic(), done >= total
+            now_seconds, is_done = time.monotonic(), done >= total
             is_last, self._is_complete = self._is_terminal and is_done and not self._is_complete, is_done
-            if now_s < self._next_s and not is_last:
+            if now_seconds < self._next_seconds and not is_last:
                 return
-            self._next_s = now_s + self._interval_s
+            self._next_seconds = now_seconds + self._interval_seconds
             text = f"{self._label}: {100 * done // max(total, 1)}%"
             if self._is_terminal:
                 sys.stderr.write(f"\r{text}" + "\n" * is_last)

@@ -36,9 +36,9 @@ class ScaleLoad(NamedTuple):
     clients: int
 
 
-_DURATION_S = 60.0
+_DURATION_SECONDS = 60.0
 _PERF_VALUE_BYTES = 1024
-_SLOWEST_S, _DEVIATION_S, _RATE_SHARE = 0.5, 0.1, 0.9
+_SLOWEST_SECONDS, _DEVIATION_SECONDS, _RATE_SHARE = 0.5, 0.1, 0.9
 _NAMES = {"s": "s", "small": "s", "m": "m", "medium": "m", "l": "l", "large": "l", "xl": "xl", "xLarge": "xl"}
 _PERF = {
     "s": PerfLoad(150, 50),
@@ -100,59 +100,59 @@ def _clean_up(call: Invocation, start: bytes) -> None:
 )
 def perf(call: Invocation) -> None:
     """Write at a constant rate for a minute, and check throughput and latency."""
-    duration_s = _DURATION_S
+    duration_seconds = _DURATION_SECONDS
     load = _PERF[_load_name(call)]
     start = to_bytes(call.flags["prefix"])
     value = secrets.token_bytes(_PERF_VALUE_BYTES)
-    took_s: list[float] = []
+    took_seconds: list[float] = []
     errors: dict[str, int] = {}
     _must_be_unused(call, start)
     client = call.cluster.client
     call.console.error_line(
-        f"{load.rate} puts per second from {load.clients} clients for {duration_s:g}s ..."
+        f"{load.rate} puts per second from {load.clients} clients for {duration_seconds:g}s ..."
     )
-    start_s = time.perf_counter()
-    puts, sent = int(load.rate * duration_s), count(1)
+    start_seconds = time.perf_counter()
+    puts, sent = int(load.rate * duration_seconds), count(1)
 
     def put_at_rate(first: int) -> None:
         for number in range(first, puts, load.clients):
-            time.sleep(max(start_s + number / load.rate - time.perf_counter(), 0))
-            sent_s = time.perf_counter()
-            if sent_s > start_s + duration_s:
+            time.sleep(max(start_seconds + number / load.rate - time.perf_counter(), 0))
+            sent_seconds = time.perf_counter()
+            if sent_seconds > start_seconds + duration_seconds:
                 return
             try:
                 client.put(start + b"%d" % number, value)
             except EtcdError as error:
                 errors[error.message] = errors.get(error.message, 0) + 1
             else:
-                took_s.append(time.perf_counter() - sent_s)
+                took_seconds.append(time.perf_counter() - sent_seconds)
             progress(next(sent), puts)
 
     with Progress(call.console, "Writing") as progress:
         in_parallel(put_at_rate, range(load.clients))
-    total_s = max(time.perf_counter() - start_s, duration_s)
+    total_seconds = max(time.perf_counter() - start_seconds, duration_seconds)
     _clean_up(call, start)
-    _report(call, load, took_s, total_s, errors)
+    _report(call, load, took_seconds, total_seconds, errors)
 
 
 def _report(
-    call: Invocation, load: PerfLoad, took_s: list[float], total_s: float, errors: dict[str, int]
+    call: Invocation, load: PerfLoad, took_seconds: list[float], total_seconds: float, errors: dict[str, int]
 ) -> None:
-    throughput = len(took_s) / total_s
-    slowest_s = max(took_s, default=0.0)
-    deviation_s = statistics.pstdev(took_s) if took_s else 0.0
+    throughput = len(took_seconds) / total_seconds
+    slowest_seconds = max(took_seconds, default=0.0)
+    deviation_seconds = statistics.pstdev(took_seconds) if took_seconds else 0.0
     for text, times in errors.items():
         call.console.line(f"FAIL: too many errors\nFAIL: ERROR({text}) -> {times}")
     enough = throughput >= load.rate * _RATE_SHARE
     verdicts = (
         (enough, f"Throughput {'is' if enough else 'too low:'} {throughput:.0f} writes/s"),
         (
-            slowest_s <= _SLOWEST_S,
-            f"Slowest request took {'too long: ' if slowest_s > _SLOWEST_S else ''}{slowest_s:f}s",
+            slowest_seconds <= _SLOWEST_SECONDS,
+            f"Slowest request took {'too long: ' if slowest_seconds > _SLOWEST_SECONDS else ''}{slowest_seconds:f}s",
         ),
         (
-            deviation_s <= _DEVIATION_S,
-            f"Stddev {'too high: ' if deviation_s > _DEVIATION_S else 'is '}{deviation_s:f}s",
+            deviation_seconds <= _DEVIATION_SECONDS,
+            f"Stddev {'too high: ' if deviation_seconds > _DEVIATION_SECONDS else 'is '}{deviation_seconds:f}s",
         ),
     )
     for passed, text in verdicts:

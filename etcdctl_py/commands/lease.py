@@ -33,7 +33,7 @@ def grant(call: Invocation) -> None:
     """Create a lease with a TTL of <ttl> seconds."""
     (text,) = call.take(1, "lease grant command needs TTL argument")
     try:
-        ttl_s = parse_int(text)
+        ttl_seconds = parse_int(text)
     except NumberError as error:
         raise bad_arguments(f"bad TTL ({error})") from None
     show = call.output.formatter(
@@ -43,7 +43,7 @@ def grant(call: Invocation) -> None:
         protobuf=Output.header_as_protobuf,
     )
     with _error_prefix("failed to grant lease"):
-        answer = call.send(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl_s))
+        answer = call.send(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl_seconds))
     show(answer)
 
 

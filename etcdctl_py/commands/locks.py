@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from miniraft.client import Sync
     from miniraft.client.lock import Place
 
-_DEFAULT_TTL_S = 60
+_DEFAULT_TTL_SECONDS = 60
 
 
 @command(
@@ -40,8 +40,8 @@ def lock(call: Invocation) -> None:
         raise bad_arguments("lock takes a lock name argument and an optional command to execute")
     name, *words = call.arguments
     show = call.output.formatter(show_pairs, show_range_fields)
-    ttl_s = call.flags["ttl"] if call.flags["ttl"] > 0 else _DEFAULT_TTL_S
-    place = call.cluster.client.lock(to_bytes(name), ttl=ttl_s)
+    ttl_seconds = call.flags["ttl"] if call.flags["ttl"] > 0 else _DEFAULT_TTL_SECONDS
+    place = call.cluster.client.lock(to_bytes(name), ttl=ttl_seconds)
     with _held(call, place) as answer:
         if words:
             _run_command(call, answer, words)
@@ -70,7 +70,7 @@ def elect(call: Invocation) -> None:
     name, *proposal = map(to_bytes, call.arguments)
     election = call.cluster.client.election(name)
     if proposal:
-        leadership = election.campaign(proposal[0], ttl=_DEFAULT_TTL_S)
+        leadership = election.campaign(proposal[0], ttl=_DEFAULT_TTL_SECONDS)
         with _held(call, leadership) as answer:
             show(answer)
             call.console.flush()

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from miniraft.client import Event
 
 _PAGE = 1000
-_REPORT_INTERVAL_S = 30.0
+_REPORT_INTERVAL_SECONDS = 30.0
 
 
 class Mirror:
@@ -112,7 +112,7 @@ def make_mirror(call: Invocation) -> None:
     mirror = Mirror(call, target)
 
     def report() -> None:
-        while not stopped.wait(_REPORT_INTERVAL_S):
+        while not stopped.wait(_REPORT_INTERVAL_SECONDS):
             output.line(str(mirror.copied))
             call.console.flush()
 

@@ -94,8 +94,8 @@ def _create(path: Path) -> BinaryIO:
 def _answers(call: Invocation) -> Iterator[pb.SnapshotResponse]:
     """Yields the chunks of a snapshot. It may take long, so the default --command-timeout does not apply."""
     cluster = call.cluster
-    limit_s = call.options["command-timeout"] if "command-timeout" in call.options.given else None
-    deadline = None if limit_s is None else time.monotonic() + limit_s
+    limit_seconds = call.options["command-timeout"] if "command-timeout" in call.options.given else None
+    deadline = None if limit_seconds is None else time.monotonic() + limit_seconds
 
     def chunks() -> Iterator[pb.SnapshotResponse]:
         client = cluster.client.within(call.options["command-timeout"], wait_for_ready=False)
@@ -104,7 +104,7 @@ def _answers(call: Invocation) -> Iterator[pb.SnapshotResponse]:
                 while chunk := stream.next(None if deadline is None else deadline - time.monotonic()):
                     yield chunk
         except TimeoutError:
-            text = f"the snapshot was not complete within {limit_s:g}s"
+            text = f"the snapshot was not complete within {limit_seconds:g}s"
             raise _failed(text, "Increase --command-timeout.") from None
         except CommandError as error:
             error.code = ExitCode.INTERRUPTED

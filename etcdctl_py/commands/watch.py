@@ -29,7 +29,7 @@ Answer = TypeVar("Answer")
 
 _BAD_NUMBER = "bad number of arguments"
 _COMPACTED = "etcdserver: mvcc: required revision has been compacted"
-_NOTICE_AFTER_S = 1.0
+_NOTICE_AFTER_SECONDS = 1.0
 
 
 class WatchSpec(NamedTuple):
@@ -129,7 +129,7 @@ def receive_each(
     with call.cluster.explaining(), watch:
         while True:
             try:
-                answer = receive(_NOTICE_AFTER_S)
+                answer = receive(_NOTICE_AFTER_SECONDS)
             except TimeoutError:
                 if watch.trouble and not is_reported:
                     call.console.error_line(f"{watch.trouble}; the watch will resume.")

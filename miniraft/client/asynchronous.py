@@ -11,7 +11,7 @@ import grpc.aio
 
 from miniraft.client.channels import Channels, closed_failure
 from miniraft.client.threads import clock
-from miniraft.client.transport import CONNECT_TIMEOUT_S, RpcFailure
+from miniraft.client.transport import CONNECT_TIMEOUT_SECONDS, RpcFailure
 from miniraft.errors import Code
 
 if TYPE_CHECKING:
@@ -125,7 +125,7 @@ class _Stream:
         try:
             message = reading.result()
         except grpc.RpcError as error:
-            raise await self._channels.to_failure(error, self._endpoint, CONNECT_TIMEOUT_S) from None
+            raise await self._channels.to_failure(error, self._endpoint, CONNECT_TIMEOUT_SECONDS) from None
         return None if message is grpc.aio.EOF else message
 
     def cancel(self) -> None:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 Credentials = TypeVar("Credentials")
 
-_CHECK_INTERVAL_S = 1.0
+_CHECK_INTERVAL_SECONDS = 1.0
 
 
 class TlsFiles(Generic[Credentials]):
@@ -45,7 +45,7 @@ class TlsFiles(Generic[Credentials]):
         with self._lock:
             if self._credentials is None:
                 self._credentials = self._load(*self.files)
-            if time.monotonic() >= self._checked_at + _CHECK_INTERVAL_S:
+            if time.monotonic() >= self._checked_at + _CHECK_INTERVAL_SECONDS:
                 self._checked_at = time.monotonic()
                 self._refresh()
             return self._credentials

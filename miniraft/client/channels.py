@@ -9,8 +9,8 @@ import grpc.aio
 
 from miniraft.client.certificates import TlsFiles, make_context
 from miniraft.client.transport import (
-    CONNECT_TIMEOUT_S,
-    DIAGNOSIS_INTERVAL_S,
+    CONNECT_TIMEOUT_SECONDS,
+    DIAGNOSIS_INTERVAL_SECONDS,
     PING_INTERVAL_MS,
     PING_TIMEOUT_MS,
     RpcFailure,
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_receive_message_length", -1),  # unlimited: the response to a range may be large
     ("grpc.use_local_subchannel_pool", 1),  # no connections shared between clients
-    ("grpc.min_reconnect_backoff_ms", CONNECT_TIMEOUT_S * 1000),  # in fact the timeout of one attempt
+    ("grpc.min_reconnect_backoff_ms", CONNECT_TIMEOUT_SECONDS * 1000),  # in fact the timeout of one attempt
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 1000),
     ("grpc.keepalive_time_ms", PING_INTERVAL_MS),
@@ -91,12 +91,12 @@ class Channels:
             return known
         from miniraft.client.diagnosis import diagnose
 
-        limit = max(min(timeout, CONNECT_TIMEOUT_S), 0.0)
+        limit = max(min(timeout, CONNECT_TIMEOUT_SECONDS), 0.0)
         task = self._diagnoses.get(endpoint)
         if task is None:
             work = asyncio.to_thread(diagnose, endpoint, self._tls.files, limit)
             task = self._diagnoses[endpoint] = asyncio.ensure_future(work)
-            asyncio.get_running_loop().call_later(DIAGNOSIS_INTERVAL_S, self._diagnoses.pop, endpoint)
+            asyncio.get_running_loop().call_later(DIAGNOSIS_INTERVAL_SECONDS, self._diagnoses.pop, endpoint)
         await asyncio.wait({task}, timeout=limit)
         if not task.done() or (diagnosis := task.result()) is None:
             return known

@@ -22,9 +22,9 @@ from miniraft.client.endpoints import connect, host_and_port, uses_tls
 if TYPE_CHECKING:
     from miniraft.client.certificates import Files
 
-_PROBE_TIMEOUT_S = 1.0
+_PROBE_TIMEOUT_SECONDS = 1.0
 # A member that has just lost its majority notices within two election timeouts: wait that long.
-_ANSWER_TIMEOUT_S = 3.0
+_ANSWER_TIMEOUT_SECONDS = 3.0
 # An HTTP/2 server first sends a SETTINGS frame: 3 bytes of length, then the type.
 _HTTP2_TYPE_AT, _HTTP2_SETTINGS = 3, b"\4\0"
 _PEER_PORT = 2380  # and 12380, 22380, ... where several members are on one machine
@@ -82,7 +82,7 @@ def find_cause(
     except OSError as error:
         return _connect_cause(endpoint, error)
     with connection:
-        connection.settimeout(min(_ANSWER_TIMEOUT_S, timeout))
+        connection.settimeout(min(_ANSWER_TIMEOUT_SECONDS, timeout))
         if uses_tls(url):
             if timed_out and _speaks_http(endpoint):
                 return _expects_http(endpoint)  # it took our TLS hello for the start of a request
@@ -120,7 +120,7 @@ _CLOSING = Cause(
 
 
 def _connect(endpoint: _Endpoint) -> socket.socket:
-    return connect(endpoint.url, min(_PROBE_TIMEOUT_S, endpoint.timeout))
+    return connect(endpoint.url, min(_PROBE_TIMEOUT_SECONDS, endpoint.timeout))
 
 
 def _connect_cause(endpoint: _Endpoint, error: OSError) -> Cause:

@@ -40,10 +40,10 @@ STALE_TOKEN = {
 _LOST = {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL, Code.CANCELLED}
 _LOGIN_LIMIT = 3  # a new token may be outdated immediately while users are being changed
 
-_FIRST_DELAY_S = 0.05
-_LONGEST_DELAY_S = 1.0
+_FIRST_DELAY_SECONDS = 0.05
+_LONGEST_DELAY_SECONDS = 1.0
 _CONCLUSIVE = 2  # failures to connect; one by timeout counts 1, any other 2
-_MIN_ATTEMPT_S = 0.02  # with less time left there is no further attempt
+_MIN_ATTEMPT_SECONDS = 0.02  # with less time left there is no further attempt
 _MIN_WRITE_ATTEMPT_SHARE = 0.1  # of the timeout: a shorter attempt could end with its outcome unknown
 
 
@@ -137,7 +137,7 @@ class Retry:
         ):
             raise explain(UnavailableError(failure.code, failure.message), str(self)) from None
         left = self._deadline - now
-        if left < (_MIN_ATTEMPT_S if self._repeatable else self._timeout * _MIN_WRITE_ATTEMPT_SHARE):
+        if left < (_MIN_ATTEMPT_SECONDS if self._repeatable else self._timeout * _MIN_WRITE_ATTEMPT_SHARE):
             text = f"{self} (gave up after {self._timeout:g} s)"
             raise explain(UnavailableError(failure.code, failure.message), text) from None
         return verdict, min(self._delay(), left / 2)
@@ -168,5 +168,5 @@ class Retry:
         rounds, rest = divmod(self._failures, len(self._endpoints))
         if rest:
             return 0.0
-        longest = min(_FIRST_DELAY_S * (1 << min(rounds - 1, 10)), _LONGEST_DELAY_S)
+        longest = min(_FIRST_DELAY_SECONDS * (1 << min(rounds - 1, 10)), _LONGEST_DELAY_SECONDS)
         return longest * (0.5 + self._random() / 2)

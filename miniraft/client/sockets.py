@@ -19,8 +19,8 @@ from weakref import WeakSet
 from miniraft.client.endpoints import connect, host_and_port
 from miniraft.client.threads import clock
 from miniraft.client.transport import (
-    CONNECT_TIMEOUT_S,
-    DIAGNOSIS_INTERVAL_S,
+    CONNECT_TIMEOUT_SECONDS,
+    DIAGNOSIS_INTERVAL_SECONDS,
     PING_INTERVAL_MS,
     PING_TIMEOUT_MS,
     ConnectionFailure,
@@ -45,7 +45,7 @@ SETTINGS = Http2Settings(ping_interval_ms=PING_INTERVAL_MS, ping_timeout_ms=PING
 _MAX_MESSAGE_BYTES: Final = MAX_WINDOW_BYTES - DEFAULT_WINDOW_BYTES - 1  # a range response may be large
 _FIRST_ATTEMPT_SHARE: Final = 0.25  # of the connect timeout
 _READ_BYTES: Final = 256 * 1024
-_MIN_STEP_TIMEOUT_S: Final = 0.1  # for a step that starts when the connect timeout is nearly over
+_MIN_STEP_TIMEOUT_SECONDS: Final = 0.1  # for a step that starts when the connect timeout is nearly over
 
 
 class SocketGrpc:
@@ -54,7 +54,7 @@ class SocketGrpc:
     def __init__(
         self,
         tls: TlsFiles[ssl.SSLContext],
-        connect_timeout: float = CONNECT_TIMEOUT_S,
+        connect_timeout: float = CONNECT_TIMEOUT_SECONDS,
         *,
         first_attempt_share: float = _FIRST_ATTEMPT_SHARE,
         with_diagnosis: bool = False,
@@ -144,8 +144,10 @@ class SocketGrpc:
         if clock() >= until:
             from miniraft.client.diagnosis import diagnose
 
-            diagnosis = diagnose(endpoint, self._tls.files, max(deadline - clock(), _MIN_STEP_TIMEOUT_S))
-            self._diagnoses[endpoint] = clock() + DIAGNOSIS_INTERVAL_S, diagnosis
+            diagnosis = diagnose(
+                endpoint, self._tls.files, max(deadline - clock(), _MIN_STEP_TIMEOUT_SECONDS)
+            )
+            self._diagnoses[endpoint] = clock() + DIAGNOSIS_INTERVAL_SECONDS, diagnosis
         return diagnosis
 
     def release(self, link: _Link) -> None:
@@ -413,7 +415,7 @@ def _secure(
     """Raises OSError."""
     host = "localhost" if endpoint.startswith("unix") else host_and_port(endpoint)[0]
     try:
-        connection.settimeout(max(deadline - clock(), _MIN_STEP_TIMEOUT_S))
+        connection.settimeout(max(deadline - clock(), _MIN_STEP_TIMEOUT_SECONDS))
         return context.wrap_socket(connection, server_hostname=host)
     except BaseException:
         connection.close()

@@ -19,8 +19,10 @@ if TYPE_CHECKING:
     Metadata = tuple[tuple[str, str | bytes], ...]
 
 
-CONNECT_TIMEOUT_S = 2
-DIAGNOSIS_INTERVAL_S = 1  # how long a diagnosis of an endpoint is valid, since many calls may fail at once
+CONNECT_TIMEOUT_SECONDS = 2
+DIAGNOSIS_INTERVAL_SECONDS = (
+    1  # how long a diagnosis of an endpoint is valid, since many calls may fail at once
+)
 # An unresponsive member is detected within the sum of these two. Servers treat pings that are less than 5 s
 # apart as abuse.
 PING_INTERVAL_MS = 6000

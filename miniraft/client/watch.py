@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from miniraft.client.retry import Retry
     from miniraft.client.transport import Stream
 
-_CREATION_TIMEOUT_S = 5.0  # for a member to confirm a new watch, before another is tried
+_CREATION_TIMEOUT_SECONDS = 5.0  # for a member to confirm a new watch, before another is tried
 
 
 class Event(NamedTuple):
@@ -165,7 +165,7 @@ class ResumingFeed(Feed[Mode, Item]):
         if self._stream is None:
             opened = await self._connection.open(WATCH, pb.WatchRequest(create_request=self._create))
             self._stream, self._endpoint, self._token = opened
-        limit = timeout if self._created else min(timeout, _CREATION_TIMEOUT_S)
+        limit = timeout if self._created else min(timeout, _CREATION_TIMEOUT_SECONDS)
         try:
             message = await self._stream.receive(None if limit == math.inf else limit)
         except TimeoutError:

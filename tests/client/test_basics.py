@@ -42,7 +42,7 @@ from miniraft.client import (
 from miniraft.client import messages as pb
 from tests.support.server_under_test import PROGRAMS, running_server
 
-WAIT_S = 20
+WAIT_SECONDS = 20
 
 
 @pytest.fixture(scope="module", params=PROGRAMS)
@@ -153,12 +153,12 @@ def test_a_watch(run):
             await done(client.put("w/1", "a"))
             await done(client.transaction(then=[put("w/1", "b"), put("w/2", "c"), put("x", "")]))
             await done(client.delete(prefix("w/")))
-            created = await done(watch.next(WAIT_S))
+            created = await done(watch.next(WAIT_SECONDS))
             assert (created.key, created.text, created.created, created.previous) == (b"w/1", "a", True, None)
-            changed = await done(watch.next(WAIT_S))
+            changed = await done(watch.next(WAIT_SECONDS))
             assert (changed.text, changed.previous.text, changed.created) == ("b", "a", False)
             assert watch.revision == created.revision  # it advances only after a whole transaction
-            rest = [await done(watch.next(WAIT_S)) for _ in range(3)]
+            rest = [await done(watch.next(WAIT_SECONDS)) for _ in range(3)]
             assert [(one.key, one.deleted) for one in rest] == [
                 (b"w/2", False),
                 (b"w/1", True),
@@ -168,10 +168,10 @@ def test_a_watch(run):
             with pytest.raises(TimeoutError, match="nothing changed within"):
                 await done(watch.next(0.01))
             await done(client.put("w/3", "d"))
-            assert [one.text for one in await done(watch.read(WAIT_S))] == ["d"]
+            assert [one.text for one in await done(watch.read(WAIT_SECONDS))] == ["d"]
         assert await done(watch.next()) is None
         async with opened(client.watch("w/1", start=created.revision, puts=False)) as deletions:
-            assert (await done(deletions.next(WAIT_S))).deleted
+            assert (await done(deletions.next(WAIT_SECONDS))).deleted
 
     run(scenario)
 
@@ -211,12 +211,12 @@ def test_closing_a_client_whose_member_has_just_disconnected(server, monkeypatch
     client = Client(server[0])
     with ThreadPoolExecutor() as threads, client.watch("quiet") as watch:
         client.put("quiet", "1")
-        watch.next(WAIT_S)
+        watch.next(WAIT_SECONDS)
         waiting = threads.submit(watch.next)
         while not any(link._waiting for link in client._connection.transport._busy):
             time.sleep(0.001)
         client.close()
-        assert isinstance(waiting.exception(WAIT_S), ClosedError)
+        assert isinstance(waiting.exception(WAIT_SECONDS), ClosedError)
 
 
 def test_closing_a_client_ends_its_pending_calls(server):
@@ -236,7 +236,7 @@ def test_closing_a_client_ends_its_pending_calls(server):
         time.sleep(0.1)
         client.close()
         for one in running:
-            assert isinstance(one.exception(WAIT_S), ClosedError)
+            assert isinstance(one.exception(WAIT_SECONDS), ClosedError)
     with pytest.raises(ClosedError):
         client.put("a", "1")
 
@@ -323,7 +323,7 @@ def test_cancelling_the_wait_for_an_event_loses_nothing(server):
                 with pytest.raises(TimeoutError):
                     await asyncio.wait_for(watch.next(), 0.01)
             await client.put("late", "a")
-            assert (await watch.next(WAIT_S)).text == "a"
+            assert (await watch.next(WAIT_SECONDS)).text == "a"
 
     asyncio.run(scenario())
 
@@ -349,7 +349,7 @@ def test_leases(run):
         assert mine.lost
         campaign = client.election("chief").campaign("me")
         for never_entered in (client.lease(100), client.lock("door"), campaign):
-            assert await done(never_entered.wait_lost(WAIT_S))
+            assert await done(never_entered.wait_lost(WAIT_SECONDS))
 
     run(scenario)
 
@@ -370,15 +370,15 @@ def test_locks_elections_and_mirrors(run):
         assert not await done(client.transaction(if_=[lock.held]))
         election = client.election("chief")
         async with opened(election.campaign("me")) as leadership, opened(election.observe()) as leaders:
-            assert (await done(leaders.next(WAIT_S))).text == "me"
+            assert (await done(leaders.next(WAIT_SECONDS))).text == "me"
             await done(leadership.proclaim("still me"))
-            assert (await done(leaders.next(WAIT_S))).text == "still me"
+            assert (await done(leaders.next(WAIT_SECONDS))).text == "still me"
         with pytest.raises(LeaseExpiredError):
             await done(leadership.proclaim("too late"))
         async with opened(client.mirror(prefix("mirrored/"))) as mirror:
             assert ("mirrored/a" in mirror, len(mirror), mirror["mirrored/a"].text) == (True, 1, "1")
             written = await done(client.put("mirrored/b", "2"))
-            await done(mirror.wait_for(written.revision, WAIT_S))
+            await done(mirror.wait_for(written.revision, WAIT_SECONDS))
             assert sorted(mirror) == [b"mirrored/a", b"mirrored/b"]
 
     run(scenario)
@@ -470,11 +470,11 @@ def test_generic_streams(run, server):
     async def scenario(client):
         health = client.stream(rpcs.HEALTH_WATCH, pb.HealthCheckRequest())
         async with opened(health) as answers:
-            assert (await done(answers.next(WAIT_S))).status == pb.HealthCheckResponse.SERVING
+            assert (await done(answers.next(WAIT_SECONDS))).status == pb.HealthCheckResponse.SERVING
         await done(client.put("a", "1"))
         if server[1] == "miniraft":  # and etcd from 3.7 on
             async with opened(client.stream(rpcs.RANGE_STREAM, pb.RangeRequest(key=b"a"))) as answers:
-                assert (await done(answers.next(WAIT_S))).range_response.kvs[0].value == b"1"
+                assert (await done(answers.next(WAIT_SECONDS))).range_response.kvs[0].value == b"1"
 
     run(scenario)
 
@@ -484,18 +484,18 @@ def test_raw_watch_responses(run):
         revision = (await done(client.put("a", "1"))).revision
         request = pb.WatchCreateRequest(key=b"a", start_revision=revision)
         async with opened(client.watch_responses(request)) as responses:
-            assert (await done(responses.next(WAIT_S))).created
-            assert (await done(responses.next(WAIT_S))).events[0].kv.value == b"1"
+            assert (await done(responses.next(WAIT_SECONDS))).created
+            assert (await done(responses.next(WAIT_SECONDS))).events[0].kv.value == b"1"
             await done(client.put("b", "2"))
             await done(responses.ask_for_progress())
-            while not (progress := await done(responses.next(WAIT_S))).header.revision > revision:
+            while not (progress := await done(responses.next(WAIT_SECONDS))).header.revision > revision:
                 assert not progress.events
                 await done(responses.ask_for_progress())
         await done(client.compact(revision + 1))
         async with opened(client.watch_responses(request)) as responses:
-            while not (last := await done(responses.next(WAIT_S))).canceled:
+            while not (last := await done(responses.next(WAIT_SECONDS))).canceled:
                 assert last.created
             assert last.compact_revision == revision + 1
-            assert await done(responses.next(WAIT_S)) is None
+            assert await done(responses.next(WAIT_SECONDS)) is None
 
     run(scenario)

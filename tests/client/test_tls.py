@@ -177,8 +177,8 @@ def test_repeated_failures_are_diagnosed_once(kind, monkeypatch):
         return diagnosis.Diagnosis("a planted cause", is_permanent=True)
 
     monkeypatch.setattr(diagnosis, "diagnose", diagnose)
-    monkeypatch.setattr(sockets, "DIAGNOSIS_INTERVAL_S", PATIENCE_SECONDS)
-    monkeypatch.setattr(channels, "DIAGNOSIS_INTERVAL_S", PATIENCE_SECONDS)
+    monkeypatch.setattr(sockets, "DIAGNOSIS_INTERVAL_SECONDS", PATIENCE_SECONDS)
+    monkeypatch.setattr(channels, "DIAGNOSIS_INTERVAL_SECONDS", PATIENCE_SECONDS)
     with Etcd() as plain, kind(f"https://{plain.endpoint}") as client:
         for _ in range(20):
             with pytest.raises(UnavailableError, match="planted cause"):

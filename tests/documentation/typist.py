@@ -25,7 +25,7 @@ from pathlib import Path
 from tests.documentation.pages import blocks, commands, matches
 from tests.support.terminal import IN_TERMINAL
 
-TIMEOUT_S = 500  # an image may have to be built
+TIMEOUT_SECONDS = 500  # an image may have to be built
 _CLUSTER = re.compile(r"make cluster\b|miniraft cluster( -.*)?$")
 _MEMBER = re.compile(r"(.*; )?(miniraft|etcd)( -.*| gateway .*)?$", re.DOTALL)
 _WATCHER = re.compile(r"etcdctl(-py)? (watch|elect|lock \S+$)|docker compose logs -f")
@@ -56,25 +56,25 @@ class Shell:
             env=environment,
         )
 
-    def run(self, command, timeout_s=TIMEOUT_S):
+    def run(self, command, timeout_seconds=TIMEOUT_SECONDS):
         """Runs a command; returns its exit code and output."""
         self._script.write_text(command + "\n")
         line = f". {self._script} </dev/null; code=$?; echo; echo '{self._mark}' $code\n"
         self._process.stdin.write(line.encode())
         self._process.stdin.flush()
-        output, deadline = b"", time.monotonic() + timeout_s
+        output, deadline = b"", time.monotonic() + timeout_seconds
         end = re.compile(rf"\n{self._mark} (\d+)\n$".encode())
         while not (found := end.search(output)):
             left = deadline - time.monotonic()
             if left <= 0 or not select.select([self._process.stdout], [], [], left)[0]:
-                raise Broken(f"not finished within {timeout_s} s:\n{output.decode(errors='replace')}")
+                raise Broken(f"not finished within {timeout_seconds} s:\n{output.decode(errors='replace')}")
             output += os.read(self._process.stdout.fileno(), 65536)
         return int(found[1]), output[: found.start()].decode(errors="replace")
 
     def close(self):
         """Exits the shell."""
         self._process.stdin.close()
-        self._process.wait(TIMEOUT_S)
+        self._process.wait(TIMEOUT_SECONDS)
         self._script.unlink(missing_ok=True)
         self._script.parent.rmdir()
 
@@ -113,7 +113,7 @@ class OccupiedTerminal:
 
     def wait_until(self, ready):
         """Waits until the output contains one of the texts."""
-        deadline = time.monotonic() + TIMEOUT_S
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while ready and not any(text in self.shown for text in ready):
             if self._process.poll() is not None or time.monotonic() > deadline:
                 raise Broken(f"{self.words}\nis not ready:\n{self.shown[-3000:]}")
@@ -124,11 +124,11 @@ class OccupiedTerminal:
         try:
             if self._process.poll() is None:
                 os.write(self._master, self._leave)
-            code = self._process.wait(TIMEOUT_S)
+            code = self._process.wait(TIMEOUT_SECONDS)
         except subprocess.TimeoutExpired:
             os.killpg(self._process.pid, signal.SIGKILL)
             code = self._process.wait()
-        self._reader.join(TIMEOUT_S)
+        self._reader.join(TIMEOUT_SECONDS)
         os.close(self._master)
         is_well = code in (0, 130, -signal.SIGINT) or any(text in self.shown for text in _NORMAL_EXITS)
         return "" if is_well else f"{self.words}\nended with {code}:\n{self.shown[-3000:]}"
@@ -168,7 +168,7 @@ class Typist:
         elif _WATCHER.match(words):
             self._occupy(words, (), b"\x03")
         else:
-            deadline = time.monotonic() + TIMEOUT_S
+            deadline = time.monotonic() + TIMEOUT_SECONDS
             code, self.printed = self.shell.run(command.text)
             while code and _TOO_BUSY.search(self.printed) and time.monotonic() < deadline:
                 code, self.printed = self.shell.run(command.text)  # as a user would retry

@@ -131,21 +131,21 @@ def failure(*words, code=1, **more):
     """Runs a command that must fail; returns its error output, and how long it took in seconds."""
     start = time.monotonic()
     ours = run_ours(*words, **more)
-    took_s = time.monotonic() - start
+    took_seconds = time.monotonic() - start
     assert ours.code == code, ours.error_text
     assert ours.out == b""
     assert ours.last_error.startswith("Error: ")
     assert "deadline exceeded" not in ours.error_text
-    return ours.error_text, took_s
+    return ours.error_text, took_seconds
 
 
 def test_nobody_listens():
     address = f"127.0.0.1:{free_port()}"
-    stderr, took_s = failure("--endpoints", address, *LONG_TIMEOUTS, "get", "k")
+    stderr, took_seconds = failure("--endpoints", address, *LONG_TIMEOUTS, "get", "k")
     assert "connection refused" in stderr
     assert address in stderr
     assert "Start the member" in stderr
-    assert took_s < PATIENCE_SECONDS / 2, "the command waited for its timeout"
+    assert took_seconds < PATIENCE_SECONDS / 2, "the command waited for its timeout"
 
 
 def test_a_refusal_is_not_hidden_by_an_address_that_cannot_be_used(monkeypatch):
@@ -191,12 +191,12 @@ def test_https_to_a_port_that_speaks_http(server, authority):
 
 
 def test_https_to_a_port_that_waits_for_http(monkeypatch):
-    monkeypatch.setattr("miniraft.client.diagnosis._ANSWER_TIMEOUT_S", PATIENCE_SECONDS)
+    monkeypatch.setattr("miniraft.client.diagnosis._ANSWER_TIMEOUT_SECONDS", PATIENCE_SECONDS)
     with waiting_for_http() as address:
         flags = ("--dial-timeout", "300ms")
-        stderr, took_s = failure("--endpoints", f"https://{address}", *flags, "get", "k")
+        stderr, took_seconds = failure("--endpoints", f"https://{address}", *flags, "get", "k")
         assert "expects http" in stderr
-        assert took_s < PATIENCE_SECONDS, "the command waited for a second handshake"
+        assert took_seconds < PATIENCE_SECONDS, "the command waited for a second handshake"
 
 
 def test_an_unknown_authority(tls_server, tmp_path):
@@ -346,8 +346,8 @@ def test_a_cacert_file_without_certificates(tls_server, tmp_path):
 
 
 def test_a_server_that_accepts_and_never_responds(monkeypatch):
-    monkeypatch.setattr("miniraft.client.diagnosis._PROBE_TIMEOUT_S", 0.2)
-    monkeypatch.setattr("miniraft.client.diagnosis._ANSWER_TIMEOUT_S", 0.2)
+    monkeypatch.setattr("miniraft.client.diagnosis._PROBE_TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr("miniraft.client.diagnosis._ANSWER_TIMEOUT_SECONDS", 0.2)
     with listening() as address:
         stderr, _ = failure("--endpoints", address, "get", "k", "--command-timeout", "300ms")
         assert "does not answer" in stderr
@@ -356,7 +356,7 @@ def test_a_server_that_accepts_and_never_responds(monkeypatch):
 
 
 def test_silence_after_the_handshake_is_not_reported_as_a_handshake_failure(authority, monkeypatch):
-    monkeypatch.setattr("miniraft.client.diagnosis._ANSWER_TIMEOUT_S", 0.2)
+    monkeypatch.setattr("miniraft.client.diagnosis._ANSWER_TIMEOUT_SECONDS", 0.2)
     with handshake_only(authority.issue("silent")) as address:
         flags = ("--cacert", authority.cert_file, "--command-timeout", "300ms")
         stderr, _ = failure("--endpoints", address, *flags, "get", "k")
@@ -365,7 +365,7 @@ def test_silence_after_the_handshake_is_not_reported_as_a_handshake_failure(auth
 
 
 def test_a_host_that_drops_everything(monkeypatch):
-    monkeypatch.setattr("miniraft.client.diagnosis._PROBE_TIMEOUT_S", 0.2)
+    monkeypatch.setattr("miniraft.client.diagnosis._PROBE_TIMEOUT_SECONDS", 0.2)
     with black_hole() as address:
         stderr, _ = failure("--endpoints", address, "get", "k", "--dial-timeout", "300ms")
         assert "does not answer at all" in stderr

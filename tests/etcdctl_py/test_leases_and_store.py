@@ -19,11 +19,11 @@ FORMATS = ("simple", "json", "fields", "protobuf")
 _IDS = itertools.count(0x7000_0000_0000_0001)
 
 
-def grant(*addresses, ttl_s=600):
+def grant(*addresses, ttl_seconds=600):
     """Grants a lease with the same id on each server; returns the id in hexadecimal."""
     lease_id = next(_IDS)
     for address in addresses:
-        post(address, "/v3/lease/grant", {"TTL": str(ttl_s), "ID": str(lease_id)})
+        post(address, "/v3/lease/grant", {"TTL": str(ttl_seconds), "ID": str(lease_id)})
     return f"{lease_id:x}"
 
 
@@ -117,7 +117,7 @@ def test_a_watch_with_an_unsupported_format_is_refused_immediately(server):
 
 
 def test_keep_alive_renews_until_the_lease_is_gone(server):
-    lease = grant(server, ttl_s=2)
+    lease = grant(server, ttl_seconds=2)
     timer = Timer(3.0, post, (server, "/v3/lease/revoke", {"ID": str(int(lease, 16))}))
     timer.start()
     ours = run_ours("--endpoints", server, "lease", "keep-alive", lease)
@@ -161,7 +161,7 @@ def test_a_snapshot_is_complete_private_and_readable(server, tmp_path):
 
 
 def test_check_perf_reports_pass_or_fail(server, monkeypatch):
-    monkeypatch.setattr(check, "_DURATION_S", 0.4)
+    monkeypatch.setattr(check, "_DURATION_SECONDS", 0.4)
     ours = run_ours("--endpoints", server, "check", "perf", "--auto-compact", "--auto-defrag")
     lines = ours.out.decode().splitlines()
     assert lines[-1] in {"PASS", "FAIL"}

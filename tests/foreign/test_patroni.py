@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.patroni import LEADER_KEY, LEASE_TTL_S, Account, Instance, postgres_programs
+from tests.support.patroni import LEADER_KEY, LEASE_TTL_SECONDS, Account, Instance, postgres_programs
 from tests.support.tls_cluster import NAMES, PROGRAMS, TlsCluster
 
 ETCDCTL = PROGRAMS["etcdctl-py"]()
@@ -80,7 +80,7 @@ def test_a_primary_is_elected_kept_and_replaced(cluster, instances):
     cluster.wait_leader(ETCDCTL, rest)
     # A new leader may extend the lease. After a few seconds, only renewals keep it near its full TTL.
     time.sleep(5)
-    until(lambda: remaining_seconds(cluster, lease, rest) >= LEASE_TTL_S - 2, instances)
+    until(lambda: remaining_seconds(cluster, lease, rest) >= LEASE_TTL_SECONDS - 2, instances)
     assert first.is_primary()
     assert second.is_streaming()
     assert first.sql("SELECT timeline_id FROM pg_control_checkpoint()") == "1"

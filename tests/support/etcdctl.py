@@ -58,20 +58,20 @@ def run_ours(*words, stdin=b"", environment=None):
     return Outcome(int(code), console.stdout.getvalue(), console.stderr.getvalue())
 
 
-def run_process(*words, stdin=b"", environment=None, timeout_s=PATIENCE_SECONDS):
+def run_process(*words, stdin=b"", environment=None, timeout_seconds=PATIENCE_SECONDS):
     """Runs etcdctl-py as a subprocess."""
-    return _run([sys.executable, "-m", "etcdctl_py", *words], stdin, environment, timeout_s)
+    return _run([sys.executable, "-m", "etcdctl_py", *words], stdin, environment, timeout_seconds)
 
 
-def run_real(*words, stdin=b"", environment=None, old=False, timeout_s=PATIENCE_SECONDS):
+def run_real(*words, stdin=b"", environment=None, old=False, timeout_seconds=PATIENCE_SECONDS):
     """Runs the real etcdctl."""
-    return _run([str(real_binary("etcdctl", old)), *words], stdin, environment, timeout_s)
+    return _run([str(real_binary("etcdctl", old)), *words], stdin, environment, timeout_seconds)
 
 
-def _run(command, stdin, environment, timeout_s):
+def _run(command, stdin, environment, timeout_seconds):
     clean = {key: value for key, value in os.environ.items() if not key.startswith("ETCDCTL_")}
     clean |= _ENVIRONMENT | (environment or {})
-    done = subprocess.run(command, input=stdin, capture_output=True, env=clean, timeout=timeout_s)
+    done = subprocess.run(command, input=stdin, capture_output=True, env=clean, timeout=timeout_seconds)
     return Outcome(done.returncode, done.stdout, done.stderr)
 
 

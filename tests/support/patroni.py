@@ -22,7 +22,7 @@ from tests.support.venvs import plain_environment, venv_python
 REQUIREMENTS = ("patroni[etcd3]==4.1.5", "psycopg[binary]>=3.2")
 SCOPE = "miniraft-test"
 LEADER_KEY = f"/service/{SCOPE}/leader"
-LEASE_TTL_S = 20  # the shortest that Patroni accepts
+LEASE_TTL_SECONDS = 20  # the shortest that Patroni accepts
 
 _REMEDY = "install PostgreSQL (Debian: postgresql)"
 _PASSWORD = "only-for-this-test"
@@ -91,7 +91,7 @@ class Instance:
             "etcd3": etcd3,
             "bootstrap": {
                 "dcs": {
-                    "ttl": LEASE_TTL_S,
+                    "ttl": LEASE_TTL_SECONDS,
                     "loop_wait": 1,
                     "retry_timeout": 5,
                     "postgresql": {

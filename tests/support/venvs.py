@@ -15,7 +15,7 @@ from pathlib import Path
 
 from tests.support.requirements import require
 
-_INSTALL_TIMEOUT_S = 500
+_INSTALL_TIMEOUT_SECONDS = 500
 
 
 def cache_folder() -> Path:
@@ -52,9 +52,9 @@ def _make(python: Path, folder: Path, requirements: tuple[str, ...]) -> str:
     make = [python, "-m", "venv", "--without-pip", folder]
     for command in (make, [*pip, "install", "--quiet", *requirements]):
         try:
-            done = subprocess.run(command, capture_output=True, text=True, timeout=_INSTALL_TIMEOUT_S)
+            done = subprocess.run(command, capture_output=True, text=True, timeout=_INSTALL_TIMEOUT_SECONDS)
         except subprocess.TimeoutExpired:
-            return f"not finished after {_INSTALL_TIMEOUT_S} s"
+            return f"not finished after {_INSTALL_TIMEOUT_SECONDS} s"
         except OSError as error:
             return str(error)
         if done.returncode != 0:

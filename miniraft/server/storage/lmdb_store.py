@@ -3,7 +3,7 @@
 Threads. py-lmdb releases the GIL around every put. In a thread beside a busy event loop, each put
 then waits for the GIL (35 µs measured); on the event loop itself it costs 0.2 µs. So during a commit
 the thread only begins and ends the transaction, and the event loop makes the changes in between
-(`open`, `fill`, `write`). Changes that would block the loop for more than `LOOP_BUDGET_S` are made in
+(`open`, `fill`, `write`). Changes that would block the loop for more than `LOOP_BUDGET_SECONDS` are made in
 the thread. LMDB's write lock belongs to the thread that began the transaction, so the same thread must
 end it.
 
@@ -56,9 +56,9 @@ if TYPE_CHECKING:
 
     Layer = list[Changes]  # one for each bucket
 
-LOOP_BUDGET_S = 0.005
+LOOP_BUDGET_SECONDS = 0.005
 MAX_LAYER_OPERATIONS: Final = 16_384
-_PAUSE_S = 0.001
+_PAUSE_SECONDS = 0.001
 _PART_OPERATIONS = 250
 _PART_BYTES = 256 << 10
 _VALUES_AT_ONCE = 64
@@ -98,9 +98,9 @@ class LmdbCommit(Commit):
             except lmdb.Error as error:
                 self._failure = self._store.fail(error)
 
-    def fill(self, budget_s: float = LOOP_BUDGET_S) -> None:
-        """Makes as many changes as fit into `budget_s`, on the event loop. Called after `open`."""
-        until = perf_counter() + budget_s
+    def fill(self, budget_seconds: float = LOOP_BUDGET_SECONDS) -> None:
+        """Makes as many changes as fit into `budget_seconds`, on the event loop. Called after `open`."""
+        until = perf_counter() + budget_seconds
         try:
             while perf_counter() < until:
                 if next(self._parts, _NO_MORE) is _NO_MORE:
@@ -134,7 +134,7 @@ class LmdbCommit(Commit):
         """
         while self._layers:
             del self._layers[-1]
-            sleep(_PAUSE_S)
+            sleep(_PAUSE_SECONDS)
 
     def abandon(self) -> None:
         """Aborts the transaction unless it was written. Waits for a running `write`."""

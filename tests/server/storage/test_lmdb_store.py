@@ -121,7 +121,7 @@ def test_a_full_map_is_a_full_disk_and_loses_nothing_committed(tmp_path, monkeyp
     commit = store.begin_commit()
     if fill:
         commit.open()
-        commit.fill(budget_s=60)
+        commit.fill(budget_seconds=60)
     with pytest.raises(OSError, match="the store failed") as raised:
         commit.write()
     assert raised.value.errno == errno.ENOSPC
@@ -193,7 +193,7 @@ def test_a_large_batch_moves_to_the_thread_when_the_time_budget_is_spent(tmp_pat
     commit = store.begin_commit()
     with ThreadPoolExecutor(1) as thread:
         thread.submit(commit.open).result()
-        commit.fill(budget_s=0.0002)
+        commit.fill(budget_seconds=0.0002)
         writing = thread.submit(commit.write)
         while not writing.done():  # concurrent reads see everything
             assert store.get(Bucket.KEY, (19_999).to_bytes(8, "big")) == b"v"
@@ -220,7 +220,7 @@ def test_the_loop_is_blocked_only_for_the_time_budget(tmp_path, monkeypatch):
         store.put(Bucket.KEY, number.to_bytes(8, "big"), b"v")
     commit = store.begin_commit()
     commit.open()
-    commit.fill(budget_s=5)
+    commit.fill(budget_seconds=5)
     assert 3 <= len(made) <= 5
     commit.write()
     commit.finish()
