@@ -1,11 +1,7 @@
 """Generates miniraft/pb from proto/: run `make proto` after changing a .proto file.
 
-The generated modules are modified in two ways:
-
-- They use a separate descriptor pool. A program that uses miniraft together with a client library for etcd
-  imports the package `etcdserverpb` twice; in the default pool the second import would fail.
-- The check that the protobuf runtime is not older than the generator is removed: all runtime versions that
-  this project supports understand the generated code.
+Of each module that protoc generates, only the imports and the serialized .proto file are kept;
+`miniraft/pb/pool.py` creates the classes from it and explains why. The type stubs are protoc's.
 
 `--check` generates into a temporary folder and fails if miniraft/pb is out of date.
 """
@@ -32,18 +28,20 @@ def generate(output: Path) -> list[Path]:
         raise SystemExit(f"protoc failed with status {status}")
     modules = sorted((output / "miniraft" / "pb").glob("*_pb2.py*"))
     for module in modules:
-        module.write_text(adapt(module.read_text()))
+        if module.suffix == ".py":
+            module.write_text(adapt(module.read_text()))
     return modules
 
 
 def adapt(source: str) -> str:
-    """Returns the source of a generated module with the separate pool and without the version check."""
-    source = re.sub(r"_runtime_version\.ValidateProtobufRuntimeVersion\([^)]*\)\n", "", source)
-    source = re.sub(r"from google\.protobuf import runtime_version as _runtime_version\n", "", source)
-    source = re.sub(r"# Protobuf Python Version: .*\n", "", source)
-    return source.replace(
-        "from google.protobuf import descriptor_pool as _descriptor_pool\n",
-        "from miniraft.pb import pool as _descriptor_pool\n",
+    """Returns a module that defines the same messages as protoc's, but in miniraft's pool."""
+    (name,) = re.findall(r"^# source: (.*)$", source, re.MULTILINE)
+    (serialized,) = re.findall(r"\.AddSerializedFile\((.*)\)$", source, re.MULTILINE)
+    imports = re.findall(r"^from miniraft\.pb import (\w+)", source, re.MULTILINE)
+    return (
+        f'"""Generated from proto/{name} by `make proto`. Do not edit."""\n\n'
+        f"from miniraft.pb import {', '.join(sorted([*imports, 'pool']))}\n\n"
+        f"DESCRIPTOR = pool.define(globals(), {serialized})\n"
     )
 
 

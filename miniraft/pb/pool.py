@@ -1,14 +1,39 @@
-"""A descriptor pool for this package's messages, separate from the process-wide default.
+"""Creates this package's message classes in a descriptor pool of their own.
 
-Client libraries for etcd register the same message names in the default pool. With separate pools, both can
-be imported in one process.
+Other client libraries for etcd register the same message names in the process-wide default pool, where a
+second registration fails. The builder that protoc's output calls cannot be used even with another pool: with
+the pure Python implementation of protobuf, it also adds every message to the default one.
 """
 
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
 from google.protobuf.descriptor_pool import DescriptorPool
+from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
+from google.protobuf.message_factory import GetMessageClass
 
-_POOL = DescriptorPool()
+if TYPE_CHECKING:
+    from google.protobuf.descriptor import Descriptor, FileDescriptor
+    from google.protobuf.message import Message
+
+POOL = DescriptorPool()
 
 
-def Default() -> DescriptorPool:  # noqa: N802 (the name that generated modules call)
-    """Returns the pool. The name is that in `google.protobuf.descriptor_pool`, which this module replaces."""
-    return _POOL
+def define(module: dict[str, Any], serialized_file: bytes) -> FileDescriptor:
+    """Adds a .proto file to the pool, and its messages and enums to the globals of a module."""
+    file = POOL.AddSerializedFile(serialized_file)
+    for name, enum in file.enum_types_by_name.items():
+        module[name] = EnumTypeWrapper(enum)
+        module.update(module[name].items())
+    for name, message in file.message_types_by_name.items():
+        module[name] = _message_class(message, module["__name__"], name)
+    return file
+
+
+def _message_class(message: Descriptor, module_name: str, path: str) -> type[Message]:
+    created = GetMessageClass(message)
+    created.__module__, created.__qualname__ = module_name, path  # for pickle
+    for name, nested in message.nested_types_by_name.items():
+        setattr(created, name, _message_class(nested, module_name, f"{path}.{name}"))
+    return created

@@ -48,7 +48,7 @@ SERVICE = """
         }
     }
 """
-pool.Default().AddSerializedFile(text_format.Parse(SERVICE, FileDescriptorProto()).SerializeToString())
+pool.POOL.AddSerializedFile(text_format.Parse(SERVICE, FileDescriptorProto()).SerializeToString())
 
 
 @replicated(
