@@ -144,16 +144,11 @@ def _report(
     for text, times in errors.items():
         call.console.line(f"FAIL: too many errors\nFAIL: ERROR({text}) -> {times}")
     enough = throughput >= load.rate * _RATE_SHARE
+    fast, steady = slowest_seconds <= _SLOWEST_SECONDS, deviation_seconds <= _DEVIATION_SECONDS
     verdicts = (
         (enough, f"Throughput {'is' if enough else 'too low:'} {throughput:.0f} writes/s"),
-        (
-            slowest_seconds <= _SLOWEST_SECONDS,
-            f"Slowest request took {'too long: ' if slowest_seconds > _SLOWEST_SECONDS else ''}{slowest_seconds:f}s",
-        ),
-        (
-            deviation_seconds <= _DEVIATION_SECONDS,
-            f"Stddev {'too high: ' if deviation_seconds > _DEVIATION_SECONDS else 'is '}{deviation_seconds:f}s",
-        ),
+        (fast, f"Slowest request took {'' if fast else 'too long: '}{slowest_seconds:f}s"),
+        (steady, f"Stddev {'is' if steady else 'too high:'} {deviation_seconds:f}s"),
     )
     for passed, text in verdicts:
         call.console.line(f"{'PASS' if passed else 'FAIL'}: {text}")

@@ -31,7 +31,7 @@ from miniraft.errors import (
 from miniraft.http.grpc import parse_timeout_ms
 from miniraft.member.alarms import NOSPACE, alarm_request
 from miniraft.member.auth.users import ANONYMOUS, Caller
-from miniraft.member.commands import RequestKind, Result
+from miniraft.member.commands import Request, RequestKind, Result
 from miniraft.pb.log_pb2 import ProposalHeader
 from miniraft.tasks import Cancelled, Future, Signal, Task
 
@@ -110,7 +110,7 @@ class Call:
         """Returns the same header as a message. Revision 0 omits the field, as in the Cluster service."""
         return self.context.headers.message(self.context.service.revision if revision is None else revision)
 
-    async def propose(self, kind: Kind[Any, Result], request: bytes) -> Result:
+    async def propose(self, kind: Kind[Request, Result], request: bytes) -> Result:
         """Replicates a request on behalf of the caller; returns the result of its command.
 
         Raises what `Service.propose` fails with. As in etcd, NoSpace is raised once the alarm is active.
@@ -128,7 +128,7 @@ class Call:
                 await self._raise_alarm()
             raise
 
-    async def require_space(self, cost: Callable[[Any], int], request: Message) -> None:
+    async def require_space(self, cost: Callable[[Request], int], request: Request) -> None:
         """Raises NoSpace if the request would exceed the quota, after raising the alarm of the same name.
 
         `cost` returns the number of bytes that the request counts; it is called only near the quota.
@@ -444,7 +444,7 @@ class StreamCall(Call):
         except EtcdError as error:
             self.failed(error)
             return
-        task = Task(self.route.endpoint.operation.serve(self), self._done)  # type: ignore[call-arg,misc]
+        task = Task(self.route.endpoint.operation.serve(self), self._done)
         if not task.is_done:
             self._wait(task)
 

@@ -39,8 +39,9 @@ if TYPE_CHECKING:
     from miniraft.storage.steps import Steps
 
     Answer = bytes | list[bytes] | Message  # a response: serialized, serialized in pieces, or as a message
-    Awaitings = Coroutine[Any, None, Any]
-    Serve = Callable[[Any, Any], Awaitings]
+    Serve = Callable[[Call, Request], Coroutine[Any, None, Answer]]
+    ServeStream = Callable[[StreamCall], Coroutine[Any, None, None]]
+    ServeEither = Callable[..., Coroutine[Any, None, Answer | None]]
     # Fast path, called with the serialized request: returns the response or a coroutine for it, or None if
     # the request has to be decoded and served normally.
     Quick = Callable[[Call, bytes], bytes | Coroutine[Any, None, bytes] | None]
@@ -53,7 +54,7 @@ class Operation:
     path: str  # "/package.Service/Method"
     request: type[Message]
     response: type[Message]
-    serve: Serve  # (call, request) for a unary call, (call) for a stream
+    serve: ServeEither  # a Serve if `is_unary`, else a ServeStream
     json: tuple[str, ...] = ()  # its paths after "/v3/"; empty: not available by JSON
     many_requests: bool = False
     many_responses: bool = False
@@ -78,7 +79,7 @@ class Operation:
         return self.path.rpartition("/")[2]
 
 
-def _declared(path: str, serve: Serve, json: str | tuple[str, ...], **more: Any) -> Operation:
+def _declared(path: str, serve: ServeEither, json: str | tuple[str, ...], **more: Any) -> Operation:
     """Returns the operation for an RPC defined in proto/. Raises KeyError if there is no such RPC."""
     service, _, method = path[1:].rpartition("/")
     rpc: Any = rpc_pb2.DESCRIPTOR.pool.FindServiceByName(service).methods_by_name[method]
@@ -101,16 +102,16 @@ def unary(
     on_learner: bool = False,
     is_long: bool = False,
     quick: Quick | None = None,
-) -> Callable[[Callable[[Call, Any], Coroutine[Any, None, Answer]]], Operation]:
+) -> Callable[[Serve[Request]], Operation]:
     """Declares a unary RPC. The function runs only on the member that receives the request."""
     return lambda serve: _declared(path, serve, json, on_learner=on_learner, is_long=is_long, quick=quick)
 
 
 def stream(
     path: str, *, json: str | tuple[str, ...] = (), on_learner: bool = False
-) -> Callable[[Callable[[StreamCall], Coroutine[Any, None, None]]], Operation]:
+) -> Callable[[ServeStream], Operation]:
     """Declares an RPC that streams its responses, and possibly its requests."""
-    return lambda serve: _declared(path, serve, json, on_learner=on_learner, is_long=True)  # type: ignore[arg-type]
+    return lambda serve: _declared(path, serve, json, on_learner=on_learner, is_long=True)
 
 
 def replicated(
@@ -123,7 +124,7 @@ def replicated(
     authorize: Callable[[Authorization, Caller, Request], None] | None = root_only,
     is_refused_when_corrupt: bool = False,
     answer: Callable[[bytes, Result], bytes] | None = None,
-    serve: Serve | None = None,
+    serve: Serve[Request] | None = None,
     quick: Quick | None = None,
     apply_plain: Callable[[StateMachine, bytes], Result | Steps[Result] | None] | None = None,
 ) -> Callable[[Callable[[StateMachine, Request], Result | Steps[Result]]], Operation]:
