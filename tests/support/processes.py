@@ -10,15 +10,17 @@ import signal
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 from miniraft.cluster.fork_server import ForkServer
 
 MINIRAFT = (sys.executable, "-m", "miniraft")
+_FIRST_FOLDER = Path.cwd()  # forked members inherit the fork server's working directory, not the test's
 
 
 def start(command, log, environment):
     """Starts a member that writes to an open log file. Returns a Popen, or an object that acts like one."""
-    if tuple(command[:3]) == MINIRAFT:
+    if tuple(command[:3]) == MINIRAFT and Path.cwd() == _FIRST_FOLDER:
         return _ForkedMember(command[3:], log.name)
     return subprocess.Popen(command, stdout=log, stderr=log, env=environment)
 
