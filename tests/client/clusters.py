@@ -286,13 +286,15 @@ class PeerNetwork:
     async def _link(self, called, reader, writer):
         caller = writer.get_extra_info("peername")[1]
         with contextlib.suppress(OSError, asyncio.CancelledError), contextlib.closing(writer):
-            if any(name == called or self._was_opened_by(name, caller, called) for name in self._cut):
+            if self._is_cut(caller, called):
                 self._silent.add(writer)
                 while await reader.read(65536):
                     pass
                 return
             far_reader, far_writer = await asyncio.open_connection("127.0.0.1", self.targets[called])
             with contextlib.closing(far_writer):
+                if self._is_cut(caller, called):  # the partition began while this was connecting
+                    return
                 link = (caller, called, writer, far_writer)
                 self._links.add(link)
                 try:
@@ -309,9 +311,12 @@ class PeerNetwork:
     async def _cut_off(self, name):
         self._cut.add(name)
         for caller, called, *writers in list(self._links):
-            if name == called or self._was_opened_by(name, caller, called):
+            if self._is_cut(caller, called):
                 for writer in writers:
                     writer.transport.abort()
+
+    def _is_cut(self, caller, called):
+        return any(name == called or self._was_opened_by(name, caller, called) for name in self._cut)
 
     def _was_opened_by(self, name, port, called):
         """Whether the connection from `port` to the member `called` belongs to the process of `name`."""
