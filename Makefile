@@ -11,7 +11,7 @@ BIN := $(VENV)/bin
 .PHONY: cluster check test lint proto docs playground bench image clean
 
 # More workers than processors, because most tests wait for other processes.
-WORKERS ?= 7
+WORKERS ?= 6
 # With cached bytecode, members start three times as fast.
 unexport PYTHONDONTWRITEBYTECODE
 # Tests of the packages that do no I/O
