@@ -40,18 +40,21 @@ def main(arguments: list[str] | None = None) -> int:
         parser.error(f"{parsed.processes} processes: at least 1 is needed")
     seeds = range(parsed.seed, parsed.seed + parsed.runs)
     if parsed.trace or 1 in (parsed.runs, parsed.processes):
-        return _report(run_one(seed, overrides, _print if parsed.trace else None) for seed in seeds)
+        return _report(seeds, (run_one(seed, overrides, _print if parsed.trace else None) for seed in seeds))
     with ProcessPoolExecutor(parsed.processes, get_context("spawn")) as processes:
-        return _report(processes.map(partial(run_one, overrides=overrides), seeds))
+        return _report(seeds, processes.map(partial(run_one, overrides=overrides), seeds))
 
 
-def _report(results: Iterable[tuple[bool, str]]) -> int:
+def _report(seeds: range, results: Iterable[tuple[bool, str]]) -> int:
     """Prints each result as it comes; returns the exit code."""
-    failures = 0
-    for passed, summary in results:
+    failed = []
+    for seed, (passed, summary) in zip(seeds, results, strict=True):
         _print(summary)
-        failures += not passed
-    return 1 if failures else 0
+        if not passed:
+            failed.append(str(seed))
+    if failed and len(seeds) > 1:  # otherwise the output could end with a run that passed
+        _print(f"{len(failed)} of {len(seeds)} runs FAILED; seeds: {', '.join(failed)}")
+    return 1 if failed else 0
 
 
 def _print(line: str) -> None:

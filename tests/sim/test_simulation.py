@@ -199,6 +199,12 @@ def test_command_prints_the_trace_and_the_result(capsys):
     assert output.splitlines()[-1].endswith("no violations")
 
 
+def test_command_ends_with_the_seeds_that_failed(capsys, monkeypatch):
+    monkeypatch.setattr("miniraft.sim.__main__.run_one", lambda seed, *_: (seed % 2 == 1, f"seed {seed}"))
+    assert main(["--runs", "5", "--processes", "1"]) == 1
+    assert capsys.readouterr().out.endswith("seed 5\n2 of 5 runs FAILED; seeds: 2, 4\n")
+
+
 def test_command_runs_several_seeds_in_parallel_and_prints_them_in_order(capsys):
     runs = ["--seed", "5", "--runs", "4", "--nodes", "1", "--seconds", "1"]
     command = [sys.executable, "-m", "miniraft.sim", *runs, "--processes", "2"]
