@@ -70,6 +70,7 @@ def append(state, request):
 @unary("/test.Text/Length", json="text/length")
 async def length(call, request):
     """Returns the length of a value."""
+    await call.require_read(request.key, request.range_end)
     await call.service.read_index()
     (pair,) = call.service.member.keyspace.range(request).kvs
     return RangeResponse(header=call.header(), count=len(KeyValue.FromString(pair).value))

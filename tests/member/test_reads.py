@@ -3,7 +3,7 @@
 import pytest
 
 from miniraft import errors
-from miniraft.raft.message import ReadIndex
+from miniraft.raft.message import AppendEntries, ReadIndex
 from tests.member.harness import TICKS_TO_TIMEOUT, MemoryCluster
 
 
@@ -25,6 +25,24 @@ def test_linearizable_read_sees_what_was_acknowledged_elsewhere(number):
     cluster.tick(8)
     assert reader.answers.result("read") is None
     assert reader.member.keyspace.revision == 2
+
+
+def test_a_confirmed_read_waits_until_the_follower_has_applied_its_read_index():
+    cluster = MemoryCluster(3)
+    leader, follower = cluster.elect(), cluster.nodes[1]
+    cluster.lose = lambda message: (
+        type(message) is AppendEntries and message.receiver == follower.member.member_id
+    )
+    leader.put("a")
+    cluster.pump()
+    assert leader.answers.result("a").revision == 2
+    follower.member.requests.read_index("read", cluster.now_ms)
+    cluster.tick(2)
+    assert "read" not in follower.answers.replies
+    cluster.lose = lambda message: False
+    cluster.tick(8)
+    assert follower.answers.result("read") is None
+    assert follower.member.keyspace.revision == 2
 
 
 def test_many_reads_share_one_round():

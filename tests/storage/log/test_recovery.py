@@ -1,10 +1,13 @@
 """The table of cases in storage/log/recovery.py, one test or more for each."""
 
+from hashlib import sha256
+
 import pytest
 
 from miniraft.raft.entry import encode_entries
 from miniraft.raft.state import HardState, SnapshotMetadata
 from miniraft.storage.log.records import (
+    FORMAT_VERSION,
     HEADER_BYTES,
     MAX_PAYLOAD_BYTES,
     SECTOR_BYTES,
@@ -359,11 +362,17 @@ def test_unknown_record(record, reason):
     assert "Start the version that wrote it" in str(error)
 
 
+def test_the_format_does_not_change_without_its_version():
+    """If this fails, raise FORMAT_VERSION: members would misread their existing logs."""
+    disk = build_log([[(HardState(2, 3, 1), entries(1, 2))], [(None, (), SnapshotMetadata(1, 1, CONFIG))]])
+    assert (FORMAT_VERSION, sha256(bytes_of(disk)).hexdigest()[:16]) == (1, "436aa6fb742816ed")
+
+
 def test_other_format_version():
     disk = build_log([])
-    record, _ = encode_record(1, (2).to_bytes(8, "little") + bytes(100), 0, 0, 0)
+    record, _ = encode_record(1, (FORMAT_VERSION + 1).to_bytes(8, "little") + bytes(100), 0, 0, 0)
     error = refused(with_bytes(disk, record), Case.UNKNOWN_RECORD)
-    assert "format version 2, this program reads version 1" in str(error)
+    assert f"format version {FORMAT_VERSION + 1}, this program reads version {FORMAT_VERSION}" in str(error)
 
 
 def test_commit_index_beyond_the_entries_is_reset():
