@@ -157,11 +157,14 @@ class Faults:
             self._cut(_links_around(group, ids, into=into, out_of=out_of))
 
     def _isolate_leader(self) -> None:
-        """Isolates a leader. The others elect a new one, while clients can still reach the old one."""
+        """Leaves a leader in a minority. The others elect a new one; clients can still reach the old one."""
         leaders = [server.member_id for server in self._servers if server.leads]
         ids = [server.member_id for server in self._servers]
         if leaders and len(ids) > 1:
-            self._cut(_links_around({self._random.choice(leaders)}, ids), _ISOLATION_MS)
+            minority = {self._random.choice(leaders)}
+            if len(ids) >= 5 and self._random.random() < 0.5:  # it still gets replies, but too few
+                minority.add(self._random.choice([other for other in ids if other not in minority]))
+            self._cut(_links_around(minority, ids), _ISOLATION_MS)
 
     def _cut(self, links: Sequence[tuple[int, int]], duration_ms: tuple[int, int] | None = None) -> None:
         names = self._world.names

@@ -113,6 +113,20 @@ def test_applying_before_the_entry_is_durable_locally(monkeypatch):
     expect_violation("before its own disk had it")
 
 
+def test_confirming_a_read_with_a_minority(monkeypatch):
+    monkeypatch.setattr(read_index, "_is_confirmed", lambda raft, number: True)
+    isolated = Options(
+        nodes=5,
+        check_quorum=False,
+        isolated_leader_rate=0.5,
+        partition_rate=0,
+        crash_rate=0,
+        all_crash_rate=0,
+        lease_clients=0,
+    )
+    expect_violation("stale read", isolated, first_seed=2)
+
+
 def test_reading_without_read_index(monkeypatch):
     def request(raft, context):
         raft.read_states.append(ReadState(context, raft.log.applied))
