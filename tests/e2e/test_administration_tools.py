@@ -145,7 +145,8 @@ def test_administration_through_the_json_gateway(address):
     with pytest.raises(urllib.error.HTTPError) as refused:
         urllib.request.urlopen(f"http://{address}/health", timeout=PATIENCE_SECONDS)
     assert refused.value.code == 503
-    assert json.loads(refused.value.read()) == {"health": "false", "reason": "ALARM CORRUPT"}
+    with refused.value as response:
+        assert json.load(response) == {"health": "false", "reason": "ALARM CORRUPT"}
     disarmed = post(address, "/v3/maintenance/alarm", {"action": 2, "memberID": "5", "alarm": "CORRUPT"})
     assert disarmed["alarms"] == [{"memberID": "5", "alarm": "CORRUPT"}]
     request = urllib.request.Request(f"http://{address}/v3/maintenance/snapshot", b"{}")

@@ -133,9 +133,11 @@ class ComposeCluster:
         try:
             with urllib.request.urlopen(request, timeout=timeout_seconds, context=self.context) as response:
                 return json.load(response)
+        except urllib.error.HTTPError as error:
+            with error:
+                raise NotAcknowledged(f"{name}{path}: {error.read().decode()}") from error
         except (OSError, ValueError) as error:
-            detail = error.read().decode() if isinstance(error, urllib.error.HTTPError) else error
-            raise NotAcknowledged(f"{name}{path}: {detail}") from error
+            raise NotAcknowledged(f"{name}{path}: {error}") from error
 
     def put(self, name, key, value, timeout_seconds=20.0):
         body = {"key": _encode(key), "value": _encode(value)}

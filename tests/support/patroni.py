@@ -141,7 +141,8 @@ class Instance:
             with urllib.request.urlopen(f"http://127.0.0.1:{self.rest_port}/patroni", timeout=2) as answer:
                 return json.loads(answer.read())
         except urllib.error.HTTPError as error:
-            return json.loads(error.read() or b"{}")
+            with error:
+                return json.loads(error.read() or b"{}")
         except (OSError, ValueError):
             return {}
 
