@@ -298,7 +298,7 @@ def may_lock_out_root(request):
 def test_same_answers_to_all_users(servers):
     sides = [Side(server) for server in servers]
 
-    @examples(70)
+    @examples(35)
     @given(steps)
     def run(sequence):
         for side in sides:

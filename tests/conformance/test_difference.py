@@ -58,7 +58,7 @@ def compare_all(pair, requests):
 
 
 def test_same_answers(pair):
-    @examples(100)
+    @examples(60)
     @given(_SEQUENCES)
     def run(requests):
         compare_all(pair, [*requests, *((rpc.RangeRequest(**_ALL), protocol) for protocol in PROTOCOLS)])

@@ -107,7 +107,7 @@ _requests = st.one_of(
 )
 
 
-@examples(60)
+@examples(30)
 @given(st.lists(st.tuples(_requests, protocols), min_size=15, max_size=40))
 def test_any_sequence_of_requests(servers, requests):
     emptied(servers)

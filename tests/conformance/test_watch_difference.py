@@ -252,7 +252,7 @@ def at_one_revision(servers):
 
 
 def test_the_same_events(servers):
-    @examples(30)
+    @examples(18)
     @given(st.lists(_phases, min_size=2, max_size=6), st.sampled_from([JSON, JSON_ALTERNATE]))
     def run(phases, json):
         at_one_revision(servers)

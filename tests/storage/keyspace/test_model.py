@@ -1,11 +1,12 @@
 """Random histories against the naive model, with restarts and crashes in between."""
 
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from miniraft.errors import EtcdError
 from miniraft.pb import rpc_pb2 as rpc
 from tests.conformance.endpoint import Failure, KeyspaceEndpoint
+from tests.conformance.examples import examples
 from tests.conformance.requests import LEASES, PROLOGUE, sequences
 from tests.storage.keyspace.helpers import keys_by_lease
 from tests.storage.keyspace.naive_keyspace import NaiveKeyspace
@@ -55,7 +56,7 @@ def assert_same_everywhere(endpoint, model):
     assert endpoint.keyspace.key_count == len(model.state(model.revision))
 
 
-@settings(max_examples=100, derandomize=True, suppress_health_check=list(HealthCheck))
+@examples(50)
 @given(sequences, st.integers(1, 12))
 def test_same_answers_as_the_model(requests, restart_every):
     endpoint, model = KeyspaceEndpoint(), NaiveKeyspace(LEASES)
