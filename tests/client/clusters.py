@@ -52,10 +52,10 @@ def on_each_cluster(test):
 
 
 def on_one_cluster(test):
-    """Runs the test only on etcd, whose members restart quickly, or on miniraft if etcd is missing."""
+    """Runs `test(cluster, client)` on one healthy cluster."""
 
-    def run_one(clusters):
-        _run(test, clusters[-1])
+    def run_one(cluster):
+        _run(test, cluster)
 
     run_one.__name__, run_one.__doc__ = test.__name__, test.__doc__
     return run_one

@@ -5,11 +5,34 @@ import pytest
 
 from miniraft.client import channels, sockets
 from tests.client.clusters import Cluster
+from tests.support.server_under_test import PROGRAMS
 
 
 @pytest.fixture(scope="module")
 def clusters(tmp_path_factory):
     """Three members of miniraft and of each etcd, shared by the tests of a file."""
+    with running_clusters(tmp_path_factory, installed_programs()) as clusters:
+        yield clusters
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """Three members of etcd, or of miniraft if etcd is missing."""
+    with running_clusters(tmp_path_factory, installed_programs()[-1:]) as (cluster,):
+        yield cluster
+
+
+def installed_programs():
+    found = []
+    for program in ("miniraft", "etcd-3.4", "etcd"):
+        with contextlib.suppress(pytest.skip.Exception):  # test_promises.py reports a missing etcd
+            PROGRAMS[program]()
+            found.append(program)
+    return found
+
+
+@contextlib.contextmanager
+def running_clusters(tmp_path_factory, programs):
     quick = {
         "grpc.keepalive_time_ms": 500,
         "grpc.keepalive_timeout_ms": 500,
@@ -21,10 +44,7 @@ def clusters(tmp_path_factory):
         patch.setattr(
             sockets, "SETTINGS", sockets.SETTINGS._replace(ping_interval_ms=500, ping_timeout_ms=500)
         )
-        clusters = []
-        for program in ("miniraft", "etcd-3.4", "etcd"):
-            with contextlib.suppress(pytest.skip.Exception):  # test_promises.py reports a missing etcd
-                clusters.append(Cluster(program, tmp_path_factory.mktemp(program)))
+        clusters = [Cluster(program, tmp_path_factory.mktemp(program)) for program in programs]
         starts = [threading.Thread(target=running.enter_context, args=[cluster]) for cluster in clusters]
         for start in starts:
             start.start()

@@ -159,9 +159,8 @@ def test_a_work_queue(cluster, client):
         until(lambda: not cluster.client.get_range(prefix("queue/jobs/")))
 
 
-def test_the_quick_start(clusters):
+def test_the_quick_start(cluster):
     """Runs in a subprocess; its last loop prints the changes made by other clients."""
-    cluster = clusters[-1]
     cluster.heal()
     cluster.retry(lambda client: client.delete(prefix("stock/")))
     code = re.search(r"```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)[1]

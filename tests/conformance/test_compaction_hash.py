@@ -10,7 +10,7 @@ from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.steps import run
 from tests.support.auth_client import Failure, GrpcClient
 from tests.support.dict_store import DictStore
-from tests.support.real_etcd import running_etcd
+from tests.support.server_under_test import running_etcd
 
 
 class Pair:

@@ -9,7 +9,7 @@ from tests.conformance.endpoint import KeyspaceEndpoint
 from tests.conformance.requests import LEASES
 from tests.conformance.server import Server
 from tests.support.auth_client import Failure
-from tests.support.real_etcd import running_etcd
+from tests.support.server_under_test import running_etcd
 
 
 @pytest.fixture

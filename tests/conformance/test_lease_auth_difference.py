@@ -10,8 +10,7 @@ from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
 from tests.support.auth_client import Failure, GrpcClient
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.real_etcd import running_etcd
-from tests.support.server_under_test import MINIRAFT, running_server
+from tests.support.server_under_test import MINIRAFT, running_etcd, running_server
 
 FAST_BCRYPT = ("--bcrypt-cost", "4")
 # User: what it may do with the keys in [a, b).

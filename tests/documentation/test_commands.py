@@ -3,6 +3,7 @@
 They run in a fresh clone and in a separate network namespace, so that the ports on the page are always free.
 """
 
+import functools
 import re
 import shlex
 import subprocess
@@ -96,25 +97,22 @@ PROGRAMS = {
 }
 
 
+@functools.cache
+def help_text(module, *words):
+    return subprocess.check_output(
+        [sys.executable, "-m", module, *words], text=True, timeout=300, env=ENVIRONMENT
+    )
+
+
 def check_flags(command):
     """Checks that the program's help lists every flag of the command."""
     program, *words = shlex.split(command, comments=True)
     named = [word for word in words if not word.startswith("-")]
     flags = {word.partition("=")[0] for word in words if word.startswith("--")}
-    known = ""
     asked = [[*(named if program != "miniraft" else []), "--help"]]
     if program.startswith("etcdctl"):
         asked.append(["options"])  # global flags
-    for words in asked:
-        done = subprocess.run(
-            [sys.executable, "-m", PROGRAMS[program], *words],
-            capture_output=True,
-            text=True,
-            timeout=300,
-            env=ENVIRONMENT,
-        )
-        assert done.returncode == 0, done.stderr
-        known += done.stdout
+    known = "".join(help_text(PROGRAMS[program], *words) for words in asked)
     assert [flag for flag in flags if not re.search(rf"{flag}\b", known)] == [], command
 
 

@@ -46,7 +46,7 @@ def cluster(tmp_path_factory):
 @pytest.mark.parametrize("program", ["etcdctl-3.5", "etcdctl-py"])
 def test_clients_can_use_every_member(cluster, program):
     program = PROGRAMS[program]()
-    cluster.wait_leader(program)
+    cluster.wait_leader()
     for name in NAMES:
         assert cluster.run(program, "put", f"/auto/{name}", "value", names=[name]) == "OK\n"
     found = cluster.run(program, "get", "/auto/", "--prefix", "--keys-only", names=["n2"])

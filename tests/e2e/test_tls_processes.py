@@ -1,6 +1,7 @@
 """A cluster with TLS for clients and peers, started with the flags that "Kubernetes the hard way" gives etcd,
 and used by etcdctl (3.5 and 3.4) and etcdctl-py."""
 
+import json
 import signal
 import subprocess
 import sys
@@ -24,7 +25,7 @@ def program(request):
 
 
 def test_every_program_works_against_every_member(cluster, program):
-    cluster.wait_leader(program)
+    cluster.wait_leader()
     for name in NAMES:
         one = [name]
         assert cluster.run(program, "put", f"/tls/{name}", "value", names=one) == "OK\n"
@@ -36,16 +37,20 @@ def test_every_program_works_against_every_member(cluster, program):
     assert cluster.run(program, "del", "/tls/", "--prefix", names=["n1"]) == "4\n"
     listed = cluster.run(program, "member", "list")
     assert all(f", started, {name}, " in listed for name in NAMES)
+    statuses = [
+        each["Status"] for each in json.loads(cluster.run(program, "endpoint", "status", "-w", "json"))
+    ]
+    assert any(status.get("leader") == status["header"]["member_id"] for status in statuses)
     assert cluster.run(program, "endpoint", "health", check=False).returncode == 0
 
 
 def test_a_killed_leader_is_replaced_and_rejoins(cluster):
     program = PROGRAMS["etcdctl-py"]()
-    leader = cluster.wait_leader(program)
+    leader = cluster.wait_leader()
     survivors = [name for name in NAMES if name != leader]
     cluster.run(program, "put", "before", "1", names=[leader])
     cluster.kill(leader)
-    cluster.wait_leader(program, survivors)
+    cluster.wait_leader(survivors)
     # The dead member is the first endpoint, so the client must fall back to the others.
     assert cluster.run(program, "put", "after", "2", names=[leader, *survivors]) == "OK\n"
     for name in survivors:
@@ -58,7 +63,7 @@ def test_a_killed_leader_is_replaced_and_rejoins(cluster):
 
 def test_killing_all_members_at_once_loses_no_write(cluster):
     program = PROGRAMS["etcdctl-3.5"]()
-    cluster.wait_leader(program)
+    cluster.wait_leader()
     for number in range(10):
         cluster.run(program, "put", f"/all/{number}", "kept", names=[NAMES[number % 3]])
     cluster.kill(*NAMES)
@@ -71,7 +76,7 @@ def test_killing_all_members_at_once_loses_no_write(cluster):
 
 def test_writes_without_a_majority_fail_with_no_leader(cluster):
     program = PROGRAMS["etcdctl-py"]()
-    leader = cluster.wait_leader(program)
+    leader = cluster.wait_leader()
     alive, *dead = sorted(NAMES, key=lambda name: name == leader)
     cluster.run(program, "put", "minority", "old", names=[alive])
     cluster.kill(*dead)
@@ -113,12 +118,11 @@ def test_tls_errors_name_the_missing_or_rejected_certificate(cluster, tmp_path):
 
 
 def test_sigterm_stops_a_member_with_exit_code_0(cluster):
-    program = PROGRAMS["etcdctl-py"]()
-    leader = cluster.wait_leader(program)
+    leader = cluster.wait_leader()
     process = cluster.processes.pop(leader)
     process.send_signal(signal.SIGTERM)
     assert process.wait(timeout=PATIENCE_SECONDS) == 0
     survivors = [name for name in NAMES if name != leader]
-    assert cluster.wait_leader(program, survivors) != leader
+    assert cluster.wait_leader(survivors) != leader
     cluster.start(leader)
     cluster.wait_serving(leader)

@@ -47,7 +47,7 @@ def cluster(tmp_path_factory):
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_clients_that_meet_the_restrictions_are_served(cluster, program):
     program = PROGRAMS[program]()
-    cluster.wait_leader(program)
+    cluster.wait_leader()
     for name in NAMES:
         assert cluster.run(program, "put", f"/strict/{name}", "value", names=[name]) == "OK\n"
     found = cluster.run(program, "get", "/strict/", "--prefix", "--keys-only", names=["n2"])
@@ -105,8 +105,7 @@ def test_a_peer_with_a_wrong_common_name_is_rejected(cluster):
     right, cluster.server = cluster.server, other
     try:
         cluster.start("n3")
-        program = PROGRAMS["etcdctl-py"]()
-        cluster.wait_leader(program, ["n1", "n2"])
+        cluster.wait_leader(["n1", "n2"])
         rejected = "common name 'imposter' is not among --peer-cert-allowed-cn=kubernetes"
         cluster.wait_logged("n1", rejected)
     finally:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.tls_cluster import NAMES, PROGRAMS
+from tests.support.tls_cluster import NAMES
 from tests.support.venvs import plain_environment, venv_python
 
 FOLDER = Path(__file__).parent / "programs"
@@ -40,7 +40,7 @@ def test_all_scenarios_against_one_member(single, library):
 
 @pytest.mark.parametrize("library", WITH_TLS)
 def test_all_scenarios_against_a_follower_of_three_with_tls(tls_cluster, library):
-    leader = tls_cluster.wait_leader(PROGRAMS["etcdctl-py"]())
+    leader = tls_cluster.wait_leader()
     follower = next(name for name in NAMES if name != leader)
     server = {
         "host": "127.0.0.1",

@@ -10,9 +10,7 @@ import pytest
 
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.patroni import LEADER_KEY, LEASE_TTL_SECONDS, Account, Instance, postgres_programs
-from tests.support.tls_cluster import NAMES, PROGRAMS, TlsCluster
-
-ETCDCTL = PROGRAMS["etcdctl-py"]()
+from tests.support.tls_cluster import NAMES, TlsCluster
 
 
 @pytest.fixture
@@ -74,10 +72,10 @@ def test_a_primary_is_elected_kept_and_replaced(cluster, instances):
 
     # The cluster loses its leader: the primary stays, on the same lease.
     lease = leader_key(cluster)["lease"]
-    lost = cluster.wait_leader(ETCDCTL)
+    lost = cluster.wait_leader()
     cluster.kill(lost)
     rest = [name for name in NAMES if name != lost]
-    cluster.wait_leader(ETCDCTL, rest)
+    cluster.wait_leader(rest)
     # A new leader may extend the lease. After a few seconds, only renewals keep it near its full TTL.
     time.sleep(5)
     until(lambda: remaining_seconds(cluster, lease, rest) >= LEASE_TTL_SECONDS - 2, instances)
@@ -110,11 +108,11 @@ def write_and_replicate(primary, replica, name):
 
 def leader_key(cluster):
     """Returns the value and the lease of the key that Patroni's leader holds."""
-    found = json.loads(cluster.run(ETCDCTL, "get", LEADER_KEY, "-w", "json"))["kvs"][0]
-    value = cluster.run(ETCDCTL, "get", LEADER_KEY, "--print-value-only").strip()
+    found = json.loads(cluster.ask("get", LEADER_KEY, "-w", "json"))["kvs"][0]
+    value = cluster.ask("get", LEADER_KEY, "--print-value-only").strip()
     return {"value": value, "lease": f"{found['lease']:x}"}
 
 
 def remaining_seconds(cluster, lease, names):
-    output = cluster.run(ETCDCTL, "lease", "timetolive", lease, "-w", "json", names=names)
+    output = cluster.ask("lease", "timetolive", lease, "-w", "json", names=names)
     return json.loads(output)["ttl"]

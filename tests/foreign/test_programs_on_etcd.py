@@ -16,10 +16,8 @@ import pytest
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
-from tests.support.tls_cluster import NAMES, PROGRAMS
+from tests.support.tls_cluster import NAMES
 from tests.support.waiting import until
-
-ETCDCTL = PROGRAMS["etcdctl-py"]()
 
 
 @contextmanager
@@ -93,17 +91,17 @@ def test_traefik_follows_its_routes_when_the_leader_is_lost(tls_cluster, tmp_pat
     ]
 
     def route(host, names=NAMES):
-        cluster.run(ETCDCTL, "put", "traefik/http/routers/r/rule", f"Host(`{host}`)", names=names)
+        cluster.ask("put", "traefik/http/routers/r/rule", f"Host(`{host}`)", names=names)
 
     def is_routed(host):
         return ask(f"http://127.0.0.1:{port}/", Host=host) == (200, b"from the backend")
 
-    cluster.run(ETCDCTL, "put", "traefik/http/routers/r/service", "s")
-    cluster.run(ETCDCTL, "put", "traefik/http/services/s/loadBalancer/servers/0/url", backend)
+    cluster.ask("put", "traefik/http/routers/r/service", "s")
+    cluster.ask("put", "traefik/http/services/s/loadBalancer/servers/0/url", backend)
     route("first.test")
     with running(tmp_path, "traefik", *flags):
         until(lambda: is_routed("first.test"))
-        lost = cluster.wait_leader(ETCDCTL)
+        lost = cluster.wait_leader()
         cluster.kill(lost)
         route("second.test", [name for name in NAMES if name != lost])
         until(lambda: is_routed("second.test"))

@@ -158,13 +158,19 @@ PLANTED = {
     replace_all_members_at_once: "lead term|two leaders|leader completeness|state machine|is committed with",
     never_campaign: "liveness",
 }
+# Seeds known to find the rarer bugs. They only save time: all other seeds are tried after them.
+FIRST_SEEDS = {
+    vote_before_it_is_durable: 91,
+    accept_proposals_of_earlier_terms: 16,
+    replace_all_members_at_once: 12,
+}
 
 
 @pytest.mark.parametrize("plant", PLANTED, ids=lambda plant: plant.__name__)
 def test_a_planted_bug_is_caught(plant, monkeypatch):
     plant(monkeypatch)
-    found = []
-    for seed in range(300):
+    found, first = [], FIRST_SEEDS.get(plant, 0)
+    for seed in [*range(first, 300), *range(first)]:
         try:
             ChaosRun(seed).run()
         except (Violation, InvariantViolation) as error:

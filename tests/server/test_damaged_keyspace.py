@@ -6,7 +6,8 @@ import signal
 import grpc
 import pytest
 
-from miniraft.pb.rpc_pb2 import PutRequest, PutResponse, RangeRequest, RangeResponse
+from miniraft.pb.rpc_pb2 import PutRequest, PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse
+from tests.storage.keyspace.helpers import put_operation
 from tests.support.damage import damage_value
 from tests.support.member_processes import Processes, Writer, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
@@ -24,9 +25,9 @@ def cluster(tmp_path):
         members = [processes.new(f"m{number}") for number in (1, 2, 3)]
         for member in members:
             member.start(initial_cluster(*members))
-        for number in range(KEYS):
-            request = PutRequest(key=b"k%03d" % number, value=MARK + b"%03d" % number)
-            members[0].call("KV/Put", request, PutResponse, timeout=PATIENCE_SECONDS)
+        puts = [put_operation(b"k%03d" % number, MARK + b"%03d" % number) for number in range(KEYS)]
+        for first in range(0, KEYS, 20):
+            members[0].call("KV/Txn", TxnRequest(success=puts[first : first + 20]), TxnResponse)
         for member in members:
             retry_until(lambda: last_is_on_disk(member), f"everything in the file of {member.name}")  # noqa: B023
         yield members

@@ -25,7 +25,8 @@ from tests.support.etcdctl import run_real
 from tests.support.free_ports import free_port
 from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.real_etcd import real_binary, running_etcd
+from tests.support.real_etcd import real_binary
+from tests.support.server_under_test import running_etcd
 from tests.support.waiting import retry_until
 
 

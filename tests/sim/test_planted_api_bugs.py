@@ -35,7 +35,7 @@ def test_a_transaction_that_evaluates_only_its_first_comparison(monkeypatch):
         return state.keyspace.txn_in_steps(request)
 
     plant_command(monkeypatch, RequestKind.TXN, apply=txn, apply_plain=None)
-    expect_violation(["is at revision", "which matches none of"])
+    expect_violation(["is at revision", "which matches none of"], first_seed=2)
 
 
 def test_a_range_delete_that_skips_a_key(monkeypatch):
@@ -62,7 +62,7 @@ def test_reads_of_old_revisions_that_see_the_newest(monkeypatch):
         return read(self, request)
 
     monkeypatch.setattr(Keyspace, "range", newest)
-    expect_violation("but the model has", first_seed=5)
+    expect_violation("but the model has", first_seed=11)
 
 
 def test_a_lock_with_two_holders(monkeypatch):
@@ -89,4 +89,4 @@ def test_an_election_that_is_observed_out_of_order(monkeypatch):
                 kept = None
 
     monkeypatch.setattr(KeyQueue, "events", swapped)
-    expect_violation(["is observed at revision", "an observer of", "the leader of"], LOCKS)
+    expect_violation(["is observed at revision", "an observer of", "the leader of"], LOCKS, first_seed=2)

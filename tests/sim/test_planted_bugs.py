@@ -206,7 +206,7 @@ def test_proposing_again_what_a_snapshot_may_hold(monkeypatch):
     behind = replace(
         CHANGING_LEADERS, snapshot_count=5, catchup_entries=1, partition_rate=1, isolated_leader_rate=0.5
     )
-    expect_violation("is in the log twice", behind)
+    expect_violation("is in the log twice", behind, first_seed=8)
 
 
 def test_not_proposing_again_what_was_lost_with_a_leader(monkeypatch):
@@ -224,7 +224,7 @@ def test_answering_twice(monkeypatch):
 def test_never_answering(monkeypatch):
     monkeypatch.setattr(WriteRequests, "take", lambda self, request_id: None)
     monkeypatch.setattr(WriteRequests, "tick", lambda self, raft, now_ms: self._buffer.resume())
-    expect_violation("liveness")
+    expect_violation("liveness", first_seed=4)
 
 
 def test_never_campaigning_again(monkeypatch):

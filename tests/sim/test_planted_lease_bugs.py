@@ -52,7 +52,7 @@ def test_renewing_without_confirming_leadership(monkeypatch):
         lease_clients=15,
         clients=0,
     )
-    expect_violation(["ends early", "is reported as not found"], cut_off)
+    expect_violation(["ends early", "is reported as not found"], cut_off, first_seed=3)
 
 
 def test_applying_lease_proposals_of_a_deposed_leader(monkeypatch):

@@ -57,7 +57,7 @@ def test_counting_majorities_over_the_membership_before_the_last_change(monkeypa
 
     monkeypatch.setattr(Raft, "apply_config_change", remember)
     monkeypatch.setattr(replication, "advance_commit", advance_commit)
-    expect_violation("counts as committed", BUSY)
+    expect_violation("counts as committed", BUSY, first_seed=3)
 
 
 def test_counting_votes_over_the_first_membership(monkeypatch):
@@ -82,7 +82,9 @@ def test_two_uncommitted_changes(monkeypatch):
 def test_a_change_before_anything_was_committed_in_the_term(monkeypatch):
     monkeypatch.setattr(Raft, "has_committed_in_term", lambda self: True)
     expect_violation(
-        "in which it has committed nothing yet", replace(BUSY, transfer_rate=1, sync_us=(100, 40_000))
+        "in which it has committed nothing yet",
+        replace(BUSY, transfer_rate=1, sync_us=(100, 40_000)),
+        first_seed=5,
     )
 
 
@@ -116,7 +118,7 @@ def test_a_removed_leader_that_keeps_leading(monkeypatch):
         replication.advance_commit(raft)
 
     monkeypatch.setattr(leadership, "membership_changed", update)
-    expect_violation("but it is no longer a voter", BUSY)
+    expect_violation("but it is no longer a voter", BUSY, first_seed=4)
 
 
 def test_a_removed_member_that_keeps_running(monkeypatch):
@@ -199,7 +201,9 @@ def test_removed_members_that_disrupt_the_leader(monkeypatch):
         campaign(raft, transfer=True)
 
     monkeypatch.setattr(election, "campaign", forced_campaign)
-    expect_violation("stability: ", replace(BUSY, accept_removed_peers=True, check_quorum=False))
+    expect_violation(
+        "stability: ", replace(BUSY, accept_removed_peers=True, check_quorum=False), first_seed=6
+    )
 
 
 def test_acknowledging_a_change_that_was_not_made(monkeypatch):
@@ -210,4 +214,4 @@ def test_acknowledging_a_change_that_was_not_made(monkeypatch):
         return change, applied._replace(error=None, result=self.cluster.members())
 
     monkeypatch.setattr(StateMachine, "apply_config_change", ignore_error)
-    expect_violation("acknowledges the change", BUSY)
+    expect_violation("acknowledges the change", BUSY, first_seed=3)

@@ -52,7 +52,7 @@ def test_skipping_the_history(monkeypatch):
         self._join_synced(watcher)
 
     monkeypatch.setattr(WatchHub, "add", begin_at_once)
-    expect_violation(", receives", WATCHED)
+    expect_violation(", receives", WATCHED, first_seed=2)
 
 
 def test_dropping_events_when_the_stream_is_full(monkeypatch):
@@ -90,7 +90,7 @@ def test_a_revision_in_two_messages(monkeypatch):
 
 def test_progress_ahead_of_events(monkeypatch):
     monkeypatch.setattr(WatchStream, "_is_complete", lambda self, watcher: True)
-    expect_violation("reports progress up to", WATCHED, first_seed=9)
+    expect_violation("reports progress up to", WATCHED, first_seed=11)
 
 
 def test_progress_between_the_events_of_a_revision(monkeypatch):

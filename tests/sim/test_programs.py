@@ -57,11 +57,11 @@ def test_an_endless_wait_times_out(etcd, monkeypatch):
         assert watch.next().revision == revision
 
 
-def test_hashes_are_checked_at_growing_intervals(etcd, monkeypatch):
+def test_hashes_are_checked_at_growing_intervals(monkeypatch):
     hashed_at = []
     check = RaftChecker.check_hashes
     monkeypatch.setattr(RaftChecker, "check_hashes", lambda self: hashed_at.append(check(self)))
-    with etcd.client.watch("key") as watch, pytest.raises(TimeoutError):
+    with SimulatedEtcd() as etcd, etcd.client.watch("key") as watch, pytest.raises(TimeoutError):
         watch.next(timeout=1000)
     assert 10 < len(hashed_at) < 100
 

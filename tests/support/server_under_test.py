@@ -75,6 +75,12 @@ def running_server(
         process.wait()
 
 
+def running_etcd(folder: Path, *flags: str):
+    """`running_server` for the real etcd, which would take up to a second to elect itself."""
+    fast_election = ("--heartbeat-interval", "10", "--election-timeout", "50")
+    return running_server(folder, *fast_election, *flags, program=PROGRAMS["etcd"](), name="real")
+
+
 def _wait_until_ready(process, address, tls, log_path):
     deadline = time.monotonic() + PATIENCE_SECONDS
     while time.monotonic() < deadline and process.poll() is None:

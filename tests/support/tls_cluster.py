@@ -121,12 +121,18 @@ class TlsCluster:
             assert result.returncode == 0, f"{words}: {result.stdout}{result.stderr}\n{logs}"
         return result.stdout if check else result
 
-    def leader(self, program, names=NAMES):
+    def ask(self, *words, names=()):
+        """Runs etcdctl-py in this process, where the command is not what is tested; returns its output."""
+        outcome = run_ours(*self.flags(*names), *words)
+        assert outcome.code == 0, f"{words}: {outcome.error_text}"
+        return outcome.out.decode()
+
+    def leader(self, names=NAMES):
         """Returns the leader's name according to `endpoint status`, or None."""
         for name in names:
-            result = self.run(program, "endpoint", "status", "-w", "json", names=[name], check=False)
-            if result.returncode == 0:
-                status = json.loads(result.stdout)[0]["Status"]
+            outcome = run_ours(*self.flags(name), "endpoint", "status", "-w", "json")
+            if outcome.code == 0:
+                status = json.loads(outcome.out)[0]["Status"]
                 if status.get("leader") and status["leader"] == status["header"]["member_id"]:
                     return name
         return None
@@ -139,7 +145,5 @@ class TlsCluster:
         """Waits until a member has logged a text."""
         until(lambda: text in self.log(name), lambda: f"{text!r} is not in {self.log(name)[-2000:]}")
 
-    def wait_leader(self, program, names=NAMES):
-        return until(
-            lambda: self.leader(program, names), lambda: "\n".join(self.log(name)[-2000:] for name in NAMES)
-        )
+    def wait_leader(self, names=NAMES):
+        return until(lambda: self.leader(names), lambda: "\n".join(self.log(name)[-2000:] for name in NAMES))

@@ -11,8 +11,8 @@ import pytest
 
 from miniraft.pb import rpc_pb2 as pb
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.real_etcd import real_binary, running_etcd
-from tests.support.server_under_test import MINIRAFT, running_server
+from tests.support.real_etcd import real_binary
+from tests.support.server_under_test import MINIRAFT, running_etcd, running_server
 
 LARGE = bytes(range(256)) * 400  # 100 kB: pages with overflow
 

@@ -12,7 +12,7 @@ from miniraft.server.storage.lmdb_store import LmdbStore
 from miniraft.storage.store import Bucket
 from tests.migrate.snapshot.conftest import client_of, etcdutl, etcdutl_py, save, serving_miniraft
 from tests.support.etcdctl import last_error
-from tests.support.real_etcd import running_etcd
+from tests.support.server_under_test import running_etcd
 
 FORMATS = ("simple", "json", "fields", "table")
 

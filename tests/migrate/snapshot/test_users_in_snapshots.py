@@ -7,8 +7,7 @@ from miniraft.pb.auth_pb2 import Permission, UserAddOptions
 from tests.migrate.snapshot.conftest import etcdutl, etcdutl_py
 from tests.support.auth_client import Failure, GrpcClient
 from tests.support.etcdctl import run_real
-from tests.support.real_etcd import running_etcd
-from tests.support.server_under_test import MINIRAFT, running_server
+from tests.support.server_under_test import MINIRAFT, running_etcd, running_server
 
 FAST_BCRYPT = ("--bcrypt-cost", "4")
 SET_UP = [

@@ -17,7 +17,7 @@ from tests.support.certificates import Authority
 from tests.support.etcdctl import run_real
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.real_etcd import running_etcd
+from tests.support.server_under_test import running_etcd
 from tests.support.servers import linearizable_get, put, single_config
 
 TOKEN = "8A591FAB-1D72-41FA-BDF2-A27162FDA1E0"

@@ -16,7 +16,7 @@ from miniraft.server.tls.context import TlsLimits, TlsOptions
 from miniraft.server.tls.self_signed import with_self_signed
 from tests.support.certificates import Authority, Issued
 from tests.support.peer_ends import End, connected, member
-from tests.support.real_etcd import running_etcd
+from tests.support.server_under_test import running_etcd
 from tests.support.waiting import eventually
 
 HTTPS = "https://127.0.0.1:0"
