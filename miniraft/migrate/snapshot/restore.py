@@ -8,7 +8,8 @@ applied index, in term 1. A member that was started empty by mistake, or restore
 therefore has a shorter log: the members with newer data do not vote for it, and it receives their data.
 
 A restore is atomic. It works in `restoring.tmp` inside the data directory and renames the result as its last
-step. If it is killed, the next restore removes the leftovers.
+step. If it is killed, the next restore removes the leftovers there. It never removes a log that it finds in
+--wal-dir, which may be another member's.
 """
 
 from __future__ import annotations
@@ -223,11 +224,14 @@ class _Target:
         self._wal = request.wal_dir
         self._staging = self._root / _STAGING_NAME
         self._existed = self._root.exists()
+        self._wal_in_root = _parts_below(self._root, self._wal)
         self._done = False
 
     def __enter__(self) -> _Target:
         """Raises SnapshotError when the folders are not empty, DataFolderError, OSError."""
         _check_empty(self._root, self._wal)
+        if self._wal_in_root[:1] == ("member",):  # that folder appears only with the final rename
+            self._wal, self._wal_in_root = self._staging.joinpath(*self._wal_in_root), ()
         self._lock = FolderLock(self._root)
         try:
             shutil.rmtree(self._staging, ignore_errors=True)
@@ -252,13 +256,22 @@ class _Target:
     def _clear(self) -> None:
         shutil.rmtree(self._staging, ignore_errors=True)
         if not self._done:
-            if self._wal is not None and self._wal.is_dir():
+            if self._wal_in_root:
+                shutil.rmtree(self._root / self._wal_in_root[0], ignore_errors=True)
+            elif self._wal is not None and self._wal.is_dir():
                 for file in self._wal.iterdir():
                     file.unlink()
             (self._root / LOCK_FILE_NAME).unlink(missing_ok=True)
             if not self._existed:
                 self._root.rmdir()
         self._lock.release()
+
+
+def _parts_below(root: Path, folder: Path | None) -> tuple[str, ...]:
+    """Returns the names that lead from `root` to `folder`; none if it is not inside."""
+    if folder is None or not folder.resolve().is_relative_to(root.resolve()):
+        return ()
+    return folder.resolve().relative_to(root.resolve()).parts
 
 
 def _check_empty(root: Path, wal: Path | None) -> None:

@@ -91,13 +91,13 @@ def test_a_second_restore_is_refused(tmp_path):
 
 
 @pytest.mark.parametrize("existed", [False, True])
-@pytest.mark.parametrize("wal_outside", [False, True])
-def test_a_failure_leaves_nothing(tmp_path, existed, wal_outside, monkeypatch):
+@pytest.mark.parametrize("wal_dir", [None, "wal", "data/wal", "data/member/wal"])
+def test_a_failure_leaves_nothing(tmp_path, existed, wal_dir, monkeypatch):
     snapshot = exported_snapshot(tmp_path)
     data = tmp_path / "data"
     if existed:
         data.mkdir()
-    wal = tmp_path / "wal" if wal_outside else None
+    wal = wal_dir and tmp_path / wal_dir
 
     def fail(*_):
         raise OSError(28, "no space left on device")
@@ -106,7 +106,7 @@ def test_a_failure_leaves_nothing(tmp_path, existed, wal_outside, monkeypatch):
     with pytest.raises(OSError, match="no space"):
         restore(snapshot, data, wal_dir=wal)
     assert list(data.iterdir()) == [] if existed else not data.exists()
-    assert wal is None or not any(wal.iterdir())
+    assert wal is None or not any(wal.glob("*"))
     monkeypatch.undo()
     restore(snapshot, data, wal_dir=wal)
     if wal is not None:
