@@ -270,6 +270,23 @@ def test_a_partly_loaded_page_reloads(cluster, browser):
         wait_for_text(page, "#quorum-words", "alive 3/3, quorum 2, can lose 1")
 
 
+def test_a_put_that_the_browser_aborts_is_applied_once(cluster, browser):
+    def abort(route):
+        route.fetch()  # the server has carried it out
+        route.abort()
+
+    with contextlib.closing(browser.new_page()) as page:
+        page.set_default_timeout(PATIENCE_MS)
+        page.route("**/key", abort, times=1)
+        page.goto(cluster.url)
+        leader(page)
+        page.locator("#key").fill("aborted")
+        assert ask(page, "put") == ("ok", "✓ OK")
+        ask(page, "get")
+        wait_for_text(page, "#events li.request", "get aborted")
+        assert page.locator("#events li.request", has_text="put aborted").count() == 1
+
+
 def test_a_narrow_window_does_not_scroll_horizontally(page):
     for width in (1440, 900, 758, 375):
         page.set_viewport_size({"width": width, "height": 900})

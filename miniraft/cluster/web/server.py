@@ -5,6 +5,8 @@ GET  /stream        WebSocket: first {"type": "hello"} with the whole state, the
 POST /member        kill, stop, pause, resume or restart a member
 POST /key           put or get
 POST /writer        start or stop writing once a second
+
+A POST that repeats the Idempotency-Key of a recent one gets the same response, and is not carried out again.
 """
 
 from __future__ import annotations
@@ -45,6 +47,7 @@ if TYPE_CHECKING:
 MAX_BODY_BYTES = 128 << 10
 MAX_PAGES = 32  # open at the same time
 MAX_WAITING_REQUESTS = 32
+MAX_REMEMBERED_POSTS = 64
 SEND_SECONDS = 0.05  # collects changes for this long before they are sent
 SHUTDOWN_SECONDS = 1.0
 _FILES = Path(__file__).with_name("page")
@@ -69,6 +72,7 @@ class PageServer:
         self._writer = Writer(members, self._record_write)
         self._pages: dict[web.WebSocketResponse, asyncio.Event] = {}
         self._waiting_requests = 0
+        self._posts: dict[str, asyncio.Future[web.Response]] = {}  # by Idempotency-Key, oldest first
         self._headers = protecting_headers(port, (_FILES / "index.html").read_bytes())
         self._files = {
             "/" if file.name == "index.html" else f"/{file.name}": (file.read_bytes(), _TYPES[file.suffix])
@@ -84,9 +88,9 @@ class PageServer:
         for path in self._files:
             application.router.add_get(path, self._file)
         application.router.add_get("/stream", self._stream)
-        application.router.add_post("/member", self._member)
-        application.router.add_post("/key", self._key)
-        application.router.add_post("/writer", self._switch_writer)
+        application.router.add_post("/member", self._once(self._member))
+        application.router.add_post("/key", self._once(self._key))
+        application.router.add_post("/writer", self._once(self._switch_writer))
         return application
 
     def changed(self, events: list[Event]) -> None:
@@ -188,12 +192,26 @@ class PageServer:
             await stream.close(code=WSCloseCode.GOING_AWAY, message=b"the cluster is stopping")
 
     # Requests of the page ------------------------------------------------------------------
-    async def _member(self, request: web.Request) -> web.StreamResponse:
-        action = read_action(await request.read())
+    def _once(self, carry_out: Callable[[bytes], Awaitable[web.Response]]) -> Handler:
+        async def handle(request: web.Request) -> web.StreamResponse:
+            body, key = await request.read(), request.headers.get("Idempotency-Key")
+            if key is None:
+                return await carry_out(body)
+            if key not in self._posts:
+                if len(self._posts) == MAX_REMEMBERED_POSTS:
+                    del self._posts[next(iter(self._posts))]
+                self._posts[key] = asyncio.ensure_future(carry_out(body))
+            first = await self._posts[key]
+            return web.json_response(text=first.text, status=first.status)  # a Response is sent only once
+
+        return handle
+
+    async def _member(self, body: bytes) -> web.Response:
+        action = read_action(body)
         return _reply(200, ok=True, message=await self._supervisor.execute(action.command, action.member))
 
-    async def _key(self, request: web.Request) -> web.StreamResponse:
-        parsed = read_key_request(await request.read())
+    async def _key(self, body: bytes) -> web.Response:
+        parsed = read_key_request(body)
         if self._waiting_requests >= MAX_WAITING_REQUESTS:
             text = f"{MAX_WAITING_REQUESTS} requests are already pending; wait until one has finished"
             return _reply(429, ok=False, message=text)
@@ -206,8 +224,8 @@ class PageServer:
         self._add_record(request_record(parsed, answer, time_ms, writer=False))
         return web.json_response(answer._asdict())
 
-    async def _switch_writer(self, request: web.Request) -> web.StreamResponse:
-        switch = read_writer_switch(await request.read())
+    async def _switch_writer(self, body: bytes) -> web.Response:
+        switch = read_writer_switch(body)
         if switch.member != ANY:
             self._supervisor.layout.member(switch.member)
         message = self._writer.switch(switch)

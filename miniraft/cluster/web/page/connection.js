@@ -4,6 +4,7 @@ export const LOST = "is miniraft cluster still running?";
 export const ENDED = "the cluster or its page server has stopped";
 const RETRY_MS = 1000;
 const LONGEST_CONNECT_MS = 5000;
+const POST_DELAYS_MS = [0, 100, 300, 1000]; // before each attempt
 let token = "";
 
 // Calls `hello` with the whole state after each connect, `news` with each change, and `lost` when the connection
@@ -26,16 +27,18 @@ export function connect({ hello, news, lost }) {
   });
 }
 
+// Browsers abort requests whenever a network interface changes, as when a container starts. So this tries again; the
+// key keeps the server from carrying out a request twice.
 export async function post(path, body) {
-  try {
-    const response = await fetch(path, {
-      method: "POST",
-      headers: { "Content-Type": "application/json", "X-Miniraft-Token": token },
-      body: JSON.stringify(body),
-    });
-    return await response.json();
-  } catch {
-    const message = "the cluster does not answer; check the terminal of miniraft cluster";
-    return { ok: false, message, text: message };
+  const headers = {
+    "Content-Type": "application/json", "X-Miniraft-Token": token, "Idempotency-Key": crypto.randomUUID(),
+  };
+  for (const delayMs of POST_DELAYS_MS) {
+    if (delayMs) await new Promise((done) => setTimeout(done, delayMs));
+    const request = fetch(path, { method: "POST", headers, body: JSON.stringify(body) });
+    const answer = await request.then((response) => response.json()).catch(() => null);
+    if (answer) return answer;
   }
+  const message = "the cluster does not answer; check the terminal of miniraft cluster";
+  return { ok: false, message, text: message };
 }
