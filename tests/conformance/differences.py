@@ -44,6 +44,11 @@ KNOWN_DIFFERENCES = (
         "the tests' client cancels such a watch at once, as etcd's own does, and expects no answer",
     ),
     Difference(
+        "a login as a user without a password who has just been deleted is refused as if the user existed",
+        "etcd's password check still finds the user",
+        "ours must refuse it like any unknown user",
+    ),
+    Difference(
         "JSON with an unknown enum name, or with text after the request, is accepted",
         "etcd's gateway ignores unknown input, so a misspelt order or comparison changes its meaning",
         "ours refuses it; test_json_input.py checks that",

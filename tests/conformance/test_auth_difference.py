@@ -21,6 +21,8 @@ ENDS = (b"", b"b", b"c", b"d", b"\0")
 
 NO_USER = Failure(3, "etcdserver: user name is empty")
 DENIED = Failure(7, "etcdserver: permission denied")
+NO_PASSWORD = Failure(2, "auth: authentication failed, password was given for no password user")
+LOGIN_FAILED = Failure(3, "etcdserver: authentication failed, invalid user ID or password")
 
 # Where 3.5 differs from 3.7, which miniraft follows, and why.
 _MAPPED_SINCE_36 = {
@@ -237,6 +239,7 @@ class Side:
     """One of the two servers, and the tokens it has issued."""
 
     def __init__(self, server):
+        self.deleted_users = set()
         self._server = server
         self._tokens = {}
 
@@ -245,7 +248,7 @@ class Side:
         call = self._server.call
         call(rpc.AuthDisableRequest(), token=self._tokens.get("root"))
         for name in call(rpc.AuthUserListRequest()).users:
-            call(rpc.AuthUserDeleteRequest(name=name))
+            self.ask(None, rpc.AuthUserDeleteRequest(name=name))
         for name in call(rpc.AuthRoleListRequest()).roles:
             call(rpc.AuthRoleDeleteRequest(role=name))
         call(rpc.DeleteRangeRequest(key=b"\0", range_end=b"\0"))
@@ -259,6 +262,10 @@ class Side:
         if isinstance(answer, rpc.AuthenticateResponse):
             self._tokens[request.name] = answer.token
             answer.token = "a token"
+        elif isinstance(answer, rpc.AuthUserDeleteResponse):
+            self.deleted_users.add(request.name)
+        elif isinstance(answer, rpc.AuthUserAddResponse):
+            self.deleted_users.discard(request.name)
         return [comparable(each) for each in answer] if isinstance(answer, list) else comparable(answer)
 
     def login(self, name, password="p"):
@@ -267,7 +274,7 @@ class Side:
         return not isinstance(answer, Failure)
 
     def become_root(self):
-        """Makes sure that root can do everything, whatever the sequence has done to it."""
+        """Makes sure that root can do everything, whatever the previous sequence has done to it."""
         any(self.login("root", password) for password in ("p", "q", ""))
 
 
@@ -302,6 +309,7 @@ def test_same_answers_to_all_users(servers):
     @given(steps)
     def run(sequence):
         for side in sides:
+            side.become_root()
             side.reset()
             for request in PROLOGUE:
                 side.ask(None, request)
@@ -311,9 +319,9 @@ def test_same_answers_to_all_users(servers):
             if may_lock_out_root(request):
                 continue
             expected, actual = (side.ask(caller, request, protocol) for side in sides)
+            if expected == NO_PASSWORD and request.name in sides[0].deleted_users:
+                expected = LOGIN_FAILED  # 3.5.30 may still find a user that has just been deleted
             if not is_known_difference(request, expected, actual):
                 assert actual == expected, (caller, request, protocol)
-        for side in sides:
-            side.become_root()
 
     run()

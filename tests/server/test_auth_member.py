@@ -322,6 +322,7 @@ def test_a_user_without_password_cannot_log_in(client, member):
     expected = Failure(2, "auth: authentication failed, password was given for no password user")
     assert client.login("silent", "p") == expected
     client.call("UserDelete", rpc.AuthUserDeleteRequest(name="silent"), member.root)
+    assert client.login("silent", "p") == WRONG_PASSWORD
 
 
 def test_a_password_change_invalidates_only_that_users_tokens(client, member):
