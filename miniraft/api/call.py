@@ -280,7 +280,7 @@ class UnaryCall(Call):
             if isinstance(served, bytes):
                 self._answer(served)
                 return
-            coroutine = served or endpoint.serve(self, request or _parse(endpoint, raw))
+            coroutine = served or endpoint.serve(self, request or _parse(endpoint.operation.request, raw))
             awaited = coroutine.send(None)
         except StopIteration as stop:
             self._answer(stop.value)
@@ -367,12 +367,12 @@ class StreamCall(Call):
         raise NotImplementedError
 
     # For operations ---------------------------------------------------------------------------
-    async def receive(self) -> Any:
+    async def receive(self, kind: type[Request]) -> Request | None:
         """Returns the next request, or None after the last one. Raises EtcdError for a malformed request."""
-        found = await self.receive_some(1)
+        found = await self.receive_some(kind, 1)
         return found[0] if found else None
 
-    async def receive_some(self, most: int) -> list[Any]:
+    async def receive_some(self, kind: type[Request], most: int) -> list[Request]:
         """Waits for a request; returns up to `most` requests that have arrived, or none after the last one.
 
         Raises EtcdError for a malformed request.
@@ -383,7 +383,7 @@ class StreamCall(Call):
             if self.requests_have_ended:
                 return []
             await self.incoming.wait()
-        return [_parse(self.route.endpoint, raw) for raw in self.take(min(most, len(self.requests)))]
+        return [_parse(kind, raw) for raw in self.take(min(most, len(self.requests)))]
 
     def take(self, count: int) -> list[bytes]:
         """Removes and returns the first `count` requests, still serialized."""
@@ -478,12 +478,12 @@ class StreamCall(Call):
             self.failed(error)
 
 
-def _parse(endpoint: Endpoint, raw: bytes) -> Message:
+def _parse(kind: type[Request], raw: bytes) -> Request:
     """Decodes a request. Raises EtcdError if it is malformed."""
     try:
-        return endpoint.parse(raw)
+        return kind.FromString(raw)
     except DecodeError:
-        expected = endpoint.operation.request.DESCRIPTOR.full_name
+        expected = kind.DESCRIPTOR.full_name
         raise EtcdError(
             Code.INTERNAL, f"grpc: error unmarshalling request: not a {expected} message"
         ) from None

@@ -38,7 +38,6 @@ class Endpoint:
         "messages_received",
         "messages_sent",
         "operation",
-        "parse",
         "quick",
         "serve",
         "started",
@@ -47,7 +46,6 @@ class Endpoint:
     def __init__(self, operation: Operation) -> None:
         self.operation = operation
         self.is_unary = operation.is_unary
-        self.parse = operation.request.FromString
         self.serve = operation.serve
         self.quick = operation.quick
         self.started = 0

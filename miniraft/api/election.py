@@ -85,7 +85,7 @@ async def leader(call: Call, request: LeaderRequest) -> LeaderResponse:
 @stream(_ELECTION + "Observe", json="election/observe")
 async def observe(call: StreamCall) -> None:
     """Sends the current leader, then each change of its value and each new leader."""
-    request = await call.receive() or LeaderRequest()
+    request = await call.receive(LeaderRequest) or LeaderRequest()
     with errors_as_unknown():
         await _observe(call, request)
 

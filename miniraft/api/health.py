@@ -39,6 +39,6 @@ async def list_(_call: Call, _request: HealthListRequest) -> HealthListResponse:
 @stream(_HEALTH + "Watch")
 async def watch(call: StreamCall) -> None:
     """Sends the current status, then waits: the status never changes while the member is serving."""
-    request = await call.receive() or HealthCheckRequest()
+    request = await call.receive(HealthCheckRequest) or HealthCheckRequest()
     await call.send(_SERVICE_UNKNOWN if request.service else _SERVING)
     await call.wait_until_disconnected()

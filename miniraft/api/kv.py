@@ -295,7 +295,7 @@ async def range_stream(call: StreamCall) -> None:
     The header, `more` and `count` are sent only with the last piece.
     """
     service = call.service
-    request = await call.receive() or rpc.RangeRequest()
+    request = await call.receive(rpc.RangeRequest) or rpc.RangeRequest()
     _check_range_stream(request)
     if not request.serializable:
         await service.read_index()

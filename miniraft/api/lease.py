@@ -91,7 +91,7 @@ async def keep_alive(call: StreamCall) -> None:
     while True:
         await call.context.renewals.serve(call)
         await call.wait_for_room()
-        requests = await call.receive_some(MAX_BATCH)
+        requests = await call.receive_some(rpc.LeaseKeepAliveRequest, MAX_BATCH)
         if not requests:
             return
         lease_ids = [request.ID for request in requests]

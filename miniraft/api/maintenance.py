@@ -116,7 +116,7 @@ async def defragment(call: Call, _request: rpc.DefragmentRequest) -> rpc.Defragm
 @stream(_MAINTENANCE + "Snapshot", json="maintenance/snapshot", on_learner=True)
 async def snapshot(call: StreamCall) -> None:
     """Sends all data in etcd's file format, in pieces. As in etcd, the responses have no header."""
-    await call.receive()
+    await call.receive(rpc.SnapshotRequest)
     await call.require_root()
     file = call.service.host.open_snapshot()
     try:

@@ -110,7 +110,7 @@ def reflection_operations(files: Iterable[FileDescriptor]) -> list[Operation]:
 
     async def answer_all(call: StreamCall) -> None:
         """Answers each request of a stream in turn."""
-        while (request := await call.receive()) is not None:
+        while (request := await call.receive(ServerReflectionRequest)) is not None:
             await call.send(reflection.answer(request))
 
     return [

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from miniraft.api.call import client_error
 from miniraft.api.operation import stream
 from miniraft.errors import EtcdError
+from miniraft.pb.rpc_pb2 import WatchRequest
 from miniraft.storage.keyspace.key_ranges import FIRST_KEY
 from miniraft.storage.watch.stream import Notice
 from miniraft.tasks import Signal
@@ -16,7 +17,6 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from miniraft.api.call import StreamCall
-    from miniraft.pb.rpc_pb2 import WatchRequest
     from miniraft.storage.watch.stream import EventsMessage, WatchStream
 
 # As in etcd, each stream's interval of progress notices is up to a tenth longer, to spread them over time.
@@ -31,7 +31,7 @@ async def watch(call: StreamCall) -> None:
     call.run_in_background(sender.run())
     planner = _ProgressPlanner(call, watches)
     try:
-        while (request := await call.receive()) is not None:
+        while (request := await call.receive(WatchRequest)) is not None:
             if await _is_authorized(call, watches, request):
                 _handle(watches, request, planner)
             while watches.has_many_notices:  # the client sends requests faster than it reads responses

@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass, field
 from itertools import chain
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, Required, TypedDict, Unpack
 
 from miniraft.errors import LeaseNotFound, NotPrimaryLessor, TimedOut
 from miniraft.histogram import Histogram, exponential
@@ -58,6 +58,14 @@ _TTL_SECONDS = exponential(1.0, 2, 24)
 
 # The answer to an `at_once` renewal that would have to wait for a log entry
 AWAITS_ENTRY: Final = LeaseTimes(0, 0, ())
+
+
+class LeaseFlags(TypedDict, total=False):
+    """The keyword arguments that select what a `LeaseQuestion` asks."""
+
+    renew: Required[bool]
+    with_keys: bool
+    at_once: bool
 
 
 @dataclass(slots=True, eq=False)
@@ -126,7 +134,9 @@ class PrimaryLessor:
         return self._deadlines.in_order() if self._term else None
 
     # Questions --------------------------------------------------------------------------------
-    def ask(self, future: Future[LeaseAnswers], lease_ids: Sequence[int], now_ms: int, **what: bool) -> None:
+    def ask(
+        self, future: Future[LeaseAnswers], lease_ids: Sequence[int], now_ms: int, **what: Unpack[LeaseFlags]
+    ) -> None:
         """Adds a question; `what` are the flags of LeaseQuestion."""
         self._asked.append(LeaseQuestion(future, lease_ids, now_ms + self._timeout_ms, **what))
 

@@ -7,7 +7,7 @@ admits requests, and passes on to the parts what Raft and the state machine have
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Unpack
 
 from miniraft.errors import NotPrimaryLessor, ServerStopped, TimedOut, TooManyRequests
 from miniraft.member.commands import Request, RequestKind, Result
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from miniraft.member.config import MemberConfig
     from miniraft.member.figures import MemberFigures
     from miniraft.member.membership import MemberInfo
-    from miniraft.member.primary_lessor import LeaseAnswers
+    from miniraft.member.primary_lessor import LeaseAnswers, LeaseFlags
     from miniraft.raft.raft import Raft
     from miniraft.raft.read_index import ReadState
     from miniraft.storage.keyspace.results import LeaseGrantResult
@@ -108,9 +108,14 @@ class Requests:
         self.propose(future, RequestKind.LEASE_GRANT, request, header, now_ms)
 
     def ask_about_leases(
-        self, future: Future[LeaseAnswers], lease_ids: Sequence[int], now_ms: int, /, **what: bool
+        self,
+        future: Future[LeaseAnswers],
+        lease_ids: Sequence[int],
+        now_ms: int,
+        /,
+        **what: Unpack[LeaseFlags],
     ) -> None:
-        """Renews leases or returns their remaining time; `what` are the flags of `LeaseQuestion`.
+        """Renews leases or returns their remaining time.
 
         Errors: NotPrimaryLessor (this member is not the leader), LeaderReplaced, TimedOut.
         """

@@ -7,7 +7,7 @@ requests that only the leader can answer, authentication, and comparing data bet
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING, NamedTuple, TypeVar, TypeVarTuple, Unpack
 
 from miniraft.errors import (
     EtcdError,
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from miniraft.member.host import Host
     from miniraft.member.member import Member
     from miniraft.member.membership import MemberInfo
-    from miniraft.member.primary_lessor import LeaseAnswers
+    from miniraft.member.primary_lessor import LeaseAnswers, LeaseFlags
     from miniraft.storage.keyspace.keyspace import Keyspace
     from miniraft.storage.keyspace.results import LeaseGrantResult
     from miniraft.storage.steps import Steps
@@ -196,7 +196,7 @@ class Service:
         (times,) = await self._ask_until_answered((lease_id,), renew=False, with_keys=with_keys)
         return times
 
-    async def _ask_until_answered(self, lease_ids: Sequence[int], **what: bool) -> LeaseAnswers:
+    async def _ask_until_answered(self, lease_ids: Sequence[int], **what: Unpack[LeaseFlags]) -> LeaseAnswers:
         deadline_ms = self.host.now_ms() + self.member.requests.timeout_ms
         while True:
             has_leader = self.member.raft.leader != 0
@@ -208,8 +208,8 @@ class Service:
                 raise TimedOut if has_leader else NoLeader
             await self.host.sleep(_LEADER_RETRY_MS)
 
-    async def _ask_leader(self, lease_ids: Sequence[int], **what: bool) -> LeaseAnswers:
-        """Sends a question to the leader once. `what` are the flags of `primary_lessor.LeaseQuestion`."""
+    async def _ask_leader(self, lease_ids: Sequence[int], **what: Unpack[LeaseFlags]) -> LeaseAnswers:
+        """Sends a question to the leader once."""
         leader = self.member.raft.leader
         if leader == self.member.member_id:
             return await self._ask_here(lease_ids, **what)
@@ -222,13 +222,17 @@ class Service:
             raise error_from(answer.error_code, answer.error)
         return [_read_times(lease) for lease in answer.leases]
 
-    def _ask_here(self, lease_ids: Sequence[int], **what: bool) -> Future[LeaseAnswers]:
+    def _ask_here(self, lease_ids: Sequence[int], **what: Unpack[LeaseFlags]) -> Future[LeaseAnswers]:
         return self._ask(partial(self.member.requests.ask_about_leases, **what), lease_ids)
 
     async def _answer_about_leases(self, encoded: bytes) -> bytes:
         """Answers a peer's LeaseQuestion. It is not forwarded: a follower answers NotPrimaryLessor."""
         question = peer_pb2.LeaseQuestion.FromString(encoded)
-        what = {"renew": question.renew, "with_keys": question.with_keys, "at_once": question.at_once}
+        what: LeaseFlags = {
+            "renew": question.renew,
+            "with_keys": question.with_keys,
+            "at_once": question.at_once,
+        }
         try:
             leases = map(_write_times, await self._ask_here(question.lease_ids, **what))
             answer = peer_pb2.LeaseAnswer(leases=leases)

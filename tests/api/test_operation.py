@@ -79,7 +79,7 @@ async def length(call, request):
 @stream("/test.Text/Lengths", json="text/lengths")
 async def lengths(call):
     """Returns the length of the value of each requested key."""
-    while (request := await call.receive()) is not None:
+    while (request := await call.receive(RangeRequest)) is not None:
         await call.send(await length.serve(call, request))
 
 
