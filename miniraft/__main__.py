@@ -32,7 +32,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 def _run(words: list[str]) -> int:
     if words[:1] == ["cluster"]:
-        gc.set_threshold(100_000)  # no collections while modules are imported
+        gc.set_threshold(100_000)  # rare collections: most objects belong to imported modules
         from miniraft.cluster.command import main as cluster_main
 
         return cluster_main(words[1:])

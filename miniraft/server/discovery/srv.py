@@ -14,15 +14,14 @@ import itertools
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
-import dns.asyncresolver
-import dns.exception
-
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.sockets import addresses_of
 from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+    import dns.asyncresolver
 
 _SCHEMES = ("https", "http")
 _MAX_RECORDS = 1000
@@ -50,6 +49,9 @@ class Target(NamedTuple):
 
 def make_resolver() -> dns.asyncresolver.Resolver:
     """Returns a resolver with the system's settings. Raises DiscoveryError."""
+    import dns.asyncresolver  # slow to import, and a gateway with --endpoints needs only `Target`
+    import dns.exception
+
     try:
         return dns.asyncresolver.Resolver()
     except dns.exception.DNSException as error:
@@ -61,6 +63,8 @@ async def look_up(service: str, suffix: str, domain: str) -> list[Target]:
 
     Raises DiscoveryError if there are none.
     """
+    import dns.exception
+
     resolver = make_resolver()
     found: list[Target] = []
     problems: list[str] = []
