@@ -10,4 +10,4 @@ const { countArgumentsWith, startPython } = await import(`${folder}/start.mjs`);
 const python = await startPython(readFileSync(`${folder}/code.zip`), { _makeSnapshot: true });
 python.runPython("import miniraft.playground.worker");
 countArgumentsWith(0, python);
-writeFileSync(target, gzipSync(python.makeMemorySnapshot(), { level: 9 }));
+writeFileSync(target, gzipSync(python.makeMemorySnapshot()));
