@@ -240,9 +240,8 @@ def test_several_interactive_watches_on_one_stream(api, etcdctl):
         watch.wait_for("progress notify: 3\n")
 
 
+@pytest.mark.parametrize("etcdctl", ["3.5"], indirect=True)  # 3.4 has no --progress-notify
 def test_progress_notifications(api, etcdctl):
-    if etcdctl.version == "3.4":
-        return  # it has no --progress-notify
     api.put(b"other", b"1")
     watch = etcdctl.watch(api.address, "quiet", "--progress-notify")
     watch.wait_for("progress notify: 2\n")

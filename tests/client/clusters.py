@@ -9,7 +9,6 @@ import signal
 import socket
 import struct
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -21,6 +20,7 @@ from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import start
 from tests.support.server_under_test import PROGRAMS
+from tests.support.waiting import until
 
 FLAGS = (
     *("--heartbeat-interval", "50", "--election-timeout", "500"),
@@ -214,15 +214,13 @@ class Cluster:
         return None
 
     def wait_for_leader(self, other_than=None):
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while time.monotonic() < deadline:
+        def new_leader():
             for name, process in self.processes.items():
                 assert process.poll() is None, self.log(name)
             leader = self.leader()
-            if leader and leader != other_than:
-                return leader
-            time.sleep(0.05)
-        raise AssertionError("\n".join(self.log(name) for name in self.ports))
+            return leader != other_than and leader
+
+        return until(new_leader, lambda: "\n".join(map(self.log, self.ports)))
 
     def log(self, name):
         return (self.folder / f"{name}.log").read_text(errors="replace")[-2000:]

@@ -5,7 +5,6 @@ import shutil
 import socket
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -18,6 +17,7 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 from tests.support.requirements import require
 from tests.support.terminal import Terminal
+from tests.support.waiting import until
 
 
 def test_three_members_lose_their_leader_and_come_back_with_their_data(tmp_path):
@@ -153,10 +153,7 @@ def test_without_tls_and_its_environment(tmp_path):
         cluster.process.kill()
         cluster.process.wait()
     if sys.platform == "linux":
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while process_exists(pid):
-            assert time.monotonic() < deadline, "a member outlived its cluster"
-            time.sleep(0.05)
+        until(lambda: not process_exists(pid), "a member outlived its cluster")
     message = miniraft(tmp_path, "--data-dir", "d", "--nodes", "3", check=False).stderr
     assert "holds a cluster of 1 members" in message
     assert "--fresh" in message
@@ -304,13 +301,7 @@ class Tmux:
         return self.run("capture-pane", "-p")
 
     def wait_for(self, pattern):
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while time.monotonic() < deadline:
-            screen = self.screen()
-            if found := re.search(pattern, screen):
-                return found
-            time.sleep(0.1)
-        raise AssertionError(f"no {pattern!r} on the screen:\n{screen}")
+        return until(lambda: re.search(pattern, self.screen()), lambda: f"no {pattern!r} in\n{self.screen()}")
 
 
 def test_the_live_view_in_a_terminal(tmp_path):

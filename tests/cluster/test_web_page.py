@@ -311,9 +311,9 @@ MISPLACED_LABELS = """async (sizes) => {
     const found = new Set();
     const touches = (words, { left, right, top, bottom }) =>
         words.left < right && left < words.right && words.top < bottom && top < words.bottom;
-    const placesOn = (path) => Array.from({ length: 100 }, (_, part) => {
-        const place = path.getPointAtLength((path.getTotalLength() * part) / 99);
-        const { x, y } = place.matrixTransform(path.getScreenCTM());
+    const placesOn = (path, length, matrix) => Array.from({ length: 100 }, (_, part) => {
+        const place = path.getPointAtLength((length * part) / 99);
+        const { x, y } = place.matrixTransform(matrix);
         return { left: x, right: x, top: y, bottom: y };
     });
     for (const [width, height] of sizes) for (let total = 2; total <= 7; total += 1) {
@@ -326,7 +326,8 @@ MISPLACED_LABELS = """async (sizes) => {
                 ...(each === name ? { role: "leader", received } : { role: "follower" }), answers: true }));
             picture.update({ members, total, leader: members.find((each) => each.name === name) }, null, 0);
             const all = drawing.getBoundingClientRect();
-            const arrows = [...drawing.querySelectorAll("path.vote, path.follows")].flatMap(placesOn);
+            const arrows = [...drawing.querySelectorAll("path.vote, path.follows")]
+                .flatMap((path) => placesOn(path, path.getTotalLength(), path.getScreenCTM()));
             const tags = [...drawing.querySelectorAll("rect.tag")].map((tag) => tag.getBoundingClientRect());
             for (const line of drawing.querySelectorAll(".beside")) {
                 const words = line.getBoundingClientRect();

@@ -1,7 +1,5 @@
 """Leases, locks and elections on etcd and miniraft: the same answers, errors, revisions."""
 
-import time
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -12,7 +10,7 @@ from miniraft.pb import rpc_pb2 as rpc
 from tests.conformance.examples import examples
 from tests.conformance.server import PROTOCOLS, both_running, protocols, same
 from tests.support.http_client import post
-from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 FAST_ELECTION = ("--heartbeat-interval", "10", "--election-timeout", "50")
 IDS = [1, 2, 7, 0x7FFFFFFFFFFFFFFF, -1, -(1 << 63)]
@@ -130,11 +128,7 @@ def test_lease_expiry_is_one_revision(empty):
     for key in KEYS:
         same(empty, rpc.PutRequest(key=key, lease=5))
     before = same(empty, rpc.RangeRequest(key=b"a")).header.revision
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    for server in empty:
-        while server.call(rpc.RangeRequest(key=b"a")).kvs:
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
+    until(lambda: not any(server.call(rpc.RangeRequest(key=b"a")).kvs for server in empty))
     for protocol in PROTOCOLS:
         after = same(empty, rpc.RangeRequest(**_ALL), protocol)
         assert (after.header.revision, after.count) == (before + 1, 0)

@@ -11,6 +11,7 @@ import pytest
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.patroni import LEADER_KEY, LEASE_TTL_SECONDS, Account, Instance, postgres_programs
 from tests.support.tls_cluster import NAMES, TlsCluster
+from tests.support.waiting import until
 
 
 @pytest.fixture
@@ -49,23 +50,23 @@ def instances(folder, cluster):
             instance.close()
 
 
-def until(condition, instances, seconds=2 * PATIENCE_SECONDS):
-    """Waits for a condition; a failure shows the end of each Patroni log."""
-    deadline = time.monotonic() + seconds
-    while not (value := condition()):
-        if time.monotonic() > deadline:
-            logs = [f"{one.name}: {one.status()}\n{one.log_path.read_text()[-3000:]}" for one in instances]
-            raise AssertionError("\n".join(logs))
-        time.sleep(0.1)
-    return value
+def wait_for(condition, instances):
+    """`until`; a failure shows the end of each Patroni log."""
+
+    def logs():
+        return "\n".join(
+            f"{one.name}: {one.status()}\n{one.log_path.read_text()[-3000:]}" for one in instances
+        )
+
+    return until(condition, logs, 2 * PATIENCE_SECONDS)
 
 
 def test_a_primary_is_elected_kept_and_replaced(cluster, instances):
     first, second = instances
     first.start()
-    until(first.is_primary, instances)
+    wait_for(first.is_primary, instances)
     second.start()
-    until(second.is_streaming, instances)
+    wait_for(second.is_streaming, instances)
     first.sql("CREATE TABLE fruit (name text)")
     write_and_replicate(first, second, "apple")
     assert leader_key(cluster)["value"] == "pg1"
@@ -78,7 +79,7 @@ def test_a_primary_is_elected_kept_and_replaced(cluster, instances):
     cluster.wait_leader(rest)
     # A new leader may extend the lease. After a few seconds, only renewals keep it near its full TTL.
     time.sleep(5)
-    until(lambda: remaining_seconds(cluster, lease, rest) >= LEASE_TTL_SECONDS - 2, instances)
+    wait_for(lambda: remaining_seconds(cluster, lease, rest) >= LEASE_TTL_SECONDS - 2, instances)
     assert first.is_primary()
     assert second.is_streaming()
     assert first.sql("SELECT timeline_id FROM pg_control_checkpoint()") == "1"
@@ -88,22 +89,22 @@ def test_a_primary_is_elected_kept_and_replaced(cluster, instances):
 
     # The primary is lost: the other takes over when the lease has expired.
     first.kill()
-    until(second.is_primary, instances)
+    wait_for(second.is_primary, instances)
     assert second.sql("SELECT string_agg(name, ' ' ORDER BY name) FROM fruit") == "apple banana"
     assert leader_key(cluster)["value"] == "pg2"
     assert leader_key(cluster)["lease"] != lease
 
     # The old primary rejoins as a replica.
     first.start()
-    until(first.is_streaming, instances)
+    wait_for(first.is_streaming, instances)
     write_and_replicate(second, first, "cherry")
 
 
 def write_and_replicate(primary, replica, name):
     """Writes on the primary and waits for it on the replica."""
-    until(lambda: primary.sql(f"INSERT INTO fruit VALUES ('{name}')", check=False) is not None, [primary])
+    wait_for(lambda: primary.sql(f"INSERT INTO fruit VALUES ('{name}')", check=False) is not None, [primary])
     statement = f"SELECT count(*) FROM fruit WHERE name = '{name}'"
-    until(lambda: replica.sql(statement, check=False) == "1", [primary, replica])
+    wait_for(lambda: replica.sql(statement, check=False) == "1", [primary, replica])
 
 
 def leader_key(cluster):

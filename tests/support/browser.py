@@ -5,9 +5,10 @@ import shutil
 
 from tests.support.requirements import require
 
-# Together they save a fifth of the browser's processor time.
+# These save processor time.
 _FLAGS = (
     *("--disable-gpu", "--disable-software-rasterizer", "--in-process-gpu"),  # no emulated graphics card
+    "--force-prefers-reduced-motion",  # a spinner would be drawn sixty times a second
     "--js-flags=--wasm-tiering-budget=200000000",  # optimize only the hottest functions of Pyodide
 )
 

@@ -7,7 +7,6 @@ import os
 import shutil
 import ssl
 import subprocess
-import time
 import urllib.error
 import urllib.request
 from pathlib import Path
@@ -171,13 +170,14 @@ class ComposeCluster:
 
     def put_soon(self, names, key, value):
         """Tries a put on these members in turn until one acknowledges it."""
-        limit = time.monotonic() + PATIENCE_SECONDS
-        while time.monotonic() < limit:
+
+        def put():
             for name in names:
                 with contextlib.suppress(NotAcknowledged):
-                    self.put(name, key, value, timeout_seconds=1.0)
-                    return
-        raise AssertionError(f"no write acknowledged within {PATIENCE_SECONDS:g} s\n{self.logs()}")
+                    return self.put(name, key, value, timeout_seconds=1.0)
+            return None
+
+        until(put, self.logs)
 
 
 def _encode(text):

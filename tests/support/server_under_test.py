@@ -4,14 +4,13 @@ import contextlib
 import http.client
 import os
 import ssl
-import time
 from dataclasses import dataclass
 from pathlib import Path
 
 from tests.support.free_ports import free_port
-from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import MINIRAFT, start
 from tests.support.real_etcd import real_binary
+from tests.support.waiting import until
 
 
 @dataclass(frozen=True)
@@ -82,14 +81,19 @@ def running_etcd(folder: Path, *flags: str):
 
 
 def _wait_until_ready(process, address, tls, log_path):
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while time.monotonic() < deadline and process.poll() is None:
-        with contextlib.suppress(OSError, http.client.HTTPException):
-            if _range_status(address, tls) in (200, 400):  # 400: it serves, but requires a login
-                return
-        time.sleep(0.02)
-    end = log_path.read_text(errors="replace")[-2000:]
-    raise RuntimeError(f"the server did not become ready at {address}; the end of {log_path}:\n{end}")
+    def log():
+        return (
+            f"the server at {address}; the end of {log_path}:\n{log_path.read_text(errors='replace')[-2000:]}"
+        )
+
+    def is_ready():
+        assert process.poll() is None, log()
+        try:
+            return _range_status(address, tls) in (200, 400)  # 400: it serves, but requires a login
+        except (OSError, http.client.HTTPException):
+            return False
+
+    until(is_ready, log)
 
 
 def _range_status(address, tls):

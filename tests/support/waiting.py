@@ -20,7 +20,7 @@ def until(condition, what="", timeout_seconds=PATIENCE_SECONDS):
     while not (value := condition()):
         waited_seconds = _check_timeout(started, timeout_seconds, what)
         # Backs off, because some conditions start a process.
-        time.sleep(min(_MIN_POLL_SECONDS + waited_seconds / 20, _MAX_POLL_SECONDS))
+        time.sleep(min(_MIN_POLL_SECONDS + waited_seconds / 5, _MAX_POLL_SECONDS))
     return value
 
 

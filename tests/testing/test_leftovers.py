@@ -5,12 +5,11 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
 
-from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 PROGRAM = """
 import sys
@@ -42,10 +41,11 @@ def test_servers_are_cleaned_up_silently(tmp_path, end):
         elif end == "kill -9":
             program.kill()
         _, errors = program.communicate()
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while list(tmp_path.iterdir()) or members_in(tmp_path):
-        assert time.monotonic() < deadline, (list(tmp_path.rglob("*")), members_in(tmp_path))
-        time.sleep(0.02)
+
+    def leftovers():
+        return [*tmp_path.iterdir(), *members_in(tmp_path)]
+
+    until(lambda: not leftovers(), leftovers)
     if end == "ctrl-c":
         assert errors.splitlines()[-1] == "KeyboardInterrupt"
         assert errors.count("Traceback") == 1

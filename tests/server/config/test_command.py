@@ -6,7 +6,6 @@ import pty
 import signal
 import subprocess
 import sys
-import time
 import urllib.request
 from pathlib import Path
 
@@ -14,6 +13,7 @@ import pytest
 
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 
 def run(*words, **environment):
@@ -141,11 +141,9 @@ def test_a_member_started_from_a_file_serves_and_stops_on_sigterm(tmp_path):
             env=os.environ | {"PYTHONPATH": str(Path(__file__).parents[3])},
         )
     try:
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while "listening for client requests on" not in log.read_text():
-            assert process.poll() is None, log.read_text()
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
+        ready = "listening for client requests on"
+        until(lambda: ready in log.read_text() or process.poll() is not None, log.read_text)
+        assert process.poll() is None, log.read_text()
         request = urllib.request.Request(
             f"http://127.0.0.1:{base}/v3/kv/put", data=b'{"key": "YQ==", "value": "Yg=="}'
         )
