@@ -32,21 +32,19 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 settings.register_profile("miniraft", deadline=None)
 settings.load_profile("miniraft")
 
-# These take longest, and mostly wait. If they started last, the processors would be idle at the end.
-_RUN_FIRST = (
-    "test_compose.py",
-    "test_commands.py",
-    "test_promises.py",
-    "test_cluster_for_real.py",
-    "test_web_page.py",
-    "test_playground_page.py",
-    "test_patroni.py",
-    "test_connection.py",
-    "test_documentation.py",
-    "test_simulation.py",
-    "test_difference.py",
-    "test_membership_processes.py",
-    "test_auto_tls_processes.py",
+# These take longest, and keep clusters or browsers running, which use processor time even when idle. Run
+# together, they slow each other down and so use more; run last, they leave the processors idle at the end.
+_LONG_FILES = (
+    "documentation/test_commands.py",
+    "client/test_promises.py",
+    "e2e/test_compose.py",
+    "cluster/test_cluster_for_real.py",
+    "foreign/test_patroni.py",
+    "cluster/test_web_page.py",
+    "e2e/test_membership_processes.py",
+    "playground/test_playground_page.py",
+    "testing/test_documentation.py",
+    "sim/test_simulation.py",
 )
 
 
@@ -73,6 +71,8 @@ def pytest_collection_finish():
 
 
 def pytest_collection_modifyitems(items):
-    """Sorts the tests so that no processor is idle at the end."""
-    order = {name: place for place, name in enumerate(_RUN_FIRST)}
-    items.sort(key=lambda item: order.get(item.path.name, len(order)))
+    """Spreads the long files evenly over the first half of the others."""
+    order = {path: place for place, path in enumerate(dict.fromkeys(item.path for item in items))}
+    spacing = len(order) / 2 / len(_LONG_FILES)
+    order |= {Path(__file__).parent / name: number * spacing for number, name in enumerate(_LONG_FILES)}
+    items.sort(key=lambda item: order[item.path])

@@ -4,6 +4,7 @@ Counters must be equal, and no histogram that has samples in etcd may be empty i
 """
 
 import contextlib
+import functools
 import re
 import urllib.request
 
@@ -131,10 +132,16 @@ def parse(text):
     types = dict(re.findall(r"^# TYPE (\S+) (\S+)$", text, re.MULTILINE))
     samples = {}
     for name, labels, value in re.findall(r"^([a-z]\w*)(?:\{(.*)\})? (\S+)$", text, re.MULTILINE):
-        pairs = sorted(re.findall(r'(\w+)="((?:[^"\\]|\\.)*)"', labels))
-        shown = ",".join(f'{label}="{text}"' for label, text in pairs)
-        samples[f"{name}{{{shown}}}" if shown else name] = float(value)
+        samples[series(name, labels)] = float(value)
     return types, samples
+
+
+@functools.cache
+def series(name, labels):
+    """Returns the name of a series with its labels sorted."""
+    pairs = sorted(re.findall(r'(\w+)="((?:[^"\\]|\\.)*)"', labels))
+    shown = ",".join(f'{label}="{text}"' for label, text in pairs)
+    return f"{name}{{{shown}}}" if shown else name
 
 
 @pytest.fixture(scope="module")

@@ -89,6 +89,30 @@ def type_line(page, line):
     return page.locator("#printed").text_content().removeprefix(before)
 
 
+def test_python_starts_as_usual_where_its_memory_cannot_be_restored(url, browser):
+    with contextlib.closing(browser.new_page()) as page:
+        page.set_default_timeout(TIMEOUT_MS)
+        page.route("**/memory.gz", lambda route: route.fulfill(body=gzip.compress(bytes(1 << 25))))
+        page.goto(url)
+        leader(page)
+
+
+def test_an_unsupported_browser_shows_an_error(url, browser):
+    with contextlib.closing(browser.new_page()) as page:
+        page.set_default_timeout(TIMEOUT_MS)
+        page.route("**/python/pyodide.mjs", lambda route: route.abort())
+        page.goto(url)
+        wait_for_text(page, ".welcome .bad", "This does not work in this browser")
+
+
+def test_the_page_opened_as_a_file_says_how_to_serve_it(folder, browser):
+    with contextlib.closing(browser.new_page()) as page:
+        page.goto((folder / "index.html").as_uri())
+        wait_for_text(page, "#leads", "run make playground")
+        assert page.locator("main").is_hidden()
+
+
+# These come last, because the cluster in their shared page keeps running.
 def test_the_leader_is_killed_and_another_one_takes_writes(page):
     first = leader(page)
     assert ask(page, "put") == "✓ OK"
@@ -134,26 +158,3 @@ def test_the_page_mentions_no_terminal_and_fits_a_narrow_window(page):
     for width in (1440, 900, 375):
         page.set_viewport_size({"width": width, "height": 900})
         assert page.evaluate("() => document.documentElement.scrollWidth") <= width
-
-
-def test_python_starts_as_usual_where_its_memory_cannot_be_restored(url, browser):
-    with contextlib.closing(browser.new_page()) as page:
-        page.set_default_timeout(TIMEOUT_MS)
-        page.route("**/memory.gz", lambda route: route.fulfill(body=gzip.compress(bytes(1 << 25))))
-        page.goto(url)
-        leader(page)
-
-
-def test_an_unsupported_browser_shows_an_error(url, browser):
-    with contextlib.closing(browser.new_page()) as page:
-        page.set_default_timeout(TIMEOUT_MS)
-        page.route("**/python/pyodide.mjs", lambda route: route.abort())
-        page.goto(url)
-        wait_for_text(page, ".welcome .bad", "This does not work in this browser")
-
-
-def test_the_page_opened_as_a_file_says_how_to_serve_it(folder, browser):
-    with contextlib.closing(browser.new_page()) as page:
-        page.goto((folder / "index.html").as_uri())
-        wait_for_text(page, "#leads", "run make playground")
-        assert page.locator("main").is_hidden()

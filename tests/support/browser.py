@@ -9,7 +9,7 @@ from tests.support.requirements import require
 _FLAGS = (
     *("--disable-gpu", "--disable-software-rasterizer", "--in-process-gpu"),  # no emulated graphics card
     "--force-prefers-reduced-motion",  # a spinner would be drawn sixty times a second
-    "--js-flags=--wasm-tiering-budget=200000000",  # optimize only the hottest functions of Pyodide
+    "--js-flags=--liftoff-only",  # optimizing Pyodide takes longer than it saves
 )
 
 

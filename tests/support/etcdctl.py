@@ -51,8 +51,8 @@ def arguments_of(words):
     return [to_text(os.fsencode(word) if isinstance(word, str) else word) for word in words]
 
 
-def run_ours(*words, stdin=b"", environment=None):
-    """Runs etcdctl-py in this process."""
+def run_ours(*words, stdin=b"", environment=None, run=run):
+    """Runs etcdctl-py, or the program whose `run` is given, in this process."""
     console = Console(io.BytesIO(stdin), io.BytesIO(), io.BytesIO(), environment or {})
     code = run(arguments_of(words), console)
     return Outcome(int(code), console.stdout.getvalue(), console.stderr.getvalue())

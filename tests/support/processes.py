@@ -15,19 +15,23 @@ from pathlib import Path
 from miniraft.cluster.fork_server import ForkServer
 
 MINIRAFT = (sys.executable, "-m", "miniraft")
-_FIRST_FOLDER = Path.cwd()  # forked members inherit the fork server's working directory, not the test's
 
 
 def start(command, log, environment):
     """Starts a member that writes to an open log file. Returns a Popen, or an object that acts like one."""
-    if tuple(command[:3]) == MINIRAFT and Path.cwd() == _FIRST_FOLDER:
+    if tuple(command[:3]) == MINIRAFT:
         return _ForkedMember(command[3:], log.name)
     return subprocess.Popen(command, stdout=log, stderr=log, env=environment)
 
 
-@functools.cache
 def fork_server(program="miniraft"):
     """Returns this process's fork server. It exits with this process, and so do its members."""
+    return _fork_server_in(Path.cwd(), program)
+
+
+@functools.cache
+def _fork_server_in(_folder, program):
+    """One for each working directory, because members inherit the fork server's."""
     server = ForkServer(program)
     atexit.register(server.close)
     return server

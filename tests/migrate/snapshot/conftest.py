@@ -2,14 +2,15 @@
 
 import contextlib
 import subprocess
-import sys
 from dataclasses import dataclass
 from pathlib import Path
 
 import grpc
 import pytest
 
+from miniraft.migrate.etcdutl import commands
 from miniraft.pb import rpc_pb2 as pb
+from tests.support.etcdctl import run_ours
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 from tests.support.server_under_test import MINIRAFT, running_etcd, running_server
@@ -130,9 +131,9 @@ def etcdutl(*arguments):
 
 
 def etcdutl_py(*arguments):
-    """Runs etcdutl-py in a subprocess."""
-    command = [sys.executable, "-m", "miniraft.migrate.etcdutl", *map(str, arguments)]
-    return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
+    """Runs etcdutl-py in this process."""
+    outcome = run_ours(*map(str, arguments), run=commands.run)
+    return subprocess.CompletedProcess(arguments, outcome.code, outcome.out.decode(), outcome.error_text)
 
 
 @contextlib.contextmanager
