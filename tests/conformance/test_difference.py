@@ -2,7 +2,7 @@
 
 from itertools import product
 
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from miniraft.pb import rpc_pb2 as rpc
@@ -13,7 +13,7 @@ from tests.conformance.differences import (
 )
 from tests.conformance.endpoint import KeyspaceEndpoint
 from tests.conformance.examples import examples
-from tests.conformance.requests import LEASES, ORIGIN, PROLOGUE, any_request, relative, shifted
+from tests.conformance.requests import LEASES, ORIGIN, PROLOGUE, any_request, ranges, relative, shifted
 from tests.conformance.server import GRPC, PROTOCOLS, protocols
 from tests.support.auth_client import Failure
 
@@ -66,6 +66,19 @@ def test_same_answers(pair):
     run()
 
 
+def test_most_random_requests_are_distinct():
+    """Fails if Hypothesis varies earlier examples despite the backend that `examples` selects."""
+    requests = []
+
+    @settings(examples(20), max_examples=20)
+    @given(st.lists(ranges, min_size=10, max_size=10))
+    def collect(sequence):
+        requests.extend(map(str, sequence))
+
+    collect()
+    assert len(set(requests)) > 0.8 * len(requests)
+
+
 def test_combinations_that_random_requests_rarely_reach(pair):
     bounds = ("min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision")
     fields = [
@@ -80,9 +93,9 @@ def test_combinations_that_random_requests_rarely_reach(pair):
         {only: True, "limit": limit, "revision": revision}
         for only, limit, revision in product(("keys_only", "count_only"), (0, 2), (0, ORIGIN + 13))
     ]
-    ranges = [rpc.RangeRequest(**_ALL, **each) for each in fields]
+    reads = [rpc.RangeRequest(**_ALL, **each) for each in fields]
     puts = [
         rpc.PutRequest(key=key, ignore_value=value, ignore_lease=lease, prev_kv=previous)
         for key, value, lease, previous in product((b"a", b"b", b"new"), *[(False, True)] * 3)
     ]
-    compare_all(pair, [(request, GRPC) for request in [*ranges, *puts, *ranges]])
+    compare_all(pair, [(request, GRPC) for request in [*reads, *puts, *reads]])

@@ -401,6 +401,7 @@ def machine_for(kind_type, examples):
     machine = type(f"{kind_type.__name__}Machine", (StoreMachine,), {"kind_type": kind_type})
     case = machine.TestCase
     case.settings = settings(
+        backend="independent",
         max_examples=examples,
         stateful_step_count=40,
         suppress_health_check=[HealthCheck.too_slow],

@@ -159,6 +159,7 @@ def run_machine(machine, examples, steps=30, phases=tuple(Phase)):
     run_state_machine_as_test(
         machine,
         settings=settings(
+            backend="independent",
             max_examples=examples,
             phases=phases,
             stateful_step_count=steps,

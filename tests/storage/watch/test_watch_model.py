@@ -206,4 +206,4 @@ def unique_puts(operations):
 
 
 TestWatchMachine = WatchMachine.TestCase
-TestWatchMachine.settings = settings(max_examples=100, stateful_step_count=40)
+TestWatchMachine.settings = settings(backend="independent", max_examples=100, stateful_step_count=40)
