@@ -8,7 +8,7 @@ from miniraft.pb import rpc_pb2 as rpc
 from tests.support.auth_client import ALL_METHODS, Failure, GrpcClient, JsonClient
 from tests.support.json_messages import spelled, spelled_otherwise
 from tests.support.real_etcd import real_binary
-from tests.support.server_under_test import MINIRAFT, running_server
+from tests.support.server_under_test import FAST_ELECTION, MINIRAFT, running_server
 from tests.support.watch_client import JsonWatchClient, WatchClient
 
 GRPC = "grpc"
@@ -16,8 +16,6 @@ JSON = "json"
 JSON_ALTERNATE = "json, alternate spelling"
 PROTOCOLS = (GRPC, JSON, JSON_ALTERNATE)
 protocols = st.sampled_from(PROTOCOLS)
-
-_FAST_ELECTION = ("--heartbeat-interval", "10", "--election-timeout", "50")
 
 # If a unary and a streaming RPC share a request type, the unary one is used.
 _NAMES = {
@@ -78,7 +76,7 @@ def both_running(folder, *flags):
     """Yields the real etcd and a miniraft member, as Servers."""
     etcd = (str(real_binary("etcd")),)
     with (
-        running_server(folder / "real", *_FAST_ELECTION, *flags, program=etcd) as real,
+        running_server(folder / "real", *FAST_ELECTION, *flags, program=etcd) as real,
         running_server(folder / "ours", *flags, program=MINIRAFT) as ours,
     ):
         pair = Server(real), Server(ours)

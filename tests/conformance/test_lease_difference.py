@@ -10,9 +10,9 @@ from miniraft.pb import rpc_pb2 as rpc
 from tests.conformance.examples import examples
 from tests.conformance.server import PROTOCOLS, both_running, protocols, same
 from tests.support.http_client import post
+from tests.support.server_under_test import FAST_ELECTION
 from tests.support.waiting import until
 
-FAST_ELECTION = ("--heartbeat-interval", "10", "--election-timeout", "50")
 IDS = [1, 2, 7, 0x7FFFFFFFFFFFFFFF, -1, -(1 << 63)]
 UNKNOWN_ID = 99
 KEYS = [b"a", b"b", b"c", b"lease/d"]

@@ -29,6 +29,7 @@ class Tls:
         return flags
 
 
+FAST_ELECTION = ("--heartbeat-interval", "10", "--election-timeout", "50")
 PROGRAMS = {
     "miniraft": lambda: MINIRAFT,
     "etcd": lambda: (str(real_binary("etcd")),),
@@ -76,8 +77,7 @@ def running_server(
 
 def running_etcd(folder: Path, *flags: str):
     """`running_server` for the real etcd, which would take up to a second to elect itself."""
-    fast_election = ("--heartbeat-interval", "10", "--election-timeout", "50")
-    return running_server(folder, *fast_election, *flags, program=PROGRAMS["etcd"](), name="real")
+    return running_server(folder, *FAST_ELECTION, *flags, program=PROGRAMS["etcd"](), name="real")
 
 
 def _wait_until_ready(process, address, tls, log_path):
