@@ -1,6 +1,7 @@
 """Leases in a cluster of three: any member answers for them, and they survive a change of leader."""
 
 import asyncio
+import time
 
 import pytest
 
@@ -38,6 +39,31 @@ def test_any_member_answers_for_the_leader(tmp_path):
             renewals = await as_asyncio(two.service.renew_leases([7] * 500))
             assert [renewal.granted_ttl_seconds for renewal in renewals] == [30] * 500
             assert cluster.servers[leader].node.member.requests.lessor.counters.renewed == 506
+
+    run_with_timeout(scenario())
+
+
+def test_the_next_leader_keeps_the_remaining_ttl(tmp_path):
+    async def scenario():
+        async with TestCluster(tmp_path) as cluster:
+            first = await cluster.wait_for_leader()
+            await as_asyncio(cluster.servers[first].node.service.grant_lease(7, 20))
+            await put_on_lease(cluster.servers[first], "k", 7)
+            granted = time.monotonic()
+            await asyncio.sleep(3)
+            leaderless = time.monotonic()
+            await cluster.stop(first)
+            second = await cluster.wait_for_leader()
+            leaderless = time.monotonic() - leaderless
+            assert second != first
+            follower = next(node for name, node in cluster.servers.items() if name != second)
+            left = (
+                await as_asyncio(follower.node.service.lease_time_to_live(7, with_keys=False))
+            ).remaining_ttl_seconds
+            expected = 20 - (time.monotonic() - granted)
+            # The excess is at most a twentieth of the TTL, the election, and two roundings of a second.
+            assert expected - 1 <= left <= expected + 1 + leaderless + 2
+            assert get(follower, "k") == "v"
 
     run_with_timeout(scenario())
 

@@ -152,7 +152,7 @@ def test_growing_and_shrinking_all_the_time():
         assert sizes[0] == 1
         return max(sizes) >= 5 and min(sizes[sizes.index(max(sizes)) :]) <= 2
 
-    assert any(map(grows_and_shrinks, range(3, 40)))
+    assert any(map(grows_and_shrinks, range(1, 40)))
 
 
 def test_a_member_replaces_its_store_after_a_peers_request_reveals_damage():

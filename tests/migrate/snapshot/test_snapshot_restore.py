@@ -106,7 +106,7 @@ def test_a_failure_leaves_nothing(tmp_path, existed, wal_dir, monkeypatch):
     with pytest.raises(OSError, match="no space"):
         restore(snapshot, data, wal_dir=wal)
     assert list(data.iterdir()) == [] if existed else not data.exists()
-    assert wal is None or not any(wal.glob("*"))
+    assert wal is None or wal.is_relative_to(data) or not any(wal.iterdir())
     monkeypatch.undo()
     restore(snapshot, data, wal_dir=wal)
     if wal is not None:
