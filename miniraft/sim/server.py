@@ -211,7 +211,7 @@ class SimServer:
         process = self.process
         if process is None:
             return
-        self.trace(f"{'loses power_loss' if power_loss else 'is killed'} ({reason})")
+        self.trace(f"{'loses power' if power_loss else 'is killed'} ({reason})")
         self.process = self.member = None
         process.end()
         self.persistence.crash(power_loss=power_loss)
