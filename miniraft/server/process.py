@@ -93,12 +93,11 @@ def port_holder(port: int) -> str:
     for folder in Path("/proc").iterdir():
         if not folder.name.isdigit():
             continue
-        try:
+        with contextlib.suppress(OSError):  # the process has ended, or belongs to another user
             for descriptor in (folder / "fd").iterdir():
-                if str(descriptor.readlink()) in inodes:
-                    return f"{(folder / 'comm').read_text().strip()} (pid {folder.name})"
-        except OSError:
-            continue  # the process has ended, or belongs to another user
+                with contextlib.suppress(FileNotFoundError):  # closed in the meantime
+                    if str(descriptor.readlink()) in inodes:
+                        return f"{(folder / 'comm').read_text().strip()} (pid {folder.name})"
     return ""
 
 

@@ -3,6 +3,7 @@
 import os
 import socket
 import time
+from pathlib import Path
 
 import grpc
 import pytest
@@ -14,6 +15,7 @@ from miniraft.pb.health_pb2 import HealthCheckRequest
 from miniraft.pb.rpc_pb2 import PutRequest
 from miniraft.server import connections
 from miniraft.server.listener import Listener
+from miniraft.server.process import port_holder
 from miniraft.server.sockets import ListenError
 from tests.support.client_api import LoopThread, served
 from tests.support.http2_client import Connection, framed, request
@@ -239,3 +241,10 @@ def test_nothing_is_printed(capfd):
     with served(MemoryService()) as api:
         api.get("/version")
     assert capfd.readouterr() == ("", "")
+
+
+def test_the_holder_of_a_port_is_found_while_it_closes_other_files(monkeypatch):
+    listed = Path.iterdir
+    monkeypatch.setattr(Path, "iterdir", lambda folder: [folder / "closed", *listed(folder)])
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        assert f"(pid {os.getpid()})" in port_holder(taken.getsockname()[1])
