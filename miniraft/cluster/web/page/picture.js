@@ -174,7 +174,7 @@ function besides(member, total) {
 
 function description(moment) {
   const each = moment.members.map((member) => {
-    const leader = member.leader && member.leader !== member.name ? ` of ${member.leader}` : "";
+    const leader = roleWords(member) === "follower" ? ` of ${member.leader}` : "";
     return `${member.name} is ${roleWords(member)}${leader}`;
   });
   return `${leaderWords(moment)}; ${quorumWords(moment)}. ${each.join("; ")}.`;
