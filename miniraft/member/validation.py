@@ -27,6 +27,9 @@ if TYPE_CHECKING:
     from miniraft.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 
 PUT_OVERHEAD_BYTES = 256  # counted against the quota for each put, in addition to key and value
+# With all its nested transactions, a transaction may be as large as this many lists of the maximum length.
+# etcd has no such limit, but 150,000 operations fit into a request, and checking them would take seconds.
+_MAX_FULL_LISTS = 128
 
 _SORT_ORDERS = frozenset(RangeRequest.SortOrder.values())
 _SORT_TARGETS = frozenset(RangeRequest.SortTarget.values())
@@ -65,7 +68,8 @@ def check_txn(request: TxnRequest, max_operations: int) -> bool:
     list around it leaves. As in etcd, a nested transaction always counts as a write, and all operations are
     checked before their overlaps. Raises TooManyOperations, DuplicateKey, and what each operation raises.
     """
-    if not _check_operations(request, max_operations):
+    may_write, _ = _check_operations(request, max_operations, _MAX_FULL_LISTS * max_operations)
+    if not may_write:
         return False
     for operations in (request.success[:], request.failure[:]):
         # A single operation cannot overlap with another, unless it is a transaction itself.
@@ -95,35 +99,32 @@ def txn_cost(request: TxnRequest) -> int:
 
 
 # Details --------------------------------------------------------------------------------------
-def _check_operations(request: TxnRequest, max_operations: int) -> bool:
-    """Returns whether any operation is not a range."""
+def _check_operations(request: TxnRequest, max_operations: int, left: int) -> tuple[bool, int]:
+    """Returns whether any operation is not a range, and how many more the whole transaction may have."""
     compares, success, failure = request.compare[:], request.success[:], request.failure[:]
-    longest = max(len(compares), len(success), len(failure))
-    if longest > max_operations:
+    lengths = len(compares), len(success), len(failure)
+    longest = max(lengths)
+    left -= sum(lengths)
+    if longest > max_operations or left < 0:
         raise TooManyOperations
     for compare in compares:
         if not compare.key:
             raise EmptyKey
     may_write = False
     for operation in success + failure:
-        may_write |= _check_operation(operation, max_operations - longest)
-    return may_write
-
-
-def _check_operation(operation: RequestOp, max_nested_operations: int) -> bool:
-    """Returns whether the operation is not a range."""
-    kind = operation.WhichOneof("request")
-    if kind == "request_put":
-        check_put(operation.request_put)
-    elif kind == "request_range":
-        check_range(operation.request_range)
-    elif kind == "request_delete_range":
-        check_delete_range(operation.request_delete_range)
-    elif kind == "request_txn":
-        _check_operations(operation.request_txn, max_nested_operations)
-    else:
-        raise KeyNotFound
-    return bool(kind != "request_range")
+        kind = operation.WhichOneof("request")
+        if kind == "request_put":
+            check_put(operation.request_put)
+        elif kind == "request_range":
+            check_range(operation.request_range)
+        elif kind == "request_delete_range":
+            check_delete_range(operation.request_delete_range)
+        elif kind == "request_txn":
+            _, left = _check_operations(operation.request_txn, max_operations - longest, left)
+        else:
+            raise KeyNotFound
+        may_write |= kind != "request_range"
+    return may_write, left
 
 
 def _operations_cost(operations: Sequence[RequestOp]) -> int:

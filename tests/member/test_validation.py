@@ -90,6 +90,14 @@ def test_the_limit_of_a_nested_txn_is_reduced_by_the_longest_outer_list():
     assert txn_refusal([txn_operation()], limit=1) is None
 
 
+def test_the_total_of_all_nested_txns_is_bounded():
+    gets = [range_operation(b"k")] * 63
+    full = [txn_operation(success=gets, failure=[*gets, gets[0]])] * 64  # with 128 operations each
+    assert txn_refusal(full, full, limit=128) is None
+    one_more = [rpc.Compare(key=b"k")]
+    assert txn_refusal(full, full, compare=one_more, limit=128) == "too many operations in txn request"
+
+
 def test_order_of_checks_in_a_txn():
     no_key, empty = put_operation(b""), rpc.RequestOp()
     twice = [put_operation(b"k"), put_operation(b"k")]
