@@ -264,7 +264,7 @@ class UnaryCall(Call):
         raise NotImplementedError
 
     def respond_in_pieces(self, pieces: list[bytes]) -> None:
-        """Like `respond`, for a large response that should not be copied into a single buffer."""
+        """Like `respond`, for a response that may be large: see `pieces.py`."""
         self.respond(b"".join(pieces))
 
     def begin(self, raw: bytes, request: Message | None = None) -> None:
@@ -302,12 +302,12 @@ class UnaryCall(Call):
     def _answer(self, response: bytes | list[bytes] | Message) -> None:
         endpoint = self.route.endpoint
         try:
-            if isinstance(response, list):
+            if isinstance(response, list) and len(response) > 1:
                 size_bytes = sum(map(len, response))
                 self.respond_in_pieces(response)
             else:
                 if not isinstance(response, bytes):
-                    response = response.SerializeToString()
+                    response = response[0] if isinstance(response, list) else response.SerializeToString()
                 size_bytes = len(response)
                 self.respond(response)
         except Exception as error:  # noqa: BLE001 (must not propagate to the code that resolved the future)

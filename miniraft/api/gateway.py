@@ -12,18 +12,22 @@ from typing import TYPE_CHECKING, Any
 
 import orjson
 
-from miniraft.api.call import Call, ClientGone, Route, StreamCall, UnaryCall, common_name
+from miniraft.api.call import Call, ClientGone, Route, StreamCall, UnaryCall, client_error, common_name
 from miniraft.api.json_codec import JsonError, JsonSplitter, MessageCodec
+from miniraft.api.pieces import KEY_BYTES, joined_if_small
 from miniraft.errors import Code, EtcdError, KnownError
 from miniraft.http.exchange import Receiver
+from miniraft.storage.steps import PAUSE, Pace
+from miniraft.tasks import Cancelled, Task
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from google.protobuf.message import Message
 
     from miniraft.api.context import Context, Endpoint
     from miniraft.http.exchange import Exchange, Headers, RequestHead
+    from miniraft.storage.steps import Steps
 
 PREFIX = "/v3/"
 # Older clients use the other prefixes until they have read /version.
@@ -139,6 +143,8 @@ class Gateway:
 class _JsonCall(Call, Receiver):
     """The common part of unary and streaming JSON calls."""
 
+    _conversion: Task | None = None  # of a large response, while it is running
+
     def __init__(self, exchange: Exchange, known: _JsonRoute) -> None:
         self.exchange = exchange
         self.known = known
@@ -146,7 +152,34 @@ class _JsonCall(Call, Receiver):
         self.timeout = exchange.timeout
 
     def client_gone(self) -> None:
+        self._cancel_conversion()
         self.end(ClientGone())
+
+    def _convert(self, pieces: Sequence[bytes], send: Callable[[list[bytes]], None]) -> None:
+        """Converts a large response in steps, and then calls `send` with the parts of its text."""
+
+        def done(texts: list[bytes], error: BaseException | None) -> None:
+            self._conversion = None
+            if error is None:
+                send(texts)
+            elif not isinstance(error, Cancelled):
+                self.refuse(client_error(self.route.endpoint, error))
+                self.end(ClientGone())
+
+        self._conversion = Task(self.service.in_turns(self._texts(pieces)), done)
+
+    def _texts(self, pieces: Sequence[bytes]) -> Steps[list[bytes]]:
+        yield PAUSE  # so that `send` is never called from within `_convert`
+        texts, pace = [], Pace()
+        for text in self.known.codecs.response.encode_pieces(pieces):
+            texts.append(text)
+            if pace.ends_step(1 + len(text) // KEY_BYTES):
+                yield PAUSE
+        return texts
+
+    def _cancel_conversion(self) -> None:
+        if self._conversion is not None:
+            self._conversion.cancel()
 
 
 class JsonUnaryCall(_JsonCall, UnaryCall):
@@ -185,6 +218,18 @@ class JsonUnaryCall(_JsonCall, UnaryCall):
     def respond(self, message: bytes) -> None:
         body = self.known.codecs.response.encode(message)
         self.exchange.respond(200, (*self.known.access_headers, *_RESPONSE_HEADERS), body)
+
+    def respond_in_pieces(self, pieces: list[bytes]) -> None:
+        pieces = joined_if_small(pieces)
+        if len(pieces) == 1:
+            self.respond(pieces[0])
+        else:
+            self._convert(pieces, self._respond_with)
+
+    def _respond_with(self, texts: list[bytes]) -> None:
+        self.exchange.start(200, (*self.known.access_headers, *_RESPONSE_HEADERS))
+        self.exchange.write(*texts)
+        self.exchange.end()
 
     def refuse(self, error: EtcdError) -> None:
         respond_error(self.exchange, self.known.access_headers, error)
@@ -235,7 +280,7 @@ class JsonStreamCall(_JsonCall, StreamCall):
     # Responses --------------------------------------------------------------------------------
     @property
     def has_room(self) -> bool:
-        return self.exchange.has_room
+        return self.exchange.has_room and self._conversion is None
 
     def room_available(self) -> None:
         self.room.set()
@@ -243,14 +288,21 @@ class JsonStreamCall(_JsonCall, StreamCall):
     def write(self, pieces: Sequence[bytes], _size_bytes: int) -> None:
         """See StreamCall. Each line is sent as a separate chunk, because some clients rely on it."""
         self._start()
-        response = b"".join(pieces) if len(pieces) > 1 else pieces[0]
-        self.exchange.write(b'{"result":%b}\n' % self.known.codecs.response.encode(response))
+        if len(pieces) == 1 or len(pieces := joined_if_small(list(pieces))) == 1:
+            self.exchange.write(b'{"result":%b}\n' % self.known.codecs.response.encode(pieces[0]))
+        else:
+            self._convert(pieces, self._write_line)
+
+    def _write_line(self, texts: list[bytes]) -> None:
+        self.exchange.write(b'{"result":', *texts, b"}\n")
+        self.room.set()
 
     def finish(self) -> None:
         self._start()
         self.exchange.end()
 
     def refuse(self, error: EtcdError) -> None:
+        self._cancel_conversion()
         line = orjson.dumps({"error": _stream_error(error)}) + b"\n"
         if self._has_started:
             self.exchange.write(line)

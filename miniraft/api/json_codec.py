@@ -16,13 +16,18 @@ import re
 from binascii import Error as Base64Error
 from binascii import a2b_base64, b2a_base64
 from collections.abc import Callable
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 import orjson
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message_factory import GetMessageClass
 
+from miniraft.api.pieces import Opening
+
 if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
     from google.protobuf.descriptor import Descriptor, EnumDescriptor
     from google.protobuf.message import Message
 
@@ -71,6 +76,31 @@ class MessageCodec:
     def encode(self, serialized: bytes) -> bytes:
         """Converts a serialized message to compact JSON."""
         return orjson.dumps(self._plan.to_json(self._class.FromString(serialized)))
+
+    def encode_pieces(self, pieces: Iterable[bytes]) -> Iterator[bytes]:
+        """Like `encode`, for a message in pieces (see `pieces.py`). Yields the text as it is converted."""
+        last_name, end_of_last = None, b""
+        yield b"{"
+        for name, is_array, texts in self._fields(iter(pieces)):
+            if name == last_name:  # an array continues
+                yield b","
+            else:
+                yield b'%b"%b":%b' % (end_of_last, name.encode(), b"[" if is_array else b"")
+                last_name, end_of_last = name, b"]," if is_array else b","
+            yield from texts
+        yield end_of_last.removesuffix(b",") + b"}"
+
+    def _fields(self, pieces: Iterator[bytes]) -> Iterator[tuple[str, bool, Iterable[bytes]]]:
+        """Yields each field of each piece: its name, whether it is an array, its text without brackets."""
+        for piece in pieces:
+            if isinstance(piece, Opening):
+                field: Any = self._class.DESCRIPTOR.fields_by_number[piece.field_number]
+                inner = MessageCodec(field.message_type)
+                yield field.name, field.is_repeated, inner.encode_pieces(islice(pieces, piece.content_pieces))
+                continue
+            for name, value in self._plan.to_json(self._class.FromString(piece)).items():
+                text, is_array = orjson.dumps(value), isinstance(value, list)
+                yield name, is_array, (text[1:-1] if is_array else text,)
 
 
 class _Plan:

@@ -97,10 +97,10 @@ class KeyQueue:
         except Cancelled:
             proposed.when_done(partial(self._abandon_if_new, key, proposed))
             raise
-        first = KeyValue.FromString(_only(result.responses[1]) or b"")
+        first = _pair(result.responses[1]) or KeyValue()
         if result.succeeded:
             return Place(key, result.revision, result.revision, None, first.key == key)
-        own = KeyValue.FromString(_only(result.responses[0]) or b"")
+        own = _pair(result.responses[0]) or KeyValue()
         return Place(key, own.create_revision, result.revision, own.value, first.key == key)
 
     async def set_value(self, key: bytes, create_revision: int, lease_id: int, value: bytes) -> int:
@@ -163,7 +163,7 @@ class KeyQueue:
         )
         while True:
             revision, predecessor = await self._read(before)
-            own = self._pair(RangeRequest(key=key))  # at the same revision, as there is no await in between
+            own = _pair(self._service.member.keyspace.get(key))  # if it still exists, it did at `revision`
             if own is None or own.create_revision != create_revision:
                 return None
             if predecessor is None:
@@ -211,11 +211,8 @@ class KeyQueue:
     async def _read(self, request: RangeRequest) -> tuple[int, KeyValue | None]:
         await self._service.read_index()
         await self._call.require_read(request.key, request.range_end)
-        return self._service.revision, self._pair(request)
-
-    def _pair(self, request: RangeRequest) -> KeyValue | None:
-        pair = _only(self._service.member.keyspace.range(request))
-        return None if pair is None else KeyValue.FromString(pair)
+        result = await self._service.read_range(request)
+        return result.revision, _pair(result)
 
     def _first_request(self) -> RangeRequest:
         return RangeRequest(
@@ -248,7 +245,7 @@ def _deletion(key: bytes, create_revision: int) -> TxnRequest:
     return TxnRequest(compare=[_is_same(key, create_revision)], success=[delete])
 
 
-def _only(result: object) -> bytes | None:
+def _pair(result: object) -> KeyValue | None:
     if not isinstance(result, RangeResult):
         raise TypeError(f"a range was answered with {result!r}")
-    return result.kvs[0] if result.kvs else None
+    return KeyValue.FromString(result.kvs[0]) if result.kvs else None

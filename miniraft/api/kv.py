@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from miniraft.api.operation import replicated, stream, unary
+from miniraft.api.pieces import enclosed
 from miniraft.api.responses import (
     delete_range_response,
-    encode_kvs,
+    long_range_response,
     put_response,
     range_response,
+    range_response_while_reading,
     txn_response,
 )
 from miniraft.errors import Code, KnownError, LearnerUnsupported
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.commands import RequestKind
-from miniraft.member.service import KeyspaceReplaced
 from miniraft.member.validation import (
     check_delete_range,
     check_put,
@@ -31,8 +31,7 @@ from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.storage.keyspace.plain_puts import conditional_puts, is_plain_get, plain_put
 from miniraft.storage.keyspace.ranges import has_bounds
 from miniraft.storage.keyspace.results import RangeResult
-from miniraft.storage.steps import begin, run
-from miniraft.wire import embedded
+from miniraft.storage.steps import Pace, begin, run
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
@@ -115,17 +114,9 @@ async def range_(call: Call, request: rpc.RangeRequest) -> bytes | list[bytes]:
 
 async def _read_in_steps(call: Call, request: rpc.RangeRequest) -> list[bytes]:
     """Reads many or large keys in steps, with other work in between. Returns the response in pieces."""
-    encoded: list[bytes] = []
-    while True:
-        try:
-            result = await call.service.read_in_steps(
-                lambda keyspace: keyspace.range_in_steps(request),
-                lambda kvs: encoded.append(encode_kvs(kvs)) if kvs else None,
-            )
-        except KeyspaceReplaced:
-            encoded.clear()
-        else:
-            return [call.header_field(result.revision), *encoded, range_response(b"", result)]
+    return await call.service.read_in_turns(
+        lambda keyspace: range_response_while_reading(call.context.headers, keyspace.range_in_steps(request))
+    )
 
 
 # Writing --------------------------------------------------------------------------------------
@@ -161,14 +152,21 @@ def put(state: StateMachine, request: rpc.PutRequest) -> PutResult:
     return state.keyspace.put(request)
 
 
+async def _serve_delete_range(call: Call, request: rpc.DeleteRangeRequest) -> list[bytes]:
+    check_delete_range(request)
+    result = await call.propose(RequestKind.DELETE_RANGE, call.raw)
+    return await call.service.in_turns(
+        delete_range_response(call.header_field(result.revision), result, Pace())
+    )
+
+
 @replicated(
     _KV + "DeleteRange",
     RequestKind.DELETE_RANGE,
     json="kv/deleterange",
-    check=check_delete_range,
     authorize=Authorization.check_delete_range,
     is_refused_when_corrupt=True,
-    answer=delete_range_response,
+    serve=_serve_delete_range,
 )
 def delete_range(
     state: StateMachine, request: rpc.DeleteRangeRequest
@@ -186,7 +184,7 @@ def _begin(
     return run(write) if begun is write and keyspace.is_small(request) else begun
 
 
-def _serve_conditional_puts(call: Call, raw: bytes) -> Coroutine[Any, None, bytes] | None:
+def _serve_conditional_puts(call: Call, raw: bytes) -> Coroutine[Any, None, list[bytes]] | None:
     """Fast path for a transaction of plain puts, of which only the number of operations has to be checked."""
     txn = conditional_puts(raw)
     if txn is None or not all(map(is_plain_get, txn.otherwise)) or not _has_space(call):
@@ -196,9 +194,9 @@ def _serve_conditional_puts(call: Call, raw: bytes) -> Coroutine[Any, None, byte
     return _propose_txn(call) if is_within_bound else None
 
 
-async def _propose_txn(call: Call) -> bytes:
+async def _propose_txn(call: Call) -> list[bytes]:
     result = await call.propose(RequestKind.TXN, call.raw)
-    return txn_response(call.header_field(result.revision), result)
+    return await call.service.in_turns(txn_response(call.header_field(result.revision), result, Pace()))
 
 
 def _apply_conditional_puts(state: StateMachine, raw: bytes) -> TxnResult | Steps[TxnResult] | None:
@@ -206,14 +204,14 @@ def _apply_conditional_puts(state: StateMachine, raw: bytes) -> TxnResult | Step
     return None if txn is None else state.keyspace.put_if(txn.conditions, txn.puts)
 
 
-async def _serve_txn(call: Call, request: rpc.TxnRequest) -> bytes:
+async def _serve_txn(call: Call, request: rpc.TxnRequest) -> list[bytes]:
     """Serves a transaction. One that cannot write is served as a read, without a log entry."""
     service = call.service
     await call.require_space(txn_cost, request)
     if check_txn(request, service.member.limits.max_txn_operations):
         return await _propose_txn(call)
     result = await _read_txn(call, request)
-    return txn_response(call.header_field(result.revision), result)
+    return await call.service.in_turns(txn_response(call.header_field(result.revision), result, Pace()))
 
 
 async def _read_txn(call: Call, request: rpc.TxnRequest) -> TxnResult:
@@ -227,11 +225,7 @@ async def _read_txn(call: Call, request: rpc.TxnRequest) -> TxnResult:
             service.authorization.check_txn(await call.caller(), request)
         if service.member.keyspace.is_small(request):
             return service.member.keyspace.read_only_txn(request)
-        while True:
-            with suppress(KeyspaceReplaced):
-                return await service.read_in_steps(
-                    lambda keyspace: keyspace.read_only_txn_in_steps(request), lambda _kvs: None
-                )
+        return await service.read_in_turns(lambda keyspace: keyspace.read_only_txn_in_steps(request))
     finally:
         applies.read("read-only txn", began)
 
@@ -273,8 +267,8 @@ def compact(state: StateMachine, request: rpc.CompactionRequest) -> CompactionRe
     return result
 
 
-# Reading in pieces (etcd 3.7) -------------------------------------------------------------------
-_FIRST_PIECE_KEYS = 10
+# Reading in parts (etcd 3.7) -------------------------------------------------------------------
+_FIRST_PART_KEYS = 10
 _RANGE_RESPONSE = b"\x0a"  # RangeStreamResponse.range_response
 
 
@@ -290,9 +284,9 @@ class _FiltersUnsupported(KnownError):
 
 @stream(_KV + "RangeStream")
 async def range_stream(call: StreamCall) -> None:
-    """Reads keys in key order at a single revision, and sends them in pieces.
+    """Reads keys in key order at a single revision, and sends them in parts.
 
-    The header, `more` and `count` are sent only with the last piece.
+    The header, `more` and `count` are sent only with the last part.
     """
     service = call.service
     request = await call.receive(rpc.RangeRequest) or rpc.RangeRequest()
@@ -300,45 +294,46 @@ async def range_stream(call: StreamCall) -> None:
     if not request.serializable:
         await service.read_index()
     await call.require_read(request.key, request.range_end)
-    if request.count_only:
-        result = service.member.keyspace.range(request)
-        await call.send(embedded(_RANGE_RESPONSE, range_response(call.header_field(result.revision), result)))
-        return
     if request.revision <= 0:
         request.revision = service.revision
-    await _send_pieces(call, request)
+    await _send_parts(call, request)
 
 
-async def _send_pieces(call: StreamCall, request: rpc.RangeRequest) -> None:
+async def _send_parts(call: StreamCall, request: rpc.RangeRequest) -> None:
     service = call.service
     left = request.limit if request.limit > 0 else None  # None: no limit
-    piece_keys = _FIRST_PIECE_KEYS
+    part_keys = _FIRST_PART_KEYS
     count = None
     while True:
-        request.limit = piece_keys if left is None else min(piece_keys, left)
-        result = service.member.keyspace.range(request)
+        request.limit = part_keys if left is None else min(part_keys, left)
+        result = await service.read_range(request)
         if count is None:
             count = result.count  # later results only count the remaining keys
         if left is not None:
             left -= len(result.kvs)
         if not result.more or left == 0:
-            last = RangeResult(result.revision, result.kvs, result.more, count)
-            response = range_response(call.header_field(result.revision), last)
-            await call.send(embedded(_RANGE_RESPONSE, response))
+            await _send_part(call, call.header_field(result.revision), result._replace(count=count))
             return
-        piece = range_response(b"", RangeResult(0, result.kvs, False, 0))
-        await call.send(embedded(_RANGE_RESPONSE, piece))
-        piece_keys = _next_piece_keys(piece_keys, len(piece), service.member.limits.max_request_bytes)
+        sent_bytes = await _send_part(call, b"", RangeResult(0, result.kvs, False, 0))
+        part_keys = _next_part_keys(part_keys, sent_bytes, service.member.limits.max_request_bytes)
         request.key = KeyValue.FromString(result.kvs[-1]).key + b"\0"
         await service.turns.next()  # let other work run; it may revoke the client's permissions
         await call.require_read(request.key, request.range_end)
 
 
-def _next_piece_keys(piece_keys: int, piece_bytes: int, target_bytes: int) -> int:
-    """Adjusts the number of keys so that pieces have about the target size."""
-    if piece_bytes * 2 <= target_bytes:
-        return piece_keys * 2
-    return max(1, piece_keys // 2) if piece_bytes > target_bytes else piece_keys
+async def _send_part(call: StreamCall, header: bytes, result: RangeResult) -> int:
+    """Sends one response; returns its size in bytes."""
+    response = await call.service.in_turns(long_range_response(header, result, Pace()))
+    call.send_now(enclosed(_RANGE_RESPONSE, response))
+    await call.wait_for_room()
+    return sum(map(len, response))
+
+
+def _next_part_keys(part_keys: int, part_bytes: int, target_bytes: int) -> int:
+    """Adjusts the number of keys so that parts have about the target size."""
+    if part_bytes * 2 <= target_bytes:
+        return part_keys * 2
+    return max(1, part_keys // 2) if part_bytes > target_bytes else part_keys
 
 
 def _check_range_stream(request: rpc.RangeRequest) -> None:

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from miniraft.api.operation import replicated, stream, unary
+from miniraft.api.pieces import repeated_in_steps
 from miniraft.api.renewals import MAX_BATCH, renewal
 from miniraft.errors import LeaseNotFound
+from miniraft.member.auth.users import ANONYMOUS
 from miniraft.member.commands import RequestKind
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.storage.keyspace.results import DeleteRangeResult, LeaseGrantResult
+from miniraft.storage.steps import PAUSE, STEP_KEYS, Pace, Sorting
 
 if TYPE_CHECKING:
     from miniraft.api.call import Call, StreamCall
@@ -21,6 +25,7 @@ if TYPE_CHECKING:
 _LEASE = "/etcdserverpb.Lease/"
 _LEASE_COST_BYTES = 64  # counted against the quota for each lease
 _UNKNOWN_TTL = -1
+_KEYS = b"\x2a"  # LeaseTimeToLiveResponse.keys: field 5
 
 
 def _cost(_request: rpc.LeaseGrantRequest) -> int:
@@ -106,30 +111,47 @@ async def keep_alive(call: StreamCall) -> None:
 
 
 @unary(_LEASE + "LeaseTimeToLive", json=("lease/timetolive", "kv/lease/timetolive"))
-async def time_to_live(call: Call, request: rpc.LeaseTimeToLiveRequest) -> rpc.LeaseTimeToLiveResponse:
+async def time_to_live(call: Call, request: rpc.LeaseTimeToLiveRequest) -> list[bytes]:
     """Returns the remaining TTL of a lease, -1 if it does not exist."""
     await call.require_user()
-    times = await call.service.lease_time_to_live(request.ID, with_keys=request.keys)
+    times = await call.service.lease_time_to_live(request.ID)
+    keys = await _keys(call, request.ID) if request.keys and times is not None else []
     response = rpc.LeaseTimeToLiveResponse(header=call.header(), ID=request.ID, TTL=_UNKNOWN_TTL)
-    if times is not None:
-        for key in times.keys:  # the leader's list: this member may lag behind
-            await call.require_read(key)
-        response.TTL = times.remaining_ttl_seconds
-        response.grantedTTL = times.granted_ttl_seconds
-        response.keys.extend(times.keys)
-    return response
+    if times is None or keys is None:
+        return [response.SerializeToString()]
+    response.grantedTTL, response.TTL = times
+    encoded_keys = await call.service.in_turns(repeated_in_steps(_KEYS, keys, Pace()))
+    return [response.SerializeToString(), *encoded_keys]
+
+
+async def _keys(call: Call, lease_id: int) -> list[bytes] | None:
+    """Returns the keys of a lease in key order, or None if it does not exist."""
+    service = call.service
+    await service.read_index()
+    if service.authorization.enabled:
+        service.authorization.check_lease_read(await call.caller(), lease_id)
+    lease = service.member.keyspace.leases.find(lease_id)
+    return None if lease is None else list(lease.keys)
 
 
 @unary(_LEASE + "LeaseLeases", json=("lease/leases", "kv/lease/leases"))
-async def leases(call: Call, _request: rpc.LeaseLeasesRequest) -> rpc.LeaseLeasesResponse:
+async def leases(call: Call, _request: rpc.LeaseLeasesRequest) -> list[bytes]:
     """Lists all leases, on the leader in order of expiry."""
     await call.require_user()
-    ids = call.service.member.leases()
-    authorization = call.service.authorization
-    if authorization.enabled:
-        caller = await call.caller()
-        for lease_id in ids:
-            authorization.check_lease_read(caller, lease_id)
-    return rpc.LeaseLeasesResponse(
-        header=call.header(), leases=[rpc.LeaseStatus(ID=lease_id) for lease_id in ids]
-    )
+    caller = await call.caller() if call.service.authorization.enabled else ANONYMOUS
+    return await call.service.in_turns(_list_leases(call, caller))
+
+
+def _list_leases(call: Call, caller: Caller) -> Steps[list[bytes]]:
+    pieces, unordered = [call.header_field()], call.service.member.leases()
+    sorting: Sorting[tuple[int, int]] = Sorting(tuple)
+    while batch := list(islice(unordered, STEP_KEYS)):
+        for _, lease_id in batch:
+            call.service.authorization.check_lease_read(caller, lease_id)
+        yield from sorting.add(batch)
+        yield PAUSE
+    in_order = sorting.result()
+    while found := [rpc.LeaseStatus(ID=lease_id) for _, lease_id in islice(in_order, STEP_KEYS)]:
+        pieces.append(rpc.LeaseLeasesResponse(leases=found).SerializeToString())
+        yield PAUSE
+    return pieces

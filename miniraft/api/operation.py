@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     ServeEither = Callable[..., Coroutine[Any, None, Answer | None]]
     # Fast path, called with the serialized request: returns the response or a coroutine for it, or None if
     # the request has to be decoded and served normally.
-    Quick = Callable[[Call, bytes], bytes | Coroutine[Any, None, bytes] | None]
+    Quick = Callable[[Call, bytes], bytes | Coroutine[Any, None, Answer] | None]
 
 
 @dataclass(frozen=True, slots=True)

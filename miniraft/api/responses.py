@@ -1,6 +1,7 @@
 """Serializes responses by concatenating the serialized key-value pairs of the store.
 
 Decoding the pairs into a message only to serialize it again would take longer than the rest of a read.
+Responses that can be large are built in steps and in pieces (see `pieces.py`).
 
 Headers inside the responses of a Txn are as in etcd: they only contain the revision, and the header of a
 nested Txn is present but empty.
@@ -8,18 +9,24 @@ nested Txn is present but empty.
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING
 
+from miniraft.api.pieces import enclosed, joined_if_small, repeated, repeated_in_steps
 from miniraft.pb.rpc_pb2 import ResponseHeader, WatchResponse
 from miniraft.storage.keyspace.results import DeleteRangeResult, PutResult, RangeResult, TxnResult
+from miniraft.storage.steps import PAUSE, Pace, run
 from miniraft.storage.watch.stream import Notice
 from miniraft.wire import UNSIGNED, embedded, varint
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Sequence
 
     from miniraft.member.member import Member
+    from miniraft.storage.steps import Steps
     from miniraft.storage.watch.stream import EventsMessage, WatchEvent
+
+_SMALL_BYTES = 1024  # below this size, copying is faster than sending in pieces
 
 
 # The header ----------------------------------------------------------------------------------
@@ -96,12 +103,27 @@ def range_response(header: bytes, result: RangeResult) -> bytes:
         return header + (_KVS_PREFIX[length] if length < 512 else _KVS + varint(length)) + pair + tail
     if not kvs:
         return header + tail
-    return header + _repeated(_KVS, kvs) + tail
+    return header + repeated(_KVS, kvs) + tail
 
 
-def encode_kvs(kvs: Sequence[bytes]) -> bytes:
-    """Returns serialized pairs, encoded as the field `kvs` of a RangeResponse."""
-    return _repeated(_KVS, kvs)
+def long_range_response(header: bytes, result: RangeResult, pace: Pace) -> Steps[list[bytes]]:
+    """Like `range_response`, for any number of pairs."""
+    kvs = yield from repeated_in_steps(_KVS, result.kvs, pace)
+    return joined_if_small([header, *kvs, range_response(b"", result._replace(kvs=()))])
+
+
+def range_response_while_reading(headers: HeaderWriter, read: Steps[RangeResult]) -> Steps[list[bytes]]:
+    """Like `long_range_response`, but encodes the pairs as they are read, which halves the memory needed."""
+    kvs = []
+    try:
+        while True:
+            if pairs := next(read):
+                kvs.append(repeated(_KVS, pairs))
+            yield PAUSE
+    except StopIteration as end:
+        return [headers.field(end.value.revision), *kvs, range_response(b"", end.value)]
+    finally:
+        read.close()
 
 
 def put_response(header: bytes, result: PutResult) -> bytes:
@@ -110,49 +132,49 @@ def put_response(header: bytes, result: PutResult) -> bytes:
     return header if previous is None else header + embedded(_KVS, previous)
 
 
-def delete_range_response(header: bytes, result: DeleteRangeResult) -> bytes:
-    """Returns a serialized DeleteRangeResponse."""
-    deleted = b"\x10" + varint(result.deleted) if result.deleted else b""
+def delete_range_response(header: bytes, result: DeleteRangeResult, pace: Pace) -> Steps[list[bytes]]:
+    """Returns a DeleteRangeResponse."""
+    start = header + b"\x10" + varint(result.deleted) if result.deleted else header
     if not result.previous:
-        return header + deleted
-    return header + deleted + _repeated(_PREVIOUS_KVS, result.previous)
+        return [start]
+    return joined_if_small([start, *(yield from repeated_in_steps(_PREVIOUS_KVS, result.previous, pace))])
 
 
-def txn_response(header: bytes, result: TxnResult) -> bytes:
-    """Returns a serialized TxnResponse."""
-    parts = [header, b"\x10\x01" if result.succeeded else b""]
-    encoded, before = b"", None
+def txn_response(header: bytes, result: TxnResult, pace: Pace) -> Steps[list[bytes]]:
+    """Returns a TxnResponse."""
+    pieces = [header + b"\x10\x01" if result.succeeded else header]
+    encoded, last_put = b"", None
     for response in result.responses:
-        if response != before:  # reuse the encoding: many puts have equal responses
-            encoded, before = embedded(_RESPONSES, _response_operation(response)), response
-        parts.append(encoded)
-    return b"".join(parts)
+        if not isinstance(response, PutResult):
+            pieces += enclosed(_RESPONSES, (yield from _response_operation(response, pace)))
+            if pace.ends_step(1):
+                yield PAUSE
+            continue
+        if response != last_put:  # reuse the encoding: many puts have equal responses
+            put = put_response(_nested_header(response.revision), response)
+            encoded, last_put = embedded(_RESPONSES, embedded(_RESPONSE_PUT, put)), response
+            if response.previous and pace.ends_step(1, len(put)):
+                yield PAUSE
+        pieces.append(encoded)
+    return joined_if_small(pieces)
 
 
-def _response_operation(result: RangeResult | PutResult | DeleteRangeResult | TxnResult) -> bytes:
-    """Returns a serialized ResponseOp."""
-    if isinstance(result, RangeResult):
-        return embedded(_RESPONSE_RANGE, range_response(_nested_header(result.revision), result))
-    if isinstance(result, PutResult):
-        return embedded(_RESPONSE_PUT, put_response(_nested_header(result.revision), result))
+def _response_operation(
+    result: RangeResult | DeleteRangeResult | TxnResult, pace: Pace
+) -> Steps[list[bytes]]:
+    """Returns a ResponseOp."""
+    if isinstance(result, TxnResult):
+        return enclosed(_RESPONSE_TXN, (yield from txn_response(_EMPTY_HEADER, result, pace)))
+    header = _nested_header(result.revision)
     if isinstance(result, DeleteRangeResult):
-        return embedded(
-            _RESPONSE_DELETE_RANGE, delete_range_response(_nested_header(result.revision), result)
-        )
-    return embedded(_RESPONSE_TXN, txn_response(_EMPTY_HEADER, result))
+        return enclosed(_RESPONSE_DELETE_RANGE, (yield from delete_range_response(header, result, pace)))
+    if len(result.kvs) <= 1 and sum(map(len, result.kvs)) < _SMALL_BYTES:  # fast path
+        return [embedded(_RESPONSE_RANGE, range_response(header, result))]
+    return enclosed(_RESPONSE_RANGE, (yield from long_range_response(header, result, pace)))
 
 
 def _nested_header(revision: int) -> bytes:
     return embedded(b"\x0a", b"\x18" + varint(revision))
-
-
-def _repeated(tag: bytes, values: Sequence[bytes]) -> bytes:
-    parts = []
-    for value in values:
-        parts.append(tag)
-        parts.append(varint(len(value)))
-        parts.append(value)
-    return b"".join(parts)
 
 
 # Watches --------------------------------------------------------------------------------------
@@ -164,8 +186,6 @@ _DELETE = b"\x08\x01"  # Event.type
 _KV = b"\x12"  # Event.kv: field 2
 _PREVIOUS_KV = b"\x1a"  # Event.prev_kv: field 3
 _MOD_REVISION = b"\x18"  # KeyValue.mod_revision: field 3
-
-_SMALL_BYTES = 1024  # below this size, copying events is faster than sending them in pieces
 
 
 class WatchResponses:
@@ -181,35 +201,49 @@ class WatchResponses:
         self._last: EventsMessage | None = None
         self._last_responses: Sequence[Sequence[bytes]] = ()
 
-    def of(self, message: EventsMessage | Notice) -> Sequence[Sequence[bytes]]:
-        """Returns the responses for a message, each as a list of pieces; several if it is fragmented."""
+    def of(self, message: EventsMessage | Notice) -> Sequence[Sequence[bytes]] | None:
+        """Returns the responses for a message, each as a list of pieces; several if it is fragmented.
+
+        Returns None if the message is so long that it needs `in_steps`.
+        """
         if isinstance(message, Notice):
             return ((self._headers.field(message.revision) + _notice(message),),)
         if message is not self._last:
+            if message.is_long:
+                return None
             self._last_responses = self._responses(message)
             self._last = message
         return self._last_responses
 
     def _responses(self, message: EventsMessage) -> Sequence[Sequence[bytes]]:
+        is_small = message.size_bytes < _SMALL_BYTES
+        if message.may_fragment and not is_small:
+            return run(self.in_steps(message))
         start = self._headers.field(message.revision) + _watch_id(message.watch_id)
         fields = [_event(event, with_previous=message.with_previous) for event in message.events]
-        if message.size_bytes < _SMALL_BYTES:
-            return ((b"".join((start, *fields)),),)
-        if message.may_fragment:
-            return list(self._fragments(start, fields))
-        return ((start, *fields),)
+        return ((b"".join((start, *fields)),),) if is_small else ((start, *fields),)
 
-    def _fragments(self, start: bytes, fields: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
-        """Yields responses below the size limit, unless a single event is larger."""
-        part: list[bytes] = []
-        size = len(start)
-        for field in fields:
-            if part and size + len(field) + len(_FRAGMENT) >= self._fragment_bytes:
-                yield (start, _FRAGMENT, *part)
-                part, size = [], len(start)
-            part.append(field)
-            size += len(field)
-        yield (start, *part)
+    def in_steps(self, message: EventsMessage) -> Steps[list[list[bytes]]]:
+        """Like `of`, for any message. Fragments are below the size limit, unless a single event is larger."""
+        start = self._headers.field(message.revision) + _watch_id(message.watch_id)
+        room_bytes = self._fragment_bytes - len(start) - len(_FRAGMENT) if message.may_fragment else math.inf
+        responses, size_bytes, pace = [[start]], 0, Pace()
+        fields: list[bytes] = []  # of this step, for the last response
+        for event in message.events:
+            field = _event(event, with_previous=message.with_previous)
+            if size_bytes and size_bytes + len(field) >= room_bytes:
+                responses[-1][0] += _FRAGMENT
+                responses[-1] += fields
+                responses.append([start])
+                fields, size_bytes = [], 0
+            fields.append(field)
+            size_bytes += len(field)
+            if pace.ends_step(1, len(field)):
+                responses[-1] += joined_if_small(fields)
+                fields = []
+                yield PAUSE
+        responses[-1] += fields
+        return responses
 
 
 def _notice(notice: Notice) -> bytes:

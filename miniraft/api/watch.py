@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from miniraft.api.call import client_error
 from miniraft.api.operation import stream
@@ -103,12 +103,13 @@ class _Sender:
         self._call = call
         self._responses = call.context.watch_responses.of
         self._unsent: deque[Sequence[bytes]] = deque()  # the remaining fragments of a message
+        self._long: EventsMessage | None = None  # is being encoded by `run`; later messages have to wait
 
     def send(self) -> None:
         """Sends pending messages for as long as the client has room."""
         call, watches, unsent = self._call, self.watches, self._unsent
         try:
-            while call.has_room:
+            while call.has_room and self._long is None:
                 if unsent:
                     call.send_now(unsent.popleft())
                     continue
@@ -124,7 +125,7 @@ class _Sender:
     def send_at_once(self, message: EventsMessage) -> bool:
         """See WatchStream. Called only if no other message is pending there."""
         call = self._call
-        if self._unsent or not call.has_room:
+        if self._unsent or self._long is not None or not call.has_room:
             return False
         try:
             self._send(message)
@@ -134,12 +135,21 @@ class _Sender:
 
     def _send(self, message: EventsMessage | Notice) -> None:
         responses = self._responses(message)
+        if responses is None:
+            self._long = cast("EventsMessage", message)
+            self._call.room.set()  # wakes `run`
+            return
         self._call.send_now(responses[0])
         if len(responses) > 1:
             self._unsent += responses[1:]
 
     async def run(self) -> None:
-        """Continues to send each time the client has room again."""
+        """Continues to send each time the client has room again, and encodes long messages."""
+        call = self._call
         while True:
-            await self._call.room.wait()
+            await call.room.wait()
+            if self._long is not None:
+                await call.service.turns.next()  # many streams may have got the message in this turn
+                self._unsent += await call.service.in_turns(call.context.watch_responses.in_steps(self._long))
+                self._long = None
             self.send()

@@ -7,6 +7,7 @@ A connection serves one request at a time; pipelined requests wait in the input 
 from __future__ import annotations
 
 from http import HTTPStatus
+from itertools import accumulate
 from typing import TYPE_CHECKING, Final
 
 from miniraft.http.exchange import Exchange, ServerConnection
@@ -71,6 +72,7 @@ MAX_HEAD_BYTES: Final = 64 * 1024  # also the limit for buffered pipelined reque
 MAX_UNCONSUMED_BYTES: Final = 256 * 1024  # of a body, before reading from the socket stops
 MAX_DISCARDED_BYTES: Final = 256 * 1024  # of a body; with more left to discard, the connection is closed
 HIGH_WATER_BYTES: Final = 64 * 1024  # of output, from which on writers should wait
+MAX_WRITE_BYTES: Final = 1024 * 1024  # in one event loop iteration; the last piece may exceed it
 MAX_CACHED_HEADS: Final = 16
 MAX_CACHED_HEAD_BYTES: Final = 4 * 1024
 
@@ -133,6 +135,8 @@ class Http1Connection(ServerConnection):
         self._is_flush_scheduled = False
         if self._is_paused:
             return b""
+        if self._output_bytes > MAX_WRITE_BYTES:
+            return self._take_some_output()
         output = b"".join(self._output)
         self._output.clear()
         self._output_bytes = 0
@@ -142,6 +146,16 @@ class Http1Connection(ServerConnection):
                 self.exchange.receiver.room_available()
         if self._input:
             self._read()
+        return output
+
+    def _take_some_output(self) -> bytes:
+        """Returns the start of a large response, which would take too long to copy and encrypt at once."""
+        sizes = enumerate(accumulate(map(len, self._output)), 1)
+        count = next(count for count, size_bytes in sizes if size_bytes >= MAX_WRITE_BYTES)
+        output = b"".join(self._output[:count])
+        del self._output[:count]
+        self._output_bytes -= len(output)
+        self._schedule_flush()
         return output
 
     @property
@@ -165,6 +179,7 @@ class Http1Connection(ServerConnection):
 
     def lost(self) -> None:
         self._output.clear()
+        self._output_bytes = 0
         self.close()
 
     def drain(self) -> None:

@@ -24,7 +24,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Iterable, Iterator
 
     from miniraft.storage.leases import Lease
 
@@ -39,7 +39,6 @@ class LeaseTimes(NamedTuple):
 
     granted_ttl_seconds: int
     remaining_ttl_seconds: int  # rounded down
-    keys: Sequence[bytes]  # in key order, if requested
 
 
 class TimedLease:
@@ -73,7 +72,7 @@ class TimedLease:
         self.checkpoint_ms = now_ms + self.checkpoint_interval_ms  # when the next one is due
         self.checkpoint_in_log = 0  # request id of the latest proposed checkpoint; 0: there is none to clear
         self.gone = False  # revoked
-        self.whole_time = LeaseTimes(lease.ttl_seconds, lease.ttl_seconds, ())  # the answer to a renewal
+        self.whole_time = LeaseTimes(lease.ttl_seconds, lease.ttl_seconds)  # the answer to a renewal
 
     def has_ended(self, now_ms: int) -> bool:
         """Whether the lease has expired."""
@@ -178,10 +177,9 @@ class LeaseDeadlines:
                 checkpoints.append((timed, seconds))
         return checkpoints
 
-    def in_order(self) -> list[Lease]:
-        """Returns the leases in order of expiry."""
-        ordered = sorted(self._timed.values(), key=lambda timed: (timed.deadline_ms, timed.lease.id))
-        return [timed.lease for timed in ordered]
+    def each(self) -> Iterator[tuple[int, int]]:
+        """Returns (deadline in ms, id) of each lease, unordered. Leases may change during the iteration."""
+        return ((timed.deadline_ms, timed.lease.id) for timed in list(self._timed.values()))
 
 
 def _spread(deadlines: list[int]) -> None:

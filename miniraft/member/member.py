@@ -24,7 +24,7 @@ from miniraft.storage.store import StoreDamaged
 from miniraft.storage.watch.hub import WatchHub
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
     from miniraft.member.alarms import Alarms
     from miniraft.member.config import MemberConfig
@@ -400,9 +400,11 @@ class Member:
         """Whether a compaction still has revisions to drop."""
         return self._may_be_compacting and self._installing is None
 
-    def leases(self) -> Sequence[int]:
-        """Returns the ids of all leases, sorted by remaining time, which is exact only on the leader."""
-        leases = self.requests.lessor.by_expiry()
-        if leases is None:
-            leases = sorted(self._machine.keyspace.leases, key=lambda lease: (lease.seconds_left, lease.id))
-        return [lease.id for lease in leases]
+    def leases(self) -> Iterator[tuple[int, int]]:
+        """Returns (rank, id) of each lease, unordered. Leases may change during the iteration.
+
+        A lease with a lower rank expires earlier; this is exact only on the leader.
+        """
+        return self.requests.lessor.deadlines() or (
+            (lease.seconds_left, lease.id) for lease in list(self._machine.keyspace.leases)
+        )

@@ -33,7 +33,7 @@ from miniraft.member.reads import ReadRequests
 from miniraft.pb.rpc_pb2 import LeaseCheckpointRequest, LeaseRevokeRequest
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
     from miniraft.errors import EtcdError
     from miniraft.member.config import MemberConfig
@@ -57,14 +57,13 @@ _MAX_CHECKPOINTS_PER_PASS = 1000  # at most 2000 per second, in two entries of a
 _TTL_SECONDS = exponential(1.0, 2, 24)
 
 # The answer to an `at_once` renewal that would have to wait for a log entry
-AWAITS_ENTRY: Final = LeaseTimes(0, 0, ())
+AWAITS_ENTRY: Final = LeaseTimes(0, 0)
 
 
 class LeaseFlags(TypedDict, total=False):
     """The keyword arguments that select what a `LeaseQuestion` asks."""
 
     renew: Required[bool]
-    with_keys: bool
     at_once: bool
 
 
@@ -80,7 +79,6 @@ class LeaseQuestion:
     lease_ids: Sequence[int]
     deadline_ms: int
     renew: bool
-    with_keys: bool = False
     at_once: bool = False  # do not wait for log entries: answer AWAITS_ENTRY for renewals that need one
     answers: list[LeaseTimes | None] = field(init=False)
     awaited_entries: int = field(default=0, init=False)
@@ -129,9 +127,9 @@ class PrimaryLessor:
         """Whether `applied` has to be called for applied entries."""
         return bool(self._revoking or self._logged_renewals)
 
-    def by_expiry(self) -> Sequence[Lease] | None:
-        """Returns the leases in order of expiry, or None if this member is not tracking time."""
-        return self._deadlines.in_order() if self._term else None
+    def deadlines(self) -> Iterator[tuple[int, int]] | None:
+        """See `LeaseDeadlines.each`. Returns None if this member is not tracking time."""
+        return self._deadlines.each() if self._term else None
 
     # Questions --------------------------------------------------------------------------------
     def ask(
@@ -170,7 +168,7 @@ class PrimaryLessor:
             question.answers = [self._renew(question, lease_id, clock_ms) for lease_id in question.lease_ids]
         else:
             found = map(self._deadlines.find, question.lease_ids)
-            question.answers = [_times(timed, clock_ms, question.with_keys) for timed in found]
+            question.answers = [_times(timed, clock_ms) for timed in found]
         self._reply_if_complete(question)
 
     def _renew(self, question: LeaseQuestion, lease_id: int, clock_ms: int) -> LeaseTimes | None:
@@ -341,11 +339,10 @@ class PrimaryLessor:
         return [one for one in dict.fromkeys(chain(until_revoked, logged)) if not one.is_over]
 
 
-def _times(timed: TimedLease | None, clock_ms: int, with_keys: bool) -> LeaseTimes | None:
+def _times(timed: TimedLease | None, clock_ms: int) -> LeaseTimes | None:
     if timed is None:
         return None
-    keys = sorted(timed.lease.keys) if with_keys else ()
-    return LeaseTimes(timed.lease.ttl_seconds, timed.remaining_ms(clock_ms) // 1000, keys)
+    return LeaseTimes(timed.lease.ttl_seconds, timed.remaining_ms(clock_ms) // 1000)
 
 
 def _checkpoint_request(checkpoints: Iterable[tuple[int, int]]) -> bytes:

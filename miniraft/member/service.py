@@ -6,6 +6,7 @@ requests that only the leader can answer, authentication, and comparing data bet
 
 from __future__ import annotations
 
+from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, TypeVar, TypeVarTuple, Unpack
 
@@ -26,6 +27,7 @@ from miniraft.member.lease_deadlines import LeaseTimes
 from miniraft.member.membership_changes import MembershipChanges
 from miniraft.member.primary_lessor import AWAITS_ENTRY
 from miniraft.pb import peer_pb2
+from miniraft.storage.keyspace.ranges import with_pairs
 from miniraft.tasks import Future, Turns
 
 if TYPE_CHECKING:
@@ -36,8 +38,9 @@ if TYPE_CHECKING:
     from miniraft.member.member import Member
     from miniraft.member.membership import MemberInfo
     from miniraft.member.primary_lessor import LeaseAnswers, LeaseFlags
+    from miniraft.pb.rpc_pb2 import RangeRequest
     from miniraft.storage.keyspace.keyspace import Keyspace
-    from miniraft.storage.keyspace.results import LeaseGrantResult
+    from miniraft.storage.keyspace.results import LeaseGrantResult, RangeResult
     from miniraft.storage.steps import Steps
 
 Result = TypeVar("Result")
@@ -46,10 +49,6 @@ Arguments = TypeVarTuple("Arguments")
 _PEER_TIMEOUT_MS = 5000
 _LEADER_RETRY_MS = 50  # as in etcd
 _LEADERLESS_ELECTION_TIMEOUTS = 3  # without a leader, until `when_leaderless` is called; as in etcd
-
-
-class KeyspaceReplaced(Exception):
-    """A long read has to start over, because a snapshot from the leader has replaced the keyspace."""
 
 
 class ServiceSettings(NamedTuple):
@@ -121,27 +120,6 @@ class Service:
         self.host.wake()
         return future
 
-    async def read_in_steps(
-        self, begin: Callable[[Keyspace], Steps[Result]], take: Callable[[Sequence[bytes]], None]
-    ) -> Result:
-        """Runs a long read in steps, with other work in between. `take` is called with each step's pairs.
-
-        Raises KeyspaceReplaced if a snapshot has replaced the keyspace, and what the read raises.
-        """
-        keyspace = self.member.keyspace
-        steps = begin(keyspace)
-        try:
-            while True:
-                take(next(steps))
-                await self.turns.next()
-                if self.member.keyspace is not keyspace:
-                    raise KeyspaceReplaced
-        except StopIteration as end:
-            result: Result = end.value
-            return result
-        finally:
-            steps.close()
-
     def transfer_leadership(self, target: int) -> Future[None]:
         """Transfers leadership to `target`; resolves once it is the leader."""
         return self._ask(self.member.requests.transfer_leadership, target)
@@ -173,6 +151,36 @@ class Service:
         """
         return self._ask(self.member.requests.grant_lease, lease_id, ttl_seconds, header)
 
+    # Long work --------------------------------------------------------------------------------
+    async def in_turns(self, steps: Steps[Result]) -> Result:
+        """Runs steps that do not use the keyspace: the first one at once, then with other work in between."""
+        try:
+            while True:
+                next(steps)
+                await self.turns.next()
+        except StopIteration as end:
+            result: Result = end.value
+            return result
+
+    async def read_in_turns(self, begin: Callable[[Keyspace], Steps[Result]]) -> Result:
+        """Like `in_turns`, for a read. It begins again if a snapshot replaces the keyspace."""
+        try:
+            while True:
+                keyspace = self.member.keyspace
+                with closing(begin(keyspace)) as steps:
+                    while self.member.keyspace is keyspace:
+                        next(steps)
+                        await self.turns.next()
+        except StopIteration as end:
+            result: Result = end.value
+            return result
+
+    async def read_range(self, request: RangeRequest) -> RangeResult:
+        """Reads a range of any size from the local keyspace. Raises Compacted, FutureRevision."""
+        if self.member.keyspace.is_small(request):
+            return self.member.keyspace.range(request)
+        return await self.read_in_turns(lambda keyspace: with_pairs(keyspace.range_in_steps(request)))
+
     # Leases, whose time is kept by the leader -------------------------------------------------
     def renew_leases(self, lease_ids: Sequence[int]) -> Awaitable[LeaseAnswers]:
         """Renews leases through the leader; returns None for each one that does not exist.
@@ -188,12 +196,12 @@ class Service:
         """
         return await self._ask_leader(lease_ids, renew=True, at_once=True)
 
-    async def lease_time_to_live(self, lease_id: int, *, with_keys: bool) -> LeaseTimes | None:
+    async def lease_time_to_live(self, lease_id: int) -> LeaseTimes | None:
         """Returns a lease's remaining time from the leader, None if it does not exist.
 
         Raises NoLeader, TimedOut, ServerStopped.
         """
-        (times,) = await self._ask_until_answered((lease_id,), renew=False, with_keys=with_keys)
+        (times,) = await self._ask_until_answered((lease_id,), renew=False)
         return times
 
     async def _ask_until_answered(self, lease_ids: Sequence[int], **what: Unpack[LeaseFlags]) -> LeaseAnswers:
@@ -228,11 +236,7 @@ class Service:
     async def _answer_about_leases(self, encoded: bytes) -> bytes:
         """Answers a peer's LeaseQuestion. It is not forwarded: a follower answers NotPrimaryLessor."""
         question = peer_pb2.LeaseQuestion.FromString(encoded)
-        what: LeaseFlags = {
-            "renew": question.renew,
-            "with_keys": question.with_keys,
-            "at_once": question.at_once,
-        }
+        what: LeaseFlags = {"renew": question.renew, "at_once": question.at_once}
         try:
             leases = map(_write_times, await self._ask_here(question.lease_ids, **what))
             answer = peer_pb2.LeaseAnswer(leases=leases)
@@ -267,13 +271,13 @@ class Service:
 def _write_times(times: LeaseTimes | None) -> peer_pb2.LeaseTimes:
     if times is None:
         return peer_pb2.LeaseTimes()
-    granted, remaining, keys = times
+    granted, remaining = times
     return peer_pb2.LeaseTimes(
-        granted_ttl=granted, remaining_ttl=remaining, keys=keys, awaits_entry=times is AWAITS_ENTRY
+        granted_ttl=granted, remaining_ttl=remaining, awaits_entry=times is AWAITS_ENTRY
     )
 
 
 def _read_times(times: peer_pb2.LeaseTimes) -> LeaseTimes | None:
     if times.awaits_entry:
         return AWAITS_ENTRY
-    return LeaseTimes(times.granted_ttl, times.remaining_ttl, list(times.keys)) if times.granted_ttl else None
+    return LeaseTimes(times.granted_ttl, times.remaining_ttl) if times.granted_ttl else None

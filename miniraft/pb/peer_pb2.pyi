@@ -127,28 +127,24 @@ class ConfirmReply(_message.Message):
     def __init__(self, is_own: _Optional[bool] = ...) -> None: ...
 
 class LeaseQuestion(_message.Message):
-    __slots__ = ("lease_ids", "renew", "with_keys", "at_once")
+    __slots__ = ("lease_ids", "renew", "at_once")
     LEASE_IDS_FIELD_NUMBER: _ClassVar[int]
     RENEW_FIELD_NUMBER: _ClassVar[int]
-    WITH_KEYS_FIELD_NUMBER: _ClassVar[int]
     AT_ONCE_FIELD_NUMBER: _ClassVar[int]
     lease_ids: _containers.RepeatedScalarFieldContainer[int]
     renew: bool
-    with_keys: bool
     at_once: bool
-    def __init__(self, lease_ids: _Optional[_Iterable[int]] = ..., renew: _Optional[bool] = ..., with_keys: _Optional[bool] = ..., at_once: _Optional[bool] = ...) -> None: ...
+    def __init__(self, lease_ids: _Optional[_Iterable[int]] = ..., renew: _Optional[bool] = ..., at_once: _Optional[bool] = ...) -> None: ...
 
 class LeaseTimes(_message.Message):
-    __slots__ = ("granted_ttl", "remaining_ttl", "keys", "awaits_entry")
+    __slots__ = ("granted_ttl", "remaining_ttl", "awaits_entry")
     GRANTED_TTL_FIELD_NUMBER: _ClassVar[int]
     REMAINING_TTL_FIELD_NUMBER: _ClassVar[int]
-    KEYS_FIELD_NUMBER: _ClassVar[int]
     AWAITS_ENTRY_FIELD_NUMBER: _ClassVar[int]
     granted_ttl: int
     remaining_ttl: int
-    keys: _containers.RepeatedScalarFieldContainer[bytes]
     awaits_entry: bool
-    def __init__(self, granted_ttl: _Optional[int] = ..., remaining_ttl: _Optional[int] = ..., keys: _Optional[_Iterable[bytes]] = ..., awaits_entry: _Optional[bool] = ...) -> None: ...
+    def __init__(self, granted_ttl: _Optional[int] = ..., remaining_ttl: _Optional[int] = ..., awaits_entry: _Optional[bool] = ...) -> None: ...
 
 class LeaseAnswer(_message.Message):
     __slots__ = ("leases", "error_code", "error")

@@ -174,26 +174,31 @@ class AnswerChecker:
     def _check_read(self, invocation: Invocation, response: Any, error_text: str, index: int) -> None:
         while response is not None and response.header.revision < self._model.state(index).revision:
             index -= 1  # a read that takes several steps sees the keyspace as of its start
+        expected, expected_error = self._expected_read(invocation, index)
+        while self._world.options.turn_us and expected_error and not error_text and index > FIRST_INDEX:
+            index -= 1  # it may also have started before a compaction or a change of permissions
+            expected, expected_error = self._expected_read(invocation, index)
         if index < invocation.floor and not _may_be_stale(invocation.request):
             raise Violation(
                 f"stale read: {invocation} is answered at entry {index}, but a client had already observed"
                 f" entry {invocation.floor}"
             )
-        expected: Any = None
-        expected_error = ""
-        try:
-            if not isinstance(invocation.request, rpc.AlarmRequest):
-                users = self._model.state(index).users
-                users.check_request(self._caller(invocation, index), invocation.request)
-            expected = self._model.read(invocation.request, index)
-        except EtcdError as error:
-            expected_error = error.message
         if error_text != expected_error or response != expected:
             raise Violation(
                 f"{invocation} reads {error_text or response} at entry {index},"
                 f" but the model has {expected_error or expected}"
             )
         self.observed_index = max(self.observed_index, index)
+
+    def _expected_read(self, invocation: Invocation, index: int) -> tuple[Any, str]:
+        """Returns the model's response at an entry, or its error message."""
+        try:
+            if not isinstance(invocation.request, rpc.AlarmRequest):
+                users = self._model.state(index).users
+                users.check_request(self._caller(invocation, index), invocation.request)
+            return self._model.read(invocation.request, index), ""
+        except EtcdError as error:
+            return None, error.message
 
     def _check_write(self, invocation: Invocation, response: Any, error_text: str, index: int) -> None:
         kind = _KINDS[type(invocation.request)]

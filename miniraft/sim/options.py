@@ -25,6 +25,7 @@ class Options:
     segment_bytes: int = 4_096
     # Time
     clock_drift: float = 0.05  # maximum relative error in the length of a tick
+    turn_us: int = 0  # between two steps of a long read or response
     # Members
     snapshot_count: int = 200
     catchup_entries: int = 50

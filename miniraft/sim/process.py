@@ -261,7 +261,7 @@ class Process(Host):
             self.later(int(self.random.random() * _DRAIN_DELAY_US), self._drain)
 
     def call_later(self, delay_ms: int, callback: Callable[[], None]) -> None:
-        self.later(delay_ms * self._tick_us // TICK_MS, callback)
+        self.later(delay_ms * self._tick_us // TICK_MS or self._world.options.turn_us, callback)
 
     def in_thread(self, function: Callable[..., Result], *arguments: Any) -> Future[Result]:
         future: Future[Result] = Future()

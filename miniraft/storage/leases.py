@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
+from sortedcontainers import SortedList
 
 from miniraft.errors import LeaseExists, LeaseNotFound, LeaseTtlTooLarge
 from miniraft.pb.lease_pb2 import Lease as StoredLease
@@ -32,7 +33,7 @@ class Lease:
     id: int
     ttl_seconds: int  # as granted
     remaining_ttl_seconds: int = 0  # at the last checkpoint; 0 if there is none
-    keys: set[bytes] = field(default_factory=set, repr=False)
+    keys: SortedList[bytes] = field(default_factory=SortedList, repr=False)
 
     @property
     def seconds_left(self) -> int:
@@ -71,7 +72,7 @@ class Lessor:
 
     # Keys -------------------------------------------------------------------------------------
     def attach(self, lease_id: int, key: bytes) -> None:
-        """Attaches `key` to a lease, which must exist."""
+        """Attaches `key` to a lease, which must exist and not have the key yet."""
         self._leases[lease_id].keys.add(key)
 
     def detach(self, lease_id: int, key: bytes) -> None:

@@ -8,9 +8,10 @@ generator.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Generator, Sequence
 from heapq import merge
-from itertools import islice
+from itertools import accumulate, islice
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeAlias, TypeVar
 
 if TYPE_CHECKING:
@@ -46,6 +47,30 @@ def begin(steps: Steps[Result]) -> Result | Steps[Result]:
         result: Result = end.value
         return result
     return steps
+
+
+class Pace:
+    """Divides work that comes in parts of different sizes into steps."""
+
+    _keys = _size_bytes = 0  # handled in the current step
+
+    def ends_step(self, keys: int, size_bytes: int = 0) -> bool:
+        """Counts work that has been done; returns whether the caller has to yield now."""
+        self._keys += keys
+        self._size_bytes += size_bytes
+        if self._keys < STEP_KEYS and self._size_bytes < STEP_BYTES:
+            return False
+        self._keys = self._size_bytes = 0
+        return True
+
+
+def batches(values: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
+    """Yields the values in batches that end at STEP_KEYS, or with the value that reaches STEP_BYTES."""
+    first = 0
+    while batch := values[first : first + STEP_KEYS]:
+        count = bisect_left(list(accumulate(map(len, batch))), STEP_BYTES) + 1
+        yield batch[:count]
+        first += min(count, len(batch))
 
 
 class Sorting(Generic[Item]):

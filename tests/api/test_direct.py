@@ -14,6 +14,8 @@ from miniraft.pb.lock_pb2 import LockRequest, LockResponse
 from miniraft.pb.rpc_pb2 import (
     CompactionRequest,
     DeleteRangeRequest,
+    LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
     PutRequest,
     PutResponse,
     RangeRequest,
@@ -22,6 +24,7 @@ from miniraft.pb.rpc_pb2 import (
     WatchResponse,
 )
 from miniraft.storage.store import Bucket
+from miniraft.tasks import Future
 from tests.storage.keyspace.helpers import delete_keys
 from tests.support.memory_service import MemoryService, VirtualHost
 
@@ -228,3 +231,18 @@ def test_a_slow_request_is_logged(client):
     ((level, message, fields),) = logged
     assert (level, message) == ("warn", "slow request")
     assert fields == {"request": PUT, "took_seconds": 0.3, "request_bytes": 6, "since_start": 1}
+
+
+@pytest.mark.parametrize(("is_revoked", "expected"), [(False, (60, [b"a", b"b"])), (True, (-1, []))])
+def test_a_member_catches_up_before_it_lists_the_keys_of_a_lease(client, is_revoked, expected):
+    leases, caught_up = client.service.member.keyspace.leases, Future()
+    lease = leases.grant(7, 60)
+    client.service.read_index = lambda: caught_up
+    _, responses = client.call("/etcdserverpb.Lease/LeaseTimeToLive", LeaseTimeToLiveRequest(ID=7, keys=True))
+    if is_revoked:
+        leases.remove(lease)
+    for key in (b"b", b"a"):
+        client.call(PUT, PutRequest(key=key, lease=7))
+    caught_up.resolve(None)
+    (response,) = map(LeaseTimeToLiveResponse.FromString, responses)
+    assert (response.TTL, response.keys) == expected

@@ -13,7 +13,7 @@ from miniraft.tasks import Future
 from tests.support.memory_service import MemoryService, VirtualHost
 
 TTL = 60
-RENEWED = LeaseTimes(TTL, TTL, ())
+RENEWED = LeaseTimes(TTL, TTL)
 
 
 class Lessor(MemoryService):

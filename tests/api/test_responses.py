@@ -20,6 +20,7 @@ from miniraft.pb.rpc_pb2 import (
     TxnResponse,
 )
 from miniraft.storage.keyspace.results import DeleteRangeResult, PutResult, RangeResult, TxnResult
+from miniraft.storage.steps import Pace, run
 from miniraft.wire import varint
 from tests.support.memory_service import CLUSTER_ID, MEMBER_ID, MemoryService
 
@@ -37,6 +38,10 @@ def header(revision):
 
 
 header_field = HeaderWriter(MemoryService().member).field
+
+
+def serialized(encode, result):
+    return b"".join(run(encode(header_field(result.revision), result, Pace())))
 
 
 @given(st.integers(0, 2**64 - 1))
@@ -62,7 +67,7 @@ def test_put(revision, previous):
 def test_delete_range(revision, deleted, previous):
     result = DeleteRangeResult(revision, deleted, [pair.SerializeToString() for pair in previous])
     expected = DeleteRangeResponse(header=header(revision), deleted=deleted, prev_kvs=previous)
-    assert DeleteRangeResponse.FromString(delete_range_response(header_field(revision), result)) == expected
+    assert DeleteRangeResponse.FromString(serialized(delete_range_response, result)) == expected
 
 
 def test_nested_txn_headers_have_only_the_revision():
@@ -77,7 +82,7 @@ def test_nested_txn_headers_have_only_the_revision():
             TxnResult(9, False, [PutResult(9, pair.SerializeToString())]),
         ],
     )
-    response = TxnResponse.FromString(txn_response(header_field(9), result))
+    response = TxnResponse.FromString(serialized(txn_response, result))
     assert response.header == header(9)
     assert response.succeeded
     ranged, put, deleted, nested = response.responses

@@ -52,7 +52,7 @@ def test_a_new_leader_continues_from_the_checkpoint_and_adds_an_election_timeout
     deadlines = LeaseDeadlines(leases, 5_000, 1000)
     assert deadlines.find(1).remaining_ms(5_000) == 61_000
     assert deadlines.find(2).remaining_ms(5_000) == 21_000
-    assert [lease.id for lease in deadlines.in_order()] == [2, 1]
+    assert [lease_id for _, lease_id in sorted(deadlines.each())] == [2, 1]
 
 
 def test_a_new_leader_spreads_out_expiries():
@@ -202,7 +202,7 @@ def test_against_a_plain_list_of_deadlines(steps, limit):
         assert set(taken) <= due
         assert len(taken) == min(len(due), limit)
         revoking.update(taken)
-        assert [lease.id for lease in deadlines.in_order()] == sorted(
+        assert [lease_id for _, lease_id in sorted(deadlines.each())] == sorted(
             model, key=lambda lease_id: (model[lease_id], lease_id)
         )
 

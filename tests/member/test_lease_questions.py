@@ -52,13 +52,13 @@ class Network(VirtualHost):
 def test_flags_and_answers_are_forwarded():
     network = Network()
     ask, service = network.ask, network.follower
-    times = LeaseTimes(30, 12, [b"a", b"b"])
+    times = LeaseTimes(30, 12)
     network.answers = {7: [times, times, AWAITS_ENTRY], 8: [None, None, None]}
-    assert ask(service.lease_time_to_live(7, with_keys=True)) == times
-    assert ask(service.lease_time_to_live(8, with_keys=False)) is None
+    assert ask(service.lease_time_to_live(7)) == times
+    assert ask(service.lease_time_to_live(8)) is None
     assert ask(service.renew_leases([7, 8])) == [times, None]
     assert ask(service.renew_leases_at_once([7, 8])) == [AWAITS_ENTRY, None]
-    assert network.flags == [{"with_keys"}, set(), {"renew"}, {"renew", "at_once"}]
+    assert network.flags == [set(), set(), {"renew"}, {"renew", "at_once"}]
 
 
 def test_only_a_renewal_that_may_wait_is_retried():

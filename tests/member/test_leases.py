@@ -68,7 +68,7 @@ def lease_times(node, future):
 def time_left(cluster, lease_id, node=None):
     node = node or cluster.nodes[0]
     future = f"time of {lease_id} {cluster.now_ms} {len(node.answers.replies)}"
-    node.member.requests.ask_about_leases(future, (lease_id,), cluster.now_ms, renew=False, with_keys=True)
+    node.member.requests.ask_about_leases(future, (lease_id,), cluster.now_ms, renew=False)
     cluster.pump()
     return lease_times(node, future)
 
@@ -190,7 +190,7 @@ def test_a_batch_of_renewals_is_answered_once_all_its_entries_are_applied(cluste
     leader = cluster.nodes[0]
     leader.member.requests.ask_about_leases("at once", (1, 2, 3, 4), cluster.now_ms, renew=True, at_once=True)
     cluster.pump()
-    assert leader.answers.result("at once") == [AWAITS_ENTRY, AWAITS_ENTRY, LeaseTimes(30, 30, ()), None]
+    assert leader.answers.result("at once") == [AWAITS_ENTRY, AWAITS_ENTRY, LeaseTimes(30, 30), None]
     assert cluster.nodes[1].member.keyspace.leases.find(1).seconds_left < 30
     leader.member.requests.ask_about_leases("all", (1, 2, 3, 4, 2), cluster.now_ms, renew=True)
     cluster.pump()
@@ -225,13 +225,10 @@ def test_a_question_that_waits_for_several_entries_fails_once(cluster, end):
     assert leader.answers.error("both") is not None  # the harness refuses a second answer
 
 
-def test_time_to_live_returns_whole_seconds_and_keys(cluster):
+def test_time_to_live_returns_whole_seconds(cluster):
     grant(cluster, 7, 10)
-    put(cluster, b"b", 7)
-    put(cluster, b"a", 7)
     cluster.tick(ticks(2500))
-    times = time_left(cluster, 7)
-    assert (times.granted_ttl_seconds, times.remaining_ttl_seconds, list(times.keys)) == (10, 7, [b"a", b"b"])
+    assert time_left(cluster, 7) == LeaseTimes(granted_ttl_seconds=10, remaining_ttl_seconds=7)
 
 
 def test_a_follower_answers_not_primary_lessor(cluster):
@@ -241,14 +238,17 @@ def test_a_follower_answers_not_primary_lessor(cluster):
 
 
 def test_leases_are_listed_by_remaining_time(cluster):
+    def listed(node):
+        return [lease_id for _, lease_id in sorted(node.member.leases())]
+
     for lease_id, ttl_seconds in ((1, 30), (2, 10), (3, 20)):
         grant(cluster, lease_id, ttl_seconds)
-    assert [list(node.member.leases()) for node in cluster.nodes] == [[2, 3, 1]] * 3
+    assert [listed(node) for node in cluster.nodes] == [[2, 3, 1]] * 3
     cluster.tick(ticks(5000))
     renew(cluster, 2)
     renew(cluster, 3)
     cluster.tick()
-    assert list(cluster.nodes[0].member.leases()) == [2, 3, 1]
+    assert listed(cluster.nodes[0]) == [2, 3, 1]
 
 
 def test_mass_expiry_does_not_delay_writes(cluster):

@@ -24,16 +24,14 @@ def test_any_member_answers_for_the_leader(tmp_path):
             one, two = (cluster.servers[name].node for name in cluster.followers())
             granted = await as_asyncio(one.service.grant_lease(7, 30))
             assert (granted.lease_id, granted.ttl_seconds) == (7, 30)
-            await put_on_lease(cluster.servers[leader], "k", 7)
             for node in (one, two, cluster.servers[leader].node):
-                times = await as_asyncio(node.service.lease_time_to_live(7, with_keys=True))
+                times = await as_asyncio(node.service.lease_time_to_live(7))
                 assert times.granted_ttl_seconds == 30
                 assert 25 <= times.remaining_ttl_seconds <= 30
-                assert list(times.keys) == [b"k"]
                 renewed, unknown = await as_asyncio(node.service.renew_leases([7, 8]))
                 assert renewed.granted_ttl_seconds == 30
                 assert unknown is None
-                assert await as_asyncio(node.service.lease_time_to_live(8, with_keys=False)) is None
+                assert await as_asyncio(node.service.lease_time_to_live(8)) is None
                 renewed, unknown = await as_asyncio(node.service.renew_leases_at_once([7, 8]))
                 assert (renewed.granted_ttl_seconds, unknown) == (30, None)
             renewals = await as_asyncio(two.service.renew_leases([7] * 500))
@@ -47,22 +45,18 @@ def test_the_next_leader_keeps_the_remaining_ttl(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path) as cluster:
             first = await cluster.wait_for_leader()
+            asked = time.monotonic()
             await as_asyncio(cluster.servers[first].node.service.grant_lease(7, 20))
             await put_on_lease(cluster.servers[first], "k", 7)
-            granted = time.monotonic()
-            await asyncio.sleep(3)
-            leaderless = time.monotonic()
+            lease = cluster.servers[first].node.member.keyspace.leases.find(7)
+            await eventually(lambda: lease.seconds_left <= 17)
             await cluster.stop(first)
             second = await cluster.wait_for_leader()
-            leaderless = time.monotonic() - leaderless
             assert second != first
             follower = next(node for name, node in cluster.servers.items() if name != second)
-            left = (
-                await as_asyncio(follower.node.service.lease_time_to_live(7, with_keys=False))
-            ).remaining_ttl_seconds
-            expected = 20 - (time.monotonic() - granted)
-            # The excess is at most a twentieth of the TTL, the election, and two roundings of a second.
-            assert expected - 1 <= left <= expected + 1 + leaderless + 2
+            left = (await as_asyncio(follower.node.service.lease_time_to_live(7))).remaining_ttl_seconds
+            # The new leader adds an election timeout to the last checkpoint, and rounds down.
+            assert 20 - (time.monotonic() - asked) - 1 <= left <= 17 + 1
             assert get(follower, "k") == "v"
 
     run_with_timeout(scenario())

@@ -165,14 +165,14 @@ def test_ranges_that_are_too_wide(monkeypatch):
 
 
 def test_sending_an_uncommitted_revision(monkeypatch):
-    event_of = WatchHub._event
+    event_of = hub._event
 
-    def ahead(self, revision, change, watchers):
-        event = event_of(self, revision, change, watchers)
+    def ahead(keyspace, revision, change, watchers):
+        event = event_of(keyspace, revision, change, watchers)
         event.revision += 1
         return event
 
-    monkeypatch.setattr(WatchHub, "_event", ahead)
+    monkeypatch.setattr(hub, "_event", ahead)
     expect_violation("the committed log ends at", WATCHED)
 
 

@@ -3,15 +3,17 @@
 import subprocess
 import sys
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.sim.__main__ import main
-from miniraft.sim.options import Options
+from miniraft.sim.options import Options, draw_options
 from miniraft.sim.simulation import Simulation, replay_command
-from miniraft.storage.store import StoreDamaged
+from miniraft.storage.store import Bucket, StoreDamaged
+from tests.support.short_steps import shorten_steps
 
 SEEDS = range(1, 61)
 ROOT = Path(__file__).resolve().parents[2]
@@ -126,6 +128,16 @@ def test_the_runs_covered_every_kind_of_event(seen):
     assert [event for event in expected if not seen[event]] == []
 
 
+@pytest.mark.parametrize("seed", range(1, 5))
+def test_requests_that_take_many_steps(monkeypatch, seed):
+    """A run has too few keys for steps of the real length."""
+    shorten_steps(monkeypatch, 1)
+    options = replace(
+        draw_options(seed), safety_ms=5_000, keys=10, watch_clients=3, lock_clients=2, turn_us=300
+    )
+    Simulation(seed, options).run()
+
+
 def test_five_servers_that_crash_all_the_time():
     options = Options(nodes=5, crash_rate=1.5, partition_rate=0.5, fault_ms=(50, 1000), drop_share=0.05)
     simulation = Simulation(7, options)
@@ -162,7 +174,7 @@ def test_a_member_replaces_its_store_after_a_peers_request_reveals_damage():
     simulation.scheduler.run_until(5_000_000)
     damaged = simulation.world.servers[0]
     store = damaged.persistence.store
-    store.damage_value(simulation.clients.random)
+    store.damage_value(simulation.clients.random, [Bucket.MEMBERS])  # which no pending write replaces
     with pytest.raises(StoreDamaged):
         store.check()  # as for a copy that another member asks for
     damaged.process.run(damaged.persistence._commit_store)  # the member's first access after the check

@@ -80,14 +80,14 @@ def test_keys_follow_puts_and_deletes(keyspace):
     one, two = keyspace.leases.grant(1, 60), keyspace.leases.grant(2, 60)
     put(keyspace, b"a", lease=1)
     put(keyspace, b"b", lease=1)
-    assert one.keys == {b"a", b"b"}
+    assert one.keys == [b"a", b"b"]
     put(keyspace, b"a", lease=2)
-    assert (one.keys, two.keys) == ({b"b"}, {b"a"})
+    assert (one.keys, two.keys) == ([b"b"], [b"a"])
     put(keyspace, b"a", ignore_lease=True)
-    assert two.keys == {b"a"}
+    assert two.keys == [b"a"]
     put(keyspace, b"a")
     delete(keyspace, b"b")
-    assert (one.keys, two.keys) == (set(), set())
+    assert (one.keys, two.keys) == ([], [])
 
 
 def test_a_restart_restores_leases_checkpoints_and_keys(keyspace):
@@ -99,7 +99,9 @@ def test_a_restart_restores_leases_checkpoints_and_keys(keyspace):
     put(keyspace, b"c")
     keyspace.leases.checkpoint(1, 12)
     again = Keyspace(keyspace._store).leases
-    assert {lease.id: (lease.ttl_seconds, lease.remaining_ttl_seconds, lease.keys) for lease in again} == {
+    assert {
+        lease.id: (lease.ttl_seconds, lease.remaining_ttl_seconds, set(lease.keys)) for lease in again
+    } == {
         1: (60, 12, {b"a"}),
         -5: (30, 0, {b"b"}),
     }
@@ -125,7 +127,7 @@ def test_a_removed_lease_is_gone_from_the_store_and_its_id_free(keyspace):
     assert stored(keyspace) == {}
     assert get(keyspace, b"a") is None
     again = keyspace.leases.grant(1, 5)
-    assert again.keys == set()
+    assert again.keys == []
 
 
 def test_an_invalid_stored_lease_is_an_error():

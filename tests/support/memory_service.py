@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from functools import partial
 from random import Random
 from types import SimpleNamespace
 
@@ -31,7 +32,7 @@ from miniraft.raft.entry import Entry
 from miniraft.server.bridge import resolve_with
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.memory_store import MemoryStore
-from miniraft.storage.steps import run
+from miniraft.storage.steps import begin
 from miniraft.storage.watch.hub import WatchHub
 from miniraft.tasks import Future
 
@@ -192,7 +193,7 @@ class MemoryMember:
         return SimpleNamespace(index=self.applied_index)
 
     def leases(self):
-        return [lease.id for lease in self.keyspace.leases]
+        return enumerate([lease.id for lease in self.keyspace.leases])
 
     def status(self):
         return MemberStatus(
@@ -221,6 +222,7 @@ class MemoryService(Service):
         self.renewal_delay_ms = 0  # of leases
         self.hold_writes = False  # writes then wait in `held` for ever
         self.held = []
+        self.writes_take_turns = False  # one step per turn; the test must not overlap writes then
         self.granted_leases = 0
         self.transferred_to = []
         self.read_index_rounds = 0
@@ -259,9 +261,14 @@ class MemoryService(Service):
         member.applied_index += 1
         entry = Entry(member.raft.term, member.applied_index, 0, encode_proposal(1, kind, request, header))
         member.machine.begin_batch()
-        applied = member.machine.apply(entry)
-        if not isinstance(applied, Applied):
-            applied = run(applied)
+        self._finish(future, member.machine.apply(entry))
+
+    def _finish(self, future, applied):
+        while not isinstance(applied, Applied):
+            applied = begin(applied)
+            if self.writes_take_turns:
+                self.host.call_later(0, partial(self._finish, future, applied))
+                return
         if applied.error is None:
             future.resolve(applied.result)
         else:
@@ -284,15 +291,15 @@ class MemoryService(Service):
     async def renew_leases(self, lease_ids):
         """Answers after `renewal_delay_ms`. Leases never expire here."""
         await self.host.sleep(self.renewal_delay_ms)
-        return [await self.lease_time_to_live(lease_id, with_keys=False) for lease_id in lease_ids]
+        return [await self.lease_time_to_live(lease_id) for lease_id in lease_ids]
 
     renew_leases_at_once = renew_leases
 
-    async def lease_time_to_live(self, lease_id, *, with_keys):
+    async def lease_time_to_live(self, lease_id):
         lease = self.member.keyspace.leases.find(lease_id)
         if lease is None:
             return None
-        return LeaseTimes(lease.ttl_seconds, lease.ttl_seconds, sorted(lease.keys) if with_keys else ())
+        return LeaseTimes(lease.ttl_seconds, lease.ttl_seconds)
 
     def transfer_leadership(self, target):
         if self.leads:

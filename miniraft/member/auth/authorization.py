@@ -14,7 +14,9 @@ from miniraft.member.auth.simple_tokens import SimpleTokens
 from miniraft.member.auth.users import AuthStore, Caller
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Sequence
+
+    from sortedcontainers import SortedList
 
     from miniraft.member.auth.permissions import UserPermissions
     from miniraft.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
@@ -119,14 +121,15 @@ class Authorization:
     def check_lease_write(self, caller: Caller, lease_id: int) -> None:
         """Requires write permission for all keys of the lease. As in etcd, root's revision is not checked."""
         permissions = self.users.permissions(caller.username) if self.enabled else None
-        if permissions is None or not permissions.is_root:
-            for key in self._lease_keys(lease_id):
-                self.check_write(caller, key)
+        if permissions is not None and permissions.is_root:
+            return
+        if (keys := self._lease_keys(lease_id)) and not self._permissions(caller).may_write_all(keys):
+            raise PermissionDenied
 
     def check_lease_read(self, caller: Caller, lease_id: int) -> None:
         """Requires read permission for every key of the lease."""
-        for key in self._lease_keys(lease_id):
-            self.check_read(caller, key)
+        if (keys := self._lease_keys(lease_id)) and not self._permissions(caller).may_read_all(keys):
+            raise PermissionDenied
 
     def _check_operations(self, caller: Caller, operations: Sequence[RequestOp]) -> None:
         for operation in operations:
@@ -140,9 +143,9 @@ class Authorization:
             elif kind == "request_txn":
                 self.check_txn(caller, operation.request_txn)
 
-    def _lease_keys(self, lease_id: int) -> Iterable[bytes]:
+    def _lease_keys(self, lease_id: int) -> SortedList[bytes] | None:
         lease = self.leases.find(lease_id) if self.enabled and self.leases is not None else None
-        return () if lease is None else lease.keys
+        return None if lease is None else lease.keys
 
     def _permissions(self, caller: Caller) -> UserPermissions:
         if not caller.auth_revision:

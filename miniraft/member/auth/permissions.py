@@ -10,6 +10,8 @@ from miniraft.storage.keyspace.key_ranges import RangeSet, upper_bound
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
+    from sortedcontainers import SortedList
+
     from miniraft.pb.auth_pb2 import Role
 
 
@@ -44,3 +46,11 @@ class UserPermissions:
     def may_write(self, key: bytes, range_end: bytes) -> bool:
         """Whether every key of the range may be written."""
         return self.is_root or self._write.covers(key, upper_bound(key, range_end))
+
+    def may_read_all(self, keys: SortedList[bytes]) -> bool:
+        """Whether each of these keys may be read."""
+        return self.is_root or self._read.contains_all(keys)
+
+    def may_write_all(self, keys: SortedList[bytes]) -> bool:
+        """Whether each of these keys may be written."""
+        return self.is_root or self._write.contains_all(keys)

@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from sortedcontainers import SortedList
+
 FIRST_KEY: Final = b"\0"  # the lowest possible key
 OPEN_END: Final = b"\0"  # the range end of a range without an upper bound
 
@@ -48,7 +50,10 @@ class RangeSet:
 
     def update(self, other: RangeSet) -> None:
         """Adds the ranges of another set."""
-        for start, end in zip_longest(other._limits[::2], other._limits[1::2]):
+        added = other._limits
+        if len(added) > len(self._limits):  # copying a range is much faster than adding it
+            added, self._limits = self._limits, added.copy()
+        for start, end in zip_longest(added[::2], added[1::2]):
             self.add(start, end)
 
     def __contains__(self, key: bytes) -> bool:
@@ -63,3 +68,13 @@ class RangeSet:
         if position % 2 == 0:
             return False
         return position == len(self._limits) or (end is not None and end <= self._limits[position])
+
+    def contains_all(self, keys: SortedList[bytes]) -> bool:
+        """Returns whether all keys are in the set. Looks only at the first key in each of its ranges."""
+        key = next(iter(keys), None)
+        while key is not None:
+            position = bisect_right(self._limits, key)
+            if position % 2 == 0:
+                return False
+            key = next(keys.irange(self._limits[position]), None) if position < len(self._limits) else None
+        return True

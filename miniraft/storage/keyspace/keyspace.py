@@ -71,7 +71,7 @@ class Keyspace:
         self.compaction_hashes: dict[int, RevisionHash] = {}  # of the last compactions, by revision
         self.on_changes: ChangeListener | None = None  # called after every write
         self._pairs = Pairs(store, self.leases)
-        self._is_writing = False  # a write in steps is in progress
+        self._writing: Transaction | None = None  # the write in steps that is in progress
         self._pins: dict[int, int] = {}  # compact revision when a read started -> number of such reads
         # An interrupted compaction may have removed the revisions of the last writes. The current revision
         # must not decrease, so it is at least the scheduled compaction's.
@@ -112,6 +112,8 @@ class Keyspace:
     def is_small(self, request: RangeRequest | PutRequest | DeleteRangeRequest | TxnRequest) -> bool:
         """Returns whether the request is short enough for a call without steps. A conservative estimate."""
         keys = self._pairs.keys_of(request)
+        if self._writing is not None:  # the index has its changes already, and a read has to undo them
+            keys += self._writing.change_count
         return keys <= 1 or (keys <= STEP_KEYS and keys * self._pairs.largest_bytes <= STEP_BYTES)
 
     # Reading ----------------------------------------------------------------------------------
@@ -189,7 +191,7 @@ class Keyspace:
     # Writing ----------------------------------------------------------------------------------
     def put(self, request: PutRequest) -> PutResult:
         """Writes one key. Raises LeaseNotFound, KeyNotFound (ignore_value, ignore_lease)."""
-        if self._is_writing:
+        if self._writing is not None:
             raise RuntimeError(_ANOTHER_WRITE)
         if request.prev_kv or request.ignore_value or request.ignore_lease:
             return self._put_with_previous(request)
@@ -205,7 +207,7 @@ class Keyspace:
 
     def put_plain(self, put: PlainPut) -> PutResult:
         """Like `put`, for a plain put."""
-        if self._is_writing:
+        if self._writing is not None:
             raise RuntimeError(_ANOTHER_WRITE)
         revision = self.revision + 1
         (pair,) = self._pairs.put_each((put,), revision)
@@ -220,7 +222,7 @@ class Keyspace:
             for put in puts:
                 self.put_plain(put)
             return
-        if self._is_writing:
+        if self._writing is not None:
             raise RuntimeError(_ANOTHER_WRITE)
         self._pairs.put_each(puts, self.revision + 1)
         self.revision += len(puts)
@@ -240,7 +242,7 @@ class Keyspace:
         return self._in_one_revision(lambda transaction: transaction.delete_range(request))
 
     def delete_keys_in_steps(self, keys: Iterable[bytes]) -> Steps[DeleteRangeResult]:
-        """Deletes the given keys in one revision and in key order, for instance when a lease ends.
+        """Deletes the given keys in their order and in one revision, for instance when a lease ends.
 
         Keys that do not exist are ignored.
         """
@@ -273,16 +275,16 @@ class Keyspace:
 
     def _in_one_revision(self, write: Callable[[Transaction], Steps[Result]]) -> Steps[Result]:
         """Runs a write in steps, which reads do not see until it is complete."""
-        if self._is_writing:
+        if self._writing is not None:
             raise RuntimeError(_ANOTHER_WRITE)
-        self._is_writing = self._store.is_changing = True
         transaction = self._new_transaction()
+        self._writing, self._store.is_changing = transaction, True
         try:
             result = yield from write(transaction)
         except EtcdError:  # raised before the first change
-            self._is_writing = self._store.is_changing = False
+            self._writing, self._store.is_changing = None, False
             raise
-        self._is_writing = self._store.is_changing = False
+        self._writing, self._store.is_changing = None, False
         self._end_write(transaction)
         return result
 
@@ -323,7 +325,7 @@ class Keyspace:
         """
         if not self.is_compacting:
             return False
-        if self._is_writing or any(revision < self.compact_revision for revision in self._pins):
+        if self._writing is not None or any(revision < self.compact_revision for revision in self._pins):
             return True
         if (work := self._compaction_hash) is not None:
             if not work.step(limit):

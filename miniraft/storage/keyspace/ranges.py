@@ -45,13 +45,15 @@ _NUMBERS: Final = {RangeRequest.MOD: 0, RangeRequest.CREATE: 1, RangeRequest.VER
 def with_pairs(steps: Steps[RangeResult]) -> Steps[RangeResult]:
     """Runs the steps of a range, and returns a result that includes the pairs they yielded."""
     pairs: list[bytes] = []
-    while True:
-        try:
+    try:
+        while True:
             pairs += next(steps)
-        except StopIteration as end:
-            result: RangeResult = end.value
-            return result._replace(kvs=pairs) if pairs else result
-        yield PAUSE
+            yield PAUSE
+    except StopIteration as end:
+        result: RangeResult = end.value
+        return result._replace(kvs=pairs) if pairs else result
+    finally:
+        steps.close()
 
 
 def read_pairs(store: Store, entries: Sequence[Entry]) -> Iterator[list[bytes]]:

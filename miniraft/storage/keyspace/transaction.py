@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from miniraft.errors import Compacted, FutureRevision, KeyNotFound, LeaseNotFound
@@ -17,7 +16,7 @@ from miniraft.storage.keyspace.key_index import KeyCursor, numbers_of
 from miniraft.storage.keyspace.key_ranges import upper_bound
 from miniraft.storage.keyspace.ranges import has_bounds, read_pairs, with_pairs
 from miniraft.storage.keyspace.results import Change, DeleteRangeResult, PutResult, RangeResult, TxnResult
-from miniraft.storage.steps import PAUSE, STEP_KEYS, Sorting
+from miniraft.storage.steps import PAUSE, STEP_KEYS, Pace, batches
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -63,7 +62,7 @@ class Transaction:
             self._check(branch)
         finally:
             begun = counters.end_transaction(begun)
-        responses = yield from self._run_branch(branch)
+        responses = yield from self._run_branch(branch, Pace())
         counters.end_transaction(begun)
         return TxnResult(self.seen_revision, branch.succeeded, responses)
 
@@ -80,7 +79,7 @@ class Transaction:
         try:
             branch = yield from choose_branch(request, self._holds, self._holds_for_all)
             self._check(branch)
-            responses = yield from self._run_branch(branch)
+            responses = yield from self._run_branch(branch, Pace())
         finally:
             counters.end_transaction(begun)
         return TxnResult(self.seen_revision, branch.succeeded, responses)
@@ -141,19 +140,27 @@ class Transaction:
 
     # Operations -------------------------------------------------------------------------------
     def _run_branch(
-        self, branch: Branch
+        self, branch: Branch, pace: Pace
     ) -> Steps[list[RangeResult | PutResult | DeleteRangeResult | TxnResult]]:
         responses: list[RangeResult | PutResult | DeleteRangeResult | TxnResult] = []
         for kind, request in branch.operations:
+            read_bytes = 0  # by an operation that has no steps of its own
             if kind == "request_put":
-                responses.append(self.put(request))
+                responses.append(put := self.put(request))
+                read_bytes = len(put.previous or b"")
+            elif kind == "request_range" and is_get(request):
+                responses.append(found := self._get(request))
+                read_bytes = sum(map(len, found.kvs))
             elif kind == "request_range":
-                responses.append(self._get(request) if is_get(request) else (yield from self._range(request)))
+                responses.append((yield from self._range(request)))
             elif kind == "request_delete_range":
                 responses.append((yield from self.delete_range(request)))
             elif kind == "request_txn":
                 # etcd leaves the revision in a nested transaction's header unset.
-                responses.append(TxnResult(0, request.succeeded, (yield from self._run_branch(request))))
+                nested = yield from self._run_branch(request, pace)
+                responses.append(TxnResult(0, request.succeeded, nested))
+            if pace.ends_step(1, read_bytes):
+                yield PAUSE
         return responses
 
     def _get(self, request: RangeRequest) -> RangeResult:
@@ -222,15 +229,9 @@ class Transaction:
         )
 
     def delete_keys(self, keys: Iterable[bytes]) -> Steps[DeleteRangeResult]:
-        """Deletes the given keys in key order. Keys that do not exist are ignored."""
-        sorting: Sorting[bytes] = Sorting(bytes)
-        remaining = iter(keys)
-        while batch := list(islice(remaining, STEP_KEYS)):
-            yield from sorting.add(batch)
-            yield PAUSE
+        """Deletes the given keys in their order. Keys that do not exist are ignored."""
         find = self._pairs.index.find
-        in_order = sorting.result()
-        while batch := list(islice(in_order, STEP_KEYS)):
+        for batch in batches(list(keys)):  # a copy, because a deleted key is removed from those of its lease
             self._delete([key for key in batch if find(key, self.revision)])
             yield PAUSE
         self._pairs.counters.deletes += self.change_count

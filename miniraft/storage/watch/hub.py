@@ -9,10 +9,11 @@ store. If a compaction removes them, the watch is cancelled instead of skipping 
 from __future__ import annotations
 
 from itertools import islice
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from miniraft.storage.keyspace.encoding import main_of, revision_key
-from miniraft.storage.steps import PAUSE
+from miniraft.storage.steps import PAUSE, STEP_BYTES, STEP_KEYS
 from miniraft.storage.store import StoreDamaged
 from miniraft.storage.watch.range_tree import RangeTree
 from miniraft.storage.watch.stream import EventsMessage, WatcherState, WatchEvent, WatchStream
@@ -32,6 +33,10 @@ _SYNCED: Final = WatcherState.SYNCED  # in Python 3.11, access to an enum member
 _MAX_WATCHERS = 256
 _MAX_EVENTS = 2000  # events read and events assigned to watchers
 _MAX_BYTES = 1024 * 1024
+_MAX_STEPS_AT_ONCE = 16  # if a write causes more work than this many steps, watchers replay it instead
+
+_EVENT_OVERHEAD_BYTES = 32
+_size_bytes, _with_previous = attrgetter("size_bytes"), attrgetter("with_previous")
 
 
 class WatchHub:
@@ -56,7 +61,7 @@ class WatchHub:
         self._synced_count = 0
         self._replaying: dict[Watcher, None] = {}  # an ordered set; the first watcher is next
         self._reading: Steps[None] | None = None  # a reading of the history that takes several steps
-        self._last_message = EventsMessage(0, 0, (), False, False, 0)
+        self._last_message = EventsMessage(0, 0, (), False, False, 0, False)
 
     @property
     def revision(self) -> int:
@@ -89,9 +94,7 @@ class WatchHub:
         old_revision = self._keyspace.revision
         self._keyspace.on_changes = None
         self._keyspace = keyspace
-        if self._reading is not None:
-            self._reading.close()
-            self._reading = None
+        self._end_reading()
         self._replay_from(old_revision + 1)
         if self._synced_count:
             keyspace.on_changes = self._on_changes
@@ -161,21 +164,30 @@ class WatchHub:
             change = changes[0]
             watchers = self._synced.watching(change.key)
             if watchers:
-                events = [self._event(revision, change, watchers)]
+                events = [_event(self._keyspace, revision, change, watchers)]
                 for watcher in watchers:
                     if watcher.keeps(is_delete=change.is_delete):
                         self._push(watcher, revision, events)
+        elif (found := self._events_by_watcher(revision, changes)) is None:
+            self._replay_from(revision)
         else:
-            for watcher, events in self._events_by_watcher(revision, changes).items():
+            for watcher, events in found.items():
                 self._push(watcher, revision, events)
 
-    def _events_by_watcher(self, revision: int, changes: Sequence[Change]) -> dict[Watcher, list[WatchEvent]]:
-        """Returns the events of one revision for each synced watcher."""
+    def _events_by_watcher(
+        self, revision: int, changes: Sequence[Change]
+    ) -> dict[Watcher, list[WatchEvent]] | None:
+        """Returns the events of one revision for each synced watcher, or None if they are too many."""
+        events_left, bytes_left = _MAX_STEPS_AT_ONCE * _MAX_EVENTS, _MAX_STEPS_AT_ONCE * _MAX_BYTES
         found: dict[Watcher, list[WatchEvent]] = {}
         for change in changes:
             watchers = self._synced.watching(change.key)
             if watchers:
-                event = self._event(revision, change, watchers)
+                event = _event(self._keyspace, revision, change, watchers)
+                events_left -= len(watchers)
+                bytes_left -= event.size_bytes
+                if events_left < 0 or bytes_left < 0:
+                    return None
                 for watcher in watchers:
                     if watcher.keeps(is_delete=change.is_delete):
                         found.setdefault(watcher, []).append(event)
@@ -202,17 +214,20 @@ class WatchHub:
             and last.may_fragment is watcher.may_fragment
         ):
             return last
-        size_bytes = sum([event.size_bytes for event in events])
-        self._last_message = message = EventsMessage(
-            watcher.watch_id, revision, events, watcher.with_previous, watcher.may_fragment, size_bytes
+        size_bytes = sum(map(_size_bytes, events))
+        is_long = len(events) > 1 and (len(events) > STEP_KEYS or size_bytes > STEP_BYTES)
+        message = EventsMessage(
+            watcher.watch_id,
+            revision,
+            events,
+            watcher.with_previous,
+            watcher.may_fragment,
+            size_bytes,
+            is_long,
         )
+        if not is_long:  # which would occupy its memory until the next event
+            self._last_message = message
         return message
-
-    def _event(self, revision: int, change: Change, watchers: Iterable[Watcher]) -> WatchEvent:
-        event = WatchEvent(change.pair, revision, change.is_delete)
-        if any(watcher.with_previous for watcher in watchers):
-            event.previous = self._keyspace.pair_before(change.key, revision)
-        return event
 
     # History ----------------------------------------------------------------------------------
     def replay_step(self) -> bool:
@@ -229,15 +244,27 @@ class WatchHub:
             self._reading = None
         except StoreDamaged:
             return False  # every later call of the store fails too, and its owner stops the member
+        if not self._replaying:
+            self._end_reading()  # its watchers may have been cancelled; it must not keep compactions waiting
         return bool(self._replaying)
+
+    def _end_reading(self) -> None:
+        if self._reading is not None:
+            self._reading.close()
+            self._reading = None
 
     def _replay(self, group: Sequence[Watcher]) -> Steps[None]:
         if not group:
             return
         reading = _Reading(self._keyspace, group)
         yield from reading.read()
+        sent = 0
         for watcher in group:
+            if sent > _MAX_EVENTS:
+                sent = 0
+                yield PAUSE
             if watcher in self._replaying and watcher.next_revision <= reading.last_revision:
+                sent += len(reading.found.get(watcher, ()))
                 self._advance(watcher, reading)
 
     def _next_group(self) -> list[Watcher]:
@@ -256,7 +283,7 @@ class WatchHub:
     def _advance(self, watcher: Watcher, reading: _Reading) -> None:
         """Sends a watcher the events that were read for it, and updates its position."""
         del self._replaying[watcher]
-        events = reading.found.get(watcher)
+        events = reading.found.pop(watcher, None)
         if events and watcher.stream.is_full:
             self._join_slow(watcher)
             return
@@ -348,16 +375,21 @@ class _Reading:
         return start
 
     def _take(self, revision: int, change: Change) -> None:
-        self._events += 1
+        watchers = [
+            watcher
+            for watcher in self._watchers.watching(change.key)
+            if revision >= watcher.next_revision and watcher.keeps(is_delete=change.is_delete)
+        ]
+        self._events += 1 + len(watchers)
         self._bytes += len(change.pair)
-        event = None
-        for watcher in self._watchers.watching(change.key):
-            if revision < watcher.next_revision or not watcher.keeps(is_delete=change.is_delete):
-                continue
-            if event is None:
-                event = WatchEvent(change.pair, revision, change.is_delete)
-            if watcher.with_previous and event.previous is None:
-                event.previous = self._keyspace.pair_before(change.key, revision)
-                self._bytes += len(event.previous or b"")
-            self.found.setdefault(watcher, []).append(event)
-            self._events += 1
+        if watchers:
+            event = _event(self._keyspace, revision, change, watchers)
+            self._bytes += len(event.previous or b"")
+            for watcher in watchers:
+                self.found.setdefault(watcher, []).append(event)
+
+
+def _event(keyspace: Keyspace, revision: int, change: Change, watchers: Iterable[Watcher]) -> WatchEvent:
+    previous = keyspace.pair_before(change.key, revision) if any(map(_with_previous, watchers)) else None
+    size_bytes = len(change.pair) + len(previous or b"") + _EVENT_OVERHEAD_BYTES
+    return WatchEvent(change.pair, revision, change.is_delete, previous, size_bytes)

@@ -19,8 +19,6 @@ if TYPE_CHECKING:
 
 NO_WATCH_ID: Final = -1  # in refusals, and in progress notifications for the whole stream
 
-_EVENT_OVERHEAD_BYTES = 32
-
 
 @dataclass(slots=True, eq=False)
 class WatchEvent:
@@ -29,16 +27,12 @@ class WatchEvent:
     pair: bytes  # the serialized KeyValue as stored; for a delete it contains only the key
     revision: int  # main revision of the change
     is_delete: bool
-    previous: bytes | None = None  # serialized; set only if a watcher of the key requested it
+    previous: bytes | None  # serialized; set only if a watcher of the key requested it
+    size_bytes: int  # the approximate memory used by the event
     # Caches of the encoded event without and with the previous pair, filled by the sender, so that an event
     # is encoded only once for all watchers.
     encoded: bytes | None = None
     encoded_with_previous: bytes | None = None
-
-    @property
-    def size_bytes(self) -> int:
-        """The approximate memory used by the event."""
-        return len(self.pair) + len(self.previous or b"") + _EVENT_OVERHEAD_BYTES
 
 
 class EventsMessage(NamedTuple):
@@ -50,6 +44,7 @@ class EventsMessage(NamedTuple):
     with_previous: bool
     may_fragment: bool  # whether a large message may be split
     size_bytes: int
+    is_long: bool  # whether encoding it takes more than one step
 
 
 class Notice(NamedTuple):

@@ -16,7 +16,7 @@ def new_keyspace(*lease_ids):
 
 
 def keys_by_lease(keyspace):
-    return {lease.id: lease.keys for lease in keyspace.leases}
+    return {lease.id: set(lease.keys) for lease in keyspace.leases}
 
 
 def put(keyspace, key, value=b"", **options):

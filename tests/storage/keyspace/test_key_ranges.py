@@ -1,7 +1,10 @@
 """Compares RangeSet with a brute-force check of every key."""
 
+from itertools import combinations, product
+
 from hypothesis import given
 from hypothesis import strategies as st
+from sortedcontainers import SortedList
 
 from miniraft.storage.keyspace.key_ranges import OPEN_END, RangeSet, upper_bound
 
@@ -33,6 +36,12 @@ def test_a_range_is_covered_if_all_its_keys_are(granted, start, end):
             for probe in (limit, limit + b"\0", limit + b"\xff")
             if contains(start, end, probe)
         )
+
+
+def test_all_keys_are_contained_if_each_one_is():
+    for limits, asked in product(combinations([*KEYS[:6], None], 4), combinations(KEYS[:7], 3)):
+        granted = RangeSet([limits[:2], limits[2:]])
+        assert granted.contains_all(SortedList(asked)) is all(key in granted for key in asked)
 
 
 @given(ranges, ranges)

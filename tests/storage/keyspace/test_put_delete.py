@@ -95,14 +95,15 @@ def test_unknown_lease_is_refused_before_anything_else():
 
 def test_revoking_a_lease_deletes_its_keys_in_one_revision():
     keyspace = new_keyspace(7)
-    for key in (b"b", b"a", b"c"):
+    for key in (b"b", b"c", b"a"):
         put(keyspace, key, lease=7)
     reported = []
     keyspace.on_changes = lambda revision, changes: reported.append((revision, [c.key for c in changes]))
-    assert delete_keys(keyspace, [b"c", b"a", b"gone"]) == (5, 2, ())
-    assert reported == [(5, [b"a", b"c"])]
-    assert keys_by_lease(keyspace) == {7: {b"b"}}
-    assert delete_keys(keyspace, [b"a"]) == (5, 0, ())
+    assert delete_keys(keyspace, [b"b", b"gone"]) == (5, 1, ())
+    assert keys_by_lease(keyspace) == {7: {b"a", b"c"}}
+    assert delete_keys(keyspace, keyspace.leases.find(7).keys) == (6, 2, ())
+    assert reported == [(5, [b"b"]), (6, [b"a", b"c"])]
+    assert delete_keys(keyspace, [b"a"]) == (6, 0, ())
 
 
 def test_changes_are_reported_once_for_each_write():

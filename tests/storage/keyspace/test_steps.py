@@ -6,11 +6,9 @@ from hypothesis import strategies as st
 
 from miniraft.errors import EtcdError
 from miniraft.pb import rpc_pb2 as rpc
-from miniraft.storage import steps
-from miniraft.storage.keyspace import key_index, past_keys, ranges, transaction
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.memory_store import MemoryStore
-from miniraft.storage.steps import STEP_BYTES, STEP_KEYS, run
+from miniraft.storage.steps import STEP_BYTES, STEP_KEYS, batches, run
 from miniraft.storage.store import Bucket
 from tests.storage.keyspace.helpers import (
     compact,
@@ -25,6 +23,7 @@ from tests.storage.keyspace.helpers import (
     txn,
 )
 from tests.support.dict_store import DictStore
+from tests.support.short_steps import shorten_steps
 
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 MANY = 5 * STEP_KEYS
@@ -32,10 +31,7 @@ MANY = 5 * STEP_KEYS
 
 @pytest.fixture
 def steps_of_two(monkeypatch):
-    """Makes a step two keys long, so that a small keyspace takes many."""
-    for module in (steps, key_index, past_keys, ranges, transaction):
-        monkeypatch.setattr(module, "STEP_KEYS", 2)
-    monkeypatch.setattr(past_keys, "_SEGMENT_CHANGES", 3)
+    shorten_steps(monkeypatch, 2)
 
 
 class CountingStore(DictStore):
@@ -159,9 +155,22 @@ def test_revoking_a_lease_with_many_keys_takes_steps():
     names = {b"%06d" % number for number in range(MANY)}
     for name in names:
         put(keyspace, name)
-    count = []
-    result = finish(keyspace.delete_keys_in_steps(names), lambda: count.append(1))[1]
-    assert (result.deleted, len(count) >= 10) == (MANY, True)
+    left = []
+    result = finish(keyspace.delete_keys_in_steps(names), lambda: left.append(keyspace.key_count))[1]
+    assert (result.deleted, left) == (MANY, list(reversed(range(0, MANY, STEP_KEYS))))
+
+
+@pytest.mark.parametrize(("value_bytes", "gets"), [(1, MANY), (STEP_BYTES // 2, 10)])
+def test_a_transaction_of_many_or_large_gets_takes_steps(value_bytes, gets):
+    keyspace = new_keyspace()
+    put(keyspace, b"k", bytes(value_bytes))
+    nested = {"request_txn": {"success": [range_operation(b"k")] * (gets // 10)}}
+    assert len(list(keyspace.txn_in_steps(rpc.TxnRequest(success=[nested] * 10)))) == 5
+
+
+def test_a_batch_ends_by_its_keys_or_its_bytes():
+    values = [b""] * (STEP_KEYS + 1) + [bytes(STEP_BYTES // 2)] * 5
+    assert [len(batch) for batch in batches(values)] == [STEP_KEYS, 3, 2, 1]
 
 
 # Concurrent writes ------------------------------------------------------------------------

@@ -1,0 +1,65 @@
+"""Large responses as lists of pieces, which are built in steps and never copied into one buffer.
+
+The concatenation of the pieces is the serialized message. Each piece is either an `Opening`, or complete
+fields that one step can handle. Fields are in the order of their numbers. The JSON gateway relies on both to
+convert one piece at a time.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.storage.steps import PAUSE, STEP_KEYS, batches
+from miniraft.wire import embedded, varint
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from miniraft.storage.steps import Pace, Steps
+
+KEY_BYTES = 128  # of a serialized response, which count as much work as one key
+
+
+class Opening(bytes):
+    """The tag (one byte) and length of an embedded message whose content is in the following pieces."""
+
+    content_pieces: int  # their number
+
+    @property
+    def field_number(self) -> int:
+        """The number of the field that the message is embedded in."""
+        return self[0] >> 3
+
+
+def joined_if_small(pieces: list[bytes]) -> list[bytes]:
+    """Returns complete fields as a single piece if one step can handle it, otherwise unchanged."""
+    return [b"".join(pieces)] if sum(map(len, pieces)) <= STEP_KEYS * KEY_BYTES else pieces
+
+
+def enclosed(tag: bytes, message: list[bytes]) -> list[bytes]:
+    """Returns a message as a field of another one."""
+    if len(message) == 1:
+        return [embedded(tag, message[0])]
+    opening = Opening(tag + varint(sum(map(len, message))))
+    opening.content_pieces = len(message)
+    return [opening, *message]
+
+
+def repeated(tag: bytes, values: Sequence[bytes]) -> bytes:
+    """Returns byte strings or serialized messages as a repeated field."""
+    parts = []
+    for value in values:
+        parts.append(tag)
+        parts.append(varint(len(value)))
+        parts.append(value)
+    return b"".join(parts)
+
+
+def repeated_in_steps(tag: bytes, values: Sequence[bytes], pace: Pace) -> Steps[list[bytes]]:
+    """Like `repeated`, for any number of values."""
+    pieces = []
+    for batch in batches(values):
+        pieces.append(repeated(tag, batch))
+        if pace.ends_step(len(batch), len(pieces[-1])):
+            yield PAUSE
+    return pieces

@@ -1,0 +1,218 @@
+"""No request blocks the member: the work in one turn of the event loop does not grow with the keyspace.
+
+Work is counted in function calls. Requests are sent as JSON where possible, which is converted from the gRPC
+response, so that both are covered.
+"""
+
+import json
+import sys
+
+import pytest
+from google.protobuf.json_format import MessageToJson
+
+from miniraft.api.application import ClientApi
+from miniraft.api.direct import DirectStreamCall
+from miniraft.api.metrics.figures import Metrics
+from miniraft.http.exchange import Caller
+from miniraft.http.http1 import MAX_WRITE_BYTES, Http1Connection
+from miniraft.pb import rpc_pb2 as rpc
+from miniraft.pb.election_pb2 import LeaderRequest
+from miniraft.storage.steps import STEP_KEYS
+from tests.storage.keyspace.helpers import delete, new_keyspace, put
+from tests.support.memory_service import MemoryService, VirtualHost
+from tests.support.short_steps import shorten_steps
+
+FEW, MANY, SHORT_STEP = 100, 400, 5
+ALL = {"key": b"k/", "range_end": b"k0"}
+LISTING = {"request_range": ALL}
+
+
+class Filled:
+    """A member with as many leases as keys, all of which are on lease 1, and a client of it."""
+
+    def __init__(self, keys):
+        self.keys = keys
+        self.host = VirtualHost()
+        self.service = MemoryService(host=self.host)
+        self.service.writes_take_turns = True
+        self.keyspace = self.service.member.keyspace
+        for number in range(keys):
+            self.keyspace.leases.grant(1 + number, 60)
+            put(self.keyspace, b"k/%08d" % number, b"value", lease=1)
+        self.api = ClientApi(self.service, Metrics())
+        self.connection = Http1Connection(Caller("127.0.0.1", 1, False), self.api.open_exchange, self._flush)
+        self.output = bytearray()
+        self.most_calls = 0  # in one turn
+
+    def _flush(self, _connection=None):
+        self.host.call_later(0, lambda: self.output.extend(self.connection.take_output()))
+
+    def post(self, path, *requests):
+        """Sends requests by HTTP/1.0, whose responses have no chunks."""
+        body = "".join(map(MessageToJson, requests))
+        text = f"POST /v3/{path} HTTP/1.0\r\ncontent-length: {len(body)}\r\n\r\n{body}"
+        self.host.call_later(0, lambda: self.connection.receive(text.encode()))
+        self._flush()
+
+    def turn(self):
+        """Runs one turn of the event loop; returns whether there was anything to do."""
+        timer = next((timer for timer in self.host.timers if timer[0] == 0), None)
+        if timer is None:
+            return False
+        self.host.timers.remove(timer)
+        events = []
+        sys.setprofile(lambda _frame, event, _argument: events.append(event))
+        try:
+            timer[1]()
+        finally:
+            sys.setprofile(None)
+        self.most_calls = max(self.most_calls, len(events) // 2)
+        return True
+
+    def response(self):
+        while self.turn():
+            pass
+        head, _, body = self.output.partition(b"\r\n\r\n")
+        assert head.startswith(b"HTTP/1.1 200"), body
+        return body
+
+
+def a_range(member):
+    member.post("kv/range", rpc.RangeRequest(**ALL))
+
+
+def a_range_during_a_delete(member):
+    steps = member.keyspace.delete_range_in_steps(rpc.DeleteRangeRequest(**ALL))
+    while member.keyspace.key_count:
+        next(steps)
+    a_range(member)
+
+
+def a_range_stream_at_an_old_revision(member):
+    request = rpc.RangeRequest(**ALL, revision=member.keyspace.revision).SerializeToString()
+    delete(member.keyspace, *ALL.values())
+    member.output += b"HTTP/1.1 200\r\n\r\n"  # it has no JSON path
+    call = DirectStreamCall(member.api.context, "/etcdserverpb.KV/RangeStream", member.output.extend, bool)
+    member.host.call_later(0, lambda: call.add_request(request))
+
+
+def a_transaction_that_reads(member):
+    member.post("kv/txn", rpc.TxnRequest(success=[LISTING, {"request_range": {"key": b"x"}}, LISTING]))
+
+
+def a_nested_transaction(member):
+    writes = [{"request_put": {"key": b"x"}}, {"request_delete_range": {**ALL, "prev_kv": True}}]
+    member.post("kv/txn", rpc.TxnRequest(success=[{"request_txn": {"success": [LISTING, *writes]}}, LISTING]))
+
+
+def a_delete_that_returns_its_pairs(member):
+    member.post("kv/deleterange", rpc.DeleteRangeRequest(**ALL, prev_kv=True))
+
+
+def a_watch_of_a_delete(member):
+    revision = delete(member.keyspace, *ALL.values()).revision
+    member.post(
+        "watch", rpc.WatchRequest(create_request={**ALL, "start_revision": revision, "prev_kv": True})
+    )
+
+
+def a_write_for_many_watches(member):
+    member.post("watch", *[rpc.WatchRequest(create_request=ALL)] * (member.keys // 4))
+    member.response()
+    member.most_calls = 0
+    member.host.call_later(0, lambda: delete(member.keyspace, b"k/", b"k/%08d" % (4 * SHORT_STEP)))
+
+
+def the_keys_of_a_lease(member):
+    member.post("lease/timetolive", rpc.LeaseTimeToLiveRequest(ID=1, keys=True))
+
+
+def all_leases(member):
+    member.post("lease/leases", rpc.LeaseLeasesRequest())
+
+
+def the_leader_of_an_election(member):
+    member.post("election/leader", LeaderRequest(name=b"k"))
+
+
+@pytest.mark.parametrize(
+    "send",
+    [
+        a_range,
+        a_range_during_a_delete,
+        a_range_stream_at_an_old_revision,
+        a_transaction_that_reads,
+        a_nested_transaction,
+        a_delete_that_returns_its_pairs,
+        a_watch_of_a_delete,
+        a_write_for_many_watches,
+        the_keys_of_a_lease,
+        all_leases,
+        the_leader_of_an_election,
+    ],
+)
+def test_more_keys_take_more_turns_not_longer_ones(monkeypatch, send):
+    def served(keys):
+        member = Filled(keys)
+        send(member)
+        return member.response(), member.most_calls
+
+    assert MANY < STEP_KEYS
+    at_once, _ = served(MANY)
+    shorten_steps(monkeypatch, SHORT_STEP)
+    (_, calls_for_few), (in_steps, calls_for_many) = served(FEW), served(MANY)
+    assert in_steps == at_once
+    assert calls_for_many < 2 * calls_for_few
+
+
+@pytest.fixture
+def member(monkeypatch):
+    shorten_steps(monkeypatch, SHORT_STEP)
+    return Filled(FEW)
+
+
+def test_a_large_response_is_written_in_several_turns(member):
+    for number in range(FEW):
+        put(member.keyspace, b"k/%08d" % number, bytes(MAX_WRITE_BYTES // 20))
+    a_range(member)
+    written_bytes = 0
+    while not member.connection.is_over:
+        assert member.turn()
+        assert len(member.output) - written_bytes < 2 * MAX_WRITE_BYTES
+        written_bytes = len(member.output)
+    assert len(json.loads(member.response())["kvs"]) == FEW
+    assert len(member.output) == written_bytes
+
+
+def test_a_read_starts_again_if_a_snapshot_replaces_the_keyspace(member):
+    a_range(member)
+    assert all(member.turn() for _ in range(5))
+    restored = member.service.member.machine.keyspace = new_keyspace()
+    put(restored, b"k/new")
+    response = json.loads(member.response())
+    assert (len(response["kvs"]), response["count"]) == (1, "1")
+
+
+@pytest.mark.parametrize("send", [a_range, a_watch_of_a_delete])
+def test_the_work_for_a_client_ends_whenever_it_disconnects(member, send):
+    send(member)
+    for turns in range(1, len(list(iter(member.turn, False))), 3):
+        member = Filled(FEW)
+        send(member)
+        assert all(member.turn() for _ in range(turns))
+        member.connection.lost()
+        assert len(list(iter(member.turn, False))) <= 3
+        put(member.keyspace, b"x")
+        member.keyspace.compact(rpc.CompactionRequest(revision=member.keyspace.revision))
+        assert not all(member.keyspace.compact_step(1000) for _ in range(100)), "a read prevents compaction"
+
+
+def test_later_events_do_not_overtake_a_long_message(member):
+    a_watch_of_a_delete(member)
+    first = member.keyspace.revision
+    for _ in range(200):
+        member.turn()
+        put(member.keyspace, b"k/later")
+    results = [json.loads(line)["result"] for line in member.response().splitlines()]
+    revisions = [int(event["kv"]["mod_revision"]) for result in results[1:] for event in result["events"]]
+    assert revisions == [first] * FEW + list(range(first + 1, first + 201))

@@ -1,0 +1,17 @@
+"""Makes the steps of long operations short, so that a small keyspace takes many of them."""
+
+import sys
+
+from miniraft.storage.keyspace import pairs, past_keys, transaction
+from miniraft.storage.watch import hub
+
+
+def shorten_steps(monkeypatch, keys):
+    """Makes a step `keys` keys long in all modules that have been imported."""
+    for name, module in list(sys.modules.items()):
+        if name.startswith("miniraft.") and "STEP_KEYS" in vars(module):
+            monkeypatch.setattr(module, "STEP_KEYS", keys)
+    monkeypatch.setattr(past_keys, "_SEGMENT_CHANGES", keys + 1)
+    monkeypatch.setattr(pairs, "_RESTORED_AT_ONCE", keys)  # must fit into a segment
+    monkeypatch.setattr(transaction, "MAX_CHANGES", 4 * keys)
+    monkeypatch.setattr(hub, "_MAX_EVENTS", 4 * keys)
