@@ -26,8 +26,6 @@ if TYPE_CHECKING:
     from miniraft.storage.steps import Steps
     from miniraft.storage.watch.stream import EventsMessage, WatchEvent
 
-_SMALL_BYTES = 1024  # below this size, copying is faster than sending in pieces
-
 
 # The header ----------------------------------------------------------------------------------
 _HEADER_FIELD = b"\x0a"  # field 1, length-delimited, of every response message
@@ -147,7 +145,7 @@ def txn_response(header: bytes, result: TxnResult, pace: Pace) -> Steps[list[byt
     for response in result.responses:
         if not isinstance(response, PutResult):
             pieces += enclosed(_RESPONSES, (yield from _response_operation(response, pace)))
-            if pace.ends_step(1):
+            if pace.ends_step(1, len(pieces[-1])):
                 yield PAUSE
             continue
         if response != last_put:  # reuse the encoding: many puts have equal responses
@@ -168,7 +166,7 @@ def _response_operation(
     header = _nested_header(result.revision)
     if isinstance(result, DeleteRangeResult):
         return enclosed(_RESPONSE_DELETE_RANGE, (yield from delete_range_response(header, result, pace)))
-    if len(result.kvs) <= 1 and sum(map(len, result.kvs)) < _SMALL_BYTES:  # fast path
+    if len(result.kvs) <= 1:  # fast path
         return [embedded(_RESPONSE_RANGE, range_response(header, result))]
     return enclosed(_RESPONSE_RANGE, (yield from long_range_response(header, result, pace)))
 
@@ -186,6 +184,8 @@ _DELETE = b"\x08\x01"  # Event.type
 _KV = b"\x12"  # Event.kv: field 2
 _PREVIOUS_KV = b"\x1a"  # Event.prev_kv: field 3
 _MOD_REVISION = b"\x18"  # KeyValue.mod_revision: field 3
+
+_SMALL_BYTES = 1024  # below this size, copying events is faster than sending them in pieces
 
 
 class WatchResponses:
