@@ -20,7 +20,7 @@ from miniraft.pb.rpc_pb2 import (
     TxnRequest,
 )
 from miniraft.storage.store import Bucket
-from tests.member.harness import MemoryCluster, put
+from tests.member.harness import TICK_MS, TICKS_TO_TIMEOUT, MemoryCluster, put
 from tests.support.dict_store import DictStore
 
 PUT_TXN = TxnRequest(failure=[RequestOp(request_put=PutRequest(key=b"k"))]).SerializeToString()
@@ -148,6 +148,21 @@ def test_corrupt_refuses_every_write_and_comes_before_nospace():
         assert propose(kind, raw).message == errors.CorruptCluster.message
     propose.alarm(AlarmRequest.DEACTIVATE, CORRUPT)
     assert propose(RequestKind.PUT, put(b"k")).message == errors.NoSpace.message
+
+
+def test_a_lease_that_expires_during_a_corrupt_alarm_is_revoked_after_it():
+    propose = Proposer()
+    member, second = propose.node.member, 1000 // TICK_MS
+    assert propose(RequestKind.LEASE_GRANT, GRANT) is None
+    propose.alarm(AlarmRequest.ACTIVATE, CORRUPT)
+    propose.cluster.tick(11 * second)
+    refused = member.raft.applied
+    propose.cluster.tick(2 * second)
+    assert member.raft.applied == refused, "the revocation is retried without a pause"
+    assert member.keyspace.leases.exists(5)
+    propose.alarm(AlarmRequest.DEACTIVATE, CORRUPT)
+    propose.cluster.tick(TICKS_TO_TIMEOUT)
+    assert not member.keyspace.leases.exists(5)
 
 
 def test_status_names_the_alarms():

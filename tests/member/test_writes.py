@@ -7,7 +7,7 @@ from miniraft.member.commands import RequestKind
 from miniraft.member.config import Limits
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.pb.rpc_pb2 import LeaseRevokeRequest, PutRequest, RangeRequest, TxnRequest
-from miniraft.raft.message import ForwardProposals, TimeoutNow
+from miniraft.raft.message import AppendEntries, ForwardProposals, TimeoutNow
 from miniraft.raft.state import ProposalDropped
 from tests.member.harness import TICKS_TO_TIMEOUT, MemoryCluster, put
 
@@ -171,6 +171,24 @@ def test_a_timeout_after_lost_messages_reports_a_lost_connection():
     follower.member.report_unreachable(leader.member.member_id)
     cluster.tick(TICKS_TO_TIMEOUT)
     assert follower.answers.error("a") == errors.TimedOutConnectionLost
+
+
+@pytest.mark.parametrize(("unreachable", "error"), [(1, errors.TimedOut), (2, errors.TimedOutConnectionLost)])
+def test_a_timeout_on_the_leader_reports_a_lost_connection_only_without_a_quorum(unreachable, error):
+    cluster = MemoryCluster(3)
+    leader = cluster.elect()
+    followers = [node.member.member_id for node in cluster.nodes[1:]]
+    for follower in followers:
+        leader.member.report_unreachable(follower)  # before the write, so it does not count
+    cluster.tick(30)
+    cluster.lose = lambda message: type(message) is AppendEntries
+    leader.put("a", now_ms=cluster.now_ms)
+    cluster.pump()
+    for follower in followers[:unreachable]:
+        leader.member.report_unreachable(follower)
+    cluster.tick(TICKS_TO_TIMEOUT)
+    assert leader.member.raft.role == "leader"
+    assert leader.answers.error("a") == error
 
 
 def test_request_size_and_apply_backlog_are_limited():
