@@ -40,6 +40,7 @@ from miniraft.client import (
     transaction,
 )
 from miniraft.client import messages as pb
+from tests.support.free_ports import free_port
 from tests.support.server_under_test import PROGRAMS, running_server
 
 WAIT_SECONDS = 20
@@ -384,6 +385,24 @@ def test_locks_elections_and_mirrors(run):
     run(scenario)
 
 
+def test_releasing_a_lock_and_resigning(run):
+    async def scenario(client):
+        lock, successor = client.lock("door"), client.lock("door", timeout=0)
+        await done(lock.acquire())
+        await done(lock.release())
+        await done(successor.acquire())
+        await done(client.delete(successor.key))
+        with pytest.raises(LeaseExpiredError, match="lost before it was released"):
+            await done(successor.release())
+        election = client.election("chief")
+        async with opened(election.campaign("me")) as leadership:
+            await done(leadership.resign())
+            assert leadership.lost
+            assert await done(election.leader()) is None
+
+    run(scenario)
+
+
 def test_cluster_and_maintenance_calls(run, server):
     async def scenario(client):
         (member,) = await done(client.cluster.members())
@@ -402,6 +421,32 @@ def test_cluster_and_maintenance_calls(run, server):
         assert len(b"".join(pieces)) % 512 == 32
         healthy = await done(client.call(rpcs.HEALTH_CHECK, pb.HealthCheckRequest()))
         assert healthy.status == pb.HealthCheckResponse.SERVING
+
+    run(scenario)
+
+
+def test_a_learner_that_has_not_started_can_be_updated_but_not_promoted(run):
+    async def scenario(client):
+        learner = await done(client.cluster.add([f"http://127.0.0.1:{free_port()}"], learner=True))
+        try:
+            urls = (f"http://127.0.0.1:{free_port()}",)
+            with pytest.raises(RefusedError, match="in sync with leader"):
+                await done(client.cluster.promote(learner.id))
+            members = await done(client.cluster.update(learner.id, urls))
+            assert [one.peer_urls for one in members if one.id == learner.id] == [urls]
+        finally:
+            await done(client.cluster.remove(learner.id))
+
+    run(scenario)
+
+
+def test_disarming_an_alarm(run):
+    async def scenario(client):
+        await done(client.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", memberID=7, alarm="NOSPACE")))
+        (alarm,) = await done(client.maintenance.alarms())
+        await done(client.maintenance.disarm(alarm))
+        assert alarm == (7, "NOSPACE")
+        assert await done(client.maintenance.alarms()) == ()
 
     run(scenario)
 
@@ -462,6 +507,24 @@ def test_users_and_permissions(run, server):
         for user in ("root", "ann"):
             await done(auth.delete_user(user))
         await done(auth.delete_role("reader"))
+
+    run(scenario)
+
+
+def test_revoking_permissions_and_roles(run):
+    async def scenario(client):
+        auth = client.auth
+        await done(auth.add_role("writer"))
+        await done(auth.permit("writer", "a", "READ"))
+        await done(auth.permit("writer", prefix("a"), "WRITE"))
+        await done(auth.forbid("writer", prefix("a")))
+        assert [one.access for one in await done(auth.permissions("writer"))] == ["READ"]
+        await done(auth.add_user("bob", "secret"))
+        await done(auth.grant_role("bob", "writer"))
+        await done(auth.revoke_role("bob", "writer"))
+        assert await done(auth.user_roles("bob")) == ()
+        await done(auth.delete_user("bob"))
+        await done(auth.delete_role("writer"))
 
     run(scenario)
 
