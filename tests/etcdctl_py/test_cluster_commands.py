@@ -1,4 +1,4 @@
-"""endpoint, member, move-leader and alarm, against the real etcdctl on the same server."""
+"""endpoint, member, move-leader, alarm and downgrade, against the real etcdctl on the same server."""
 
 import contextlib
 import re
@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from miniraft.errors import NoOlderVersion
 from tests.support.etcdctl import Outcome, as_in_3_5, post, run_ours, run_real
 from tests.support.free_ports import free_port
 from tests.support.server_under_test import running_server
@@ -69,6 +70,16 @@ def test_health_differs_in_times_only(server, output, flags):
     assert (ours.out, ours.code) == (real.out, 0)
 
 
+def test_the_health_table_has_the_same_cells(server):
+    def cells(outcome):  # without their padding, which depends on the time
+        lines = without_times(outcome).out.decode().splitlines()
+        return [[cell.strip() for cell in re.split(r"[|│]", line)[1:-1]] for line in lines]
+
+    real, ours = both(server, "endpoint", "health", "-w", "table")
+    assert (cells(ours), ours.code) == (cells(real), 0)
+    assert [server, "true", "TOOK", ""] in cells(ours)
+
+
 @pytest.mark.parametrize("words", ["member list", "endpoint status", "endpoint hashkv"])
 def test_tables_are_drawn_as_in_etcdctl_3_4(server, words):
     real, ours = both_when_stable(server, *words.split(), "-w", "table", old=True)
@@ -117,6 +128,27 @@ def test_tables_have_the_content_of_3_5(server, words):
 )
 def test_errors_are_equal(servers, words):
     assert servers.compare(*words.split()).code != 0
+
+
+@pytest.mark.parametrize("action", ["validate", "enable"])
+def test_refused_downgrades(servers, action):
+    """etcdctl 3.5 has no such command to compare with."""
+    for versions, code, message in (
+        ((), 128, "TARGET_VERSION not provided"),
+        (("3.6", "3.5"), 128, "too many arguments"),
+        (("3.5",), 1, "invalid downgrade target version"),
+        (("3.6",), 1, NoOlderVersion.message),
+    ):
+        ours = run_ours("--endpoints", servers.miniraft, "downgrade", action, *versions)
+        assert (ours.code, ours.out) == (code, b"")
+        assert message in ours.last_error
+
+
+def test_validating_and_cancelling_a_downgrade(servers):
+    validated = run_ours("--endpoints", servers.etcd, "downgrade", "validate", "3.4")
+    assert (validated.code, validated.out) == (0, b"Downgrade validate success, cluster version 3.5.0\n")
+    cancelled = run_ours("--endpoints", servers.miniraft, "downgrade", "cancel")
+    assert (cancelled.code, cancelled.out) == (0, b"Downgrade cancel success, cluster version 3.7\n")
 
 
 def test_protobuf_answers_are_equal(server):
