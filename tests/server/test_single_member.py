@@ -154,7 +154,7 @@ def test_a_taken_port_names_the_port_the_flag_and_its_holder(tmp_path):
 
 # As a process -------------------------------------------------------------------------------
 class Process:
-    def __init__(self, folder, client_port, peer_port):
+    def __init__(self, folder, client_port, peer_port, *flags):
         client, peer = f"http://127.0.0.1:{client_port}", f"http://127.0.0.1:{peer_port}"
         self.url = client
         self.log = folder / f"log-{time.monotonic_ns()}"
@@ -164,6 +164,7 @@ class Process:
                     *(sys.executable, "-m", "miniraft", "--name=m1", f"--data-dir={folder / 'm1'}"),
                     *(f"--listen-client-urls={client}", f"--advertise-client-urls={client}"),
                     *(f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"),
+                    *flags,
                 ],
                 stderr=output,
                 env={**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])},
@@ -204,6 +205,25 @@ def test_acknowledged_writes_survive_sigkill(tmp_path):
     finally:
         again.process.kill()
         again.process.wait()
+
+
+@pytest.mark.parametrize(
+    ("state", "waiting"),
+    [("existing", "no member of the cluster answers yet"), ("new", "forming a new cluster")],
+)
+def test_sigterm_stops_a_member_that_is_still_waiting_for_its_cluster(tmp_path, state, waiting):
+    client, peer, absent = free_ports(3)
+    members = f"--initial-cluster=m1=http://127.0.0.1:{peer},m2=http://127.0.0.1:{absent}"
+    member = Process(tmp_path, client, peer, members, f"--initial-cluster-state={state}")
+    try:
+        member.wait_for(waiting)
+        member.process.send_signal(signal.SIGTERM)
+        assert member.process.wait(PATIENCE_SECONDS) == 0
+    finally:
+        member.process.kill()
+        member.process.wait()
+    events = [json.loads(line) for line in member.log.read_text().splitlines()]  # so there is no traceback
+    assert {event["level"] for event in events} <= {"info", "warn"}
 
 
 def test_a_member_that_fails_while_installing_a_snapshot_does_not_continue(tmp_path):
