@@ -80,7 +80,7 @@ class AnswerChecker:
         self._model = model
         self._membership = membership
         self._number = 0  # of the last invocation
-        self._sent: Counter[bytes] = Counter()  # serialized requests
+        self._sent: Counter[tuple[int, object]] = Counter()  # requests, by `_entry_key`
         self._claimed: set[int] = set()  # indexes of the entries already matched to an answer
         self._failed: list[tuple[Invocation, str]] = []  # definite failures, with their error messages
         self._reported: dict[tuple[str, int], dict[str, int]] = {}  # by server and incarnation
@@ -95,7 +95,7 @@ class AnswerChecker:
     ) -> Invocation:
         """Records that a client sends a request."""
         data = request.SerializeToString()
-        self._sent[data] += 1
+        self._sent[_entry_key(request, data)] += 1
         self._number += 1
         reported = self._reported.setdefault((server.name, server.incarnation), {"term": 0, "revision": 0})
         floor = (reported["term"], reported["revision"])
@@ -123,8 +123,9 @@ class AnswerChecker:
     def check_end(self) -> None:
         """Checks that no request that definitely failed has taken effect."""
         for invocation, error_text in self._failed:
-            if self._sent[invocation.data] == 1:  # otherwise an identical request may have succeeded
-                for outcome in self._model.outcomes(_KINDS.get(type(invocation.request), 0), invocation.data):
+            key = _entry_key(invocation.request, invocation.data)
+            if self._sent[key] == 1:  # otherwise an identical request may have succeeded
+                for outcome in self._model.outcomes(*key):
                     if not outcome.error:
                         raise Violation(
                             f"{invocation} failed: {error_text}, yet it took effect at {outcome.index}"
@@ -201,9 +202,7 @@ class AnswerChecker:
             return None, error.message
 
     def _check_write(self, invocation: Invocation, response: Any, error_text: str, index: int) -> None:
-        kind = _KINDS[type(invocation.request)]
-        name = identity(kind, invocation.request, invocation.data)
-        outcomes = self._model.outcomes(kind, name)
+        outcomes = self._model.outcomes(*_entry_key(invocation.request, invocation.data))
         newest = self._model.state(index).revision
         for outcome in outcomes:
             is_candidate = outcome.index > invocation.floor and outcome.index not in self._claimed
@@ -219,6 +218,12 @@ class AnswerChecker:
             f"{invocation} was answered at entry {index} with {error_text or response}, which matches none of"
             f" {list(outcomes)} after entry {invocation.floor}, which a client had already observed"
         )
+
+
+def _entry_key(request: Any, data: bytes) -> tuple[int, object]:
+    """Returns the kind and identity under which the model keeps the outcomes of a request."""
+    kind = _KINDS.get(type(request), 0)
+    return kind, identity(kind, request, data)
 
 
 def _is_read(request: Any) -> bool:

@@ -1,11 +1,16 @@
 """The checkers find bugs planted in the API's operations within a few seeds."""
 
 from contextlib import aclosing
+from dataclasses import replace
+
+import pytest
 
 from miniraft.api.key_queue import KeyQueue
+from miniraft.errors import TooManyRequests
 from miniraft.member.commands import RequestKind
 from miniraft.member.reads import ReadRequests, _ConfirmedRound
-from miniraft.sim.options import Options
+from miniraft.member.writes import WriteRequests
+from miniraft.sim.options import CALM, Options
 from miniraft.storage.keyspace.keyspace import Keyspace
 from tests.sim.planted import expect_violation, plant_command
 
@@ -52,6 +57,23 @@ def test_no_authorization_when_a_write_is_applied(monkeypatch):
     plant_command(monkeypatch, RequestKind.PUT, authorize=None)
     users = Options(users=("root", "alice", "bob"), lease_clients=0)
     expect_violation("is at revision", users)
+
+
+@pytest.mark.parametrize("refused", [RequestKind.PUT, RequestKind.LEASE_GRANT], ids=["put", "grant"])
+def test_a_refused_write_that_is_proposed_anyway(monkeypatch, refused):
+    add = WriteRequests.add
+
+    def refuse_some(self, future, kind, request, *more):
+        if kind == refused and self.next_id() % 3 == 0:
+            self.add_own(kind, request)
+            self._replies.fail(future, TooManyRequests())
+        else:
+            add(self, future, kind, request, *more)
+
+    monkeypatch.setattr(WriteRequests, "add", refuse_some)
+    expect_violation(
+        "yet it took effect", replace(CALM, nodes=1, clients=1, lease_clients=3, safety_ms=1_000)
+    )
 
 
 def test_reads_of_old_revisions_that_see_the_newest(monkeypatch):
