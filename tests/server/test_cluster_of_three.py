@@ -11,7 +11,7 @@ from miniraft.member.identity import added_member_id
 from miniraft.member.member import REMOVED
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.pb.rpc_pb2 import PutRequest, PutResponse
-from miniraft.raft.message import AppendEntries
+from miniraft.raft.message import AppendEntries, InstallSnapshot
 from miniraft.server import log
 from miniraft.server.server import StartError
 from tests.support.certificates import Authority
@@ -194,6 +194,40 @@ def test_a_follower_far_behind_gets_a_snapshot_and_keeps_it(tmp_path):
             assert get(server, "k0") == "0"
             left = [path.name for path in (tmp_path / lagging / "member" / "snap").iterdir()]
             assert left == ["db"]
+
+    asyncio.run(scenario())
+
+
+def test_the_last_snapshot_received_during_an_installation_is_next_and_no_file_is_left(tmp_path, logged):
+    def installed():
+        return [fields["index"] for _, text, fields in logged if text.startswith("installed the snapshot")]
+
+    async def snapshot_with(value, sender, receiver):
+        await put(sender, "a", value)
+        raft, committer = sender.node.member.raft, sender.node._committer
+        await eventually(lambda: committer.committed.index == raft.applied)
+        path = tmp_path / f"{value}.snapshot"
+        metadata = await committer.copy_to(path)
+        return InstallSnapshot(raft.member_id, receiver.node.member.member_id, raft.term, metadata), path
+
+    async def scenario():
+        async with TestCluster(tmp_path, backend_batch_interval_seconds=0.01) as cluster:
+            leader = cluster.servers[await cluster.wait_for_leader()]
+            follower = cluster.servers[cluster.followers()[0]]
+            for server in cluster.servers.values():
+                server.node._ticker.stop()  # no elections
+            node, receive = follower.node, follower.node.member.receive
+            node.member.receive = lambda batch: receive([m for m in batch if type(m) is InstallSnapshot])
+            outdated, first, skipped, last = [await snapshot_with(one, leader, follower) for one in "1234"]
+
+            for snapshot in (first, skipped, last):
+                node.on_snapshot_received(*snapshot)
+            await eventually(lambda: get(follower, "a") == "4")
+            node.on_snapshot_received(*outdated)
+            await eventually(lambda: not list(tmp_path.glob("*.snapshot")))
+            assert installed() == [message.snapshot.index for message, _ in (first, last)]
+            assert node.member.keyspace.hash_kv(0) == leader.node.member.keyspace.hash_kv(0)
+            assert not node.stopped.done()
 
     asyncio.run(scenario())
 
