@@ -14,7 +14,8 @@
 |             |                         | and waits for the leader                               |
 
 Why a lost disk must be detected: an entry is acknowledged because a majority has it on disk. A voter that
-returns without data under its old id could vote for a candidate that lacks such an entry.
+returns without data under its old id could vote for a candidate that lacks such an entry. A member that
+is stopped before any peer has answered therefore asks again when it restarts.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from miniraft.member.bootstrap import (
 )
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity import format_id
-from miniraft.member.membership import MemberInfo
+from miniraft.member.membership import Cluster, MemberInfo
 from miniraft.member.position import load_position
 from miniraft.member.restore import needs_received_snapshot
 from miniraft.raft.quorum import majority
@@ -82,6 +83,7 @@ class BootstrapResult:
     # A random number for a start without data. It distinguishes this incarnation of the member from an
     # earlier one that a peer may know.
     incarnation: int = 0
+    is_restart: bool = False
 
 
 async def bootstrap(config: ServerConfig, folder: DataFolder, tls: TlsOptions) -> BootstrapResult:
@@ -104,6 +106,7 @@ async def bootstrap(config: ServerConfig, folder: DataFolder, tls: TlsOptions) -
         opened.callback(folder.discard)
         config = await _with_discovered_members(config)
         make = _join_cluster if config.initial_cluster_state == "existing" else _form_cluster
+        folder.set_unverified(make is _form_cluster and len(config.initial_members) > 1)  # before the log
         started = await make(config, disk, store, tls)
         opened.pop_all()
     return started
@@ -133,12 +136,17 @@ async def _restart(
         opened.callback(store.close)
         await asyncio.to_thread(_defragment_if_due, store, config.bootstrap_defrag_threshold_megabytes)
         folder.remove_received()
-        started = BootstrapResult(cluster_id, member_id, wal, recovered, store)
+        started = BootstrapResult(cluster_id, member_id, wal, recovered, store, is_restart=True)
         if config.force_new_cluster:
             started.recovered = await force_new_cluster(config, wal, recovered, store, tls)
         elif not load_position(store).index:
             # It was stopped before it received anything from the leader, so it does not know its peers yet.
             started.assumed_members = await fetch_members(config, tls, cluster_id)
+        elif folder.is_unverified:
+            members = Cluster(store).members()
+            started.unverified_peers = {one.id: one.peer_urls for one in members if one.id != member_id}
+            started.incarnation = _new_incarnation()
+        folder.set_unverified(bool(started.unverified_peers))
         opened.pop_all()
     return started
 
@@ -171,7 +179,7 @@ async def _form_cluster(
     if config.discovery_srv:  # SRV records have no member names, and all members must start with equal data
         first = first._replace(members=tuple(member._replace(name="") for member in first.members))
     others = {member.id: member.peer_urls for member in first.members if member.id != first.member_id}
-    incarnation = SystemRandom().getrandbits(63) or 1
+    incarnation = _new_incarnation()
     await asyncio.gather(
         *(
             check_earlier_incarnation(first.cluster_id, first.member_id, incarnation, urls, tls)
@@ -195,6 +203,10 @@ async def _form_cluster(
     return BootstrapResult(
         first.cluster_id, first.member_id, wal, recovered, store, (), dict(others), incarnation
     )
+
+
+def _new_incarnation() -> int:
+    return SystemRandom().getrandbits(63) or 1
 
 
 async def _join_cluster(

@@ -89,7 +89,7 @@ async def verify_peers(node: Node, started: BootstrapResult, folder: DataFolder,
     """Asks every peer of a new cluster whether it knows this member from before.
 
     Messages are sent to a peer only after it has answered; see `PeerTransport`. If the member is refused
-    before it has sent any, its data is removed: a start with a log would not ask again.
+    before it has sent any, the data that this start created is removed.
     """
     may_have_sent = False
 
@@ -104,11 +104,12 @@ async def verify_peers(node: Node, started: BootstrapResult, folder: DataFolder,
                 if node.stopped.done():
                     return  # another peer has refused the member meanwhile: nothing more may be sent
                 if is_verified:
+                    folder.set_unverified(False)
                     may_have_sent = True
                     node.transport.verified(peer_id)
                     return
-            except BootstrapError as error:
-                if not may_have_sent:
+            except (BootstrapError, OSError) as error:
+                if not may_have_sent and not started.is_restart:
                     folder.discard()
                 node.fail(str(error))
                 return

@@ -115,6 +115,11 @@ def test_a_restart_ignores_the_flags(tmp_path):
     async def scenario():
         m1 = StartingMember(tmp_path)
         m1.close(await m1.start())
+        unverified = StartingMember(tmp_path)  # with other peer URLs
+        started = await unverified.start()
+        assert list(started.unverified_peers.values()) == [(m1.urls["m2"],)]
+        unverified.folder.set_unverified(False)  # m2 has answered
+        unverified.close(started)
         changed = StartingMember(tmp_path, initial_cluster_token="another")
         started = await changed.start()
         assert started.cluster_id == m1.initial.cluster_id

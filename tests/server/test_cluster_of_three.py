@@ -13,7 +13,7 @@ from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.pb.rpc_pb2 import PutRequest, PutResponse
 from miniraft.raft.message import AppendEntries, InstallSnapshot
 from miniraft.server import log
-from miniraft.server.server import StartError
+from miniraft.server.server import RunningServer, StartError
 from tests.support.certificates import Authority
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
@@ -298,6 +298,37 @@ def test_a_member_that_lost_its_data_is_refused_once_its_peers_are_up(tmp_path):
             assert [path.name for path in (tmp_path / "m3").iterdir()] == ["lock"]
             with pytest.raises(StartError, match="has already been bootstrapped"):
                 await cluster.start("m3")  # with a leftover log, it would restart normally and vote
+
+    asyncio.run(scenario())
+
+
+def test_a_member_that_lost_its_data_is_still_refused_after_it_was_stopped_while_waiting(tmp_path):
+    async def scenario():
+        async with TestCluster(tmp_path) as cluster:
+            for server in cluster.servers.values():
+                await put(server, "a", "1")
+            await asyncio.gather(*(cluster.stop(name) for name in list(cluster.servers)))
+            shutil.rmtree(tmp_path / "m3")
+            waiting = RunningServer(cluster.config("m3"))
+            await waiting.prepare()
+            await waiting.stop()
+            await asyncio.gather(cluster.start("m1"), cluster.start("m2"))
+            for _ in range(2):
+                with pytest.raises(StartError, match="has already been bootstrapped"):
+                    await cluster.start("m3")
+
+    asyncio.run(scenario())
+
+
+def test_a_new_member_that_was_stopped_while_waiting_still_forms_its_cluster(tmp_path):
+    async def scenario():
+        cluster = TestCluster(tmp_path)
+        waiting = RunningServer(cluster.config("m3"))
+        await waiting.prepare()
+        await waiting.stop()
+        async with cluster:
+            await cluster.stop("m3")
+            await put(await cluster.start("m3"), "a", "1")
 
     asyncio.run(scenario())
 

@@ -2,6 +2,7 @@
 
 <data-dir>/lock                 locked by the process that uses the folder
 <data-dir>/member/format        the program and version of the layout: `miniraft 2`
+<data-dir>/member/unverified    exists until a peer has confirmed that this member is new
 <data-dir>/member/wal/          the Raft log (or --wal-dir)
 <data-dir>/member/snap/db       the keyspace
 <data-dir>/member/snap/db.reading                      exists while startup reads the keyspace
@@ -56,6 +57,7 @@ class DataFolder:
         self.store_file = self.snapshots / "db"
         self._reading_file = self.snapshots / "db.reading"
         self._format_file = root / "member" / "format"
+        self._unverified_file = root / "member" / "unverified"
         self._certificates = root / "fixtures"
         self._outgoing_count = 0
         self._is_kept = self._is_discarded = False
@@ -107,11 +109,27 @@ class DataFolder:
         if not self._had_certificates:
             rmtree(self._certificates, ignore_errors=True)
         self.store_file.unlink(missing_ok=True)
+        self._unverified_file.unlink(missing_ok=True)
         for folder in (self.root / "member" / "wal", self.snapshots):
             if folder.exists():
                 folder.rmdir()
         self._format_file.unlink()
         self._format_file.parent.rmdir()
+
+    @property
+    def is_unverified(self) -> bool:
+        """Whether the member began without data, and no peer has confirmed yet that it never had any."""
+        return self._unverified_file.exists()
+
+    def set_unverified(self, is_unverified: bool) -> None:
+        """Durably changes `is_unverified`. Blocks. Raises OSError."""
+        if is_unverified == self.is_unverified:
+            return
+        if is_unverified:
+            self._unverified_file.touch(FILE_MODE)
+        else:
+            self._unverified_file.unlink()
+        sync_folder(self._unverified_file.parent)
 
     def received_file(self, metadata: SnapshotMetadata) -> Path:
         """Returns where the data of a leader's snapshot is kept until it replaces the store."""
