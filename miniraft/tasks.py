@@ -146,6 +146,7 @@ class Task:
             result, error = None, raised
         self.is_done = True
         self._done(result, error)
+        del error, thrown  # their traceback refers to this frame, and the cycle would keep all frames alive
 
 
 class Signal:

@@ -17,7 +17,7 @@ from miniraft.api.json_codec import JsonError, JsonSplitter, MessageCodec
 from miniraft.api.pieces import KEY_BYTES, joined_if_small
 from miniraft.errors import Code, EtcdError, KnownError
 from miniraft.http.exchange import Receiver
-from miniraft.storage.steps import PAUSE, Pace
+from miniraft.storage.steps import PAUSE, Pace, drain
 from miniraft.tasks import Cancelled, Task
 
 if TYPE_CHECKING:
@@ -166,12 +166,12 @@ class _JsonCall(Call, Receiver):
                 self.refuse(client_error(self.route.endpoint, error))
                 self.end(ClientGone())
 
-        self._conversion = Task(self.service.in_turns(self._texts(pieces)), done)
+        self._conversion = Task(self.service.in_turns(self._texts(list(pieces))), done)
 
-    def _texts(self, pieces: Sequence[bytes]) -> Steps[list[bytes]]:
+    def _texts(self, pieces: list[bytes]) -> Steps[list[bytes]]:
         yield PAUSE  # so that `send` is never called from within `_convert`
         texts, pace = [], Pace()
-        for text in self.known.codecs.response.encode_pieces(pieces):
+        for text in self.known.codecs.response.encode_pieces(drain(pieces)):
             texts.append(text)
             if pace.ends_step(1 + len(text) // KEY_BYTES):
                 yield PAUSE
@@ -243,37 +243,53 @@ class JsonStreamCall(_JsonCall, StreamCall):
         self._open()
         self._splitter = JsonSplitter()
         self._has_started = False
+        self._has_whole_body = False
+        self._is_decoding = False  # the splitter may hold complete requests
         self._uncredited_bytes = 0
 
     # Requests ---------------------------------------------------------------------------------
     def body_received(self, data: bytes, *, ended: bool) -> None:
         self._uncredited_bytes += len(data)
+        self._has_whole_body = ended
         if self.fault is None:
-            try:
-                self._take(data, ended=ended)
-            except JsonError as error:
-                self.refuse_request(EtcdError(Code.INVALID_ARGUMENT, str(error)))
-            except EtcdError as error:
-                self.refuse_request(error)
-        if not self.requests:
-            self.requests_taken(0, 0)
+            self._splitter.feed(data)
+        if not self._is_decoding:
+            self._take_step()
 
-    def _take(self, data: bytes, *, ended: bool) -> None:
-        splitter, codecs = self._splitter, self.known.codecs
-        splitter.feed(data)
+    def _take_step(self) -> None:
+        """Decodes some of the received requests, and continues in a later turn if there may be more."""
+        self._is_decoding = True  # the client must not send more yet
+        has_more = False
+        try:
+            has_more = self.fault is None and self.task is not None and self._take_some()
+        except JsonError as error:
+            self.refuse_request(EtcdError(Code.INVALID_ARGUMENT, str(error)))
+        except EtcdError as error:
+            self.refuse_request(error)
+        self._is_decoding = has_more
+        if has_more:
+            self.service.turns.next().when_done(self._take_step)
+        self.requests_taken(0, 0)
+
+    def _take_some(self) -> bool:
+        """Returns whether the step has ended before the received text did."""
+        splitter, codecs, pace = self._splitter, self.known.codecs, Pace()
         while (text := splitter.next()) is not None:
             request = codecs.request.decode(text).SerializeToString()
             if len(request) > codecs.max_request_bytes:
                 raise too_large(len(request), codecs.max_request_bytes)
             self.add_request(request)
+            if pace.ends_step(1):
+                return True
         if splitter.buffered_bytes > codecs.max_text_bytes:
             raise too_large(splitter.buffered_bytes, codecs.max_text_bytes)
-        if ended:
+        if self._has_whole_body:
             splitter.end()
             self.end_requests()
+        return False
 
     def requests_taken(self, count: int, size_bytes: int) -> None:  # noqa: ARG002 (their text was longer)
-        if not self.requests and self._uncredited_bytes:
+        if not self.requests and not self._is_decoding and self._uncredited_bytes:
             self.exchange.consumed(self._uncredited_bytes)
             self._uncredited_bytes = 0
 

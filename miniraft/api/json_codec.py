@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
 # protobuf's limit on nested messages
 _MAX_DEPTH = 100
+_MAX_VALUES = 200_000  # about; a request is decoded at once, and a million values would take seconds
 
 _INTEGERS = {
     FieldDescriptor.CPPTYPE_INT32: (-(1 << 31), (1 << 31) - 1),
@@ -64,6 +65,8 @@ class MessageCodec:
         message = self._class()
         if not text:
             return message
+        if len(text) > _MAX_VALUES and text.count(b",") + text.count(b"{") > _MAX_VALUES:
+            raise JsonError(f"the request has more than {_MAX_VALUES:,} values: send several smaller ones")
         try:
             value = orjson.loads(text)
         except orjson.JSONDecodeError as error:
@@ -345,7 +348,7 @@ def _shown(value: Any) -> str:
 # Streams ------------------------------------------------------------------------------------
 _STRUCTURE: Final = re.compile(rb'[{}"]')
 _IN_STRING: Final = re.compile(rb'["\\]')
-_WHITESPACE: Final = b" \t\r\n"
+_WHITESPACE: Final = re.compile(rb"[ \t\r\n]+")
 _OPENING: Final = ord("{")
 _QUOTE: Final = ord('"')
 
@@ -409,12 +412,12 @@ class JsonSplitter:
     def _begin(self) -> bool:
         """Skips white space; returns whether an object starts."""
         buffer = self._buffer
-        rest = buffer.lstrip(_WHITESPACE)
-        del buffer[: len(buffer) - len(rest)]
+        if space := _WHITESPACE.match(buffer):
+            del buffer[: space.end()]
         if not buffer:
             return False
         if buffer[0] != _OPENING:
-            shown = bytes(rest[:20]).decode("utf-8", "replace")
+            shown = bytes(buffer[:20]).decode("utf-8", "replace")
             raise JsonError(f"invalid JSON: each request of a stream must be an object, not {shown!r}")
         self._position = 0
         return True

@@ -10,6 +10,7 @@ from miniraft.api.operation import stream
 from miniraft.errors import EtcdError
 from miniraft.pb.rpc_pb2 import WatchRequest
 from miniraft.storage.keyspace.key_ranges import FIRST_KEY
+from miniraft.storage.steps import Pace
 from miniraft.storage.watch.stream import Notice
 from miniraft.tasks import Signal
 
@@ -30,10 +31,13 @@ async def watch(call: StreamCall) -> None:
     watches = sender.watches
     call.run_in_background(sender.run())
     planner = _ProgressPlanner(call, watches)
+    pace = Pace()
     try:
         while (request := await call.receive(WatchRequest)) is not None:
             if await _is_authorized(call, watches, request):
                 _handle(watches, request, planner)
+            if pace.ends_step(1 + len(watches.watchers) if request.HasField("progress_request") else 1):
+                await call.service.turns.next()
             while watches.has_many_notices:  # the client sends requests faster than it reads responses
                 await sender.has_sent.wait()
         await call.wait_until_disconnected()

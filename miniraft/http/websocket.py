@@ -35,6 +35,8 @@ if TYPE_CHECKING:
     from miniraft.http.http1_request import Http1Head
 
 _BEARER = "Bearer"  # browsers cannot set headers, so the token is the subprotocol after this one
+_LARGE_BYTES = 1 << 16  # from here on, the length of a frame has eight bytes (5.2)
+_LARGE_TEXT_FRAME = b"\x81\x7f"  # final, text, not masked; the length follows
 
 
 class WebSocketExchange(Http1Exchange):
@@ -112,8 +114,12 @@ class WebSocketExchange(Http1Exchange):
 
     def write(self, *pieces: bytes) -> None:
         """See Exchange. Each call sends one message."""
-        text = b"".join(pieces).removesuffix(b"\n")
-        if text and self._connection.exchange is self:
+        if self._connection.exchange is not self:
+            return
+        if sum(map(len, pieces)) > _LARGE_BYTES:  # wsproto would copy it several times
+            pieces = (*pieces[:-1], pieces[-1].removesuffix(b"\n"))
+            self._connection.send(_LARGE_TEXT_FRAME + sum(map(len, pieces)).to_bytes(8, "big"), *pieces)
+        elif text := b"".join(pieces).removesuffix(b"\n"):
             self._connection.send(self._frames.send(TextMessage(text.decode(errors="replace"))))
 
     def end(self) -> None:

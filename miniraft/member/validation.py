@@ -101,17 +101,17 @@ def txn_cost(request: TxnRequest) -> int:
 # Details --------------------------------------------------------------------------------------
 def _check_operations(request: TxnRequest, max_operations: int, left: int) -> tuple[bool, int]:
     """Returns whether any operation is not a range, and how many more the whole transaction may have."""
-    compares, success, failure = request.compare[:], request.success[:], request.failure[:]
+    compares, success, failure = request.compare, request.success, request.failure
     lengths = len(compares), len(success), len(failure)
     longest = max(lengths)
     left -= sum(lengths)
     if longest > max_operations or left < 0:
         raise TooManyOperations
-    for compare in compares:
+    for compare in compares[:]:
         if not compare.key:
             raise EmptyKey
     may_write = False
-    for operation in success + failure:
+    for operation in success[:] + failure[:]:
         kind = operation.WhichOneof("request")
         if kind == "request_put":
             check_put(operation.request_put)

@@ -108,12 +108,12 @@ class Sorting(Generic[Item]):
         return self._merged([run for level in reversed(self._levels) for run in level])
 
     def _merged(self, runs: Iterable[list[Item]]) -> Iterator[Item]:
-        merged = merge(*map(_drain, runs), key=self._key, reverse=self._reverse)
+        merged = merge(*map(drain, runs), key=self._key, reverse=self._reverse)
         return islice(merged, self._limit)
 
 
-def _drain(items: list[Item]) -> Iterator[Item]:
-    """Yields and removes the items, because freeing a million of them at once would take too long."""
+def drain(items: list[Item]) -> Iterator[Item]:
+    """Yields and removes the items, so that each is freed after its use instead of all at the end."""
     items.reverse()
     while items:
         yield items.pop()

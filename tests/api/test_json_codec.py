@@ -247,3 +247,8 @@ def test_a_long_object_in_small_chunks_is_scanned_once():
         assert splitter.next() is None
     splitter.feed(b'"}')
     assert len(splitter.next()) == 1_000_008
+
+
+def test_a_request_of_too_many_values_is_refused():
+    with pytest.raises(JsonError, match="more than 200,000 values"):
+        MessageCodec(rpc_pb2.TxnRequest.DESCRIPTOR).decode(b'{"success":[%b{}]}' % (b"{}," * 100_000))

@@ -4,8 +4,10 @@ Work is counted in function calls. Requests are sent as JSON where possible, whi
 response, so that both are covered.
 """
 
+import gc
 import json
 import sys
+import weakref
 
 import pytest
 from google.protobuf.json_format import MessageToJson
@@ -18,6 +20,7 @@ from miniraft.http.http1 import MAX_WRITE_BYTES, Http1Connection
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.election_pb2 import LeaderRequest
 from miniraft.storage.steps import STEP_KEYS
+from miniraft.tasks import Task
 from tests.storage.keyspace.helpers import delete, new_keyspace, put
 from tests.support.memory_service import MemoryService, VirtualHost
 from tests.support.short_steps import shorten_steps
@@ -123,6 +126,11 @@ def a_write_for_many_watches(member):
     member.host.call_later(0, lambda: delete(member.keyspace, b"k/", b"k/%08d" % (4 * SHORT_STEP)))
 
 
+def many_requests_on_a_stream(member):
+    requests = [rpc.WatchRequest(create_request=ALL), rpc.WatchRequest(progress_request={})]
+    member.post("watch", *requests * (member.keys // 4))
+
+
 def the_keys_of_a_lease(member):
     member.post("lease/timetolive", rpc.LeaseTimeToLiveRequest(ID=1, keys=True))
 
@@ -146,6 +154,7 @@ def the_leader_of_an_election(member):
         a_delete_that_returns_its_pairs,
         a_watch_of_a_delete,
         a_write_for_many_watches,
+        many_requests_on_a_stream,
         the_keys_of_a_lease,
         all_leases,
         the_leader_of_an_election,
@@ -205,6 +214,17 @@ def test_the_work_for_a_client_ends_whenever_it_disconnects(member, send):
         put(member.keyspace, b"x")
         member.keyspace.compact(rpc.CompactionRequest(revision=member.keyspace.revision))
         assert not all(member.keyspace.compact_step(1000) for _ in range(100)), "a read prevents compaction"
+
+
+def test_cancelled_work_is_freed_without_the_garbage_collector(member):
+    steps = member.keyspace.range_in_steps(rpc.RangeRequest(**ALL))
+    task, steps = Task(member.service.in_turns(steps), lambda *_: None), weakref.ref(steps)
+    gc.disable()
+    try:
+        task.cancel()
+        assert steps() is None
+    finally:
+        gc.enable()
 
 
 def test_later_events_do_not_overtake_a_long_message(member):

@@ -16,7 +16,7 @@ from wsproto.events import (
 )
 
 from miniraft.http.exchange import Caller
-from miniraft.http.http1 import Http1Connection
+from miniraft.http.http1 import MAX_WRITE_BYTES, Http1Connection
 from tests.support.http_connections import CALLER, InMemoryClient
 
 HANDSHAKE = (
@@ -81,6 +81,14 @@ def test_messages_are_lines_of_the_body_and_writes_are_messages():
     client.request.exchange.write(b"\n")
     client.request.exchange.write(b"{}")
     assert [event.data for event in client.receive()] == ['{"result":"é"}', "{}"]
+
+
+def test_a_large_message_is_sent_in_parts():
+    client = Client()
+    client.request.exchange.write(*[b"x" * MAX_WRITE_BYTES] * 3, b"}\n")
+    parts = list(iter(client.http.connection.take_output, b""))
+    assert max(map(len, parts)) < 2 * MAX_WRITE_BYTES
+    assert client.receive(b"".join(parts)) == [TextMessage("x" * 3 * MAX_WRITE_BYTES + "}")]
 
 
 def test_a_fragmented_message_is_one_line():

@@ -15,3 +15,4 @@ def shorten_steps(monkeypatch, keys):
     monkeypatch.setattr(pairs, "_RESTORED_AT_ONCE", keys)  # must fit into a segment
     monkeypatch.setattr(transaction, "MAX_CHANGES", 4 * keys)
     monkeypatch.setattr(hub, "_MAX_EVENTS", 4 * keys)
+    monkeypatch.setattr(hub, "_MAX_STEPS_AT_ONCE", 2)

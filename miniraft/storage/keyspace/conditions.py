@@ -40,26 +40,22 @@ class Branch(NamedTuple):
     operations: list[Operation]
 
 
-def choose_branch(
-    request: TxnRequest, holds: Callable[[Compare], bool], holds_for_all: Callable[[Compare], Steps[bool]]
-) -> Steps[Branch]:
-    """Evaluates the conditions and returns the selected branch, including those of nested transactions.
-
-    `holds` evaluates conditions on one key, `holds_for_all` those on a range.
-    """
-    succeeded = True
-    for compare in request.compare[:]:
-        if not ((yield from holds_for_all(compare)) if compare.range_end else holds(compare)):
-            succeeded = False
-            break
+def choose_branch(request: TxnRequest, all_hold: Callable[[list[Compare]], Steps[bool]]) -> Steps[Branch]:
+    """Evaluates the conditions and returns the selected branch, including those of nested transactions."""
+    succeeded = yield from all_hold(request.compare[:])
     operations: list[Operation] = []
     for union in request.success[:] if succeeded else request.failure[:]:
         kind = union.WhichOneof("request")
         message: Any = getattr(union, kind) if kind else None
         if kind == "request_txn":
-            message = yield from choose_branch(message, holds, holds_for_all)
+            message = yield from choose_branch(message, all_hold)
         operations.append((kind, message))
     return Branch(succeeded, operations)
+
+
+def reads_pair(compare: Compare) -> bool:
+    """Returns whether the condition refers to a field that the index does not have."""
+    return compare.target not in (_MOD, _CREATE, _VERSION)
 
 
 def holds_for_missing(compare: Compare) -> bool:

@@ -29,6 +29,7 @@ _GET: Final = 0x0A  # RequestOp.request_range
 _FIELD: Final = b"\x12"  # PutRequest.value and RequestOp.request_put
 
 _ONE_BYTE: Final = 1 << 7  # lengths below this are encoded in one byte
+_MAX_OPERATIONS: Final = 16_384  # a longer transaction must be validated before any time is spent on it
 _MAX_BYTES: Final = 1 << 12  # for larger requests, copying the bytes outweighs the gain
 
 
@@ -71,6 +72,8 @@ def conditional_puts(request: bytes) -> ConditionalPuts | None:
         operations = Operations.FromString(request)
     except DecodeError:
         return None
+    if len(request) > _MAX_OPERATIONS and _operation_count(operations) > _MAX_OPERATIONS:
+        return None
     puts: list[PlainPut] = []
     for operation in operations.success[:]:
         size = len(operation)
@@ -87,6 +90,10 @@ def conditional_puts(request: bytes) -> ConditionalPuts | None:
         if condition.range_end or not condition.key:
             return None
     return ConditionalPuts(conditions, puts, operations.failure[:])
+
+
+def _operation_count(operations: Operations) -> int:
+    return len(operations.compare) + len(operations.success) + len(operations.failure)
 
 
 def is_plain_get(operation: bytes) -> bool:

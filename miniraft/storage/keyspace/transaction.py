@@ -11,6 +11,7 @@ from miniraft.storage.keyspace.conditions import (
     holds_for_missing,
     holds_for_numbers,
     holds_for_pair,
+    reads_pair,
 )
 from miniraft.storage.keyspace.key_index import KeyCursor, numbers_of
 from miniraft.storage.keyspace.key_ranges import upper_bound
@@ -44,6 +45,7 @@ class Transaction:
         self.changes: list[Change] | None = []  # None: more than MAX_CHANGES
         self._pairs = pairs
         self._compact_revision = compact_revision
+        self._pace = Pace()
 
     @property
     def seen_revision(self) -> int:
@@ -58,11 +60,11 @@ class Transaction:
         counters = self._pairs.counters
         begun = counters.operations
         try:
-            branch = yield from choose_branch(request, self._holds, self._holds_for_all)
+            branch = yield from choose_branch(request, self._all_hold)
             self._check(branch)
         finally:
             begun = counters.end_transaction(begun)
-        responses = yield from self._run_branch(branch, Pace())
+        responses = yield from self._run_branch(branch)
         counters.end_transaction(begun)
         return TxnResult(self.seen_revision, branch.succeeded, responses)
 
@@ -77,22 +79,31 @@ class Transaction:
         counters = self._pairs.counters
         begun = counters.operations
         try:
-            branch = yield from choose_branch(request, self._holds, self._holds_for_all)
+            branch = yield from choose_branch(request, self._all_hold)
             self._check(branch)
-            responses = yield from self._run_branch(branch, Pace())
+            responses = yield from self._run_branch(branch)
         finally:
             counters.end_transaction(begun)
         return TxnResult(self.seen_revision, branch.succeeded, responses)
 
     # Conditions and checks --------------------------------------------------------------------
-    def _holds(self, compare: Compare) -> bool:
-        self._pairs.counters.ranges += 1
-        return holds(compare, self._pairs, self.revision - 1)
+    def _all_hold(self, compares: list[Compare]) -> Steps[bool]:
+        pairs = self._pairs
+        for compare in compares:
+            pairs.counters.ranges += 1
+            if compare.range_end:
+                is_true = yield from self._holds_for_all(compare)
+            else:
+                is_true = holds(compare, pairs, self.revision - 1)
+                if self._pace.ends_step(1, pairs.largest_bytes if reads_pair(compare) else 0):
+                    yield PAUSE
+            if not is_true:
+                return False
+        return True
 
     def _holds_for_all(self, compare: Compare) -> Steps[bool]:
         """Returns whether a condition holds for every pair of a range."""
         pairs, key = self._pairs, compare.key
-        pairs.counters.ranges += 1
         keys = KeyCursor(pairs.index, key, upper_bound(key, compare.range_end), self.revision - 1)
         _, entries = yield from keys.take(STEP_KEYS)
         if not entries:
@@ -140,14 +151,14 @@ class Transaction:
 
     # Operations -------------------------------------------------------------------------------
     def _run_branch(
-        self, branch: Branch, pace: Pace
+        self, branch: Branch
     ) -> Steps[list[RangeResult | PutResult | DeleteRangeResult | TxnResult]]:
         responses: list[RangeResult | PutResult | DeleteRangeResult | TxnResult] = []
         for kind, request in branch.operations:
             read_bytes = 0  # by an operation that has no steps of its own
             if kind == "request_put":
                 responses.append(put := self.put(request))
-                read_bytes = len(put.previous or b"")
+                read_bytes = self._pairs.largest_bytes if request.ignore_value else len(put.previous or b"")
             elif kind == "request_range" and is_get(request):
                 responses.append(found := self._get(request))
                 read_bytes = sum(map(len, found.kvs))
@@ -157,9 +168,9 @@ class Transaction:
                 responses.append((yield from self.delete_range(request)))
             elif kind == "request_txn":
                 # etcd leaves the revision in a nested transaction's header unset.
-                nested = yield from self._run_branch(request, pace)
+                nested = yield from self._run_branch(request)
                 responses.append(TxnResult(0, request.succeeded, nested))
-            if pace.ends_step(1, read_bytes):
+            if self._pace.ends_step(1, read_bytes):
                 yield PAUSE
         return responses
 

@@ -8,7 +8,7 @@ store. If a compaction removes them, the watch is cancelled instead of skipping 
 
 from __future__ import annotations
 
-from itertools import islice
+from itertools import chain, islice
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
@@ -33,7 +33,7 @@ _SYNCED: Final = WatcherState.SYNCED  # in Python 3.11, access to an enum member
 _MAX_WATCHERS = 256
 _MAX_EVENTS = 2000  # events read and events assigned to watchers
 _MAX_BYTES = 1024 * 1024
-_MAX_STEPS_AT_ONCE = 16  # if a write causes more work than this many steps, watchers replay it instead
+_MAX_STEPS_AT_ONCE = 64  # if a write causes more work than this many steps, its watchers replay it instead
 
 _EVENT_OVERHEAD_BYTES = 32
 _size_bytes, _with_previous = attrgetter("size_bytes"), attrgetter("with_previous")
@@ -99,12 +99,12 @@ class WatchHub:
         if self._synced_count:
             keyspace.on_changes = self._on_changes
 
-    def _replay_from(self, revision: int) -> None:
-        """Makes all synced watchers read the changes from `revision` on from the history."""
-        for stream in self._streams:
-            for watcher in stream.watchers.values():
-                if watcher.state is not WatcherState.SYNCED:
-                    continue
+    def _replay_from(self, revision: int, watchers: Iterable[Watcher] | None = None) -> None:
+        """Makes synced watchers, by default all, read the changes from `revision` on from the history."""
+        if watchers is None:
+            watchers = chain.from_iterable(stream.watchers.values() for stream in self._streams)
+        for watcher in watchers:
+            if watcher.state is _SYNCED:
                 watcher.next_revision = max(watcher.next_revision, revision)
                 if watcher.next_revision <= self.revision:
                     self._leave_synced(watcher)
@@ -169,7 +169,8 @@ class WatchHub:
                     if watcher.keeps(is_delete=change.is_delete):
                         self._push(watcher, revision, events)
         elif (found := self._events_by_watcher(revision, changes)) is None:
-            self._replay_from(revision)
+            for change in changes:
+                self._replay_from(revision, self._synced.watching(change.key))
         else:
             for watcher, events in found.items():
                 self._push(watcher, revision, events)

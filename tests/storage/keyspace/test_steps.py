@@ -168,6 +168,14 @@ def test_a_transaction_of_many_or_large_gets_takes_steps(value_bytes, gets):
     assert len(list(keyspace.txn_in_steps(rpc.TxnRequest(success=[nested] * 10)))) == 5
 
 
+def test_comparisons_of_large_values_take_steps():
+    keyspace = new_keyspace()
+    put(keyspace, b"k", bytes(STEP_BYTES // 2))
+    for target, pauses in (("VALUE", 5), ("MOD", 0)):  # revisions are in the index
+        request = rpc.TxnRequest(compare=[{"key": b"k", "target": target, "result": "NOT_EQUAL"}] * 10)
+        assert len(list(keyspace.txn_in_steps(request))) == pauses
+
+
 def test_a_batch_ends_by_its_keys_or_its_bytes():
     values = [b""] * (STEP_KEYS + 1) + [bytes(STEP_BYTES // 2)] * 5
     assert [len(batch) for batch in batches(values)] == [STEP_KEYS, 3, 2, 1]

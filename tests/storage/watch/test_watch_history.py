@@ -9,6 +9,7 @@ from miniraft.storage.watch import stream as stream_module
 from miniraft.storage.watch.stream import Notice
 from tests.storage.keyspace.helpers import compact, delete, put, put_operation, txn
 from tests.storage.watch.watching import Client, catch_up, new_hub, previous_values
+from tests.support.short_steps import shorten_steps
 
 # Past and future start revisions --------------------------------------------------------------
 
@@ -372,6 +373,22 @@ def test_a_large_delete_is_read_in_bounded_steps_and_sent_in_one_message():
     assert [kind for kind, _, _, _ in other.seen()] == ["delete", "put"]
     put(keyspace, b"%05d" % 7)
     assert len(client.read()) == len(other.read()) == 1
+
+
+def test_a_write_for_too_many_watchers_does_not_delay_those_of_other_keys(monkeypatch):
+    shorten_steps(monkeypatch, 1)
+    keyspace, hub = new_hub()
+    crowd, other = Client(hub), Client(hub)
+    other.watch(b"b")
+    for _ in range(10):
+        crowd.watch(b"a")
+    txn(keyspace, success=[put_operation(b"a"), put_operation(b"c")])
+    assert hub.slow_watcher_count == 10
+    put(keyspace, b"b")
+    other.read()
+    assert other.revisions() == [3]
+    catch_up(hub, crowd)
+    assert [crowd.revisions(watch_id) for watch_id in range(10)] == [[2]] * 10
 
 
 # A new keyspace -------------------------------------------------------------------------------
