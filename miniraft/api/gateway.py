@@ -7,6 +7,7 @@ line is sent only with the first response, so that an earlier error can still se
 
 from __future__ import annotations
 
+from functools import lru_cache
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
@@ -305,7 +306,7 @@ class JsonStreamCall(_JsonCall, StreamCall):
         """See StreamCall. Each line is sent as a separate chunk, because some clients rely on it."""
         self._start()
         if len(pieces) == 1 or len(pieces := joined_if_small(list(pieces))) == 1:
-            self.exchange.write(b'{"result":%b}\n' % self.known.codecs.response.encode(pieces[0]))
+            self.exchange.write(_line(self.known.codecs.response, pieces[0]))
         else:
             self._convert(pieces, self._write_line)
 
@@ -330,6 +331,11 @@ class JsonStreamCall(_JsonCall, StreamCall):
         if not self._has_started:
             self._has_started = True
             self.exchange.start(200, (*self.known.access_headers, *_RESPONSE_HEADERS))
+
+
+@lru_cache(maxsize=1)  # many watches get the same response, one after the other
+def _line(codec: MessageCodec, response: bytes) -> bytes:
+    return b'{"result":%b}\n' % codec.encode(response)
 
 
 # Errors ---------------------------------------------------------------------------------------
