@@ -411,7 +411,7 @@ class StreamCall(Call):
             await self.room.wait()
 
     def send_now(self, pieces: Sequence[bytes]) -> None:
-        """Sends a response without waiting, as pieces that are not copied. Check `has_room` first."""
+        """Sends a response without waiting, in pieces (see `pieces.py`). Check `has_room` first."""
         size_bytes = sum(map(len, pieces))
         self.route.endpoint.messages_sent += 1
         self.context.sent_bytes += size_bytes

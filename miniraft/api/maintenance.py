@@ -123,9 +123,8 @@ async def snapshot(call: StreamCall) -> None:
         while (piece := await file.next()) is not None:
             blob, remaining_bytes = piece
             others = rpc.SnapshotResponse(remaining_bytes=remaining_bytes, version=STORAGE_VERSION)
-            # The blob is appended to the serialized message, which avoids copying it.
-            call.send_now((others.SerializeToString(), _BLOB, varint(len(blob)), blob))
-            await call.wait_for_room()
+            # Appending the blob to the serialized message copies it only once.
+            await call.send(b"".join((others.SerializeToString(), _BLOB, varint(len(blob)), blob)))
     finally:
         file.close()
 
