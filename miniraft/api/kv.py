@@ -13,6 +13,7 @@ from miniraft.api.responses import (
     range_response,
     range_response_while_reading,
     txn_response,
+    update_response,
 )
 from miniraft.errors import Code, KnownError, LearnerUnsupported
 from miniraft.member.auth.authorization import Authorization
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
     from collections.abc import Coroutine
 
     from miniraft.api.call import Call, StreamCall
+    from miniraft.api.operation import Answer
     from miniraft.member.apply import StateMachine
     from miniraft.storage.keyspace.keyspace import Keyspace
     from miniraft.storage.keyspace.results import CompactionResult, DeleteRangeResult, PutResult, TxnResult
@@ -184,7 +186,7 @@ def _begin(
     return run(write) if begun is write and keyspace.is_small(request) else begun
 
 
-def _serve_conditional_puts(call: Call, raw: bytes) -> Coroutine[Any, None, list[bytes]] | None:
+def _serve_conditional_puts(call: Call, raw: bytes) -> Coroutine[Any, None, Answer] | None:
     """Fast path for a transaction of plain puts, of which only the number of operations has to be checked."""
     txn = conditional_puts(raw)
     if txn is None or not all(map(is_plain_get, txn.otherwise)) or not _has_space(call):
@@ -194,9 +196,12 @@ def _serve_conditional_puts(call: Call, raw: bytes) -> Coroutine[Any, None, list
     return _propose_txn(call) if is_within_bound else None
 
 
-async def _propose_txn(call: Call) -> list[bytes]:
+async def _propose_txn(call: Call) -> Answer:
     result = await call.propose(RequestKind.TXN, call.raw)
-    return await call.service.in_turns(txn_response(call.header_field(result.revision), result, Pace()))
+    header = call.header_field(result.revision)
+    return update_response(header, result) or await call.service.in_turns(
+        txn_response(header, result, Pace())
+    )
 
 
 def _apply_conditional_puts(state: StateMachine, raw: bytes) -> TxnResult | Steps[TxnResult] | None:
@@ -204,7 +209,7 @@ def _apply_conditional_puts(state: StateMachine, raw: bytes) -> TxnResult | Step
     return None if txn is None else state.keyspace.put_if(txn.conditions, txn.puts)
 
 
-async def _serve_txn(call: Call, request: rpc.TxnRequest) -> list[bytes]:
+async def _serve_txn(call: Call, request: rpc.TxnRequest) -> Answer:
     """Serves a transaction. One that cannot write is served as a read, without a log entry."""
     service = call.service
     await call.require_space(txn_cost, request)

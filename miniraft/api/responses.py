@@ -75,6 +75,7 @@ class HeaderWriter:
 # Keyspace responses ---------------------------------------------------------------------------
 _KVS = b"\x12"  # RangeResponse.kvs and PutResponse.prev_kv: field 2, length-delimited
 _PREVIOUS_KVS = b"\x1a"  # DeleteRangeResponse.prev_kvs: field 3
+_SUCCEEDED = b"\x10\x01"  # TxnResponse.succeeded: field 2
 _RESPONSES = b"\x1a"  # TxnResponse.responses: field 3
 _MORE = b"\x18\x01"  # RangeResponse.more: field 3
 _EMPTY_HEADER = b"\x0a\x00"
@@ -111,7 +112,7 @@ def long_range_response(header: bytes, result: RangeResult, pace: Pace) -> Steps
 
 
 def range_response_while_reading(headers: HeaderWriter, read: Steps[RangeResult]) -> Steps[list[bytes]]:
-    """Like `long_range_response`, but encodes the pairs as they are read, which halves the memory needed."""
+    """Like `long_range_response`, but encodes the pairs as they are read, so that they are not held twice."""
     kvs = []
     try:
         while True:
@@ -140,7 +141,7 @@ def delete_range_response(header: bytes, result: DeleteRangeResult, pace: Pace) 
 
 def txn_response(header: bytes, result: TxnResult, pace: Pace) -> Steps[list[bytes]]:
     """Returns a TxnResponse."""
-    pieces = [header + b"\x10\x01" if result.succeeded else header]
+    pieces = [header + _SUCCEEDED if result.succeeded else header]
     encoded, last_put = b"", None
     for response in result.responses:
         if not isinstance(response, PutResult):
@@ -149,12 +150,25 @@ def txn_response(header: bytes, result: TxnResult, pace: Pace) -> Steps[list[byt
                 yield PAUSE
             continue
         if response != last_put:  # reuse the encoding: many puts have equal responses
-            put = put_response(_nested_header(response.revision), response)
-            encoded, last_put = embedded(_RESPONSES, embedded(_RESPONSE_PUT, put)), response
-            if response.previous and pace.ends_step(1, len(put)):
+            encoded, last_put = _put_operation(response), response
+            if response.previous and pace.ends_step(1, len(encoded)):
                 yield PAUSE
         pieces.append(encoded)
     return joined_if_small(pieces)
+
+
+def update_response(header: bytes, result: TxnResult) -> bytes | None:
+    """Fast path of `txn_response` for a transaction that has succeeded with one put; None for any other."""
+    responses = result.responses
+    if result.succeeded and len(responses) == 1 and isinstance(responses[0], PutResult):
+        return header + _SUCCEEDED + _put_operation(responses[0])
+    return None
+
+
+def _put_operation(result: PutResult) -> bytes:
+    return embedded(
+        _RESPONSES, embedded(_RESPONSE_PUT, put_response(_nested_header(result.revision), result))
+    )
 
 
 def _response_operation(
