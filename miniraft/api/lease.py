@@ -9,7 +9,6 @@ from miniraft.api.operation import replicated, stream, unary
 from miniraft.api.pieces import repeated_in_steps
 from miniraft.api.renewals import MAX_BATCH, renewal
 from miniraft.errors import LeaseNotFound
-from miniraft.member.auth.users import ANONYMOUS
 from miniraft.member.commands import RequestKind
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.storage.keyspace.results import DeleteRangeResult, LeaseGrantResult
@@ -128,8 +127,7 @@ async def _keys(call: Call, lease_id: int) -> list[bytes] | None:
     """Returns the keys of a lease in key order, or None if it does not exist."""
     service = call.service
     await service.read_index()
-    if service.authorization.enabled:
-        service.authorization.check_lease_read(await call.caller(), lease_id)
+    service.authorization.check_lease_read(await call.caller(), lease_id)
     lease = service.member.keyspace.leases.find(lease_id)
     return None if lease is None else list(lease.keys)
 
@@ -138,8 +136,7 @@ async def _keys(call: Call, lease_id: int) -> list[bytes] | None:
 async def leases(call: Call, _request: rpc.LeaseLeasesRequest) -> list[bytes]:
     """Lists all leases, on the leader in order of expiry."""
     await call.require_user()
-    caller = await call.caller() if call.service.authorization.enabled else ANONYMOUS
-    return await call.service.in_turns(_list_leases(call, caller))
+    return await call.service.in_turns(_list_leases(call, await call.caller()))
 
 
 def _list_leases(call: Call, caller: Caller) -> Steps[list[bytes]]:

@@ -13,7 +13,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from miniraft.storage.keyspace.encoding import main_of, revision_key
-from miniraft.storage.steps import PAUSE, STEP_BYTES, STEP_KEYS
+from miniraft.storage.steps import PAUSE
 from miniraft.storage.store import StoreDamaged
 from miniraft.storage.watch.range_tree import RangeTree
 from miniraft.storage.watch.stream import EventsMessage, WatcherState, WatchEvent, WatchStream
@@ -61,7 +61,7 @@ class WatchHub:
         self._synced_count = 0
         self._replaying: dict[Watcher, None] = {}  # an ordered set; the first watcher is next
         self._reading: Steps[None] | None = None  # a reading of the history that takes several steps
-        self._last_message = EventsMessage(0, 0, (), False, False, 0, False)
+        self._last_message = EventsMessage(0, 0, (), False, False, 0)
 
     @property
     def revision(self) -> int:
@@ -216,17 +216,10 @@ class WatchHub:
         ):
             return last
         size_bytes = sum(map(_size_bytes, events))
-        is_long = len(events) > 1 and (len(events) > STEP_KEYS or size_bytes > STEP_BYTES)
         message = EventsMessage(
-            watcher.watch_id,
-            revision,
-            events,
-            watcher.with_previous,
-            watcher.may_fragment,
-            size_bytes,
-            is_long,
+            watcher.watch_id, revision, events, watcher.with_previous, watcher.may_fragment, size_bytes
         )
-        if not is_long:  # which would occupy its memory until the next event
+        if not message.is_long:  # which would occupy its memory until the next event
             self._last_message = message
         return message
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from miniraft.errors import Compacted
 from miniraft.pb.rpc_pb2 import WatchCreateRequest
 from miniraft.storage.keyspace.key_ranges import FIRST_KEY, upper_bound
+from miniraft.storage.steps import STEP_BYTES, STEP_KEYS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -44,7 +45,11 @@ class EventsMessage(NamedTuple):
     with_previous: bool
     may_fragment: bool  # whether a large message may be split
     size_bytes: int
-    is_long: bool  # whether encoding it takes more than one step
+
+    @property
+    def is_long(self) -> bool:
+        """Whether encoding it takes more than one step."""
+        return len(self.events) > 1 and (len(self.events) > STEP_KEYS or self.size_bytes > STEP_BYTES)
 
 
 class Notice(NamedTuple):
