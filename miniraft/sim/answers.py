@@ -61,6 +61,7 @@ class Invocation:
     user: str  # the owner of the request's token; empty without a token
     expected_error: str  # the error message for an invalid request; empty for a valid one
     floor: int  # the highest index that any client had observed at the start
+    applied_index: int  # of the server at the start
     reported: dict[str, int]  # the highest term and revision from this incarnation of the server
     server_floor: tuple[int, int]  # the term and revision in `reported` at the start
 
@@ -100,7 +101,16 @@ class AnswerChecker:
         reported = self._reported.setdefault((server.name, server.incarnation), {"term": 0, "revision": 0})
         floor = (reported["term"], reported["revision"])
         return Invocation(
-            self._number, request, data, server, user, expected_error, self.observed_index, reported, floor
+            self._number,
+            request,
+            data,
+            server,
+            user,
+            expected_error,
+            self.observed_index,
+            server.applied_index,
+            reported,
+            floor,
         )
 
     def answered(self, invocation: Invocation, response: Any, error: EtcdError | None, index: int) -> None:
@@ -176,7 +186,8 @@ class AnswerChecker:
         while response is not None and response.header.revision < self._model.state(index).revision:
             index -= 1  # a read that takes several steps sees the keyspace as of its start
         expected, expected_error = self._expected_read(invocation, index)
-        while self._world.options.turn_us and expected_error and not error_text and index > FIRST_INDEX:
+        earliest = max(FIRST_INDEX, invocation.applied_index) if self._world.options.turn_us else index
+        while expected_error and not error_text and index > earliest:
             index -= 1  # it may also have started before a compaction or a change of permissions
             expected, expected_error = self._expected_read(invocation, index)
         if index < invocation.floor and not _may_be_stale(invocation.request):

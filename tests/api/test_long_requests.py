@@ -193,6 +193,13 @@ def test_a_large_response_is_written_in_several_turns(member):
     assert len(member.output) == written_bytes
 
 
+def test_leases_are_listed_by_rank_across_steps(member):
+    member.service.member.leases = lambda: ((-lease_id, lease_id) for lease_id in range(1, FEW))
+    all_leases(member)
+    listed = [int(lease["ID"]) for lease in json.loads(member.response())["leases"]]
+    assert listed == list(reversed(range(1, FEW)))
+
+
 def test_a_read_starts_again_if_a_snapshot_replaces_the_keyspace(member):
     a_range(member)
     assert all(member.turn() for _ in range(5))
