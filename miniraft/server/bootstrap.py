@@ -258,7 +258,9 @@ def _refuse_second_incarnation(
             f"running one was restored from a snapshot: restore it for this member too ('etcdutl-py snapshot "
             f"restore'). To join it: 'etcdctl member add', then start with --initial-cluster-state=existing. "
             f"To form a new one: give all its members empty data directories and the same --initial-cluster "
-            f"and --initial-cluster-token"
+            f"and --initial-cluster-token. If this member has already run in the restored cluster and lost "
+            f"its data, do not restore it again, which could lose acknowledged writes: 'etcdctl member "
+            f"remove' it, then join"
         )
     own = next((member for member in description.members if member.id == member_id), None)
     shown = format_id(member_id)
