@@ -74,7 +74,7 @@ class LongRequests:
         yield "all keys in a transaction", txn(listing)
         yield "all keys in a transaction, as JSON", partial(self._post, "kv/txn", listing)
         yield "the largest value", range_(every(limit=1, sort_order="DESCEND", sort_target="VALUE"))
-        for page in range(0, data.keys, data.keys // 20):
+        for page in range(0, data.keys, max(1, data.keys // 20)):
             yield "a page of 500 at an old revision", range_(data.request(page, limit=500, revision=old))
         election = LeaderRequest(name=b"/" + data.folder)
         yield "the leader of an election among all keys", partial(self._post, "election/leader", election)

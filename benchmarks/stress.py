@@ -18,9 +18,7 @@ import grpc.aio
 from benchmarks.environment import print_progress
 from benchmarks.large import TIMEOUT_SECONDS, Data
 from benchmarks.long_requests import LongRequests, filled_cluster, new_parser, outcome, term
-from miniraft.pb.rpc_pb2 import (
-    PutRequest,
-)
+from miniraft.pb.rpc_pb2 import PutRequest
 
 if TYPE_CHECKING:
     from benchmarks.clusters import Cluster
