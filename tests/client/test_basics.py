@@ -284,7 +284,8 @@ def test_a_forked_child_opens_its_own_connections(server):
 def test_a_forked_child_does_not_close_its_parents_connections(server):
     """Uses a raw stream, because a watch would reconnect and hide the failure."""
     program = """if True:
-        import asyncio, os, sys, time
+        import os, sys, time
+        from asyncio import run
         from threading import Thread
         from miniraft.client.certificates import TlsFiles, make_context
         from miniraft.client.sockets import SocketGrpc
@@ -292,7 +293,6 @@ def test_a_forked_child_does_not_close_its_parents_connections(server):
 
         transport = SocketGrpc(TlsFiles((None, None, None), make_context))
         stream = transport.open("http://" + sys.argv[1], "/etcdserverpb.Watch/Watch", ())
-        run = lambda coroutine: asyncio.new_event_loop().run_until_complete(coroutine)
         run(stream.send(WatchRequest(create_request={"key": b"forked"}).SerializeToString()))
         assert WatchResponse.FromString(run(stream.receive(None))).created
         received = []
