@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
     from miniraft.member.config import MemberConfig
     from miniraft.member.figures import MemberFigures
+    from miniraft.raft.state import SnapshotMetadata
     from miniraft.storage.log.recovery import RecoveredLog
     from miniraft.storage.store import Store
 
@@ -38,6 +39,14 @@ class RestoreError(Exception):
 def needs_received_snapshot(recovered: RecoveredLog, store: Store) -> bool:
     """Whether the log has a snapshot that was not installed in the store because of a crash."""
     return load_position(store).index < recovered.snapshot.index
+
+
+def is_in_log(recovered: RecoveredLog, position: SnapshotMetadata) -> bool:
+    """Whether the log continues from a store at this position: it has that entry, or begins right after."""
+    offset = position.index - recovered.snapshot.index
+    if not 0 <= offset <= len(recovered.entries):
+        return False
+    return position.term == (recovered.entries[offset - 1].term if offset else recovered.snapshot.term)
 
 
 def restore_member(

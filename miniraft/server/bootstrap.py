@@ -156,19 +156,26 @@ def _matching_store(config: ServerConfig, folder: DataFolder, recovered: Recover
 
     If a crash interrupted the installation of a snapshot, finishes it first.
     """
+    try:
+        return _open_fitting_store(config, folder, recovered)
+    except StoreDamaged:
+        received = folder.newest_received(recovered)
+        if received is None:
+            raise
+    log.event("info", "finishing the installation of a snapshot", index=recovered.snapshot.index)
+    folder.put_in_place(received)
+    return _open_store(config, folder)
+
+
+def _open_fitting_store(config: ServerConfig, folder: DataFolder, recovered: RecoveredLog) -> LmdbStore:
     with contextlib.ExitStack() as opened:
         store = _open_store(config, folder)
         opened.callback(store.close)
-        last, first = load_position(store).index, recovered.snapshot.index
         if not needs_received_snapshot(recovered, store):
             opened.pop_all()
             return store
-    received = folder.received_file(recovered.snapshot)
-    if not received.exists():
-        raise StoreDamaged(store.name, f"it ends at log entry {last}, but the log begins after entry {first}")
-    log.event("info", "finishing the installation of a snapshot", index=first)
-    folder.put_in_place(received)
-    return _open_store(config, folder)
+        last, first = load_position(store).index, recovered.snapshot.index
+    raise StoreDamaged(store.name, f"it ends at log entry {last}, but the log begins after entry {first}")
 
 
 # First start --------------------------------------------------------------------------------

@@ -15,18 +15,24 @@
 from __future__ import annotations
 
 import struct
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from shutil import rmtree
 from typing import TYPE_CHECKING
 
+from miniraft.member.position import load_position
+from miniraft.member.restore import is_in_log
 from miniraft.server.storage.disk import FILE_MODE, FolderLock, make_folder, sync_folder
+from miniraft.server.storage.lmdb_file import check_structure
+from miniraft.server.storage.lmdb_store import LmdbStore
 from miniraft.storage.log.segment import segments_in
+from miniraft.storage.store import StoreDamaged
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
     from miniraft.raft.state import SnapshotMetadata
+    from miniraft.storage.log.recovery import RecoveredLog
 
 FORMAT = "miniraft 2\n"
 INCOMING_PREFIX = "incoming-"
@@ -150,7 +156,7 @@ class DataFolder:
     def put_in_place(self, received: Path) -> None:
         """Durably replaces the store's file with a received snapshot. Blocks.
 
-        The store must be closed, or already be the one opened under the name `received`.
+        Nothing may use the name of a store that is still open on the old file.
         """
         received.replace(self.store_file)
         sync_folder(self.snapshots)
@@ -168,9 +174,25 @@ class DataFolder:
         finally:
             self._reading_file.unlink()
 
+    def newest_received(self, recovered: RecoveredLog) -> Path | None:
+        """Returns the newest intact received keyspace from which the log continues, if any. Blocks.
+
+        The contents decide, not the name: an earlier release went on writing to such a file after a
+        defragmentation, so that it can hold the only copy of the newest data.
+        """
+        fitting = []
+        for path in self.snapshots.glob("received-*.db"):
+            with suppress(StoreDamaged, ValueError):
+                check_structure(path)
+                with closing(LmdbStore(path)) as store:
+                    position = load_position(store)
+                if is_in_log(recovered, position):
+                    fitting.append((position.index, path))
+        return max(fitting)[1] if fitting else None
+
     def remove_received(self) -> None:
         """Removes received snapshots that the log no longer refers to."""
-        for path in self.snapshots.glob("received-*.db"):
+        for path in self.snapshots.glob("received-*.db*"):
             path.unlink(missing_ok=True)
 
     # Checks --------------------------------------------------------------------------------

@@ -4,7 +4,7 @@ A restart can recover from a crash at any point of an installation, because each
 the next:
 1. the received file is renamed to `received-<index>-<term>.db`;
 2. a snapshot record is appended to the log; from here on a restart uses the received file;
-3. the received file replaces the store's file, and the member continues with it.
+3. the received file replaces the store's file, and only then is it opened: a store keeps its name.
 """
 
 from __future__ import annotations
@@ -153,16 +153,16 @@ class SnapshotExchange:
             recorded = asyncio.Event()
             self._log_writer.submit_snapshot(metadata, lambda _removed: recorded.set())
             await recorded.wait()
+            await self._committer.pause()  # from the rename on, the old store's name is that of another file
+            await asyncio.to_thread(folder.put_in_place, received)
             # The old store continues to serve reads while the new one is loaded, which can take long.
-            store, keyspace = await asyncio.to_thread(self._open, received)
+            store, keyspace = await asyncio.to_thread(self._open, folder.store_file)
         except (OSError, ValueError) as error:
             if isinstance(error, StoreDamaged):
                 self._committer.store.failure = error  # the log already begins after the old store's position
             self._fail(f"cannot install the snapshot from the leader: {error}")
             return
         try:
-            await self._committer.pause()
-            await asyncio.to_thread(folder.put_in_place, received)
             old_store = member.store
             member.snapshot_installed(metadata, keyspace, store)
         except (OSError, ValueError) as error:
