@@ -48,7 +48,7 @@ _data_dir = click.option("--data-dir", help=_HELP)
 @click.option(
     "--web-port",
     type=int,
-    help="Port on 127.0.0.1 of the page for the browser.  "
+    help="Port on 127.0.0.1 of the page for the browser; 0: no page.  "
     "[default: one below the first member's port, so 2378]",
 )
 @click.option("--no-web", is_flag=True, help="Do not serve the page.")

@@ -84,7 +84,7 @@ def difference(existing: ClusterLayout, options: Options) -> str:
 
 def page_place(layout: ClusterLayout, options: Options) -> WebPort:
     """Returns the port for the page. Raises ClusterError if --web-port cannot be used."""
-    if not options.has_page:
+    if not options.has_page or options.web_port == 0:
         return WebPort(None)
     web_port = options.web_port
     if web_port is None:

@@ -18,7 +18,9 @@ from miniraft.testing.resources import ServerError
 if TYPE_CHECKING:
     from miniraft.sim.programs import SimulatedCluster, SimulatedEtcd, simulate
 
-__all__ = ["Etcd", "EtcdCluster", "ServerError", "SimulatedCluster", "SimulatedEtcd", "simulate"]
+EtcdError = ServerError  # its earlier name; the errors of requests are `miniraft.client.EtcdError`
+
+__all__ = ["Etcd", "EtcdCluster", "EtcdError", "ServerError", "SimulatedCluster", "SimulatedEtcd", "simulate"]
 
 if not TYPE_CHECKING:
 

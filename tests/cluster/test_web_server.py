@@ -254,6 +254,7 @@ def test_the_choice_of_the_web_port(folder):
     options = Options(folder)
     assert page_place(layout, options) == WebPort(2378)
     assert page_place(layout, options._replace(web_port=8000)) == WebPort(8000, chosen=True)
-    for port, words in ((22380, "a member has it"), (65536, "no port"), (0, "no port")):
+    assert page_place(layout, options._replace(web_port=0)) == WebPort(None)
+    for port, words in ((22380, "a member has it"), (65536, "no port"), (-1, "no port")):
         with pytest.raises(ClusterError, match=words):
             page_place(layout, options._replace(web_port=port))
