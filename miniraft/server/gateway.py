@@ -23,7 +23,7 @@ from miniraft.server import log
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.discovery.srv import Target, look_up
 from miniraft.server.process import notify_systemd
-from miniraft.server.sockets import addresses_of
+from miniraft.server.sockets import addresses_of, is_wildcard
 from miniraft.server.tls.context import TlsError, TlsOptions, client_context
 
 if TYPE_CHECKING:
@@ -268,7 +268,8 @@ async def _run(
                 f"({listen_addr}): the gateway would connect to itself; correct one of them"
             )
     gateway = Gateway(Balancer(targets, Random()), retry_seconds)
-    async with await asyncio.start_server(gateway.serve, host or None, port):
+    every_address = not host or is_wildcard(host)  # IPv4 and IPv6
+    async with await asyncio.start_server(gateway.serve, None if every_address else host, port):
         log.event("info", "ready to proxy client requests", endpoints=[target.address for target in targets])
         notify_systemd("READY=1")
         await stop_requested.wait()

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import socket
 import ssl
 from dataclasses import dataclass, field
 from functools import partial
@@ -20,14 +21,13 @@ from miniraft.http.http2 import Http2Settings
 from miniraft.http.http2.frames import PREFACE
 from miniraft.http.http2.server import IDLE_DRAIN_PING_TIMEOUT_MS, Http2Server
 from miniraft.server.connections import SocketConnection
-from miniraft.server.sockets import ListenError, SocketOptions, bound_url, listen
+from miniraft.server.sockets import ListenError, SocketOptions, bound_url, listen, share_a_socket
 from miniraft.server.tls.context import TlsError
 from miniraft.server.tls.handshake import describe_tls_error
 from miniraft.server.tls.reloading import ReloadingContext
 from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
-    import socket
     from collections.abc import Callable, Sequence
 
     from miniraft.http.exchange import Exchange, RequestHead
@@ -110,7 +110,8 @@ class Listener:
         """Binds the sockets without serving yet. Raises ListenError."""
         try:
             for address in self._addresses:
-                listener = listen(address, self.options.sockets, self.options.flag)
+                shared = next((bound for url, bound in self._sockets if share_a_socket(url, address)), None)
+                listener = shared or listen(address, self.options.sockets, self.options.flag, self._addresses)
                 self._sockets.append((address, listener))
         except ListenError:
             self._close_sockets()
@@ -198,7 +199,7 @@ class Listener:
             loop.call_later(_PAUSE_WITHOUT_DESCRIPTORS_SECONDS, self._listen, address, listener)
             return
         accepted.setblocking(False)
-        arrival = loop.create_task(self._set_up(accepted, caller, is_secure=address.is_secure))
+        arrival = loop.create_task(self._set_up(accepted, caller, address))
         self._arrivals[arrival] = None
         arrival.add_done_callback(partial(self._arrived, accepted))
         if 0 < self.options.max_unidentified_connections < len(self._arrivals):
@@ -211,11 +212,11 @@ class Listener:
         if arrival.cancelled():  # possibly before its coroutine started
             accepted.close()
 
-    async def _set_up(self, accepted: socket.socket, caller: Any, *, is_secure: bool) -> None:
+    async def _set_up(self, accepted: socket.socket, caller: Any, address: Url) -> None:
         """Creates the connection for an accepted socket, after the TLS handshake if there is one."""
         loop = asyncio.get_running_loop()
         try:
-            if self._tls is None or not is_secure:
+            if self._tls is None or not await self._uses_tls(accepted, address):
                 await loop.connect_accepted_socket(lambda: AcceptedConnection(self), accepted)
                 return
             await self._await_turn(accepted)
@@ -234,6 +235,14 @@ class Listener:
         except OSError as error:
             accepted.close()
             self._log_rejection(":".join(map(str, caller[:2])) if caller else "a Unix socket", error)
+
+    async def _uses_tls(self, accepted: socket.socket, address: Url) -> bool:
+        """Where an address is served with and without TLS, the client's first byte decides."""
+        if not any(share_a_socket(address, other) for other in self._addresses):
+            return address.is_secure
+        async with asyncio.timeout(HANDSHAKE_SECONDS):
+            await _until_readable(accepted)
+        return accepted.recv(1, socket.MSG_PEEK) == bytes([_TLS_RECORD])
 
     async def _await_turn(self, accepted: socket.socket) -> None:
         """Waits until a handshake may begin. Raises TimeoutError if the client sends nothing.

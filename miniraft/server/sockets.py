@@ -12,9 +12,13 @@ from typing import TYPE_CHECKING
 from miniraft.server.process import explain_bind_error
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from miniraft.urls import Url
 
 _BACKLOG = 1024
+_MAX_KEEPALIVE_SECONDS = 32767  # Linux refuses more
+_ANY_IPV4, _ANY_IPV6 = "0.0.0.0", "::"  # noqa: S104 (only where a URL asks for it)
 
 
 class ListenError(Exception):
@@ -30,9 +34,30 @@ class SocketOptions:
     keepalive_timeout_seconds: int = 20  # --grpc-keepalive-timeout
 
 
-def listen(address: Url, options: SocketOptions, flag: str) -> socket.socket:
-    """Returns a listening, non-blocking socket. Raises ListenError, which names `flag`."""
-    return _listen_unix(address, flag) if address.path else _listen_tcp(address, options, flag)
+def listen(address: Url, options: SocketOptions, flag: str, beside: Iterable[Url] = ()) -> socket.socket:
+    """Returns a listening, non-blocking socket. Raises ListenError, which names `flag`.
+
+    As in etcd, 0.0.0.0 and [::] both mean every address, IPv4 and IPv6. The exception is 0.0.0.0 `beside`
+    an IPv6 URL with the same port.
+    """
+    if address.path:
+        return _listen_unix(address, flag)
+    host = address.host
+    if is_wildcard(host):
+        is_shared = host == _ANY_IPV4 and any(":" in url.host and url.port == address.port for url in beside)
+        host = _ANY_IPV6 if socket.has_dualstack_ipv6() and not is_shared else _ANY_IPV4
+    return _listen_tcp(address._replace(host=host), options, flag)
+
+
+def is_wildcard(host: str) -> bool:
+    """Whether listening on this host means every address."""
+    return host in (_ANY_IPV4, _ANY_IPV6)
+
+
+def share_a_socket(one: Url, other: Url) -> bool:
+    """Whether two URLs name the same address, one with TLS and one without."""
+    is_same = (one.host, one.port, one.path) == (other.host, other.port, other.path)
+    return is_same and one.is_secure != other.is_secure and bool(one.port or one.path)
 
 
 def bound_url(address: Url, listener: socket.socket) -> str:
@@ -40,20 +65,23 @@ def bound_url(address: Url, listener: socket.socket) -> str:
     if address.path:
         return address.text
     host, port = listener.getsockname()[:2]
+    host = _ANY_IPV4 if address.host == _ANY_IPV4 else host
     scheme = "https" if address.is_secure else "http"
     return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
 
 
 def _listen_tcp(address: Url, options: SocketOptions, flag: str) -> socket.socket:
     family, target = _resolve(address, flag)
-    listener = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        listener = socket.socket(family, socket.SOCK_STREAM)
+    except OSError as error:  # IPv6 is turned off
+        raise ListenError(explain_bind_error(address.text, flag, error)) from None
     try:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if options.reuse_port:
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         if family == socket.AF_INET6:
-            # [::] means every address, including IPv4 ones.
-            listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, int(address.host != "::"))
+            listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         # Connections inherit these from their listener.
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         _set_keepalive(listener, options)
@@ -87,8 +115,9 @@ def _set_keepalive(listener: socket.socket, options: SocketOptions) -> None:
         return
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     if hasattr(socket, "TCP_KEEPIDLE"):  # Linux; other systems use their default intervals
-        probe_seconds = max(1, options.keepalive_timeout_seconds // 4)
-        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, options.keepalive_idle_seconds)
+        idle_seconds = min(options.keepalive_idle_seconds, _MAX_KEEPALIVE_SECONDS)
+        probe_seconds = min(max(1, options.keepalive_timeout_seconds // 4), _MAX_KEEPALIVE_SECONDS)
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle_seconds)
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, probe_seconds)
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 4)
 
