@@ -291,7 +291,8 @@ class _FiltersUnsupported(KnownError):
 async def range_stream(call: StreamCall) -> None:
     """Reads keys in key order at a single revision, and sends them in parts.
 
-    The header, `more` and `count` are sent only with the last part.
+    The header, `more` and `count` are sent only with the last part. They are those of a Range at the time of
+    the first part, so that a watch from the header's revision on gets every write that the parts lack.
     """
     service = call.service
     request = await call.receive(rpc.RangeRequest) or rpc.RangeRequest()
@@ -299,8 +300,6 @@ async def range_stream(call: StreamCall) -> None:
     if not request.serializable:
         await service.read_index()
     await call.require_read(request.key, request.range_end)
-    if request.revision <= 0:
-        request.revision = service.revision
     await _send_parts(call, request)
 
 
@@ -308,16 +307,17 @@ async def _send_parts(call: StreamCall, request: rpc.RangeRequest) -> None:
     service = call.service
     left = request.limit if request.limit > 0 else None  # None: no limit
     part_keys = _FIRST_PART_KEYS
-    count = None
+    first: RangeResult | None = None  # without its pairs; later results only count the remaining keys
     while True:
         request.limit = part_keys if left is None else min(part_keys, left)
         result = await service.read_range(request)
-        if count is None:
-            count = result.count  # later results only count the remaining keys
+        if first is None:
+            first = result._replace(kvs=())
+            request.revision = request.revision if request.revision > 0 else first.revision
         if left is not None:
             left -= len(result.kvs)
         if not result.more or left == 0:
-            await _send_part(call, call.header_field(result.revision), result._replace(count=count))
+            await _send_part(call, call.header_field(first.revision), result._replace(count=first.count))
             return
         sent_bytes = await _send_part(call, b"", RangeResult(0, result.kvs, False, 0))
         part_keys = _next_part_keys(part_keys, sent_bytes, service.member.limits.max_request_bytes)

@@ -57,7 +57,8 @@ async def hash_kv(call: Call, request: rpc.HashKVRequest) -> rpc.HashKVResponse:
     await call.require_root()
     hashed = await hash_keyspace(call.service, request.revision)
     return rpc.HashKVResponse(
-        header=call.header(),
+        # Clients before 3.6 have no `hash_revision`, and take the header's for the one that was hashed.
+        header=call.header(None if request.revision else hashed.revision),
         hash=hashed.hash,
         compact_revision=hashed.compact_revision,
         hash_revision=hashed.revision,
@@ -68,8 +69,8 @@ async def hash_kv(call: Call, request: rpc.HashKVRequest) -> rpc.HashKVResponse:
 async def hash_(call: Call, _request: rpc.HashRequest) -> rpc.HashResponse:
     """Hashes the whole store; comparable only between members of the same version."""
     await call.require_root()
-    value = await call.service.host.hash_store()
-    return rpc.HashResponse(header=call.header(), hash=value)
+    header = call.header()  # writes continue while the store is hashed, and are not part of the hash
+    return rpc.HashResponse(header=header, hash=await call.service.host.hash_store())
 
 
 # Alarms ---------------------------------------------------------------------------------------
