@@ -15,8 +15,8 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.pb import rpc_pb2 as rpc
-from miniraft.server.storage.lmdb_store import LmdbStore
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.steps import run
 

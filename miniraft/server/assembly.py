@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.application import ApiOptions
 from miniraft.api.operations import COMMANDS
+from miniraft.datadir.store_committer import CommitPolicy
 from miniraft.http.http2 import Http2Settings
 from miniraft.member.auth.credentials import CredentialSettings
 from miniraft.member.config import Limits, MemberConfig
@@ -17,7 +18,6 @@ from miniraft.server.config.tokens import NO_TOKENS, read_token_options
 from miniraft.server.listener import ListenerOptions
 from miniraft.server.process import process_variables
 from miniraft.server.sockets import SocketOptions
-from miniraft.server.storage.store_committer import CommitPolicy
 from miniraft.server.tls.context import TlsOptions
 
 if TYPE_CHECKING:

@@ -39,26 +39,22 @@ from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity import format_id
 from miniraft.member.membership import Cluster, MemberInfo
 from miniraft.member.position import load_position
-from miniraft.member.restore import needs_received_snapshot
 from miniraft.raft.quorum import majority
 from miniraft.raft.state import NO_MEMBER, HardState
 from miniraft.server import log
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.peers.questions import describe_peer
-from miniraft.server.storage.disk import RealDisk
-from miniraft.server.storage.lmdb_store import LmdbStore
 from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
-from miniraft.storage.log.write_ahead_log import create_log, log_exists, open_log
-from miniraft.storage.store import StoreDamaged
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from miniraft.datadir.directory import DataDirectory
+    from miniraft.datadir.lmdb_store import LmdbStore
     from miniraft.member.bootstrap import NewCluster
     from miniraft.pb import peer_pb2
     from miniraft.server.config.settings import ServerConfig
-    from miniraft.server.storage.data_dir import DataFolder
     from miniraft.server.tls.context import TlsOptions
     from miniraft.storage.log.write_ahead_log import WriteAheadLog
     from miniraft.storage.store import Store
@@ -86,39 +82,34 @@ class BootstrapResult:
     is_restart: bool = False
 
 
-async def bootstrap(config: ServerConfig, folder: DataFolder, tls: TlsOptions) -> BootstrapResult:
+async def bootstrap(config: ServerConfig, folder: DataDirectory, tls: TlsOptions) -> BootstrapResult:
     """Opens or creates the log and the store, and determines the member's identity.
 
     Raises BootstrapError, WalError, OSError; their messages say what to do.
     """
-    disk = RealDisk(folder.wal, unsafe_no_fsync=config.unsafe_no_fsync)
-    if log_exists(disk):
-        return await _restart(config, folder, disk, tls)
+    if folder.has_log():
+        return await _restart(config, folder, tls)
     if config.force_new_cluster:
         raise BootstrapError(
             f"--force-new-cluster creates a cluster from the data of one member, but there is no log in "
             f"{folder.wal}: point --data-dir (and --wal-dir) at that member's folder, or omit the flag"
         )
     with contextlib.ExitStack() as opened:
-        store = _open_store(config, folder)
+        store = await asyncio.to_thread(folder.open_keyspace)
         opened.callback(store.close)
         _check_store_has_log(folder, store)
         opened.callback(folder.discard)
         config = await _with_discovered_members(config)
         make = _join_cluster if config.initial_cluster_state == "existing" else _form_cluster
         folder.set_unverified(make is _form_cluster and len(config.initial_members) > 1)  # before the log
-        started = await make(config, disk, store, tls)
+        started = await make(config, folder, store, tls)
         opened.pop_all()
     return started
 
 
 # Restart ------------------------------------------------------------------------------------
-async def _restart(
-    config: ServerConfig, folder: DataFolder, disk: RealDisk, tls: TlsOptions
-) -> BootstrapResult:
-    wal, recovered = await asyncio.to_thread(open_log, disk)
-    for repair in recovered.repairs:
-        log.event("warn", "repaired the end of the log", repair=repair)
+async def _restart(config: ServerConfig, folder: DataDirectory, tls: TlsOptions) -> BootstrapResult:
+    wal, recovered = await asyncio.to_thread(folder.open_log)
     cluster_id, member_id = recovered.metadata
     log.event(
         "info",
@@ -132,10 +123,11 @@ async def _restart(
     )
     with contextlib.ExitStack() as opened:  # closed again if the start fails
         opened.callback(wal.close)
-        store = _matching_store(config, folder, recovered)
+        store = await asyncio.to_thread(folder.open_keyspace, recovered)
         opened.callback(store.close)
-        await asyncio.to_thread(_defragment_if_due, store, config.bootstrap_defrag_threshold_megabytes)
-        folder.remove_received()
+        await asyncio.to_thread(
+            folder.defragment_at_start, store, config.bootstrap_defrag_threshold_megabytes
+        )
         started = BootstrapResult(cluster_id, member_id, wal, recovered, store, is_restart=True)
         if config.force_new_cluster:
             started.recovered = await force_new_cluster(config, wal, recovered, store, tls)
@@ -151,36 +143,9 @@ async def _restart(
     return started
 
 
-def _matching_store(config: ServerConfig, folder: DataFolder, recovered: RecoveredLog) -> LmdbStore:
-    """Opens the store that matches the log. Raises OSError.
-
-    If a crash interrupted the installation of a snapshot, finishes it first.
-    """
-    try:
-        return _open_fitting_store(config, folder, recovered)
-    except StoreDamaged:
-        received = folder.newest_received(recovered)
-        if received is None:
-            raise
-    log.event("info", "finishing the installation of a snapshot", index=recovered.snapshot.index)
-    folder.put_in_place(received)
-    return _open_store(config, folder)
-
-
-def _open_fitting_store(config: ServerConfig, folder: DataFolder, recovered: RecoveredLog) -> LmdbStore:
-    with contextlib.ExitStack() as opened:
-        store = _open_store(config, folder)
-        opened.callback(store.close)
-        if not needs_received_snapshot(recovered, store):
-            opened.pop_all()
-            return store
-        last, first = load_position(store).index, recovered.snapshot.index
-    raise StoreDamaged(store.name, f"it ends at log entry {last}, but the log begins after entry {first}")
-
-
 # First start --------------------------------------------------------------------------------
 async def _form_cluster(
-    config: ServerConfig, disk: RealDisk, store: LmdbStore, tls: TlsOptions
+    config: ServerConfig, folder: DataDirectory, store: LmdbStore, tls: TlsOptions
 ) -> BootstrapResult:
     first = new_cluster(config.initial_members, config.name, config.initial_cluster_token)
     if config.discovery_srv:  # SRV records have no member names, and all members must start with equal data
@@ -196,7 +161,7 @@ async def _form_cluster(
     seed_store(store, first)
     await asyncio.to_thread(store.commit_now)
     metadata = WalMetadata(first.cluster_id, first.member_id)
-    wal = await asyncio.to_thread(create_log, disk, metadata, first.snapshot)
+    wal = await asyncio.to_thread(folder.create_log, metadata, first.snapshot)
     log.event(
         "info",
         "forming a new cluster",
@@ -217,13 +182,13 @@ def _new_incarnation() -> int:
 
 
 async def _join_cluster(
-    config: ServerConfig, disk: RealDisk, store: LmdbStore, tls: TlsOptions
+    config: ServerConfig, folder: DataDirectory, store: LmdbStore, tls: TlsOptions
 ) -> BootstrapResult:
     description = await _find_cluster(config, tls, frozenset(config.initial_advertise_peer_urls))
     members = _members_of(description)
     own = find_own_member(members, config.name, config.initial_advertise_peer_urls)
     metadata = WalMetadata(description.cluster_id, own.id)
-    wal = await asyncio.to_thread(create_log, disk, metadata, NOTHING)
+    wal = await asyncio.to_thread(folder.create_log, metadata, NOTHING)
     log.event(
         "info",
         "joining an existing cluster",
@@ -360,22 +325,7 @@ def _members_of(description: peer_pb2.DescribeReply) -> tuple[MemberInfo, ...]:
 
 
 # The disk -----------------------------------------------------------------------------------
-def _open_store(config: ServerConfig, folder: DataFolder) -> LmdbStore:
-    return LmdbStore(folder.store_file, unsafe_no_fsync=config.unsafe_no_fsync)
-
-
-def _defragment_if_due(store: LmdbStore, threshold_megabytes: int) -> None:
-    """Applies --bootstrap-defrag-threshold-megabytes; 0: never defragment."""
-    before_bytes = store.size_bytes()
-    free_bytes = before_bytes - store.size_in_use_bytes()
-    if not threshold_megabytes or free_bytes < threshold_megabytes << 20:
-        return
-    store.write_defragmented()
-    store.use_defragmented().close()
-    log.event("info", "defragmented at start", before_bytes=before_bytes, size_bytes=store.size_bytes())
-
-
-def _check_store_has_log(folder: DataFolder, store: LmdbStore) -> None:
+def _check_store_has_log(folder: DataDirectory, store: LmdbStore) -> None:
     """Raises BootstrapError for a keyspace without its log, which must not be used for a first start."""
     index = load_position(store).index
     if index > FIRST_INDEX:

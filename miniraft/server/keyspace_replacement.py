@@ -6,7 +6,7 @@ member participates again, it asks them for a copy, one after another. The copy 
 because only committed entries are applied; but it must not end before this member's log begins. The later
 entries are applied from the log, as at every start.
 
-The copy is sent and installed like a leader's snapshot (see storage/snapshots.py). A crash at any point
+The copy is sent and installed like a leader's snapshot (see snapshot_exchange.py). A crash at any point
 leaves either the damaged keyspace, which the next start detects again, or the new one.
 """
 
@@ -25,23 +25,18 @@ from miniraft.server import log
 from miniraft.server.bootstrap import fetch_members, other_urls
 from miniraft.server.peers.handshake import LocalMember, RefusalKind, Refused
 from miniraft.server.peers.transport import PeerEvents, PeerTransport
-from miniraft.server.storage.disk import RealDisk
-from miniraft.server.storage.lmdb_file import check_structure
-from miniraft.server.storage.lmdb_store import LmdbStore
-from miniraft.storage.log.write_ahead_log import log_exists, open_log
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from pathlib import Path
 
+    from miniraft.datadir.directory import DataDirectory
     from miniraft.member.membership import MemberInfo
     from miniraft.raft.message import InstallSnapshot
     from miniraft.raft.state import SnapshotMetadata
     from miniraft.server.config.settings import ServerConfig
     from miniraft.server.peers.server import PeerServer
-    from miniraft.server.storage.data_dir import DataFolder
     from miniraft.server.tls.context import TlsOptions
-    from miniraft.storage.log.write_ahead_log import WriteAheadLog
     from miniraft.storage.store import StoreDamaged
 
 _PAUSE_SECONDS = 0.2  # after all members have been asked without success
@@ -50,20 +45,19 @@ _ANSWER_TIMEOUT_MS = 3_600_000  # a stalled transfer fails long before
 
 
 async def replace_keyspace(
-    config: ServerConfig, folder: DataFolder, tls: TlsOptions, server: PeerServer, damage: StoreDamaged
+    config: ServerConfig, folder: DataDirectory, tls: TlsOptions, server: PeerServer, damage: StoreDamaged
 ) -> None:
     """Returns once the damaged keyspace has been replaced by a copy of another member's.
 
     Waits for the other members without a time limit, and logs that it does. Raises `damage` if there are
     none, BootstrapError if this member was removed or does not know the others' URLs, WalError, OSError.
     """
-    disk = RealDisk(folder.wal, unsafe_no_fsync=config.unsafe_no_fsync)
-    if config.force_new_cluster or not log_exists(disk):
+    if config.force_new_cluster or not folder.has_log():
         raise damage
-    wal, recovered = await asyncio.to_thread(open_log, disk)
+    wal, recovered = await asyncio.to_thread(folder.open_log)
     try:
         cluster_id, member_id = recovered.metadata
-        members = await asyncio.to_thread(_members_in, folder.store_file)
+        members = await asyncio.to_thread(_members_in, folder)
         if not members:
             if not other_urls(config):
                 raise BootstrapError(f"{damage}. If there are other members, list them in --initial-cluster")
@@ -81,27 +75,19 @@ async def replace_keyspace(
         finally:
             await transport.close()
             server.stop()  # the peers reconnect, and then reach the started member
-        await asyncio.to_thread(_install, folder, wal, copy, path)
+        await asyncio.to_thread(folder.install, path, copy, wal)
     finally:
         wal.close()
     log.event("info", "the damaged keyspace has been replaced", index=copy.index)
 
 
-def _members_in(path: Path) -> Sequence[MemberInfo]:
+def _members_in(folder: DataDirectory) -> Sequence[MemberInfo]:
     """Returns the member list of the damaged keyspace, or an empty one if it cannot be read."""
     try:
-        check_structure(path)
-        with closing(LmdbStore(path)) as store:
+        with closing(folder.open_damaged_keyspace()) as store:
             return Cluster(store).members()
     except (OSError, ValueError):
         return ()
-
-
-def _install(folder: DataFolder, wal: WriteAheadLog, copy: SnapshotMetadata, path: Path) -> None:
-    received = folder.keep_received(path, copy)
-    wal.append(None, (), copy)
-    wal.sync()
-    folder.put_in_place(received)
 
 
 class _CopyRequest(PeerEvents):

@@ -22,10 +22,10 @@ from miniraft.server.snapshot_stream import snapshot_blobs
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable
 
+    from miniraft.datadir.directory import DataDirectory
+    from miniraft.datadir.store_committer import StoreCommitter
     from miniraft.member.figures import StorageFigures
     from miniraft.member.member import Member
-    from miniraft.server.storage.data_dir import DataFolder
-    from miniraft.server.storage.store_committer import StoreCommitter
     from miniraft.tasks import Future
 
 Result = TypeVar("Result")
@@ -38,7 +38,7 @@ class Maintenance:
     """Implements the methods of `Host` that concern the store. Work continues if the caller stops waiting."""
 
     def __init__(
-        self, member: Member, committer: StoreCommitter, folder: DataFolder, figures: StorageFigures
+        self, member: Member, committer: StoreCommitter, folder: DataDirectory, figures: StorageFigures
     ) -> None:
         self._member = member
         self._committer = committer
@@ -76,7 +76,7 @@ class Maintenance:
         self._figures.is_defragmenting = True
         try:
             async with self._committer.exclusive():
-                await self._committer.in_thread(store.write_defragmented)
+                await self._committer.in_thread(lambda: self._folder.write_defragmented(store))
                 old = store.use_defragmented()
         finally:
             self._figures.is_defragmenting = False

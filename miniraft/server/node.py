@@ -17,6 +17,9 @@ from concurrent.futures import ThreadPoolExecutor
 from random import SystemRandom
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.log_writer import LogWriter
+from miniraft.datadir.store_committer import StoreCommitter
 from miniraft.errors import ServerStopped
 from miniraft.member.host import SEND_KEYSPACE, Host
 from miniraft.member.service import Service
@@ -26,10 +29,7 @@ from miniraft.server.bridge import Background, resolve_with, run
 from miniraft.server.delays import Delays
 from miniraft.server.maintenance import ClientSnapshot, Maintenance
 from miniraft.server.peers.transport import PeerEvents
-from miniraft.server.storage.lmdb_store import LmdbStore
-from miniraft.server.storage.log_writer import LogWriter
-from miniraft.server.storage.snapshots import SnapshotExchange
-from miniraft.server.storage.store_committer import StoreCommitter
+from miniraft.server.snapshot_exchange import SnapshotExchange
 from miniraft.server.timers import CompactionPacer, Ticker, WatchReplayer
 from miniraft.storage.store import StoreDamaged
 from miniraft.tasks import Future
@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
     from pathlib import Path
 
+    from miniraft.datadir.directory import DataDirectory
     from miniraft.member.effects import Effects, Reply
     from miniraft.member.figures import StorageFigures
     from miniraft.member.member import Member
@@ -46,7 +47,6 @@ if TYPE_CHECKING:
     from miniraft.raft.state import SnapshotMetadata
     from miniraft.server.config.settings import ServerConfig
     from miniraft.server.peers.transport import PeerTransport
-    from miniraft.server.storage.data_dir import DataFolder
     from miniraft.storage.log.write_ahead_log import WriteAheadLog
 
 Result = TypeVar("Result")
@@ -70,7 +70,7 @@ class Node(Host, PeerEvents):
         self,
         member: Member,
         wal: WriteAheadLog,
-        folder: DataFolder,
+        folder: DataDirectory,
         config: ServerConfig,
         figures: StorageFigures,
     ) -> None:
@@ -110,7 +110,6 @@ class Node(Host, PeerEvents):
             self._committer,
             self._log_writer,
             figures,
-            unsafe_no_fsync=config.unsafe_no_fsync,
             drain=self._drain_and_carry_out,
             fail=self.fail,
         )

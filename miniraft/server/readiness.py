@@ -12,10 +12,10 @@ from miniraft.server import log
 from miniraft.server.bootstrap import check_earlier_incarnation
 
 if TYPE_CHECKING:
+    from miniraft.datadir.directory import DataDirectory
     from miniraft.server.bootstrap import BootstrapResult
     from miniraft.server.config.settings import ServerConfig
     from miniraft.server.node import Node
-    from miniraft.server.storage.data_dir import DataFolder
     from miniraft.server.tls.context import TlsOptions
 
 
@@ -85,7 +85,7 @@ async def shorten_first_election(node: Node) -> None:
         await asyncio.sleep(_POLL_SECONDS)
 
 
-async def verify_peers(node: Node, started: BootstrapResult, folder: DataFolder, tls: TlsOptions) -> None:
+async def verify_peers(node: Node, started: BootstrapResult, folder: DataDirectory, tls: TlsOptions) -> None:
     """Asks every peer of a new cluster whether it knows this member from before.
 
     Messages are sent to a peer only after it has answered; see `PeerTransport`. If the member is refused

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from miniraft.api.metrics.figures import Metrics
+from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.errors import EtcdError
 from miniraft.member.bootstrap import BootstrapError
 from miniraft.member.comparison import (
@@ -47,8 +48,6 @@ from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.process import notify_systemd, process_metrics
 from miniraft.server.readiness import shorten_first_election, verify_peers, wait_until_ready
 from miniraft.server.sockets import ListenError
-from miniraft.server.storage.data_dir import DataFolder, DataFolderError
-from miniraft.server.storage.lmdb_file import check_structure
 from miniraft.storage.log.records import WalError
 from miniraft.storage.store import StoreDamaged
 from miniraft.version import SERVER_VERSION
@@ -68,7 +67,7 @@ _MAX_UNIDENTIFIED_CONNECTIONS = 64  # to the peer port, before a member has iden
 _GC_THRESHOLDS = (50_000, 20, 100)
 _START_ERRORS = (
     BootstrapError,
-    DataFolderError,
+    DataDirectoryError,
     InvariantViolation,
     ListenError,
     OSError,
@@ -133,7 +132,9 @@ class RunningServer:
     async def _prepare(self) -> None:
         config = self._config
         wal_folder = Path(config.wal_dir) if config.wal_dir else None
-        folder = DataFolder(Path(config.data_folder), wal_folder)
+        folder = DataDirectory(
+            Path(config.data_folder), wal_folder, unsafe_no_fsync=config.unsafe_no_fsync, log=log.event
+        )
         self._resources.callback(folder.release)
         if config.auto_tls or config.peer_auto_tls:
             from miniraft.server.tls.self_signed import with_self_signed  # slow to import and rarely needed
@@ -216,7 +217,7 @@ class RunningServer:
         return reply
 
     async def _load_member(
-        self, folder: DataFolder, peer_server: PeerServer
+        self, folder: DataDirectory, peer_server: PeerServer
     ) -> tuple[BootstrapResult, Member]:
         """Loads or creates the data on disk, and restores the member; replaces a damaged keyspace."""
         config, damage, replacements = self._config, self._damage, 0
@@ -227,9 +228,7 @@ class RunningServer:
                 replacements += 1
                 await replace_keyspace(config, folder, self._tls, peer_server, damage)
             try:
-                with folder.reading_store() as was_interrupted:
-                    if was_interrupted:
-                        await asyncio.to_thread(check_structure, folder.store_file)
+                with folder.reading_store():
                     started = await bootstrap(config, folder, self._tls)
                     return started, self._restore(config, started)
             except StoreDamaged as error:
@@ -256,7 +255,7 @@ class RunningServer:
         return member
 
     def _connect(
-        self, node: Node, server: PeerServer, folder: DataFolder, unverified: Iterable[int]
+        self, node: Node, server: PeerServer, folder: DataDirectory, unverified: Iterable[int]
     ) -> PeerTransport:
         member, urls = node.member, tuple(self._config.initial_advertise_peer_urls)
         local = LocalMember(

@@ -22,8 +22,8 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator
 
-    from miniraft.server.storage.committed_state import CommittedState
-    from miniraft.server.storage.store_committer import StoreCommitter
+    from miniraft.datadir.committed_state import CommittedState
+    from miniraft.datadir.store_committer import StoreCommitter
 
 BLOB_BYTES = 256 << 10  # etcd uses 32 KiB; clients accept at least 4 MiB
 _READY = -1  # reported instead of a number of bytes: the process has started and is waiting

@@ -28,7 +28,7 @@ OVERWRITTEN = 40
 # Starts a member that kills itself at {step}.
 PROGRAM = """
 import os, pathlib, runpy, signal, time
-from miniraft.server.storage.committed_state import CommittedState
+from miniraft.datadir.committed_state import CommittedState
 
 def die():
     time.sleep(0.3)  # writes acknowledged meanwhile are only in the log

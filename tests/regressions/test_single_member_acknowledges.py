@@ -3,9 +3,9 @@
 import asyncio
 import contextlib
 
+from miniraft.datadir.disk import RealAppendFile
+from miniraft.datadir.syncs import Syncs
 from miniraft.server.server import start_server
-from miniraft.server.storage.disk import RealAppendFile
-from miniraft.server.storage.syncs import Syncs
 from tests.member.harness import MemoryCluster
 from tests.support.member_processes import Processes, Writer, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS

@@ -6,6 +6,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from miniraft.datadir.directory import DataDirectory
+from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.member.bootstrap import BootstrapError, new_cluster
 from miniraft.member.position import load_position, store_config, store_position
 from miniraft.pb import peer_pb2
@@ -14,8 +16,6 @@ from miniraft.raft.state import ConfigState, HardState, SnapshotMetadata
 from miniraft.server.bootstrap import bootstrap
 from miniraft.server.listener import Listener
 from miniraft.server.peers.server import PeerServer
-from miniraft.server.storage.data_dir import DataFolder
-from miniraft.server.storage.lmdb_store import LmdbStore
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.store import Bucket
 from miniraft.urls import parse_initial_cluster
@@ -48,7 +48,7 @@ class StartingMember:
             initial_advertise_peer_urls=(self.urls["m1"],),
             **changes,
         )
-        self.folder = DataFolder(tmp_path / "m1")
+        self.folder = DataDirectory(tmp_path / "m1")
         self.initial = new_cluster(parse_initial_cluster(self.initial_cluster), "m1", "etcd-cluster")
 
     async def start(self):
@@ -103,7 +103,7 @@ def test_an_interrupted_bootstrap_is_repeated(tmp_path):
         m1.close(started)
         for path in m1.folder.wal.iterdir():  # the crash came before the log was made
             path.unlink()
-        m1.folder = DataFolder(tmp_path / "m1")
+        m1.folder = DataDirectory(tmp_path / "m1")
         restarted = await m1.start()
         assert restarted.recovered.snapshot == m1.initial.snapshot
         m1.close(restarted)
@@ -202,7 +202,7 @@ def test_joining_takes_the_ids_from_the_others(tmp_path):
             assert {member.name for member in started.assumed_members} == {"", "m2"}
             m1.close(started)
             # It stopped before the leader's first message, so it has to fetch the member list again.
-            m1.folder = DataFolder(tmp_path / "m1")
+            m1.folder = DataDirectory(tmp_path / "m1")
             restarted = await m1.start()
             assert restarted.member_id == 0x123
             assert len(restarted.assumed_members) == 2
@@ -293,7 +293,7 @@ def test_a_snapshot_installation_interrupted_by_a_crash_is_completed(tmp_path):
         received.close()
         m1.close(started)
 
-        m1.folder = DataFolder(tmp_path / "m1")
+        m1.folder = DataDirectory(tmp_path / "m1")
         restarted = await m1.start()
         assert load_position(restarted.store) == snapshot
         assert restarted.store.get(Bucket.KEY, b"k") == b"v"

@@ -7,12 +7,12 @@ from random import Random
 import pytest
 
 from miniraft.api.operations import COMMANDS
+from miniraft.datadir.directory import DataDirectory
 from miniraft.member.bootstrap import BootstrapError, plan_new_cluster
 from miniraft.member.config import MemberConfig
 from miniraft.member.restore import restore_member
 from miniraft.raft.state import ConfigState, HardState, RaftConfig
 from miniraft.server.bootstrap import bootstrap, write_new_cluster
-from miniraft.server.storage.data_dir import DataFolder
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.log.write_ahead_log import create_log, open_log
 from tests.member.test_force_new_cluster import THREE, ConfigChange, change, log_of, store_of
@@ -92,7 +92,7 @@ async def formed(tmp_path):
     """The folder of m1, which has formed a cluster of two with m2."""
     m1 = StartingMember(tmp_path)
     m1.close(await m1.start())
-    m1.folder = DataFolder(tmp_path / "m1")
+    m1.folder = DataDirectory(tmp_path / "m1")
     return m1
 
 
@@ -104,7 +104,7 @@ def test_an_unreachable_peer_is_removed(tmp_path, logged):
         assert started.recovered.hard_state == HardState(2, m1.initial.member_id, last.index)
         assert ConfigChange.FromString(last.data).kind == ConfigChange.REMOVE
         m1.close(started)
-        m1.folder = DataFolder(tmp_path / "m1")
+        m1.folder = DataDirectory(tmp_path / "m1")
         restarted = await m1.start()
         assert restarted.recovered.hard_state == started.recovered.hard_state, "it was written"
         assert restarted.recovered.entries == started.recovered.entries
@@ -121,7 +121,7 @@ def test_the_flag_is_refused_while_another_member_runs(tmp_path):
             with pytest.raises(BootstrapError, match=f"answers at {m1.urls['m2']}.*omit the flag"):
                 await forced(m1)
         m1.folder.release()
-        m1.folder = DataFolder(tmp_path / "m1")
+        m1.folder = DataDirectory(tmp_path / "m1")
         # A member of another cluster at that address is ignored.
         async with fake_peer(m1.urls["m2"], m1.description(cluster_id=5)):
             m1.close(await forced(m1))

@@ -7,10 +7,10 @@ from contextlib import aclosing
 
 import pytest
 
+from miniraft.datadir.store_committer import CommitPolicy, StoreCommitter
 from miniraft.migrate.snapshot.contents import BoltContents
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 from miniraft.server.snapshot_stream import snapshot_blobs
-from miniraft.server.storage.store_committer import CommitPolicy, StoreCommitter
 from miniraft.storage.store import Bucket
 from tests.migrate.snapshot.own_store import filled_store
 from tests.support.patience import PATIENCE_SECONDS
@@ -99,7 +99,8 @@ def test_the_store_can_be_defragmented_during_a_snapshot(tmp_path):
         async with aclosing(snapshot_blobs(committer, export)) as blobs:
             data, _ = await anext(blobs)
             async with committer.exclusive():
-                await committer.in_thread(committer.store.write_defragmented)
+                await committer.in_thread(lambda: committer.store.prepare_defragmented(tmp_path / "new"))
+                (tmp_path / "new").replace(tmp_path / "db")
                 old = committer.store.use_defragmented()
             await asyncio.to_thread(old.close)
             return data + b"".join([blob async for blob, _ in blobs])

@@ -40,7 +40,7 @@ def _sizes(member: Member, metrics: Metrics) -> Iterable[Metric]:
     yield gauge(
         "etcd_mvcc_db_total_size_in_use_in_bytes", "Size used by the keyspace.", status.db_size_in_use_bytes
     )
-    # All reads share one transaction: see server/storage/lmdb_store.py.
+    # All reads share one transaction: see datadir/lmdb_store.py.
     yield gauge("etcd_mvcc_db_open_read_transactions", "Read transactions open.", 1)
     yield gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log.", storage.log_written_bytes)
     yield gauge(

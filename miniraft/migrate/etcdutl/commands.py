@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from contextlib import closing
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -64,11 +65,11 @@ class Invocation(Call):
 
     def run(self) -> None:
         """See Call.run."""
+        from miniraft.datadir.directory import DataDirectoryError
         from miniraft.errors import EtcdError
         from miniraft.migrate.bolt.pages import BoltError
         from miniraft.migrate.snapshot.contents import SnapshotError
         from miniraft.server.config.checks import ConfigError
-        from miniraft.server.storage.data_dir import DataFolderError
         from miniraft.storage.log.records import WalError
         from miniraft.storage.store import StoreDamaged
 
@@ -82,7 +83,7 @@ class Invocation(Call):
             raise CommandError(f"invalid database: {error}", notes=(remedy,)) from error
         except ConfigError as error:
             raise CommandError(error.message, notes=(error.fix,) if error.fix else ()) from error
-        except (DataFolderError, StoreDamaged, WalError) as error:
+        except (DataDirectoryError, StoreDamaged, WalError) as error:
             raise CommandError(str(error)) from error
         except OSError as error:
             raise CommandError(_describe_error(error)) from error
@@ -197,13 +198,14 @@ def export(call: Invocation) -> None:
 
 def _entries_not_applied(folder: Path, contents: Contents) -> int:
     """Returns the number of log entries that are not in the store yet, as can happen after a crash."""
+    from miniraft.datadir.disk import RealDisk
+    from miniraft.datadir.layout import default_log_folder
     from miniraft.member.position import APPLIED_INDEX_KEY
     from miniraft.migrate.snapshot.contents import value_of
-    from miniraft.server.storage.disk import RealDisk
     from miniraft.storage.log.records import WalError
     from miniraft.storage.log.recovery import read_log
 
-    log = folder / "member" / "wal"
+    log = default_log_folder(folder)
     if not log.is_dir():
         return 0
     try:
@@ -281,13 +283,13 @@ def _report(request: RestoreRequest, restored: Restored) -> list[str]:
 @ROOT.command("defrag --data-dir {dir}", _DATA_DIR)
 def defrag(call: Invocation) -> None:
     """Release unused space in the store of a stopped member."""
-    from miniraft.server.storage.data_dir import DataFolderError
+    from miniraft.datadir.directory import DataDirectoryError
 
     call.require_flags("data-dir")
     root = Path(call.flags["data-dir"])
     try:
         before_bytes, after_bytes = _defragment(root)
-    except (OSError, DataFolderError) as error:
+    except (OSError, DataDirectoryError) as error:
         reason = _describe_error(error) if isinstance(error, FileNotFoundError) else str(error)
         raise CommandError(f"Failed to defragment etcd data[{root}] ({reason})") from error
     call.console.error_line(
@@ -297,23 +299,18 @@ def defrag(call: Invocation) -> None:
 
 def _defragment(root: Path) -> tuple[int, int]:
     """Atomically replaces the store with a copy without free pages. Returns the old and new size."""
+    from miniraft.datadir.directory import DataDirectory, DataDirectoryError
+    from miniraft.datadir.layout import keyspace_file
     from miniraft.migrate.snapshot.contents import is_own_data_folder
-    from miniraft.server.storage.data_dir import DataFolder, DataFolderError
-    from miniraft.server.storage.lmdb_store import LmdbStore
 
-    database = root / "member" / "snap" / "db"
+    database = keyspace_file(root)
     before_bytes = database.stat().st_size
     if not is_own_data_folder(root):
-        raise DataFolderError("the database was written by etcd: use etcd's etcdutl")
-    folder = DataFolder(root)
+        raise DataDirectoryError("the database was written by etcd: use etcd's etcdutl")
+    folder = DataDirectory(root)
     try:
-        copy = folder.next_outgoing_file()
-        store = LmdbStore(database)
-        try:
-            store.committed_state().copy_to(copy)
-        finally:
-            store.close()
-        folder.put_in_place(copy)
+        with closing(folder.open_keyspace()) as store:
+            folder.defragment(store)
     finally:
         folder.release()
     return before_bytes, database.stat().st_size
@@ -330,6 +327,7 @@ def migrate(call: Invocation) -> None:
 
     miniraft's own data directories need no migration.
     """
+    from miniraft.datadir.layout import keyspace_file
     from miniraft.migrate.snapshot.contents import is_own_data_folder
 
     call.require_flags("data-dir", "target-version")
@@ -340,7 +338,7 @@ def migrate(call: Invocation) -> None:
     if (int(match[1]), int(match[2])) < _MIN_VERSION:
         raise bad_arguments(f'target version "{target}" not supported. Minimal "3.5"')
     root = Path(call.flags["data-dir"])
-    (root / "member" / "snap" / "db").stat()
+    keyspace_file(root).stat()
     if not is_own_data_folder(root):
         raise CommandError(
             f"{root} is an etcd data directory: migrate it with etcd's etcdutl",

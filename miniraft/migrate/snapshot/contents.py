@@ -18,11 +18,12 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import lmdb
 
+from miniraft.datadir.disk import FolderLock
+from miniraft.datadir.layout import is_own_directory, keyspace_file
+from miniraft.datadir.lmdb_file import CHECKSUM_BYTES, checked_runs, verify_store
 from miniraft.migrate.bolt.pages import LEAF_ELEMENT
 from miniraft.migrate.bolt.reader import Database
 from miniraft.migrate.bolt.writer import Packed, packed, pages_needed
-from miniraft.server.storage.disk import FolderLock
-from miniraft.server.storage.lmdb_file import CHECKSUM_BYTES, checked_runs, verify_store
 from miniraft.storage.store import BUCKET_NAMES, Bucket
 
 if TYPE_CHECKING:
@@ -117,12 +118,7 @@ def check_revisions(path: Path, stored_keys: list[bytes]) -> None:
 # Opening --------------------------------------------------------------------------------------
 def is_own_data_folder(folder: Path) -> bool:
     """Whether the folder is a miniraft data directory."""
-    from miniraft.server.storage.data_dir import FORMAT
-
-    try:
-        return (folder / "member" / "format").read_text(errors="replace") == FORMAT
-    except OSError:
-        return False
+    return is_own_directory(folder)
 
 
 @contextmanager
@@ -131,7 +127,7 @@ def open_contents(path: Path) -> Iterator[Contents]:
 
     A miniraft data directory is locked while it is open. Raises SnapshotError, BoltError, OSError.
     """
-    file = path / "member" / "snap" / "db" if path.is_dir() else path
+    file = keyspace_file(path) if path.is_dir() else path
     with file.open("rb") as opened:
         is_store = opened.read(_MAGIC_OFFSET + 4)[_MAGIC_OFFSET:] == _LMDB_MAGIC
     if not is_store:
@@ -139,7 +135,7 @@ def open_contents(path: Path) -> Iterator[Contents]:
             yield snapshot
         return
     folder = file.absolute().parent.parent.parent
-    lock = _lock(folder) if file.name == "db" and is_own_data_folder(folder) else None
+    lock = _lock(folder) if file.absolute() == keyspace_file(folder) and is_own_data_folder(folder) else None
     try:
         problems = verify_store(file)  # LMDB trusts its file: a damaged one could crash the process
         if problems:

@@ -7,18 +7,16 @@ etcdutl starts the restored log at index 1, with the new membership. Here the lo
 applied index, in term 1. A member that was started empty by mistake, or restored from an older snapshot,
 therefore has a shorter log: the members with newer data do not vote for it, and it receives their data.
 
-A restore is atomic. It works in `restoring.tmp` inside the data directory and renames the result as its last
-step. If it is killed, the next restore removes the leftovers there. It never removes a log that it finds in
---wal-dir, which may be another member's.
+A restore is atomic (`datadir.directory.new_directory`), and never overwrites anything.
 """
 
 from __future__ import annotations
 
-import os
-import shutil
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.datadir.directory import DataDirectory, new_directory
+from miniraft.datadir.staging import NotEmptyError
 from miniraft.member.bootstrap import FIRST_INDEX, FIRST_TERM, FirstState, new_cluster, seed_store
 from miniraft.member.position import APPLIED_INDEX_KEY
 from miniraft.migrate.snapshot.contents import (
@@ -33,13 +31,9 @@ from miniraft.migrate.snapshot.contents import (
 from miniraft.server.config.checks import ConfigError, check_own_entry
 from miniraft.server.config.settings import ServerConfig
 from miniraft.server.config.values import urls
-from miniraft.server.storage.data_dir import DataFolder
-from miniraft.server.storage.disk import LOCK_FILE_NAME, FolderLock, RealDisk, sync_folder
-from miniraft.server.storage.lmdb_store import LmdbStore
 from miniraft.storage.keyspace.encoding import main_of, revision_key
 from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY
 from miniraft.storage.log.records import WalMetadata
-from miniraft.storage.log.write_ahead_log import create_log
 from miniraft.storage.store import BUCKET_NAMES, MAX_KEY_BYTES, Bucket
 
 if TYPE_CHECKING:
@@ -50,7 +44,6 @@ if TYPE_CHECKING:
     from miniraft.migrate.snapshot.contents import Contents
     from miniraft.storage.store import Store
 
-_STAGING_NAME = "restoring.tmp"
 # The new cluster has its own membership and cluster version.
 _SKIPPED_BUCKETS = {Bucket.MEMBERS, Bucket.MEMBERS_REMOVED, Bucket.CLUSTER}
 _KEPT_META = {SCHEDULED_COMPACTION_KEY, FINISHED_COMPACTION_KEY}
@@ -87,16 +80,20 @@ def restore_snapshot(
 ) -> Restored:
     """Creates and syncs the data directory, or changes nothing on failure. Blocks.
 
-    Raises SnapshotError, ConfigError, DataFolderError, WalError, BoltError, OSError.
+    Raises SnapshotError, ConfigError, DataDirectoryError, WalError, BoltError, OSError.
     """
     first = _first_state(request)
     with open_contents(request.snapshot) as contents:
         if not request.skip_hash_check:
             contents.verify_hash(verifying)
-        with _Target(request) as target:
-            restored = _build(request, contents, first, target, importing)
-            target.put_in_place()
-            return restored
+        try:
+            with new_directory(request.data_dir, request.wal_dir) as directory:
+                return _build(request, contents, first, directory, importing)
+        except NotEmptyError as error:
+            raise SnapshotError(
+                f'{error.flag} "{error.folder}" not empty or could not be read',
+                f"A restore never overwrites data: choose another --{error.flag}, or move that folder away",
+            ) from error
 
 
 def _first_state(request: RestoreRequest) -> FirstState:
@@ -116,9 +113,13 @@ def _first_state(request: RestoreRequest) -> FirstState:
 
 
 def _build(
-    request: RestoreRequest, contents: Contents, first: FirstState, target: _Target, progress: Progress
+    request: RestoreRequest,
+    contents: Contents,
+    first: FirstState,
+    directory: DataDirectory,
+    progress: Progress,
 ) -> Restored:
-    store = LmdbStore(target.folder.store_file, unsafe_no_fsync=True)  # synced once, below
+    store = directory.open_keyspace()
     try:
         imported = _Import(contents, progress)
         store.load(imported.runs())
@@ -131,10 +132,8 @@ def _build(
         store.commit_now()
     finally:
         store.close()
-    with target.folder.store_file.open("rb") as file:
-        os.fsync(file.fileno())
     metadata = WalMetadata(first.cluster_id, first.member_id)
-    create_log(RealDisk(target.folder.wal), metadata, first.snapshot).close()
+    directory.create_log(metadata, first.snapshot).close()
     return Restored(first, revision, imported.alarm_count, imported.ignored_buckets)
 
 
@@ -214,79 +213,3 @@ def _bump_revision(store: Store, revision: int, amount: int) -> int:
     store.put(Bucket.KEY, revision_key(bumped), b"")
     store.put(Bucket.META, SCHEDULED_COMPACTION_KEY, revision_key(bumped))
     return bumped
-
-
-class _Target:
-    """The data directory being restored. Exiting without `put_in_place` removes everything."""
-
-    def __init__(self, request: RestoreRequest) -> None:
-        self._root = request.data_dir
-        self._wal = request.wal_dir
-        self._staging = self._root / _STAGING_NAME
-        self._existed = self._root.exists()
-        self._wal_in_root = _parts_below(self._root, self._wal)
-        self._done = False
-
-    def __enter__(self) -> _Target:
-        """Raises SnapshotError when the folders are not empty, DataFolderError, OSError."""
-        _check_empty(self._root, self._wal)
-        if self._wal_in_root[:1] == ("member",):  # that folder appears only with the final rename
-            self._wal, self._wal_in_root = self._staging.joinpath(*self._wal_in_root), ()
-        self._lock = FolderLock(self._root)
-        try:
-            shutil.rmtree(self._staging, ignore_errors=True)
-            self.folder = DataFolder(self._staging, self._wal)
-        except BaseException:
-            self._clear()
-            raise
-        return self
-
-    def put_in_place(self) -> None:
-        """Renames the restored data to its final path and syncs the rename."""
-        self.folder.release()
-        sync_folder(self.folder.snapshots)
-        (self._staging / "member").rename(self._root / "member")
-        sync_folder(self._root)
-        self._done = True
-
-    def __exit__(self, *_: object) -> None:
-        self.folder.release()
-        self._clear()
-
-    def _clear(self) -> None:
-        shutil.rmtree(self._staging, ignore_errors=True)
-        if not self._done:
-            if self._wal_in_root:
-                shutil.rmtree(self._root / self._wal_in_root[0], ignore_errors=True)
-            elif self._wal is not None and self._wal.is_dir():
-                for file in self._wal.iterdir():
-                    file.unlink()
-            (self._root / LOCK_FILE_NAME).unlink(missing_ok=True)
-            if not self._existed:
-                self._root.rmdir()
-        self._lock.release()
-
-
-def _parts_below(root: Path, folder: Path | None) -> tuple[str, ...]:
-    """Returns the names that lead from `root` to `folder`; none if it is not inside."""
-    if folder is None or not folder.resolve().is_relative_to(root.resolve()):
-        return ()
-    return folder.resolve().relative_to(root.resolve()).parts
-
-
-def _check_empty(root: Path, wal: Path | None) -> None:
-    try:
-        names = {entry.name for entry in root.iterdir()} if root.exists() else set()
-    except OSError as error:
-        raise _not_empty("data-dir", root) from error
-    if names - {LOCK_FILE_NAME, _STAGING_NAME}:  # left by a start that failed, or a restore that was killed
-        raise _not_empty("data-dir", root)
-    if wal is not None and wal.exists() and (not wal.is_dir() or any(wal.iterdir())):
-        raise _not_empty("wal-dir", wal)
-
-
-def _not_empty(flag: str, folder: Path) -> SnapshotError:
-    return SnapshotError(
-        f'{flag} "{folder}" not empty or could not be read',
-        f"A restore never overwrites data: choose another --{flag}, or move that folder away",
-    )

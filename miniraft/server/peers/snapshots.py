@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import itertools
 import os
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -15,12 +14,12 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
+from miniraft.datadir.layout import next_incoming_file
 from miniraft.errors import Code, EtcdError
 from miniraft.pb import peer_pb2
 from miniraft.server.calls import Call
 from miniraft.server.peers.codec import snapshot_to_pb
 from miniraft.server.peers.dialing import INSTALL_SNAPSHOT, SERVICE
-from miniraft.server.storage.data_dir import INCOMING_PREFIX, TRANSFER_SUFFIX
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -34,7 +33,6 @@ if TYPE_CHECKING:
 _CHUNK_BYTES = 128 * 1024
 _STALL_SECONDS = 30.0  # a transfer without progress for this long has failed
 _SPARE_BYTES = 16 * 1024 * 1024  # reserved for the log during a transfer
-_numbers = itertools.count(1)
 
 
 # Sending --------------------------------------------------------------------------------------
@@ -96,8 +94,7 @@ async def receive_snapshot_file(
     """
     loop = asyncio.get_running_loop()
     thread = ThreadPoolExecutor(1, "snapshot-write")
-    # Names are not reused, because an earlier transfer may not have removed its file yet.
-    path = folder / f"{INCOMING_PREFIX}{sender_id:016x}-{next(_numbers)}{TRANSFER_SUFFIX}"
+    path = next_incoming_file(folder, sender_id)
     file = _SnapshotWriter(path, total_bytes, sync_seconds)
     is_whole = False
     try:

@@ -19,8 +19,8 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from miniraft.certs import CertificateError
 from miniraft.certs.folder import Folder
 from miniraft.certs.issue import MEMBER_USAGES, make_leaf, new_key
+from miniraft.datadir.disk import make_folder
 from miniraft.server import log
-from miniraft.server.storage.disk import make_folder
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

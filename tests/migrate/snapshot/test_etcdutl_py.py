@@ -7,12 +7,12 @@ import subprocess
 import pytest
 
 from etcdctl_py.console import Console
+from miniraft.datadir.disk import FolderLock, RealDisk
+from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.migrate.etcdutl import commands
 from miniraft.migrate.snapshot.restore import RestoreRequest, restore_snapshot
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.raft.entry import Entry
-from miniraft.server.storage.disk import FolderLock, RealDisk
-from miniraft.server.storage.lmdb_store import LmdbStore
 from miniraft.storage.keyspace.encoding import revision_key, tombstone_key
 from miniraft.storage.log.write_ahead_log import open_log
 from miniraft.storage.store import Bucket

@@ -8,6 +8,9 @@ import time
 
 import pytest
 
+from miniraft.datadir.directory import DataDirectory
+from miniraft.datadir.disk import FolderLock, RealDisk
+from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.member.commands import RequestKind
 from miniraft.member.position import load_position
 from miniraft.migrate.bolt.pages import BoltError
@@ -17,9 +20,6 @@ from miniraft.migrate.snapshot.status import snapshot_status
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import AlarmRequest, AlarmType
 from miniraft.server.config.checks import ConfigError
-from miniraft.server.storage.data_dir import DataFolder
-from miniraft.server.storage.disk import FolderLock, RealDisk
-from miniraft.server.storage.lmdb_store import LmdbStore
 from miniraft.storage.keyspace.encoding import revision_key
 from miniraft.storage.log.write_ahead_log import open_log
 from miniraft.storage.store import Bucket
@@ -76,7 +76,7 @@ def test_existing_data_is_never_overwritten(tmp_path):
 
 
 def test_restore_into_a_directory_left_by_a_failed_start(tmp_path):
-    folder = DataFolder(tmp_path / "data")
+    folder = DataDirectory(tmp_path / "data")
     folder.discard()
     folder.release()
     restore(exported_snapshot(tmp_path), tmp_path / "data")
@@ -102,11 +102,11 @@ def test_a_failure_leaves_nothing(tmp_path, existed, wal_dir, monkeypatch):
     def fail(*_):
         raise OSError(28, "no space left on device")
 
-    monkeypatch.setattr("miniraft.migrate.snapshot.restore._Target.put_in_place", fail)
+    monkeypatch.setattr("miniraft.datadir.staging.Staging.decide", fail)
     with pytest.raises(OSError, match="no space"):
         restore(snapshot, data, wal_dir=wal)
     assert list(data.iterdir()) == [] if existed else not data.exists()
-    assert wal is None or wal.is_relative_to(data) or not any(wal.iterdir())
+    assert wal is None or not wal.exists()
     monkeypatch.undo()
     restore(snapshot, data, wal_dir=wal)
     if wal is not None:
@@ -118,7 +118,8 @@ def test_a_restore_that_was_killed_can_be_repeated(tmp_path):
     data = tmp_path / "data"
     code = (
         "import os, sys; from pathlib import Path; import miniraft.migrate.snapshot.restore as r\n"
-        "r._Target.put_in_place = lambda self: os.kill(os.getpid(), 9)\n"
+        "from miniraft.datadir.staging import Staging\n"
+        "Staging.decide = lambda *_: os.kill(os.getpid(), 9)\n"
         "r.restore_snapshot(r.RestoreRequest(Path(sys.argv[1]), Path(sys.argv[2])))"
     )
     killed = subprocess.run([sys.executable, "-c", code, snapshot, data], timeout=PATIENCE_SECONDS)

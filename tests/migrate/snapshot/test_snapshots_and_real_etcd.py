@@ -6,9 +6,9 @@ import shutil
 
 import pytest
 
+from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.member.membership import decode_member
 from miniraft.migrate.snapshot.contents import BoltContents
-from miniraft.server.storage.lmdb_store import LmdbStore
 from miniraft.storage.store import Bucket
 from tests.migrate.snapshot.conftest import client_of, etcdutl, etcdutl_py, save, serving_miniraft
 from tests.support.etcdctl import last_error

@@ -4,12 +4,12 @@ import asyncio
 
 import pytest
 
+from miniraft.datadir.directory import DataDirectory
 from miniraft.member.identity import bootstrap_member_id, cluster_id
 from miniraft.server.bootstrap import bootstrap
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.discovery.srv import find_members, look_up
 from miniraft.server.server import StartError, start_server
-from miniraft.server.storage.data_dir import DataFolder
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.store import Bucket
 from tests.support.dns_server import dns_records
@@ -110,7 +110,7 @@ def test_members_start_with_the_same_state_without_knowing_each_others_names(tmp
     ports = [int(url.rpartition(":")[2]) for url in cluster.peer_urls.values()]
 
     async def first_state(name):
-        folder = DataFolder(tmp_path / name)
+        folder = DataDirectory(tmp_path / name)
         started = await bootstrap(cluster.config(name), folder, TlsOptions())
         state = [list(started.store.scan(bucket)) for bucket in Bucket]
         started.wal.close()

@@ -12,15 +12,15 @@ import threading
 
 import pytest
 
+from miniraft.datadir import directory
+from miniraft.datadir.committed_state import CommittedState
+from miniraft.datadir.directory import DataDirectory
+from miniraft.datadir.lmdb_store import LmdbCommit
 from miniraft.errors import EtcdError
 from miniraft.member.commands import RequestKind
 from miniraft.member.comparison import hash_keyspace
 from miniraft.pb.rpc_pb2 import CompactionRequest
-from miniraft.server import bootstrap
 from miniraft.server.server import StartError, start_server
-from miniraft.server.storage.committed_state import CommittedState
-from miniraft.server.storage.data_dir import DataFolder
-from miniraft.server.storage.lmdb_store import LmdbCommit
 from tests.support.damage import damage_value
 from tests.support.lossy_disk import LossyDisk, LossyFile
 from tests.support.patience import PATIENCE_SECONDS
@@ -49,7 +49,7 @@ class Machine:
             self.store = self.store_file.read_bytes()
 
         monkeypatch.setattr(LmdbCommit, "write", write_and_keep)
-        monkeypatch.setattr(bootstrap, "RealDisk", lambda folder, **options: self.log)
+        monkeypatch.setattr(directory, "RealDisk", lambda folder, **options: self.log)
 
     async def start(self):
         self.server = await start_server(single_config(self.folder, **SMALL))
@@ -268,7 +268,7 @@ def test_a_failed_copy_is_retried(tmp_path, monkeypatch):
 
 
 def test_a_snapshot_damaged_after_arrival_is_replaced(tmp_path, monkeypatch):
-    keep, damaged = DataFolder.keep_received, []
+    keep, damaged = DataDirectory.keep_received, []
 
     def keep_and_damage(folder, *arguments):
         kept = keep(folder, *arguments)
@@ -280,7 +280,7 @@ def test_a_snapshot_damaged_after_arrival_is_replaced(tmp_path, monkeypatch):
     async def scenario():
         async with TestCluster(tmp_path, **SMALL) as cluster:
             _, name = await make_follower_lag(cluster)
-            monkeypatch.setattr(DataFolder, "keep_received", keep_and_damage)
+            monkeypatch.setattr(DataDirectory, "keep_received", keep_and_damage)
             with pytest.raises(StartError, match="the keyspace is damaged"):
                 await cluster.start(name)  # the process would restart
             server = await cluster.start(name)
@@ -311,7 +311,7 @@ def test_a_snapshot_installation_interrupted_by_a_disk_error_succeeds_after_a_re
     async def scenario():
         async with TestCluster(tmp_path, **SMALL) as cluster:
             _, name = await make_follower_lag(cluster)
-            failures = fail_once(monkeypatch, DataFolder, step, after=after)
+            failures = fail_once(monkeypatch, DataDirectory, step, after=after)
             with pytest.raises(StartError, match="cannot install the snapshot"):
                 await cluster.start(name)
             assert len(failures) == 1

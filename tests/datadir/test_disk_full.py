@@ -6,8 +6,8 @@ import subprocess
 
 import pytest
 
-from miniraft.server.storage.disk import RealDisk
-from miniraft.server.storage.lmdb_store import LmdbStore
+from miniraft.datadir.disk import RealDisk
+from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.storage.log.records import WalError
 from miniraft.storage.log.write_ahead_log import create_log, log_exists, open_log
 from miniraft.storage.store import Bucket

@@ -4,7 +4,8 @@ import shutil
 
 import pytest
 
-from miniraft.server.storage.lmdb_store import LmdbStore
+from miniraft.datadir.directory import DataDirectory
+from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.storage.store import Bucket
 from tests.support.store_commits import commit_all
 
@@ -12,8 +13,16 @@ BIG = b"x" * 4000
 
 
 @pytest.fixture
-def path(tmp_path):
-    return tmp_path / "db"
+def directory(tmp_path):
+    directory = DataDirectory(tmp_path, unsafe_no_fsync=True)
+    directory.keep()
+    yield directory
+    directory.release()
+
+
+@pytest.fixture
+def path(directory):
+    return directory.store_file
 
 
 @pytest.fixture
@@ -36,10 +45,10 @@ def keys(store):
     return [key for key, _ in store.scan(Bucket.KEY)]
 
 
-def test_the_file_shrinks_and_nothing_else_changes(store, path):
+def test_the_file_shrinks_and_nothing_else_changes(directory, store, path):
     before, file_before = store.size_bytes(), path.stat().st_size
     found = keys(store)
-    store.write_defragmented()
+    directory.write_defragmented(store)
     store.use_defragmented().close()
     assert store.size_bytes() < before / 5
     assert path.stat().st_size < file_before / 5
@@ -53,9 +62,9 @@ def test_the_file_shrinks_and_nothing_else_changes(store, path):
     assert [file.name for file in path.parent.iterdir()] == ["db"]
 
 
-def test_writes_in_between_are_kept_and_commits_wait(store, path):
+def test_writes_in_between_are_kept_and_commits_wait(directory, store, path):
     store.put(Bucket.KEY, b"before", b"1")
-    store.write_defragmented()
+    directory.write_defragmented(store)
     store.put(Bucket.KEY, b"between", b"2")
     assert store.begin_commit() is None, "a commit would go to the replaced file"
     assert store.get(Bucket.KEY, b"before") == b"1"
@@ -70,8 +79,8 @@ def test_writes_in_between_are_kept_and_commits_wait(store, path):
     reopened.close()
 
 
-def test_a_crash_between_the_two_steps_leaves_what_was_committed(store, path):
-    store.write_defragmented()
+def test_a_crash_between_the_two_steps_leaves_what_was_committed(directory, store, path):
+    directory.write_defragmented(store)
     store.put(Bucket.KEY, b"lost", b"the log has it")
     reopened = LmdbStore(shutil.copy(path, path.with_name("after the crash")))
     assert keys(reopened) == [b"%04d" % number for number in range(490, 500)]
@@ -79,27 +88,27 @@ def test_a_crash_between_the_two_steps_leaves_what_was_committed(store, path):
     reopened.close()
 
 
-def test_a_temporary_file_left_by_a_crash_is_replaced(store, path):
+def test_a_temporary_file_left_by_a_crash_is_replaced(directory, store, path):
     leftover = path.with_name("db.defragmented.tmp")
     leftover.write_bytes(b"half a copy")
-    store.write_defragmented()
+    directory.write_defragmented(store)
     store.use_defragmented().close()
     assert not leftover.exists()
 
 
-def test_defragmentation_is_refused_while_a_commit_runs(store):
+def test_defragmentation_is_refused_while_a_commit_runs(directory, store):
     store.put(Bucket.KEY, b"k", b"v")
     running = store.begin_commit()
     with pytest.raises(ValueError, match="while a commit is running"):
-        store.write_defragmented()
+        directory.write_defragmented(store)
     running.write()
     running.finish()
     assert store.get(Bucket.KEY, b"k") == b"v"
 
 
-def test_the_hash_covers_the_contents_but_not_the_applied_index(store):
+def test_the_hash_covers_the_contents_but_not_the_applied_index(directory, store):
     first = store.committed_state().hash()
-    store.write_defragmented()
+    directory.write_defragmented(store)
     store.use_defragmented().close()
     assert store.committed_state().hash() == first
     store.put(Bucket.META, b"consistent_index", b"12345678")

@@ -20,9 +20,9 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
     from pathlib import Path
 
+    from miniraft.datadir.committed_state import CommittedState
+    from miniraft.datadir.lmdb_store import LmdbCommit, LmdbStore
     from miniraft.raft.state import SnapshotMetadata
-    from miniraft.server.storage.committed_state import CommittedState
-    from miniraft.server.storage.lmdb_store import LmdbCommit, LmdbStore
 
 Result = TypeVar("Result")
 

@@ -7,8 +7,8 @@ import threading
 
 import pytest
 
-from miniraft.server.storage import syncs
-from miniraft.server.storage.syncs import KernelSync, Syncs, Worker
+from miniraft.datadir import syncs
+from miniraft.datadir.syncs import KernelSync, Syncs, Worker
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
 

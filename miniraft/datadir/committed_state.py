@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import lmdb
 from google_crc32c import extend
 
+from miniraft.datadir.disk import FILE_MODE, sync_folder
+from miniraft.datadir.lmdb_file import CHECKSUM_BYTES, as_os_error, checked_runs
 from miniraft.member.position import APPLIED_INDEX_KEY, TERM_KEY
-from miniraft.server.storage.disk import FILE_MODE, sync_folder
-from miniraft.server.storage.lmdb_file import CHECKSUM_BYTES, as_os_error, checked_runs
 from miniraft.storage.store import BUCKET_NAMES, Bucket
 
 if TYPE_CHECKING:

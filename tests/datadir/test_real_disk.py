@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from miniraft.server.storage import disk as disk_module
-from miniraft.server.storage.disk import FolderLock, RealDisk
+from miniraft.datadir import disk as disk_module
+from miniraft.datadir.disk import FolderLock, RealDisk
 from miniraft.storage.log.recovery import read_log
 from miniraft.storage.log.write_ahead_log import create_log, open_log
 from tests.storage.log.log_building import BOOTSTRAP, METADATA, entries
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[2]
 
 
 @pytest.fixture
@@ -115,7 +115,7 @@ def test_short_writes_are_completed(disk, monkeypatch):
 SYNCING = """
 import sys
 from pathlib import Path
-from miniraft.server.storage.disk import RealDisk
+from miniraft.datadir.disk import RealDisk
 from miniraft.storage.log.recovery import Case, read_log
 from miniraft.storage.log.write_ahead_log import create_log, open_log
 from tests.storage.log.log_building import BOOTSTRAP, METADATA, entries
@@ -191,7 +191,7 @@ def test_a_folder_has_one_owner_at_a_time(tmp_path):
 def test_the_lock_is_released_when_its_process_dies(tmp_path):
     script = (
         "import sys, time; from pathlib import Path\n"
-        "from miniraft.server.storage.disk import FolderLock\n"
+        "from miniraft.datadir.disk import FolderLock\n"
         "lock = FolderLock(Path(sys.argv[1])); print('locked', flush=True); time.sleep(60)\n"
     )
     holder = subprocess.Popen(

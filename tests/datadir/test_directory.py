@@ -4,35 +4,35 @@ import struct
 
 import pytest
 
+from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.raft.state import ConfigState, SnapshotMetadata
-from miniraft.server.storage.data_dir import DataFolder, DataFolderError
 
 
 def test_a_fresh_folder_gets_etcds_layout_for_this_user_only(tmp_path):
-    folder = DataFolder(tmp_path / "data")
+    folder = DataDirectory(tmp_path / "data")
     assert folder.wal == tmp_path / "data" / "member" / "wal"
     assert folder.store_file == tmp_path / "data" / "member" / "snap" / "db"
     for path in (folder.root, folder.wal, folder.snapshots):
         assert path.stat().st_mode & 0o777 == 0o700
     folder.release()
-    DataFolder(tmp_path / "data").release()
+    DataDirectory(tmp_path / "data").release()
 
 
 def test_the_log_may_live_elsewhere(tmp_path):
-    folder = DataFolder(tmp_path / "data", tmp_path / "log")
+    folder = DataDirectory(tmp_path / "data", tmp_path / "log")
     assert folder.wal == tmp_path / "log"
     assert folder.wal.is_dir()
     folder.release()
 
 
 def test_an_aborted_start_removes_only_what_it_created(tmp_path):
-    log_elsewhere = DataFolder(tmp_path / "before", tmp_path / "log")
+    log_elsewhere = DataDirectory(tmp_path / "before", tmp_path / "log")
     (log_elsewhere.wal / "0000000000000000-0000000000000002.wal").touch()
     log_elsewhere.store_file.write_text("the keyspace")
     log_elsewhere.release()
     for root, existed in ((tmp_path / "data", False), (log_elsewhere.root, True)):
         for has_log in (True, False):
-            folder = DataFolder(root)
+            folder = DataDirectory(root)
             if has_log:
                 (folder.wal / "0000000000000000-0000000000000002.wal").touch()
                 folder.discard()
@@ -40,12 +40,12 @@ def test_an_aborted_start_removes_only_what_it_created(tmp_path):
             assert not list(root.rglob("*.wal"))
             assert folder.store_file.exists() is existed
             assert (root / "member").exists() is existed
-    DataFolder(log_elsewhere.root, log_elsewhere.wal).release()
+    DataDirectory(log_elsewhere.root, log_elsewhere.wal).release()
     assert log_elsewhere.store_file.exists()
 
 
 def test_a_member_whose_log_was_lost_keeps_its_keyspace(tmp_path):
-    folder = DataFolder(tmp_path)
+    folder = DataDirectory(tmp_path)
     folder.keep()
     folder.store_file.write_text("the keyspace")
     folder.release()
@@ -54,7 +54,7 @@ def test_a_member_whose_log_was_lost_keeps_its_keyspace(tmp_path):
 
 def test_an_aborted_start_removes_the_certificates_it_created(tmp_path):
     for certificates_existed in (False, True):
-        folder = DataFolder(tmp_path)
+        folder = DataDirectory(tmp_path)
         (tmp_path / "fixtures" / "peer").mkdir(parents=True, exist_ok=True)
         folder.release()
         assert (tmp_path / "fixtures").exists() is certificates_existed
@@ -62,9 +62,9 @@ def test_an_aborted_start_removes_the_certificates_it_created(tmp_path):
 
 
 def test_a_folder_in_use_is_refused_with_the_pid_of_its_owner(tmp_path):
-    folder = DataFolder(tmp_path)
-    with pytest.raises(DataFolderError, match=r"another process \(pid \d+\).*--data-dir"):
-        DataFolder(tmp_path)
+    folder = DataDirectory(tmp_path)
+    with pytest.raises(DataDirectoryError, match=r"another process \(pid \d+\).*--data-dir"):
+        DataDirectory(tmp_path)
     folder.release()
 
 
@@ -74,8 +74,8 @@ def test_the_data_of_a_real_etcd_is_refused_and_left_alone(tmp_path):
     page = b"\0" * 16 + struct.pack("<I", 0xED0CDAED) + b"\0" * 4076
     (snap / "db").write_bytes(page)
     (snap / "incoming-1.snapshot.tmp").write_bytes(b"not ours to remove")
-    with pytest.raises(DataFolderError, match=r"data of an etcd member.*etcdutl-py snapshot restore"):
-        DataFolder(tmp_path)
+    with pytest.raises(DataDirectoryError, match=r"data of an etcd member.*etcdutl-py snapshot restore"):
+        DataDirectory(tmp_path)
     assert (snap / "db").read_bytes() == page
     assert (snap / "incoming-1.snapshot.tmp").exists()
     assert not (tmp_path / "member" / "wal").exists()
@@ -85,26 +85,26 @@ def test_files_of_unknown_origin_are_refused(tmp_path):
     wal = tmp_path / "member" / "wal"
     wal.mkdir(parents=True)
     (wal / f"{0:016x}-{0:016x}.wal").write_bytes(b"?")
-    with pytest.raises(DataFolderError, match="this program did not write"):
-        DataFolder(tmp_path)
+    with pytest.raises(DataDirectoryError, match="this program did not write"):
+        DataDirectory(tmp_path)
 
 
 def test_an_incomplete_copy_is_refused(tmp_path):
     (tmp_path / "member").mkdir()
     (tmp_path / "member" / "format").touch()
-    with pytest.raises(DataFolderError, match="is incomplete"):
-        DataFolder(tmp_path)
+    with pytest.raises(DataDirectoryError, match="is incomplete"):
+        DataDirectory(tmp_path)
 
 
 def test_a_newer_layout_is_refused(tmp_path):
     (tmp_path / "member").mkdir()
     (tmp_path / "member" / "format").write_text("miniraft 99\n")
-    with pytest.raises(DataFolderError, match="layout 'miniraft 99'"):
-        DataFolder(tmp_path)
+    with pytest.raises(DataDirectoryError, match="layout 'miniraft 99'"):
+        DataDirectory(tmp_path)
 
 
 def test_temporary_files_left_by_a_crash_are_removed(tmp_path):
-    before = DataFolder(tmp_path)
+    before = DataDirectory(tmp_path)
     (before.wal / "0000000000000000-0000000000000002.wal").touch()
     before.release()
     snap = before.snapshots
@@ -112,7 +112,7 @@ def test_temporary_files_left_by_a_crash_are_removed(tmp_path):
         (snap / name).write_bytes(b"half")
     received = snap / "received-0000000000000005-0000000000000001.db"
     received.write_bytes(b"whole")
-    folder = DataFolder(tmp_path)
+    folder = DataDirectory(tmp_path)
     assert [path.name for path in snap.iterdir()] == [received.name]
     folder.remove_received()
     assert list(snap.iterdir()) == []
@@ -120,7 +120,7 @@ def test_temporary_files_left_by_a_crash_are_removed(tmp_path):
 
 
 def test_a_received_snapshot_replaces_the_store(tmp_path):
-    folder = DataFolder(tmp_path)
+    folder = DataDirectory(tmp_path)
     metadata = SnapshotMetadata(5, 1, ConfigState((1,)))
     incoming = folder.snapshots / "incoming-01-1.snapshot.tmp"
     incoming.write_bytes(b"new")
@@ -136,5 +136,5 @@ def test_a_received_snapshot_replaces_the_store(tmp_path):
 
 def test_a_folder_that_cannot_be_made_names_the_flag(tmp_path):
     (tmp_path / "file").write_text("")
-    with pytest.raises(DataFolderError, match="--data-dir"):
-        DataFolder(tmp_path / "file" / "data")
+    with pytest.raises(DataDirectoryError, match="--data-dir"):
+        DataDirectory(tmp_path / "file" / "data")

@@ -14,10 +14,10 @@ from pathlib import Path
 import lmdb
 import pytest
 
+from miniraft.datadir import lmdb_store
+from miniraft.datadir.lmdb_file import SMALLEST_MAP_BYTES, verify_store
+from miniraft.datadir.lmdb_store import MAX_LAYER_OPERATIONS, LmdbStore
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
-from miniraft.server.storage import lmdb_store
-from miniraft.server.storage.lmdb_file import SMALLEST_MAP_BYTES, verify_store
-from miniraft.server.storage.lmdb_store import MAX_LAYER_OPERATIONS, LmdbStore
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.support.patience import PATIENCE_SECONDS
@@ -145,7 +145,7 @@ def test_a_full_map_is_a_full_disk_and_loses_nothing_committed(tmp_path, monkeyp
 def test_a_limited_address_space_gets_a_smaller_map(tmp_path):
     script = (
         "import resource, sys; from pathlib import Path\n"
-        "from miniraft.server.storage.lmdb_store import LmdbStore\n"
+        "from miniraft.datadir.lmdb_store import LmdbStore\n"
         "resource.setrlimit(resource.RLIMIT_AS, (4 << 30, 4 << 30))\n"
         "LmdbStore(Path(sys.argv[1])).close()\n"
         "print('opened')\n"
@@ -155,7 +155,7 @@ def test_a_limited_address_space_gets_a_smaller_map(tmp_path):
         capture_output=True,
         text=True,
         timeout=PATIENCE_SECONDS,
-        cwd=Path(__file__).parents[3],
+        cwd=Path(__file__).parents[2],
     )
     assert finished.stdout == "opened\n", finished.stderr
 

@@ -6,10 +6,10 @@ import threading
 
 import pytest
 
+from miniraft.datadir.committed_state import CommittedState
+from miniraft.datadir.lmdb_store import LmdbCommit, LmdbStore
+from miniraft.datadir.store_committer import CommitPolicy, StoreCommitter
 from miniraft.raft.state import ConfigState, SnapshotMetadata
-from miniraft.server.storage.committed_state import CommittedState
-from miniraft.server.storage.lmdb_store import LmdbCommit, LmdbStore
-from miniraft.server.storage.store_committer import CommitPolicy, StoreCommitter
 from miniraft.storage.store import Bucket
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import eventually, run_with_timeout

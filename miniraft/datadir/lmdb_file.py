@@ -12,7 +12,7 @@ import lmdb
 from google_crc32c import extend
 from google_crc32c import value as crc32c
 
-from miniraft.server.storage.disk import FILE_MODE, make_folder, sync_folder
+from miniraft.datadir.disk import FILE_MODE, make_folder, sync_folder
 from miniraft.storage.store import BUCKET_NAMES, MAX_KEY_BYTES, Bucket, StoreDamaged
 
 if TYPE_CHECKING:

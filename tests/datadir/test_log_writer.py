@@ -6,13 +6,13 @@ import threading
 
 import pytest
 
+from miniraft.datadir.disk import RealDisk
+from miniraft.datadir.log_writer import _LARGE_BYTES, LogWriter, merge
+from miniraft.datadir.syncs import Syncs
 from miniraft.member.effects import Persist
 from miniraft.member.figures import StorageFigures
 from miniraft.raft.entry import Entry
 from miniraft.raft.state import HardState, SnapshotMetadata
-from miniraft.server.storage.disk import RealDisk
-from miniraft.server.storage.log_writer import _LARGE_BYTES, LogWriter, merge
-from miniraft.server.storage.syncs import Syncs
 from miniraft.storage.log.write_ahead_log import create_log, open_log
 from tests.storage.log.log_building import BOOTSTRAP, CONFIG, METADATA, entries
 from tests.support.lossy_disk import LossyDisk

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from miniraft.datadir.disk import RealDisk
 from miniraft.raft.state import HardState
-from miniraft.server.storage.disk import RealDisk
 from miniraft.storage.log.write_ahead_log import create_log, open_log
 from tests.storage.log.log_building import BOOTSTRAP, METADATA
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[2]
 SEGMENT_BYTES = 200_000
 
 # Appends as fast as it can and prints each sequence that is durable. From time to time it
@@ -23,12 +23,12 @@ import asyncio, os, random, sys
 from pathlib import Path
 from miniraft.raft.entry import Entry
 from miniraft.raft.state import HardState, SnapshotMetadata
-from miniraft.server.storage.disk import RealDisk
-from miniraft.server.storage.log_writer import LogWriter
+from miniraft.datadir.disk import RealDisk
+from miniraft.datadir.log_writer import LogWriter
 from miniraft.member.effects import Persist
 from miniraft.storage.log.write_ahead_log import open_log
 from tests.storage.log.log_building import CONFIG, METADATA
-from tests.server.storage.test_kill import SEGMENT_BYTES, value
+from tests.datadir.test_kill import SEGMENT_BYTES, value
 
 async def main():
     log, recovered = open_log(RealDisk(Path(sys.argv[1])), METADATA, segment_bytes=SEGMENT_BYTES)

@@ -17,9 +17,9 @@ from functools import partial
 from time import perf_counter
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.datadir.syncs import Syncs, Worker
 from miniraft.member.effects import Persist, merge
 from miniraft.member.figures import StorageFigures
-from miniraft.server.storage.syncs import Syncs, Worker
 
 if TYPE_CHECKING:
     from collections.abc import Callable

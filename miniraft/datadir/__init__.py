@@ -1,0 +1,1 @@
+"""A member's data on disk: the directory (`directory.py` owns it), the log's files, the keyspace in LMDB."""

@@ -1,0 +1,419 @@
+"""A member's data directory: locked, checked before anything is changed, and the one owner of its keyspace.
+
+Only this module creates or replaces the keyspace file (`layout.py` lists all names). Each step is durable
+before the next, so a crash leaves one of these states:
+
+| state      | on disk                         | reached from | by                 | after a crash     |
+|------------|---------------------------------|--------------|--------------------|-------------------|
+| empty      | no log, no keyspace             |              |                    | empty             |
+| begun      | a keyspace, no log              | empty        | `open_keyspace`    | begins again      |
+| whole      | the log continues the keyspace  | begun        | `create_log`       | whole             |
+|            |                                 | copying      | `put_in_place`     |                   |
+|            |                                 | recorded     | `put_in_place`     |                   |
+|            |                                 | built        | `Staging.finish`   |                   |
+| copying    | and db.defragmented.tmp         | whole        | `write_defragmented` | copy removed    |
+| damaged    | the keyspace is missing, broken | whole        | the disk, or an    | damaged           |
+|            | or ends before the log begins   |              | operator           |                   |
+| receiving  | and incoming-*                  | whole,       | a transfer from    | file removed      |
+|            |                                 | damaged      | another member     |                   |
+| received   | and received-*                  | receiving    | `keep_received`    | file removed      |
+| recorded   | the log begins after received-* | received     | a snapshot record  | file put in place |
+| building   | restoring.tmp/                  | empty, etcd's | `new_directory`   | folder removed    |
+| built      | restored.tmp/                   | building     | `Staging.decide`   | put in place      |
+
+A store is only ever open under the keyspace's own name, so what it writes is what the next start reads.
+"""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, closing, contextmanager, suppress
+from shutil import rmtree
+from typing import TYPE_CHECKING
+
+from miniraft.datadir import layout
+from miniraft.datadir.disk import FILE_MODE, LOCK_FILE_NAME, FolderLock, RealDisk, make_folder, sync_folder
+from miniraft.datadir.layout import FORMAT, OUTGOING_PREFIX, TRANSFER_SUFFIX
+from miniraft.datadir.lmdb_file import check_structure, create_file
+from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.staging import Staging
+from miniraft.member.position import load_position
+from miniraft.member.restore import is_in_log, needs_received_snapshot
+from miniraft.storage.log.segment import segments_in
+from miniraft.storage.log.write_ahead_log import create_log, log_exists, open_log
+from miniraft.storage.store import StoreDamaged
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
+
+    from miniraft.raft.state import SnapshotMetadata
+    from miniraft.storage.log.records import WalMetadata
+    from miniraft.storage.log.recovery import RecoveredLog
+    from miniraft.storage.log.write_ahead_log import WriteAheadLog
+
+_RECEIVED = "received-*.db"
+_LEFTOVERS = (f"*{TRANSFER_SUFFIX}", "db.tmp", "*.defragmented.tmp", "*-lock")  # beside the keyspace
+
+
+def _no_log(_level: str, _message: str, **_fields: object) -> None:
+    pass
+
+
+class DataDirectoryError(Exception):
+    """The data folder cannot be used. The message says why, and what to do."""
+
+
+class DataDirectory:
+    """The folders and files of one member; locked until `release`. Methods block and raise OSError.
+
+    Invariant: nothing is changed until the directory is known to be empty or written by this program.
+    """
+
+    def __init__(
+        self,
+        root: Path,
+        wal: Path | None = None,
+        *,
+        unsafe_no_fsync: bool = False,
+        log: Callable[..., None] = _no_log,
+    ) -> None:
+        """Locks and checks the directory, creates missing folders, removes leftovers of a crash.
+
+        `log` is called with a level, a message and fields. Raises DataDirectoryError.
+        """
+        self.root = root
+        self.wal = wal if wal is not None else layout.default_log_folder(root)
+        self.store_file = layout.keyspace_file(root)
+        self.snapshots = self.store_file.parent
+        self._unsafe_no_fsync = unsafe_no_fsync
+        self.syncs_keyspace = not unsafe_no_fsync
+        self._log = log
+        self._reading_file = self.snapshots / "db.reading"
+        self._is_suspect = False  # an earlier start died while it read the keyspace
+        self._format_file = layout.format_file(root)
+        self._unverified_file = root / "member" / "unverified"
+        self._certificates = root / "fixtures"
+        self._outgoing_count = 0
+        self._is_kept = self._is_discarded = False
+        try:
+            self._lock = FolderLock(root)
+        except BlockingIOError as error:
+            raise DataDirectoryError(f"{error.filename}: {error.strerror}") from error
+        except OSError as error:
+            raise DataDirectoryError(
+                f"cannot use {root} as data folder: {error.strerror or error}; choose another with "
+                f"--data-dir, or give this user write permission"
+            ) from error
+        try:
+            staging = Staging(root, wal)
+            staging.finish()
+            self._check_owner()
+            self._had_store = self.store_file.exists()
+            self._had_certificates = self._certificates.exists()
+            staging.clear()
+            self._prepare()
+        except OSError as error:
+            self._lock.release()
+            raise DataDirectoryError(f"cannot prepare data folder {root}: {error}") from error
+        except DataDirectoryError:
+            self._lock.release()
+            raise
+
+    def keep(self) -> None:
+        """Called once a member runs on the folder: `release` will not remove anything."""
+        self._is_kept = True
+
+    def discard(self) -> None:
+        """Called when a first start has failed: `release` will also remove the log it created."""
+        self._is_discarded, self._is_kept = True, False
+
+    def release(self) -> None:
+        """Releases the lock. Without a log, first removes everything that this start created."""
+        if self._lock.is_held and not self._is_kept:
+            with suppress(OSError):
+                self._remove_unused()
+        self._lock.release()
+
+    def _remove_unused(self) -> None:
+        """Removes the log first: without a log the next start begins from scratch, whatever else remains."""
+        log = segments_in([path.name for path in self.wal.iterdir()])
+        if log and not self._is_discarded:
+            return
+        for segment in log:
+            (self.wal / segment.name).unlink()
+        if self._had_store:  # the log may be elsewhere, and --wal-dir was forgotten
+            return
+        if not self._had_certificates:
+            rmtree(self._certificates, ignore_errors=True)
+        self.store_file.unlink(missing_ok=True)
+        self._unverified_file.unlink(missing_ok=True)
+        for folder in (layout.default_log_folder(self.root), self.snapshots):
+            if folder.exists():
+                folder.rmdir()
+        self._format_file.unlink()
+        self._format_file.parent.rmdir()
+
+    @property
+    def is_unverified(self) -> bool:
+        """Whether the member began without data, and no peer has confirmed yet that it never had any."""
+        return self._unverified_file.exists()
+
+    def set_unverified(self, is_unverified: bool) -> None:
+        """Durably changes `is_unverified`. Blocks. Raises OSError."""
+        if is_unverified == self.is_unverified:
+            return
+        if is_unverified:
+            self._unverified_file.touch(FILE_MODE)
+        else:
+            self._unverified_file.unlink()
+        sync_folder(self._unverified_file.parent)
+
+    # The log -------------------------------------------------------------------------------
+    def has_log(self) -> bool:
+        """Whether there is a log. Without one, no member has run on this directory."""
+        return log_exists(self._log_disk())
+
+    def open_log(self) -> tuple[WriteAheadLog, RecoveredLog]:
+        """Reads the log, repairs what a crash left, and opens it for writing. Also raises WalError."""
+        wal, recovered = open_log(self._log_disk())
+        for repair in recovered.repairs:
+            self._log("warn", "repaired the end of the log", repair=repair)
+        return wal, recovered
+
+    def create_log(self, metadata: WalMetadata, snapshot: SnapshotMetadata) -> WriteAheadLog:
+        """Creates a log that begins after `snapshot`: the last step in making a directory."""
+        return create_log(self._log_disk(), metadata, snapshot)
+
+    def _log_disk(self) -> RealDisk:
+        return RealDisk(self.wal, unsafe_no_fsync=self._unsafe_no_fsync)
+
+    # Opening the keyspace ------------------------------------------------------------------
+    def open_keyspace(self, recovered: RecoveredLog | None = None) -> LmdbStore:
+        """Opens the keyspace that this log continues; without a log, the one there is, or an empty one.
+
+        Finishes an installation that a crash has interrupted. Raises StoreDamaged if no keyspace reaches the
+        log.
+        """
+        if recovered is None:
+            return self._open()
+        try:
+            store = self._open_reaching(recovered)
+        except StoreDamaged:
+            received = newest_received(self.root, recovered)
+            if received is None:
+                raise
+            self._log("info", "finishing the installation of a snapshot", index=recovered.snapshot.index)
+            self.put_in_place(received)
+            store = self._open()
+        with suppress(OSError):  # the next start tries again
+            self.remove_received()
+        return store
+
+    def _open_reaching(self, recovered: RecoveredLog) -> LmdbStore:
+        with ExitStack() as opened:
+            store = opened.enter_context(closing(self._open()))
+            if not needs_received_snapshot(recovered, store):
+                opened.pop_all()
+                return store
+            last, first = load_position(store).index, recovered.snapshot.index
+        raise StoreDamaged(store.name, f"it ends at log entry {last}, but the log begins after entry {first}")
+
+    def _open(self) -> LmdbStore:
+        if not self.store_file.exists():
+            create_file(self.store_file)
+        elif self._is_suspect:
+            check_structure(self.store_file)
+        self._is_suspect = False
+        return LmdbStore(self.store_file, unsafe_no_fsync=not self.syncs_keyspace)
+
+    def open_damaged_keyspace(self) -> LmdbStore:
+        """Opens the keyspace to read what is left of it. Raises StoreDamaged if even that is unsafe."""
+        check_structure(self.store_file)
+        return self._open()
+
+    @contextmanager
+    def reading_store(self) -> Iterator[bool]:
+        """Wraps the part of startup that reads the whole store. Yields whether an earlier start died in it.
+
+        LMDB trusts its file: some kinds of damage crash the process, and would do so at every start. After
+        such a start, `open_keyspace` checks the whole file first.
+        """
+        self._is_suspect = self._reading_file.exists()
+        self._reading_file.touch()
+        try:
+            yield self._is_suspect
+        finally:
+            self._reading_file.unlink()
+
+    # Replacing the keyspace ----------------------------------------------------------------
+    def put_in_place(self, received: Path) -> None:
+        """Durably replaces the keyspace file. A store that is open on the old one may only be read."""
+        received.replace(self.store_file)
+        sync_folder(self.snapshots)
+
+    def write_defragmented(self, store: LmdbStore) -> None:
+        """Replaces the keyspace file with a copy that has no unused pages; `store.use_defragmented` follows.
+
+        May run in a thread, while no commit is running. A failure before the rename changes nothing.
+        """
+        copy = self.snapshots / "db.defragmented.tmp"
+        copy.unlink(missing_ok=True)
+        try:
+            store.prepare_defragmented(copy)
+        except BaseException:
+            copy.unlink(missing_ok=True)
+            raise
+        try:
+            self.put_in_place(copy)
+        except OSError as error:
+            if copy.exists():
+                store.drop_defragmented()
+                copy.unlink()
+            else:  # a restart may find either file, so neither can be written to
+                store.failure = error
+            raise
+
+    def defragment(self, store: LmdbStore) -> None:
+        """Defragments a store that nothing else is using."""
+        self.write_defragmented(store)
+        store.use_defragmented().close()
+
+    def defragment_at_start(self, store: LmdbStore, threshold_megabytes: int) -> None:
+        """Applies --bootstrap-defrag-threshold-megabytes; 0: never defragment."""
+        before_bytes = store.size_bytes()
+        if threshold_megabytes and before_bytes - store.size_in_use_bytes() >= threshold_megabytes << 20:
+            self.defragment(store)
+            self._log(
+                "info", "defragmented at start", before_bytes=before_bytes, size_bytes=store.size_bytes()
+            )
+
+    def received_file(self, metadata: SnapshotMetadata) -> Path:
+        """Returns where another member's keyspace is kept until it replaces this one's."""
+        return self.snapshots / f"received-{metadata.index:016x}-{metadata.term:016x}.db"
+
+    def keep_received(self, incoming: Path, metadata: SnapshotMetadata) -> Path:
+        """Durably renames a received keyspace to a name under which a restart finds it.
+
+        The caller then makes a snapshot record durable in the log, and calls `put_in_place`.
+        """
+        kept = self.received_file(metadata)
+        incoming.replace(kept)
+        sync_folder(self.snapshots)
+        return kept
+
+    def install(self, incoming: Path, metadata: SnapshotMetadata, wal: WriteAheadLog) -> None:
+        """Installs a received keyspace in all three steps, while no member is running."""
+        received = self.keep_received(incoming, metadata)
+        wal.append(None, (), metadata)
+        wal.sync()
+        self.put_in_place(received)
+
+    def remove_received(self) -> None:
+        """Removes received keyspaces, once the log is known to need none."""
+        for path in self.snapshots.glob(_RECEIVED):
+            path.unlink(missing_ok=True)
+
+    def next_outgoing_file(self) -> Path:
+        """Returns an unused file name for a copy of the store to be sent."""
+        self._outgoing_count += 1
+        return self.snapshots / f"{OUTGOING_PREFIX}{self._outgoing_count}{TRANSFER_SUFFIX}"
+
+    # Checks --------------------------------------------------------------------------------
+    def _check_owner(self) -> None:
+        if self._format_file.exists():
+            found = self._format_file.read_text(errors="replace")
+            if not found:
+                raise DataDirectoryError(
+                    f"{self.root} is incomplete: member/format is empty, as after an interrupted copy. Copy "
+                    "it again, or use another --data-dir"
+                )
+            if found != FORMAT:
+                raise DataDirectoryError(
+                    f"{self.root} has the layout {found.strip()[:40]!r}, but this version uses "
+                    f"{FORMAT.strip()!r}: start the version that wrote it, or use another --data-dir"
+                )
+            return
+        if layout.is_etcds_directory(self.root):
+            raise DataDirectoryError(
+                f"{self.root} holds the data of an etcd member (its keyspace is a bbolt file), which this "
+                f"program cannot use in place. Nothing was changed. To migrate it, stop that etcd and run "
+                f"'etcdutl-py snapshot restore {self.store_file} --skip-hash-check --data-dir NEW-FOLDER'. "
+                "For one of several members, add --name, --initial-cluster and --initial-advertise-peer-urls"
+            )
+        log = segments_in([path.name for path in self.wal.iterdir()]) if self.wal.is_dir() else []
+        if self.store_file.exists() or log:
+            raise DataDirectoryError(
+                f"{self.root} holds files that this program did not write (member/format is missing): "
+                f"nothing was changed; start with an empty --data-dir, or restore the whole folder"
+            )
+
+    def _prepare(self) -> None:
+        make_folder(self.snapshots)
+        make_folder(self.wal)
+        if not self._format_file.exists():
+            unfinished = self._format_file.with_suffix(".tmp")
+            unfinished.write_text(FORMAT)
+            unfinished.chmod(FILE_MODE)
+            unfinished.replace(self._format_file)
+            sync_folder(self._format_file.parent)
+        for pattern in _LEFTOVERS:
+            for path in self.snapshots.glob(pattern):
+                path.unlink(missing_ok=True)
+
+
+def newest_received(root: Path, recovered: RecoveredLog) -> Path | None:
+    """Returns the newest intact received keyspace from which the log continues, if any. Blocks.
+
+    The contents decide, not the name: an earlier release went on writing to such a file after a
+    defragmentation, so that it can hold the only copy of the newest data.
+    """
+    fitting = []
+    for path in layout.keyspace_file(root).parent.glob(_RECEIVED):
+        with suppress(StoreDamaged, ValueError):
+            check_structure(path)
+            with closing(LmdbStore(path)) as store:
+                position = load_position(store)
+            if is_in_log(recovered, position):
+                fitting.append((position.index, path))
+    return max(fitting)[1] if fitting else None
+
+
+@contextmanager
+def new_directory(root: Path, wal: Path | None = None, *, set_aside: str = "") -> Iterator[DataDirectory]:
+    """Yields an empty directory to fill, and atomically puts it at `root` if the block ends without error.
+
+    The block creates keyspace and log with `open_keyspace` and `create_log`, and closes both. Every file is
+    synced afterwards, so the keyspace's commits are not. `root` is locked throughout.
+
+    `root` and `wal` must be empty, unless `set_aside` is given: then the existing `member` folder is renamed
+    to that, and the log in a `wal` elsewhere moves to a subfolder of that name.
+    Blocks. Raises NotEmptyError, DataDirectoryError, OSError.
+    """
+    staging = Staging(root, wal)
+    staging.check_room(set_aside)  # before the lock file is created
+    created = [folder for folder in (wal, root) if folder is not None and not folder.exists()]
+    had_lock_file = (root / LOCK_FILE_NAME).exists()
+    lock = FolderLock(root)
+    try:
+        staging.check_room(set_aside)  # another process may have finished meanwhile
+        staging.clear()
+        directory = DataDirectory(staging.root, staging.wal)
+        directory.syncs_keyspace = False
+        directory.keep()
+        try:
+            yield directory
+        finally:
+            directory.release()
+        staging.decide(set_aside)
+        staging.finish()
+    except BaseException:
+        staging.clear()
+        with suppress(OSError):
+            if not had_lock_file:
+                (root / LOCK_FILE_NAME).unlink()
+        for folder in created:
+            with suppress(OSError):
+                folder.rmdir()
+        raise
+    finally:
+        lock.release()

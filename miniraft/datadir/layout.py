@@ -1,0 +1,73 @@
+"""The names in a data directory, which follows etcd's layout, and whose directory it is.
+
+lock                                      locked by the process that uses the directory
+member/format                             the program and version of the layout: `FORMAT`
+member/unverified                         exists until a peer has confirmed that this member is new
+member/wal/                               the Raft log (or --wal-dir)
+member/snap/db                            the keyspace
+member/snap/db.reading                    exists while a start reads the keyspace
+member/snap/db.tmp                        an empty keyspace, being created
+member/snap/db.defragmented.tmp           a defragmented keyspace, being written
+member/snap/incoming-*.snapshot.tmp       another member's keyspace, being received
+member/snap/received-<index>-<term>.db    another member's keyspace, being installed
+member/snap/outgoing-*.snapshot.tmp       a copy, being sent
+fixtures/client/, fixtures/peer/          self-signed certificates
+restoring.tmp/, restored.tmp/             a whole new directory: being built, being put in place
+"""
+
+from __future__ import annotations
+
+import itertools
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+FORMAT = "miniraft 2\n"
+INCOMING_PREFIX = "incoming-"
+OUTGOING_PREFIX = "outgoing-"
+TRANSFER_SUFFIX = ".snapshot.tmp"
+BUILDING_NAME = "restoring.tmp"
+BUILT_NAME = "restored.tmp"
+_BBOLT_MAGIC = 0xED0CDAED.to_bytes(4, "little")
+_BBOLT_MAGIC_OFFSET = 16  # after the header of the first page
+_incoming_numbers = itertools.count(1)
+
+
+def keyspace_file(root: Path) -> Path:
+    """Returns the keyspace file of a data directory, miniraft's or etcd's."""
+    return root / "member" / "snap" / "db"
+
+
+def default_log_folder(root: Path) -> Path:
+    """Returns where the log is without --wal-dir."""
+    return root / "member" / "wal"
+
+
+def format_file(root: Path) -> Path:
+    """Returns the file that marks a directory as miniraft's."""
+    return root / "member" / "format"
+
+
+def next_incoming_file(folder: Path, sender_id: int) -> Path:
+    """Returns a name for a keyspace being received. None is reused: an earlier file may still exist."""
+    return folder / f"{INCOMING_PREFIX}{sender_id:016x}-{next(_incoming_numbers)}{TRANSFER_SUFFIX}"
+
+
+def is_own_directory(root: Path) -> bool:
+    """Whether this is a data directory of miniraft in the current format."""
+    try:
+        return format_file(root).read_text(errors="replace") == FORMAT
+    except OSError:
+        return False
+
+
+def is_etcds_directory(root: Path) -> bool:
+    """Whether this is a data directory of etcd, and no finished replacement waits in it."""
+    if format_file(root).exists() or (root / BUILT_NAME).exists():
+        return False
+    try:
+        with keyspace_file(root).open("rb") as file:
+            return file.read(_BBOLT_MAGIC_OFFSET + len(_BBOLT_MAGIC))[_BBOLT_MAGIC_OFFSET:] == _BBOLT_MAGIC
+    except OSError:
+        return False

@@ -1,0 +1,532 @@
+"""The store on disk: an LMDB file, with uncommitted changes held in memory.
+
+Threads. py-lmdb releases the GIL around every put. In a thread beside a busy event loop, each put
+then waits for the GIL (35 µs measured); on the event loop itself it costs 0.2 µs. So during a commit
+the thread only begins and ends the transaction, and the event loop makes the changes in between
+(`open`, `fill`, `write`). Changes that would block the loop for more than `LOOP_BUDGET_SECONDS` are made in
+the thread. LMDB's write lock belongs to the thread that began the transaction, so the same thread must
+end it.
+
+Reads on the event loop see the last finished commit and the later changes in memory. Copies use a read
+transaction of their own, so commits continue meanwhile and do not reuse the pages that a copy reads.
+LMDB's lock file is removed once the store is open: the lock on the data folder keeps out other
+processes.
+
+Power loss. LMDB syncs the pages of a commit before it writes the meta page that refers to them, and
+then syncs that page. So a crash leaves the last commit or the one before, never a mix
+(tests/datadir/test_power_loss.py). With syncing off it can leave a mix, which is corrupt.
+
+Damage. Every value is stored with a checksum over key and value, verified on every read. A store that
+is found to be damaged refuses further use: see server/keyspace_replacement.py.
+"""
+
+from __future__ import annotations
+
+import errno
+import threading
+from bisect import bisect_left
+from itertools import chain, repeat
+from time import perf_counter, sleep
+from typing import TYPE_CHECKING, Any, Final
+
+import lmdb
+from google_crc32c import extend
+from google_crc32c import value as crc32c
+
+from miniraft.datadir.committed_state import CommittedState
+from miniraft.datadir.lmdb_file import (
+    CHECKSUM_BYTES,
+    MAP_BYTES,
+    SMALLEST_MAP_BYTES,
+    as_os_error,
+    check_length,
+    checked_runs,
+    create_file,
+    open_buckets,
+    open_file,
+    with_checksum,
+)
+from miniraft.datadir.uncommitted import Changes, merge
+from miniraft.storage.store import MAX_KEY_BYTES, Bucket, CheckedStore, Commit, StoreDamaged
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+    from pathlib import Path
+
+    Layer = list[Changes]  # one for each bucket
+
+LOOP_BUDGET_SECONDS = 0.005
+MAX_LAYER_OPERATIONS: Final = 16_384
+_PAUSE_SECONDS = 0.001
+_PART_OPERATIONS = 250
+_PART_BYTES = 256 << 10
+_VALUES_AT_ONCE = 64
+_LARGE_VALUES_AT_ONCE = 8  # each may have a megabyte or more
+_LOAD_BYTES = 32 << 20
+_OPERATION_OVERHEAD_BYTES = 150  # the approximate memory of a change, without key and value
+_NO_MORE: Final = object()
+
+
+class LmdbCommit(Commit):
+    """A write transaction, and the changes it commits."""
+
+    def __init__(self, store: LmdbStore, layers: list[Layer]) -> None:
+        self.layer_count = len(layers)
+        self.written = False
+        self._store = store
+        self._layers = layers
+        self._transaction: Any = None
+        self._parts: Iterator[None] = iter(())
+        self._failure: OSError | None = None
+        self._is_abandoned = False
+        self._running = threading.Lock()  # held while the thread works; `abandon` waits for it
+
+    def open(self) -> None:
+        """Begins the transaction. Blocks. Optional; must run in the same thread as `write`.
+
+        An error is raised by `write`, where the caller expects it.
+        """
+        with self._running:
+            self._open()
+
+    def _open(self) -> None:
+        if self._transaction is None and not self._is_abandoned:
+            try:
+                self._transaction, self._parts = self._store.begin_write(self._layers)
+            except lmdb.Error as error:
+                self._failure = self._store.fail(error)
+
+    def fill(self, budget_seconds: float = LOOP_BUDGET_SECONDS) -> None:
+        """Makes as many changes as fit into `budget_seconds`, on the event loop. Called after `open`."""
+        until = perf_counter() + budget_seconds
+        try:
+            while perf_counter() < until:
+                if next(self._parts, _NO_MORE) is _NO_MORE:
+                    break
+        except lmdb.Error as error:
+            self._failure = self._store.fail(error)
+
+    def write(self) -> None:
+        with self._running:
+            if self.written or self._is_abandoned:
+                raise ValueError("this commit was already written, or its store closed")
+            self._open()
+            if self._failure is not None:
+                raise self._failure
+            try:
+                for _ in self._parts:
+                    pass
+                self._transaction.commit()
+            except lmdb.Error as error:
+                self._failure = self._store.fail(error)
+                raise self._failure from error
+            self.written = True
+
+    def finish(self) -> None:
+        self._store.finish_commit(self)
+
+    def release(self) -> None:
+        """Frees the changes of a finished commit, a layer at a time. Blocks.
+
+        Freeing a million objects at once would block the event loop.
+        """
+        while self._layers:
+            del self._layers[-1]
+            sleep(_PAUSE_SECONDS)
+
+    def abandon(self) -> None:
+        """Aborts the transaction unless it was written. Waits for a running `write`."""
+        with self._running:
+            self._is_abandoned = True
+            if self._transaction is not None and not self.written:
+                self._parts = iter(())
+                self._transaction.abort()
+
+
+class LmdbStore(CheckedStore):
+    """A store in one LMDB file.
+
+    Until they are on disk, changes are kept in layers, newest first: pending ones, then those of the
+    running commit. The size of a layer is limited, because resizing or freeing a large dict blocks the
+    event loop.
+    Invariant: the reader sees exactly the commits that precede the changes in the layers.
+    """
+
+    def __init__(self, path: Path, *, unsafe_no_fsync: bool = False, map_bytes: int = MAP_BYTES) -> None:
+        """Opens the file at `path`, creating it if needed. Raises OSError, including StoreDamaged."""
+        self.name = str(path)
+        self.is_changing = False
+        self._path = path
+        self._unsafe_no_fsync = unsafe_no_fsync
+        if not path.exists():
+            create_file(path)
+        self._environment, self._map_bytes = open_file(path, map_bytes, unsafe_no_fsync=unsafe_no_fsync)
+        try:
+            check_length(self._environment, path)
+            self._databases = open_buckets(self._environment, path)
+        except Exception:
+            self._environment.close()
+            raise
+        self._layers: list[Layer] = []
+        self._values: list[list[dict[bytes, bytes | None]]] = [[] for _ in Bucket]  # of the layers
+        self._pending_layers = 0  # the number of layers that are not part of a commit
+        self._add_layer()
+        self._pending_operations = 0
+        self._pending_bytes = 0
+        self._commit: LmdbCommit | None = None
+        self._states: list[CommittedState] = []  # handed out
+        # A defragmented file that has replaced the old one but is not in use yet: environment, map size and
+        # tables.
+        self._defragmented: tuple[Any, int, list[Any]] | None = None
+        self._begin_reader()
+
+    # Reads --------------------------------------------------------------------------------
+    def get(self, bucket: Bucket, key: bytes) -> bytes | None:
+        if self.failure is not None:
+            raise self.refusal()
+        for values in self._values[bucket]:
+            if key in values:
+                return values[key]
+        try:
+            stored: bytes | None = self._reader.get(key, None, self._databases[bucket])
+        except lmdb.BadValsizeError:
+            return None  # an empty or overlong key cannot exist
+        except lmdb.Error as error:
+            raise self.fail(error) from error
+        if stored is None:
+            return None
+        if extend(crc32c(key), stored):
+            raise self.wrong_checksum(bucket, key)
+        return stored[:-CHECKSUM_BYTES]
+
+    def get_many(self, bucket: Bucket, keys: Sequence[bytes], max_bytes: int) -> list[bytes]:
+        if self.failure is not None:
+            raise self.refusal()
+        uncommitted = [values for values in self._values[bucket] if values]
+        at_once = _LARGE_VALUES_AT_ONCE if self._has_large[bucket] else _VALUES_AT_ONCE
+        found: list[bytes] = []
+        for first in range(0, len(keys), at_once):
+            some = keys[first : first + at_once]
+            is_committed = all(values.keys().isdisjoint(some) for values in uncommitted)
+            values = self._read_committed(bucket, some) if is_committed else self._read_each(bucket, some)
+            found += values
+            max_bytes -= sum(map(len, values))
+            if max_bytes <= 0:
+                break
+        return found
+
+    def _read_committed(self, bucket: Bucket, keys: Sequence[bytes]) -> list[bytes]:
+        """Reads keys without uncommitted changes. Uses only C functions, as long ranges are read here."""
+        try:
+            stored = list(map(self._reader.get, keys, repeat(None), repeat(self._databases[bucket])))
+        except lmdb.Error as error:
+            raise self.fail(error) from error
+        if None in stored or crc32c(b"".join(chain.from_iterable(zip(keys, stored, strict=True)))):
+            return self._read_each(bucket, keys)  # finds the damaged value and raises
+        return [value[:-CHECKSUM_BYTES] for value in stored]
+
+    def _read_each(self, bucket: Bucket, keys: Sequence[bytes]) -> list[bytes]:
+        found = []
+        for key in keys:
+            value = self.get(bucket, key)
+            if value is None:
+                raise self.damaged(f"{key.hex()} is missing in {bucket.name}")
+            found.append(value)
+        return found
+
+    def scan(
+        self, bucket: Bucket, start: bytes = b"", end: bytes | None = None
+    ) -> Iterator[tuple[bytes, bytes]]:
+        if self.failure is not None:
+            raise self.refusal()
+        pairs: Iterator[tuple[bytes, bytes]] = chain.from_iterable(self._scan_disk(bucket, start, end))
+        for layer in reversed(self._layers):
+            changes = layer[bucket].between(start, end)
+            if changes is not None:
+                pairs = merge(pairs, changes)
+        return pairs
+
+    def _scan_disk(
+        self, bucket: Bucket, start: bytes, end: bytes | None
+    ) -> Iterator[Iterable[tuple[bytes, bytes]]]:
+        try:
+            runs = checked_runs(self._reader, self._databases[bucket], bucket, self.name, start)
+            for keys, stored, _ in runs:
+                values = [value[:-CHECKSUM_BYTES] for value in stored]
+                if keys[0] < start:  # the scan began at a prefix of `start`, which is longer than any key
+                    del keys[0], values[0]
+                if keys and end is not None and keys[-1] >= end:
+                    yield zip(keys[: bisect_left(keys, end)], values, strict=False)
+                    return
+                yield zip(keys, values, strict=True)
+        except lmdb.Error as error:
+            raise self.fail(error) from error
+        except StoreDamaged as error:
+            self.failure = error
+            raise
+
+    # Writes -------------------------------------------------------------------------------
+    def put(self, bucket: Bucket, key: bytes, value: bytes) -> None:
+        if not 0 < len(key) <= MAX_KEY_BYTES:
+            raise ValueError(
+                f"a key of {len(key)} bytes in {bucket.name}: 1 to {MAX_KEY_BYTES} can be stored"
+            )
+        self._pending_bytes += len(value)
+        self._set(bucket, key, value)
+
+    def append(self, bucket: Bucket, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
+        if self.failure is not None:
+            raise self.refusal()
+        changes = self._layers[0][bucket]
+        changes.append(keys, values)
+        self._pending_operations += len(keys)
+        self._pending_bytes += sum(map(len, values)) + len(keys) * (len(keys[0]) + _OPERATION_OVERHEAD_BYTES)
+        if len(changes.values) > MAX_LAYER_OPERATIONS:
+            self._add_layer()
+
+    def delete(self, bucket: Bucket, key: bytes) -> None:
+        if 0 < len(key) <= MAX_KEY_BYTES:
+            self._set(bucket, key, None)
+
+    def _set(self, bucket: Bucket, key: bytes, value: bytes | None) -> None:
+        if self.failure is not None:
+            raise self.refusal()
+        changes = self._layers[0][bucket]
+        before = len(changes.values)
+        changes.set(key, value)
+        self._pending_operations += len(changes.values) - before
+        self._pending_bytes += len(key) + _OPERATION_OVERHEAD_BYTES
+        if before >= MAX_LAYER_OPERATIONS:
+            self._add_layer()
+
+    def _add_layer(self) -> None:
+        self._layers.insert(0, [Changes() for _ in Bucket])
+        self._pending_layers += 1
+        self._list_values()
+
+    def _list_values(self) -> None:
+        for bucket in Bucket:
+            self._values[bucket] = [layer[bucket].values for layer in self._layers]
+
+    def pending_operations(self) -> int:
+        return self._pending_operations
+
+    def pending_bytes(self) -> int:
+        return self._pending_bytes
+
+    # Commits ------------------------------------------------------------------------------
+    def begin_commit(self) -> LmdbCommit | None:
+        if self.failure is not None:
+            raise self.refusal()
+        if self._commit is not None or self.is_changing or self._defragmented or not self._pending_operations:
+            return None
+        if not self._make_room(self._pending_bytes):
+            return None
+        commit = self._commit = LmdbCommit(self, self._layers[::-1])
+        self._pending_layers = self._pending_operations = self._pending_bytes = 0
+        self._add_layer()
+        return commit
+
+    def begin_write(self, layers: Sequence[Layer]) -> tuple[Any, Iterator[None]]:
+        """Begins a transaction; returns it and an iterator that makes the changes, one part per step."""
+        transaction = self._environment.begin(write=True)
+        return transaction, _make_changes(transaction, self._databases, layers)
+
+    def finish_commit(self, commit: LmdbCommit) -> None:
+        """Implements `Commit.finish`."""
+        if commit is not self._commit or not commit.written:
+            raise ValueError("only the running commit can be finished, once its write has returned")
+        self._commit = None
+        del self._layers[self._pending_layers :]
+        self._list_values()
+        self._reader.abort()
+        self._begin_reader()
+
+    def commit_now(self) -> None:
+        """Commits the pending changes. Blocks; for programs without an event loop. Raises OSError."""
+        commit = self.begin_commit()
+        if commit is not None:
+            commit.write()
+            commit.finish()
+
+    def load(self, runs: Iterator[tuple[Bucket, tuple[Sequence[bytes], Sequence[bytes]]]]) -> None:
+        """Writes many pairs to a new store, given as runs of keys and values in ascending order per bucket.
+
+        Twice as fast as `put`, because it does not hold the changes in memory. Blocks. Uses several
+        transactions, so a crash can leave a part. Raises OSError, and whatever `runs` raises.
+        """
+        is_over = False
+        while not is_over:
+            self._make_room(2 * _LOAD_BYTES)
+            try:
+                with self._environment.begin(write=True) as transaction:
+                    is_over = self._load_some(transaction, runs)
+            except lmdb.Error as error:
+                raise self.fail(error) from error
+            self._reader.abort()
+            self._begin_reader()
+
+    def _load_some(
+        self, transaction: Any, runs: Iterator[tuple[Bucket, tuple[Sequence[bytes], Sequence[bytes]]]]
+    ) -> bool:
+        """Writes about _LOAD_BYTES; returns whether everything has been written."""
+        written_bytes = 0
+        for bucket, (keys, values) in runs:
+            pairs = list(zip(keys, map(with_checksum, keys, values), strict=True))
+            with transaction.cursor(self._databases[bucket]) as cursor:
+                _, added = cursor.putmulti(pairs, dupdata=False, append=True)
+            if added != len(pairs):
+                raise lmdb.Error(f"only {added} of {len(pairs)} pairs were in ascending order")
+            written_bytes += sum(map(len, values))
+            if written_bytes >= _LOAD_BYTES:
+                return False
+        return True
+
+    def fail(self, error: lmdb.Error) -> OSError:
+        """Makes the store refuse further use; returns `error` as an OSError."""
+        self.failure = as_os_error(error, self._path)
+        return self.failure
+
+    def _begin_reader(self) -> None:
+        self._reader: Any = self._environment.begin()
+        page_bytes = self._environment.stat()["psize"]
+        stats = [self._reader.stat(database) for database in self._databases]
+        self._has_large = [stat["overflow_pages"] > 0 for stat in stats]  # values larger than a page
+        in_use = 2  # the meta pages
+        for stat in (self._environment.stat(), *stats):
+            in_use += stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
+        self._size_in_use_bytes: int = in_use * page_bytes
+        self._size_bytes: int = (self._environment.info()["last_pgno"] + 1) * page_bytes
+
+    def _make_room(self, changed_bytes: int) -> bool:
+        """Grows the map well before a commit could fill it; LMDB copies each page that it changes.
+
+        Returns whether there is enough room: the map cannot grow while a thread reads.
+        """
+        needed = self._size_bytes + 4 * changed_bytes + SMALLEST_MAP_BYTES // 4
+        if needed <= self._map_bytes:
+            return True
+        if self.has_active_readers():
+            return False
+        while self._map_bytes < needed:
+            self._map_bytes *= 2
+        self._reader.abort()  # the map may move, so there must be no reader
+        try:
+            self._environment.set_mapsize(self._map_bytes)
+        except lmdb.Error as error:
+            raise self.fail(error) from error
+        self._begin_reader()
+        return True
+
+    # The file -----------------------------------------------------------------------------
+    def size_bytes(self) -> int:
+        """See `Store.size_bytes`. As of the last finished commit."""
+        return self._size_bytes
+
+    def size_in_use_bytes(self) -> int:
+        """See `Store.size_in_use_bytes`. As of the last finished commit."""
+        return self._size_in_use_bytes
+
+    def committed_state(self) -> CommittedState:
+        """Returns the last committed state, for a thread to use while commits continue.
+
+        Raises ValueError while a commit is running, because it might or might not be included.
+        """
+        if self.failure is not None:
+            raise self.refusal()
+        if self._commit is not None:
+            raise ValueError("the last committed state is not known while a commit is running")
+        state = CommittedState(
+            self._environment, self._databases, self.name, unsafe_no_fsync=self._unsafe_no_fsync
+        )
+        self._states.append(state)
+        return state
+
+    def has_active_readers(self) -> bool:
+        """Whether a `committed_state` is in use: its pages are kept and the map cannot grow until it ends."""
+        self._states = [state for state in self._states if not state.is_over]
+        return bool(self._states)
+
+    def prepare_defragmented(self, copy: Path) -> None:
+        """Writes a copy without unused pages, and opens it. Blocks. Raises OSError.
+
+        Runs in a thread while no commit is running; none begins before `use_defragmented` or
+        `drop_defragmented`. In between, the caller renames the copy to this store's name.
+        """
+        self.committed_state().copy_to(copy)
+        environment, map_bytes = open_file(copy, self._map_bytes, unsafe_no_fsync=self._unsafe_no_fsync)
+        try:
+            self._defragmented = environment, map_bytes, open_buckets(environment, copy)
+        except BaseException:
+            environment.close()
+            raise
+
+    def drop_defragmented(self) -> None:
+        """Closes a copy that will not be used, if there is one."""
+        if self._defragmented is not None:
+            self._defragmented[0].close()
+            self._defragmented = None
+
+    def use_defragmented(self) -> Any:
+        """Switches to the new file. Returns the old environment, to be closed in a thread."""
+        if self._defragmented is None:
+            raise ValueError("the new file has not been written")
+        self._reader.abort()
+        old = self._environment
+        self._environment, self._map_bytes, self._databases = self._defragmented
+        self._defragmented = None
+        self._begin_reader()
+        return old
+
+    def close(self) -> None:
+        """See `Store.close`. Waits for threads that use the file."""
+        if self._commit is not None:
+            self._commit.abandon()
+        for state in self._states:
+            state.abandon()
+        if self.failure is None:
+            self.failure = OSError(errno.EBADF, "the store was closed")
+        self._reader.abort()
+        self._environment.close()
+        self.drop_defragmented()
+
+
+def _make_changes(transaction: Any, databases: Sequence[Any], layers: Sequence[Layer]) -> Iterator[None]:
+    """Makes the changes in a write transaction, oldest layer first; yields after every small part."""
+    for layer in layers:
+        for database, changes in zip(databases, layer, strict=True):
+            in_order = changes.between(b"", None)
+            if in_order is None:
+                continue
+            with transaction.cursor(database) as cursor:
+                for puts, deletes in _in_parts(in_order):
+                    for key in deletes:
+                        if cursor.set_key(key):
+                            cursor.delete()
+                    if puts:
+                        # Appending after the last key needs no search, and fills pages completely.
+                        append = not cursor.last() or puts[0][0] > cursor.key()
+                        consumed, _ = cursor.putmulti(puts, dupdata=False, append=append)
+                        if consumed != len(puts):
+                            raise lmdb.Error(f"only {consumed} of {len(puts)} changes were taken")
+                    yield
+
+
+def _in_parts(
+    changes: Iterator[tuple[bytes, bytes | None]],
+) -> Iterator[tuple[list[tuple[bytes, bytes]], list[bytes]]]:
+    """Splits the changes into parts of limited size; yields the puts and deletes of each."""
+    puts: list[tuple[bytes, bytes]] = []
+    deletes: list[bytes] = []
+    part_bytes = 0
+    for key, value in changes:
+        if value is None:
+            deletes.append(key)
+        else:
+            puts.append((key, with_checksum(key, value)))
+            part_bytes += len(value)
+        if len(puts) + len(deletes) >= _PART_OPERATIONS or part_bytes >= _PART_BYTES:
+            yield puts, deletes
+            puts, deletes, part_bytes = [], [], 0
+    if puts or deletes:
+        yield puts, deletes
