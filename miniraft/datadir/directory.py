@@ -20,6 +20,7 @@ before the next, so a crash leaves one of these states:
 | recorded   | the log begins after received-* | received     | a snapshot record  | file put in place |
 | building   | restoring.tmp/                  | empty, etcd's | `new_directory`   | folder removed    |
 | built      | restored.tmp/                   | building     | `Staging.decide`   | put in place      |
+| upgrading  | upgrading.tmp/                  | an earlier format | `upgrade.py`  | step runs again   |
 
 A store is only ever open under the keyspace's own name, so what it writes is what the next start reads.
 """
@@ -36,6 +37,7 @@ from miniraft.datadir.layout import FORMAT, OUTGOING_PREFIX, TRANSFER_SUFFIX
 from miniraft.datadir.lmdb_file import check_structure, create_file
 from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.datadir.staging import Staging
+from miniraft.datadir.upgrade import UpgradeError, upgrade
 from miniraft.member.position import load_position
 from miniraft.member.restore import is_in_log, needs_received_snapshot
 from miniraft.storage.log.segment import segments_in
@@ -77,7 +79,7 @@ class DataDirectory:
         unsafe_no_fsync: bool = False,
         log: Callable[..., None] = _no_log,
     ) -> None:
-        """Locks and checks the directory, creates missing folders, removes leftovers of a crash.
+        """Locks, checks and upgrades the directory, creates missing folders, removes leftovers of a crash.
 
         `log` is called with a level, a message and fields. Raises DataDirectoryError.
         """
@@ -107,6 +109,7 @@ class DataDirectory:
         try:
             staging = Staging(root, wal)
             staging.finish()
+            upgrade(root, self.wal, log)
             self._check_owner()
             self._had_store = self.store_file.exists()
             self._had_certificates = self._certificates.exists()
@@ -115,6 +118,9 @@ class DataDirectory:
         except OSError as error:
             self._lock.release()
             raise DataDirectoryError(f"cannot prepare data folder {root}: {error}") from error
+        except UpgradeError as error:
+            self._lock.release()
+            raise DataDirectoryError(str(error)) from error
         except DataDirectoryError:
             self._lock.release()
             raise

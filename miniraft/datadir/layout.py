@@ -11,6 +11,7 @@ member/snap/db.defragmented.tmp           a defragmented keyspace, being written
 member/snap/incoming-*.snapshot.tmp       another member's keyspace, being received
 member/snap/received-<index>-<term>.db    another member's keyspace, being installed
 member/snap/outgoing-*.snapshot.tmp       a copy, being sent
+member/{snap,wal}/upgrading.tmp/          the keyspace and the log in a newer format (upgrade.py)
 fixtures/client/, fixtures/peer/          self-signed certificates
 restoring.tmp/, restored.tmp/             a whole new directory: being built, being put in place
 """
@@ -29,6 +30,7 @@ OUTGOING_PREFIX = "outgoing-"
 TRANSFER_SUFFIX = ".snapshot.tmp"
 BUILDING_NAME = "restoring.tmp"
 BUILT_NAME = "restored.tmp"
+UPGRADING_NAME = "upgrading.tmp"
 _BBOLT_MAGIC = 0xED0CDAED.to_bytes(4, "little")
 _BBOLT_MAGIC_OFFSET = 16  # after the header of the first page
 _incoming_numbers = itertools.count(1)
@@ -37,6 +39,11 @@ _incoming_numbers = itertools.count(1)
 def keyspace_file(root: Path) -> Path:
     """Returns the keyspace file of a data directory, miniraft's or etcd's."""
     return root / "member" / "snap" / "db"
+
+
+def received_files(root: Path) -> list[Path]:
+    """Returns the keyspaces of other members that were being installed."""
+    return sorted(keyspace_file(root).parent.glob("received-*.db"))
 
 
 def default_log_folder(root: Path) -> Path:
@@ -55,9 +62,9 @@ def next_incoming_file(folder: Path, sender_id: int) -> Path:
 
 
 def is_own_directory(root: Path) -> bool:
-    """Whether this is a data directory of miniraft in the current format."""
+    """Whether this is a data directory of miniraft, in any format."""
     try:
-        return format_file(root).read_text(errors="replace") == FORMAT
+        return format_file(root).read_text(errors="replace").startswith("miniraft ")
     except OSError:
         return False
 

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 MAP_BYTES = 64 << 30
 SMALLEST_MAP_BYTES = 64 << 20
 _FULL_BYTES = 64 << 10
+_INDEX_BYTES = 8
 _RUN_PAIRS = 128
 _RUN_PAIRS_OF_LARGE = 4  # in a table with values larger than a page: each may take a megabyte or more
 _UNFINISHED_SUFFIX = ".tmp"
@@ -161,6 +162,20 @@ def checked_runs(
                 yield keys, stored, joined
     if not start and count != stat["entries"]:
         raise StoreDamaged(name, f"the table {table} has {count} entries, but {stat['entries']} were written")
+
+
+def lacks_checksums(transaction: Any, meta: Any) -> bool:
+    """Whether a file has the format `miniraft 1`, judging by its table `meta`: a copy has no other sign."""
+    return len(transaction.get(b"consistent_index", b"", meta)) == _INDEX_BYTES
+
+
+def unchecked_runs(transaction: Any, database: Any) -> Iterator[tuple[list[bytes], list[bytes]]]:
+    """Yields the keys and values of a table without checksums, in runs of limited size. Raises lmdb.Error."""
+    most_pairs = _RUN_PAIRS_OF_LARGE if transaction.stat(database)["overflow_pages"] else _RUN_PAIRS
+    with transaction.cursor(database) as cursor:
+        pairs = cursor.iternext()
+        while some := list(islice(pairs, most_pairs)):
+            yield [key for key, _ in some], [value for _, value in some]
 
 
 def as_os_error(error: lmdb.Error, path: Path) -> OSError:

@@ -198,18 +198,17 @@ def export(call: Invocation) -> None:
 
 def _entries_not_applied(folder: Path, contents: Contents) -> int:
     """Returns the number of log entries that are not in the store yet, as can happen after a crash."""
-    from miniraft.datadir.disk import RealDisk
     from miniraft.datadir.layout import default_log_folder
+    from miniraft.datadir.upgrade import read_log_as_it_is
     from miniraft.member.position import APPLIED_INDEX_KEY
     from miniraft.migrate.snapshot.contents import value_of
     from miniraft.storage.log.records import WalError
-    from miniraft.storage.log.recovery import read_log
 
     log = default_log_folder(folder)
     if not log.is_dir():
         return 0
     try:
-        entries = read_log(RealDisk(log)).recovered.entries
+        entries = read_log_as_it_is(folder, log).entries
     except WalError:
         return 0  # a member could not start with this log either
     applied = int.from_bytes(value_of(contents, b"meta", APPLIED_INDEX_KEY) or b"", "big")
@@ -287,8 +286,12 @@ def defrag(call: Invocation) -> None:
 
     call.require_flags("data-dir")
     root = Path(call.flags["data-dir"])
+
+    def log(_level: str, message: str, **fields: object) -> None:  # of an upgrade, which comes first
+        call.console.error_line(" ".join([message, *(f"{name}={value}" for name, value in fields.items())]))
+
     try:
-        before_bytes, after_bytes = _defragment(root)
+        before_bytes, after_bytes = _defragment(root, log)
     except (OSError, DataDirectoryError) as error:
         reason = _describe_error(error) if isinstance(error, FileNotFoundError) else str(error)
         raise CommandError(f"Failed to defragment etcd data[{root}] ({reason})") from error
@@ -297,7 +300,7 @@ def defrag(call: Invocation) -> None:
     )
 
 
-def _defragment(root: Path) -> tuple[int, int]:
+def _defragment(root: Path, log: Callable[..., None]) -> tuple[int, int]:
     """Atomically replaces the store with a copy without free pages. Returns the old and new size."""
     from miniraft.datadir.directory import DataDirectory, DataDirectoryError
     from miniraft.datadir.layout import keyspace_file
@@ -307,7 +310,7 @@ def _defragment(root: Path) -> tuple[int, int]:
     before_bytes = database.stat().st_size
     if not is_own_data_folder(root):
         raise DataDirectoryError("the database was written by etcd: use etcd's etcdutl")
-    folder = DataDirectory(root)
+    folder = DataDirectory(root, log=log)
     try:
         with closing(folder.open_keyspace()) as store:
             folder.defragment(store)
@@ -325,7 +328,7 @@ def _defragment(root: Path) -> tuple[int, int]:
 def migrate(call: Invocation) -> None:
     """Explain how to move to another version of etcd.
 
-    miniraft's own data directories need no migration.
+    miniraft's own data directories are upgraded when their member starts.
     """
     from miniraft.datadir.layout import keyspace_file
     from miniraft.migrate.snapshot.contents import is_own_data_folder

@@ -11,20 +11,27 @@ from __future__ import annotations
 import hashlib
 import mmap
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
-from itertools import repeat, starmap
+from contextlib import closing, contextmanager, suppress
+from itertools import chain, repeat, starmap
 from operator import sub
 from typing import TYPE_CHECKING, Any, Protocol
 
 import lmdb
 
 from miniraft.datadir.disk import FolderLock
-from miniraft.datadir.layout import is_own_directory, keyspace_file
-from miniraft.datadir.lmdb_file import CHECKSUM_BYTES, checked_runs, verify_store
+from miniraft.datadir.layout import is_own_directory, keyspace_file, received_files
+from miniraft.datadir.lmdb_file import (
+    CHECKSUM_BYTES,
+    checked_runs,
+    lacks_checksums,
+    unchecked_runs,
+    verify_store,
+    with_checksum,
+)
 from miniraft.migrate.bolt.pages import LEAF_ELEMENT
 from miniraft.migrate.bolt.reader import Database
 from miniraft.migrate.bolt.writer import Packed, packed, pages_needed
-from miniraft.storage.store import BUCKET_NAMES, Bucket
+from miniraft.storage.store import BUCKET_NAMES, Bucket, StoreDamaged
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -125,7 +132,8 @@ def is_own_data_folder(folder: Path) -> bool:
 def open_contents(path: Path) -> Iterator[Contents]:
     """Opens a file, or the database in a data directory, for reading.
 
-    A miniraft data directory is locked while it is open. Raises SnapshotError, BoltError, OSError.
+    A miniraft data directory, of any format, is locked while it is open and not changed. Its newest data may
+    be in a received file. Raises SnapshotError, BoltError, OSError.
     """
     file = keyspace_file(path) if path.is_dir() else path
     with file.open("rb") as opened:
@@ -137,6 +145,8 @@ def open_contents(path: Path) -> Iterator[Contents]:
     folder = file.absolute().parent.parent.parent
     lock = _lock(folder) if file.absolute() == keyspace_file(folder) and is_own_data_folder(folder) else None
     try:
+        if lock is not None and (received := received_files(folder)):
+            file = max([file, *received], key=_applied_index)  # all of them hold only committed entries
         problems = verify_store(file)  # LMDB trusts its file: a damaged one could crash the process
         if problems:
             raise SnapshotError(
@@ -147,6 +157,17 @@ def open_contents(path: Path) -> Iterator[Contents]:
     finally:
         if lock is not None:
             lock.release()
+
+
+def _applied_index(file: Path) -> int:
+    """Returns how far a store has applied the log; -1 if it is damaged."""
+    from miniraft.member.position import APPLIED_INDEX_KEY
+
+    with suppress(SnapshotError, StoreDamaged):
+        if not verify_store(file):
+            with closing(StoreContents(file)) as store:
+                return int.from_bytes(value_of(store, b"meta", APPLIED_INDEX_KEY) or b"", "big")
+    return -1
 
 
 def _lock(folder: Path) -> FolderLock:
@@ -282,7 +303,12 @@ class StoreContents(Contents):
         if database is None:
             return
         try:
-            yield from checked_runs(self._transaction, database, BUCKETS[bucket], str(self.path))
+            if not lacks_checksums(self._transaction, self._databases[b"meta"]):
+                yield from checked_runs(self._transaction, database, BUCKETS[bucket], str(self.path))
+                return
+            for keys, values in unchecked_runs(self._transaction, database):
+                stored = [*map(with_checksum, keys, values)]
+                yield keys, stored, b"".join(chain.from_iterable(zip(keys, stored, strict=True)))
         except lmdb.Error as error:
             raise _not_a_store(self.path, str(error)) from error
 

@@ -63,7 +63,7 @@ from miniraft.storage.log.records import (
 from miniraft.storage.log.segment import segments_in, unfinished_in
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from miniraft.raft.entry import Entry
     from miniraft.raft.state import SnapshotMetadata
@@ -147,8 +147,10 @@ class LogContents:
     is_commit_reset: bool  # the recovered commit index is lower than the one on disk
 
 
-def read_log(disk: Disk, expected: WalMetadata | None = None) -> LogContents:
-    """Reads a whole log without modifying it.
+def read_log(
+    disk: Disk, expected: WalMetadata | None = None, decode: Callable[[bytes], list[Entry]] = decode_entries
+) -> LogContents:
+    """Reads a whole log without modifying it. `decode` is for the entries of an earlier format.
 
     Raises LogRefused if the log is damaged or does not belong to `expected`, and WalError if there is no log.
     """
@@ -158,7 +160,7 @@ def read_log(disk: Disk, expected: WalMetadata | None = None) -> LogContents:
         raise WalError("there is no log in this folder: start the member with an empty data directory")
     reader = _LogReader(disk, segments[-1], expected)
     head = reader.begin(segments[0], chain=None)
-    replay = _Replay(head)
+    replay = _Replay(head, decode)
     _replay_segment(reader, replay)
     for before, segment in pairwise(segments):
         if segment.sequence != before.sequence + 1:
@@ -209,7 +211,8 @@ class _Replay:
     Invariant: `entries` are consecutive and end before `next_index`.
     """
 
-    def __init__(self, head: SegmentHead) -> None:
+    def __init__(self, head: SegmentHead, decode: Callable[[bytes], list[Entry]]) -> None:
+        self._decode = decode
         self.hard_state: HardState = head.hard_state
         self.snapshot: SnapshotMetadata = head.snapshot
         self.entries: list[Entry] = []
@@ -223,7 +226,7 @@ class _Replay:
     def apply(self, kind: int, payload: bytes) -> None:
         """Applies one record. Raises ValueError if it is invalid."""
         if kind == RecordKind.ENTRIES:
-            self._append(decode_entries(payload))
+            self._append(self._decode(payload))
         elif kind == RecordKind.HARD_STATE:
             self.hard_state = decode_hard_state(payload)
         elif kind == RecordKind.SNAPSHOT:

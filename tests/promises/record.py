@@ -1,0 +1,154 @@
+"""Records the test data of a format, by running the release that writes it.
+
+    python -m tests.promises.record PYTHON
+
+PYTHON is the interpreter of a virtual environment in which that release is installed. The result is
+data/format-N.tar.xz, which is never recorded again once the format has been released. It contains:
+
+killed/        the data directory of a member that was killed with a log that ends beyond its keyspace
+joined/        that of a member that received a snapshot, was defragmented, and then remained alone. Formats
+               1 and 2 left its newest data in `received-*.db`
+snapshot.db    a snapshot of the first, which holds what its keyspace holds
+*.json         what the release answered for each of the three (contents.py)
+"""
+
+import contextlib
+import json
+import subprocess
+import sys
+import tarfile
+import tempfile
+from pathlib import Path
+
+from tests.promises.contents import PASSWORDS, Caller, data_of, membership_of, url_when_up
+from tests.promises.stored import DATA
+from tests.support.member_processes import Processes, initial_cluster
+from tests.support.waiting import until
+
+_FLAGS = ("--bcrypt-cost=4", "--snapshot-count=20", "--snapshot-catchup-entries=5")
+_YEAR_SECONDS = 365 * 86400
+
+
+def _start(member, python, members, state, *flags):
+    member.launcher = (python, "-P")  # not the package in the working directory
+    member.start(initial_cluster(*members), state, *_FLAGS, *flags)
+    return url_when_up(member)
+
+
+def _succeeds(ask, path, **fields):
+    with contextlib.suppress(OSError):
+        return ask(path, **fields)
+    return None
+
+
+def _add_user(ask, name, role, prefix):
+    ask("auth/user/add", name=name, password=PASSWORDS[name])
+    ask("auth/role/add", name=role)
+    ask(
+        "auth/role/grant",
+        name=role,
+        perm={"permType": "READWRITE", "key": prefix, "range_end": prefix + b"~"},
+    )
+    ask("auth/user/grant", user=name, role=role)
+
+
+def _begin(url):
+    ask = Caller(url)
+    _add_user(ask, "root", "root", b"root/")
+    _add_user(ask, "alice", "writers", b"alice/")
+    ask("kv/put", key=b"\0binary\xff", value=bytes(range(256)))
+    ask("kv/put", key=b"empty")
+    _change_keys(ask, b"first/", 100)
+    ask("auth/enable")
+
+
+def _change_keys(ask, prefix, lease):
+    """Writes every kind of change, and compacts all but the last revisions."""
+    for number in range(12):
+        ask("kv/put", key=prefix + b"%d" % (number % 4), value=b"value %d" % number)
+    for one in (lease, lease + 1):
+        ask("lease/grant", ID=one, TTL=_YEAR_SECONDS + one)
+        ask("kv/put", key=prefix + b"leased %d" % one, value=b"x", lease=one)
+    ask("lease/revoke", ID=lease + 1)
+    ask("kv/deleterange", key=prefix + b"0", range_end=prefix + b"2")
+    puts = [{"request_put": {"key": prefix + name, "value": name}} for name in (b"0", b"in a transaction")]
+    ask("kv/txn", compare=[{"key": prefix + b"0", "target": "VERSION", "version": 0}], success=puts)
+    ask("kv/put", key=prefix + b"large", value=b"larger than a page " * 300)
+    revision = int(ask("kv/deleterange", key=prefix + b"3")["header"]["revision"])
+    ask("kv/compaction", revision=revision - 8)
+
+
+def _describe(url, file):
+    file.write_text(json.dumps({"data": data_of(url), "membership": membership_of(url)}))
+
+
+def _record_killed(processes, python):
+    member = processes.new("killed")
+    _begin(_start(member, python, [member], "new"))
+    member.process.terminate()
+    member.process.wait()
+    # After the snapshot, which makes the member commit, nothing reaches the keyspace file.
+    never = ("--backend-batch-interval=1h", "--snapshot-count=100000")
+    url = _start(member, python, [member], "new", *never)
+    ask = Caller(url, "root")
+    etcdctl = (python, "-P", "-m", "etcdctl_py", f"--endpoints={url}", f"--user=root:{PASSWORDS['root']}")
+    subprocess.run([*etcdctl, "snapshot", "save", processes.folder / "snapshot.db"], check=True)
+    _describe(url, processes.folder / "snapshot.json")
+    _change_keys(ask, b"second/", 200)
+    _add_user(ask, "bob", "others", b"bob/")
+    alice = Caller(url, "alice")
+    alice("kv/put", key=b"alice/own", value=b"allowed")
+    assert not _succeeds(alice, "kv/put", key=b"bob/own", value=b"in the log, but refused")
+    ask = Caller(url, "root")
+    ask("lease/grant", ID=300, TTL=2)
+    ask("kv/put", key=b"expired", lease=300)
+    until(lambda: "kvs" not in ask("kv/range", key=b"expired"), "the lease to expire")
+    for action in ("ACTIVATE", "DEACTIVATE"):
+        ask("maintenance/alarm", action=action, memberID=1, alarm="NOSPACE")
+        _succeeds(ask, "kv/put", key=b"after " + action.encode())
+    learner = ask("cluster/member/add", peerURLs=[processes.new("learner").peer_url], isLearner=True)
+    ask("cluster/member/remove", ID=learner["member"]["ID"])
+    _describe(url, processes.folder / "killed.json")
+    member.kill()
+
+
+def _record_joined(processes, python):
+    first, member = processes.new("first"), processes.new("joined")
+    url = _start(first, python, [first], "new")
+    _begin(url)
+    ask = Caller(url, "root")
+    first_id = membership_of(url)[1]
+    added = ask("cluster/member/add", peerURLs=[member.peer_url], isLearner=True)
+    url = _start(member, python, [first, member], "existing")
+    until(lambda: _succeeds(ask, "cluster/member/promote", ID=added["member"]["ID"]), "the promotion")
+    until(lambda: _succeeds(ask, "cluster/member/remove", ID=first_id), "the removal")
+    first.process.wait()
+    ask = Caller(url, "root")
+    ask("maintenance/defragment")
+    for number in (2, 3, 4):  # the log no longer reaches back to the defragmentation
+        _change_keys(ask, b"%d/" % number, 100 * number)
+    _describe(url, processes.folder / "joined.json")
+    member.process.terminate()
+    member.process.wait()
+
+
+def _without_owner(entry):
+    return entry.replace(uid=0, gid=0, uname="", gname="", deep=False)
+
+
+def record(python):
+    """Returns the archive that it has written."""
+    with tempfile.TemporaryDirectory() as temporary, Processes(Path(temporary)) as processes:
+        folder = processes.folder
+        _record_killed(processes, python)
+        _record_joined(processes, python)
+        number = (folder / "killed" / "member" / "format").read_text().split()[1]
+        path = DATA / f"format-{number}.tar.xz"
+        with tarfile.open(path, "x:xz") as archive:
+            for name in ("killed", "killed.json", "joined", "joined.json", "snapshot.db", "snapshot.json"):
+                archive.add(folder / name, name, filter=_without_owner)
+    return path
+
+
+if __name__ == "__main__":
+    print(record(sys.argv[1]))

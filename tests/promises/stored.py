@@ -1,0 +1,64 @@
+"""The recorded data of each released format (record.py), and ways to look at a data directory."""
+
+import functools
+import json
+import tarfile
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+from miniraft.datadir.directory import DataDirectory
+from miniraft.storage.store import Bucket
+
+DATA = Path(__file__).with_name("data")
+FORMATS = sorted(int(path.name.removesuffix(".tar.xz")[len("format-") :]) for path in DATA.glob("*.tar.xz"))
+_FIRST_BYTES = 1 << 20  # the rest of a log segment of the test data is preallocated space
+
+
+@functools.cache
+def _archive(number):
+    with tarfile.open(DATA / f"format-{number}.tar.xz") as archive:
+        return {one.name: archive.extractfile(one).read(_FIRST_BYTES) for one in archive if one.isfile()}
+
+
+def unpack(number, folder):
+    """Writes the files of a format into a folder, and returns the folder."""
+    write_files(_archive(number), folder)
+    return folder
+
+
+def expected(number, name):
+    """Returns what the release answered for `killed`, `joined` or `snapshot`."""
+    return json.loads(_archive(number)[f"{name}.json"])
+
+
+def files_in(folder):
+    """Returns the contents of each file by its relative path, and None for each folder. Omits the lock."""
+    files = {}
+    for path in sorted(folder.rglob("*")):
+        if path.is_dir():
+            files[str(path.relative_to(folder))] = None
+        elif path.name != "lock":
+            with path.open("rb") as file:
+                files[str(path.relative_to(folder))] = file.read(_FIRST_BYTES)
+    return files
+
+
+def write_files(files, folder):
+    """The reverse of `files_in`."""
+    for name, data in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        if data is None:
+            (folder / name).mkdir(exist_ok=True)
+        else:
+            (folder / name).write_bytes(data)
+
+
+def opened(root, wal=None):
+    """Opens a directory as a start does. Returns its log, and the pairs of each bucket."""
+    with ExitStack() as stack:
+        directory = DataDirectory(root, wal)
+        stack.callback(directory.release)
+        log, recovered = directory.open_log()
+        log.close()
+        store = stack.enter_context(closing(directory.open_keyspace(recovered)))
+        return recovered, {bucket: dict(store.scan(bucket)) for bucket in Bucket}

@@ -1,0 +1,147 @@
+"""An upgrade loses nothing when it is killed, runs out of space, or is given the wrong folder."""
+
+import json
+import os
+import subprocess
+import sys
+
+import pytest
+
+from miniraft.datadir import upgrade_from_1
+from miniraft.datadir.directory import DataDirectory, DataDirectoryError
+from miniraft.datadir.layout import FORMAT
+from miniraft.datadir.lmdb_file import create_file
+from miniraft.datadir.upgrade import STEPS
+from miniraft.storage.store import Bucket
+from miniraft.testing import Etcd
+from tests.promises.stored import files_in, opened, unpack, write_files
+from tests.support.requirements import require
+
+# The functions of Python and LMDB that change files
+_WRITING = {"open", "write", "pwrite", "flush", "ftruncate", "mkdir", "rmdir", "unlink", "replace", "rename"}
+_WRITING |= {"putmulti", "commit", "__exit__", "fsync", "fdatasync"}
+
+
+def with_log_elsewhere(number, name, folder):
+    """Returns a folder with a data directory `data` and its --wal-dir `wal`."""
+    (folder / "member").mkdir()
+    root = (unpack(number, folder / "unpacked") / name).rename(folder / "member" / "data")
+    (root / "member" / "wal").rename(folder / "member" / "wal")
+    return folder / "member"
+
+
+def states_of_upgrade(folder):
+    """Upgrades a directory, and returns what a kill before or after each change would have left."""
+    states = [files_in(folder)]
+
+    def note(_frame, event, function):
+        is_write = event in ("c_call", "c_return") and function.__name__ in _WRITING
+        if is_write and (files := files_in(folder)) != states[-1]:
+            states.append(files)
+
+    sys.setprofile(note)
+    try:
+        directory = DataDirectory(folder / "data", folder / "wal")
+    finally:
+        sys.setprofile(None)
+    directory.release()
+    return states
+
+
+@pytest.mark.parametrize("name", ["killed", "joined"])
+def test_an_upgrade_is_finished_after_a_kill_at_any_point(name, tmp_path):
+    folder = with_log_elsewhere(1, name, tmp_path)
+    states = states_of_upgrade(folder)
+    assert {state["data/member/format"].decode() for state in states} == {*STEPS, FORMAT}
+    whole, names = opened(folder / "data", folder / "wal"), files_in(folder).keys()
+    assert not [name for name in names if ".tmp" in name]
+    for number, state in enumerate(states):
+        killed = tmp_path / str(number)
+        write_files(state, killed)
+        if state["data/member/format"].startswith(b"miniraft 1") and "wal/upgrading.tmp" in state:
+            forget_wal_dir(killed / "data")
+        assert opened(killed / "data", killed / "wal") == whole, sorted(state)
+        assert files_in(killed).keys() - {"data/member/wal"} == names, sorted(state)
+        for segment in (killed / "wal").iterdir():
+            segment.unlink()  # each has reserved 64 MiB
+
+
+def forget_wal_dir(root):
+    """A start without --wal-dir is refused for as long as the upgrade needs the log."""
+    if (root / "member" / "snap" / "upgrading.tmp").exists():
+        with pytest.raises(DataDirectoryError, match="--wal-dir"):
+            DataDirectory(root)
+
+
+def test_the_test_data_has_a_log_beyond_its_keyspace_and_members_keep_their_incarnation(tmp_path):
+    recovered, buckets = opened(unpack(1, tmp_path) / "killed")
+    assert recovered.entries[-1].index > int.from_bytes(buckets[Bucket.META][b"consistent_index"]) + 30
+    (member,) = map(json.loads, buckets[Bucket.MEMBERS].values())
+    assert member["incarnation"]
+    assert "life" not in member
+
+
+def test_a_directory_without_a_log_or_data_is_upgraded(tmp_path):
+    """A first start that failed left such a directory."""
+    (tmp_path / "member" / "snap").mkdir(parents=True)
+    (tmp_path / "member" / "format").write_text("miniraft 1\n")
+    create_file(tmp_path / "member" / "snap" / "db")
+    with Etcd(f"--data-dir={tmp_path}", folder=tmp_path) as etcd:
+        assert etcd.client.put("key", "value").revision == 2
+
+
+def test_a_forgotten_wal_dir_changes_nothing(tmp_path):
+    folder = with_log_elsewhere(1, "killed", tmp_path)
+    before = files_in(folder)
+    with pytest.raises(DataDirectoryError, match=r"there is no log in .* the member's --wal-dir"):
+        DataDirectory(folder / "data")
+    assert files_in(folder) == before
+
+
+@pytest.mark.parametrize(
+    ("pattern", "offset", "words"), [("snap/db", 0, "db is damaged"), ("wal/*.wal", 512, "damaged record")]
+)
+def test_a_damaged_directory_is_refused_and_left_as_it_is(pattern, offset, words, tmp_path):
+    root = unpack(1, tmp_path) / "killed"
+    with next(root.glob(f"member/{pattern}")).open("r+b") as file:
+        file.seek(offset)
+        file.write(b"\xff" * 8192)
+    before = files_in(root)
+    with pytest.raises(DataDirectoryError, match=f"{words}.*Nothing was changed.*replace this one"):
+        DataDirectory(root)
+    assert files_in(root) == before
+
+
+def test_an_upgrade_shows_its_progress(tmp_path, monkeypatch):
+    monkeypatch.setattr(upgrade_from_1, "_PROGRESS_SECONDS", 0)
+    logged = []
+    DataDirectory(unpack(1, tmp_path) / "killed", log=lambda *_, **fields: logged.append(fields)).release()
+    percents = [fields["percent"] for fields in logged if "percent" in fields]
+    assert percents == sorted(percents)
+    assert percents[0] < percents[-1] == 100
+
+
+@pytest.fixture
+def small_disk(tmp_path):
+    """A file system with room for one preallocated segment of the log, and a little more."""
+    require(os.geteuid() == 0, "mounting", "run the tests as root in a machine that allows it")
+    folder = tmp_path / "small"
+    folder.mkdir()
+    command = ["mount", "-t", "tmpfs", "-o", "size=68m", "tmpfs", folder]
+    mounted = subprocess.run(command, capture_output=True, text=True)
+    require(mounted.returncode == 0, f"mounting a tmpfs ({mounted.stderr.strip()})", "allow it here")
+    yield folder
+    subprocess.run(["umount", "-l", folder], check=True)
+
+
+@pytest.mark.parametrize("free_kib", [0, 1024])
+def test_a_full_disk_changes_nothing_and_the_advice_works(free_kib, small_disk, tmp_path):
+    root = unpack(1, small_disk) / "joined"
+    before, space = files_in(root), os.statvfs(small_disk)
+    with (small_disk / "filler").open("wb") as filler:
+        os.posix_fallocate(filler.fileno(), 0, space.f_bavail * space.f_frsize - (free_kib << 10))
+    with pytest.raises(DataDirectoryError, match=r"the disk is full.* about 64 MiB.*free some space"):
+        DataDirectory(root)
+    assert files_in(root) == before
+    (small_disk / "filler").unlink()
+    assert opened(root) == opened(unpack(1, tmp_path / "roomy") / "joined")
