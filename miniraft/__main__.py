@@ -51,7 +51,7 @@ def _run(words: list[str]) -> int:
 
 def _run_member(words: list[str]) -> int:
     gc.disable()  # until the member has started: startup creates hardly any garbage
-    from miniraft.server.config.checks import ConfigError, UsageError
+    from miniraft.server.config.checks import ConfigError, InvalidValue, UsageError
     from miniraft.server.config.load import load
 
     try:
@@ -59,8 +59,8 @@ def _run_member(words: list[str]) -> int:
     except UsageError as error:
         from miniraft.server.config.usage import USAGE
 
-        hint = f" ({error.fix})" if error.fix else ""
-        sys.stderr.write(f"{error.message}{hint}\n{USAGE}")
+        usage_text = "" if isinstance(error, InvalidValue) else USAGE
+        sys.stderr.write(_one_line(error.message, error.fix) + usage_text)
         return 2
     except ConfigError as error:
         _report(error.message, error.fix)
@@ -76,10 +76,16 @@ def _run_member(words: list[str]) -> int:
     return _start(loaded, words)
 
 
+def _one_line(message: str, fix: str) -> str:
+    from miniraft.server.log import Event
+
+    return f"{Event('fatal', f'{message} ({fix})' if fix else message, {})}\n"
+
+
 def _report(message: str, fix: str) -> None:
     """Reports a startup error: as plain text on a terminal, otherwise as etcd's log line."""
     if sys.stderr.isatty():
-        sys.stderr.write(f"miniraft: {message}\n" + (f"  {fix}\n" if fix else ""))
+        sys.stderr.write(f"miniraft: {_one_line(message, fix)}")
         return
     from miniraft.server import log
 

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 _TOKEN_TTL_SECONDS = 300  # also what 0 means, as in etcd
 _MAX_APPEND_BYTES = 1024 * 1024
 _MIN_PROGRESS_INTERVAL_MS = 100  # as in etcd
+_MIN_PING_INTERVAL_SECONDS = 1.0  # as in etcd
 
 
 def member_config(
@@ -102,16 +103,19 @@ def api_options(config: ServerConfig, *, serve_grpc: bool = True, serve_http: bo
 
 def listener_options(config: ServerConfig, flag: str) -> ListenerOptions:
     """Returns the settings of one client listener; `flag` is the one that sets its URLs."""
+    interval_seconds = max(config.grpc_keepalive_interval_seconds, _MIN_PING_INTERVAL_SECONDS)
+    if min(config.grpc_keepalive_interval_seconds, config.grpc_keepalive_timeout_seconds) <= 0:
+        interval_seconds = 0
     return ListenerOptions(
         http2=Http2Settings(
             max_concurrent_streams=config.max_concurrent_streams,
             min_ping_gap_ms=int(config.grpc_keepalive_min_time_seconds * 1000),
-            ping_interval_ms=int(config.grpc_keepalive_interval_seconds * 1000),
+            ping_interval_ms=int(interval_seconds * 1000),
             ping_timeout_ms=int(config.grpc_keepalive_timeout_seconds * 1000),
         ),
         sockets=SocketOptions(
             reuse_port=config.socket_reuse_port,
-            keepalive_idle_seconds=int(config.grpc_keepalive_interval_seconds),
+            keepalive_idle_seconds=int(interval_seconds),
             keepalive_timeout_seconds=int(config.grpc_keepalive_timeout_seconds),
         ),
         flag=flag,
@@ -127,6 +131,7 @@ def client_tls(config: ServerConfig) -> TlsOptions:
         require_client_certificate=config.client_certificates_required,
         crl_file=config.client_crl_file,
         allowed_hostnames=config.client_cert_allowed_hostname,
+        allowed_common_names=config.client_cert_allowed_cn,
         limits=config.tls_limits,
     )
 

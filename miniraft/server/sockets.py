@@ -167,6 +167,6 @@ async def addresses_of(host: str, port: int = 0) -> list[tuple[str, int]]:
     """Returns the addresses of a host, with the port; an empty list if it cannot be resolved."""
     try:
         found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    except OSError:
+    except (OSError, UnicodeError):  # the latter for a name with an empty or overlong label
         return []
     return [(str(entry[4][0]), int(entry[4][1])) for entry in found]

@@ -102,9 +102,11 @@ def test_auto_tls_flags_are_validated(tmp_path, monkeypatch):
     words += ["--advertise-client-urls=https://127.0.0.1:1"]
     loaded = load(words, {})
     assert loaded.warnings == []
-    for years, text in (("0", "selfSignedCertValidity is invalid"), ("5000", "is more than 1000 years")):
-        with pytest.raises(ConfigError, match=text):
-            load([*words, f"--self-signed-cert-validity={years}"], {})
+    with pytest.raises(ConfigError, match="selfSignedCertValidity is invalid"):
+        load([*words, "--self-signed-cert-validity=0"], {})
+    assert (
+        load([*words, "--self-signed-cert-validity=9000"], {}).config.self_signed_cert_validity_years == 1000
+    )
     assert load(["--self-signed-cert-validity=0"], {}).config, "ignored without auto TLS"
     (warning,) = load(["--peer-auto-tls"], {}).warnings
     assert warning.message.startswith("scheme is http or unix while TLS flags are present")

@@ -6,14 +6,19 @@ clients have to log in again.
 
 from __future__ import annotations
 
+import hashlib
+import json
+import math
 from dataclasses import dataclass
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Any, TypeGuard
+from typing import TYPE_CHECKING, Any
 
 import jwt
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import load_pem_private_key, load_pem_public_key
 from cryptography.x509 import load_pem_x509_certificate
+from jwt.algorithms import HMACAlgorithm
 
 from miniraft.errors import InvalidAuthToken, VerifyOnlyKey
 from miniraft.member.auth.users import Caller
@@ -54,6 +59,7 @@ class JwtTokens:
         self._method = options.method
         self._ttl_seconds = options.ttl_seconds
         self._verify_key, self._sign_key = _keys(options)
+        self._signatures = _signatures(options.method)
         # Verifying a signature takes longer than the rest of a read request.
         self._decode_cached = lru_cache(maxsize=_MAX_CACHED)(self._decode)
 
@@ -64,36 +70,60 @@ class JwtTokens:
         claims = {
             "username": caller.username,
             "revision": caller.auth_revision,
-            "exp": int(now_seconds + self._ttl_seconds),
+            "exp": max(int(now_seconds + self._ttl_seconds), 1),  # 0 would mean never
         }
-        return jwt.encode(claims, self._sign_key, algorithm=self._method)
+        payload = json.dumps(claims, separators=(",", ":")).encode()
+        return self._signatures.encode(payload, self._sign_key, algorithm=self._method)
 
     def verify(self, token: str, now_seconds: float) -> Caller:
         """Returns the user of a token. Raises InvalidAuthToken."""
-        caller, expires_seconds = self._decode_cached(token)
-        if expires_seconds is not None and now_seconds >= expires_seconds:
+        caller, not_before_seconds, expires_seconds = self._decode_cached(token)
+        if not not_before_seconds <= now_seconds < expires_seconds:
             raise InvalidAuthToken
         return caller
 
-    def _decode(self, token: str) -> tuple[Caller, float | None]:
+    def _decode(self, token: str) -> tuple[Caller, float, float]:
+        """Checks the signature and the claims that etcd reads; it ignores all others."""
         if len(token) > _MAX_TOKEN_LENGTH:
             raise InvalidAuthToken
-        # `verify` checks the expiry against the time that it is given, not against the library's clock.
-        unchecked = ("verify_exp", "verify_nbf", "verify_iat", "verify_aud", "verify_iss")
-        options: Any = dict.fromkeys(unchecked, False)
         try:
-            claims = jwt.decode(token, self._verify_key, algorithms=[self._method], options=options)
-        except jwt.PyJWTError:
+            claims = json.loads(self._signatures.decode(token, self._verify_key, algorithms=[self._method]))
+        except (jwt.PyJWTError, ValueError, RecursionError):
             raise InvalidAuthToken from None
-        username, revision, expires = (claims.get(name) for name in ("username", "revision", "exp"))
-        if not isinstance(username, str) or not _is_number(revision):
+        if not isinstance(claims, dict) or not isinstance(claims.get("username"), str):
             raise InvalidAuthToken
-        if expires is not None and not _is_number(expires):
+        numbers = revision, not_before, expires = (
+            claims.get("revision"),
+            claims.get("nbf", 0),
+            claims.get("exp", 0),
+        )
+        if not all(map(_is_number, numbers)):
             raise InvalidAuthToken
-        return Caller(username, max(int(revision), 0)), expires
+        return Caller(claims["username"], max(int(revision or 0), 0)), not_before, expires or math.inf
 
 
-def _is_number(value: object) -> TypeGuard[int | float]:
+class _AnySecret(HMACAlgorithm):
+    """HMAC with any bytes as the secret, as in etcd.
+
+    The library refuses a secret that looks like a key, in case the token chose the method. Here it cannot.
+    """
+
+    def prepare_key(self, key: Any) -> bytes:
+        return bytes(key)
+
+    def check_key_length(self, key: Any) -> None:
+        """A short secret is reported at the start instead."""
+
+
+def _signatures(method: str) -> jwt.PyJWS:
+    if not method.startswith("HS"):
+        return jwt.PyJWS([method])
+    signatures = jwt.PyJWS([])
+    signatures.register_algorithm(method, _AnySecret(getattr(hashlib, f"sha{method[2:]}")))
+    return signatures
+
+
+def _is_number(value: object) -> bool:
     return isinstance(value, int | float) and not isinstance(value, bool) and abs(value) < 2**63
 
 
@@ -122,7 +152,7 @@ def _load(option: str, pem: bytes, load: Callable[[bytes], Any], method: str) ->
         return None
     try:
         key: Any = load(pem)
-    except (TypeError, ValueError) as error:
+    except (TypeError, ValueError, UnsupportedAlgorithm) as error:
         raise ValueError(f"{option} does not contain a valid key in PEM: {error}") from None
     if not isinstance(key, _KEY_TYPES[method[:2]]):
         raise ValueError(f"{option} contains a key of the wrong type for {method}")  # noqa: TRY004

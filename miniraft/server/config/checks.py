@@ -17,6 +17,7 @@ from miniraft.server.config.tokens import read_token_options
 from miniraft.server.config.values import is_socket
 from miniraft.server.log import LEVELS, Event
 from miniraft.server.tls.context import check_limits
+from miniraft.urls import Url, parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -24,19 +25,8 @@ if TYPE_CHECKING:
     from miniraft.server.config.settings import ServerConfig
 
 MAX_ELECTION_TIMEOUT_MS = 50000
-LOWEST_BCRYPT_COST, HIGHEST_BCRYPT_COST = 4, 31
-MAX_CERTIFICATE_YEARS = 1000
 MAX_FILE_BYTES = 1 << 20
-_POSITIVE = (
-    "max-txn-ops",
-    "max-request-bytes",
-    "max-concurrent-streams",
-    "snapshot-count",
-    "compact-hash-check-time",
-    "backend-batch-interval",
-    "heartbeat-interval",
-    "election-timeout",
-)
+_POSITIVE = ("compact-hash-check-time", "compaction-batch-limit", "heartbeat-interval", "election-timeout")
 
 
 class ConfigError(Exception):
@@ -50,6 +40,10 @@ class ConfigError(Exception):
 
 class UsageError(ConfigError):
     """The command line is invalid: the process prints its usage and exits with code 2."""
+
+
+class InvalidValue(UsageError):
+    """A flag on the command line has an invalid value: the usage would not help."""
 
 
 class Warnings(list[Event]):
@@ -74,7 +68,9 @@ def read_file(flag: str, path: str) -> bytes:
     return content
 
 
-def check(config: ServerConfig, given: Collection[str], warnings: Warnings) -> None:
+def check(
+    config: ServerConfig, given: Collection[str], warnings: Warnings, *, is_from_file: bool = False
+) -> None:
     """Checks the configuration. `given` has the names of the flags that were set explicitly.
 
     Raises ConfigError for the first error found.
@@ -83,12 +79,14 @@ def check(config: ServerConfig, given: Collection[str], warnings: Warnings) -> N
     _check_positive(config, _POSITIVE)
     _check_timing(config)
     _check_choices(config)
-    _check_auth(config)
+    _check_auth(config, warnings)
+    _check_limits(config, warnings)
     _check_tls_limits(config)
     _check_self_signed(config)
-    _check_compaction(config)
+    _check_compaction(config, warnings)
     _check_bindings(config)
-    _check_advertised_given(config, given)
+    _check_overlaps(config)
+    _check_advertised_given(config, given, warnings, is_from_file=is_from_file)
     if already_bootstrapped(config):
         return  # as in etcd, a member with data ignores --initial-cluster and the related flags
     _check_discovery(config)
@@ -98,9 +96,17 @@ def check(config: ServerConfig, given: Collection[str], warnings: Warnings) -> N
 
 
 def already_bootstrapped(config: ServerConfig) -> bool:
-    """Whether the data folder already holds a member's data."""
-    folder = Path(config.wal_folder)
-    return folder.is_dir() and any(folder.iterdir())
+    """Whether the data folder already holds a member's data. Raises ConfigError if it cannot be read."""
+    try:
+        return any(Path(config.wal_folder).iterdir())
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    except OSError as error:
+        flag, folder = ("--wal-dir", config.wal_dir) if config.wal_dir else ("--data-dir", config.data_folder)
+        fix = f"correct {flag}"
+        if isinstance(error, PermissionError):
+            fix = f"run as the owner of {folder}, or give it to this user with chown -R"
+        raise ConfigError(f"open {config.wal_folder}: {str(error.strerror).lower()}", fix) from None
 
 
 def is_ip(host: str) -> bool:
@@ -152,8 +158,7 @@ def _check_choices(config: ServerConfig) -> None:
         ("log-level", LEVELS, "unrecognized level:"),
         ("log-format", ("json", "console", ""), "unknown log format"),
         ("logger", ("zap",), "unknown logger option"),
-        ("metrics", ("basic", "extensive"), "unknown --metrics"),
-        ("auto-compaction-mode", ("periodic", "revision"), "unknown auto-compaction-mode"),
+        ("auto-compaction-mode", ("periodic", "revision", ""), "unknown auto-compaction-mode"),
     ):
         value = getattr(config, FLAGS[name].field)
         if value not in choices:
@@ -165,26 +170,34 @@ def _check_choices(config: ServerConfig) -> None:
             "name each output: --log-outputs=stderr,/var/log/miniraft.log",
         )
     try:
-        json.loads(config.log_rotation_config_json)
-    except ValueError:
+        if config.enable_log_rotation:
+            json.loads(config.log_rotation_config_json)
+    except (ValueError, RecursionError):
         raise ConfigError(
             "improperly formatted log rotation config",
             """write --log-rotation-config-json='{"maxsize": 100}'""",
         ) from None
 
 
-def _check_auth(config: ServerConfig) -> None:
+def _check_auth(config: ServerConfig, warnings: Warnings) -> None:
     try:
-        read_token_options(config.auth_token)
+        options = read_token_options(config.auth_token)
     except ValueError as error:
         raise ConfigError(
             str(error), "write --auth-token=simple, or jwt,priv-key=FILE,sign-method=RS256,ttl=10m"
         ) from None
-    if not LOWEST_BCRYPT_COST <= config.bcrypt_cost <= HIGHEST_BCRYPT_COST:
+    for doubt in options.doubts:
+        warnings.add(doubt, flag="--auth-token")
+
+
+def _check_limits(config: ServerConfig, warnings: Warnings) -> None:
+    if config.corrupt_check_time_seconds < 0:
         raise ConfigError(
-            f"--bcrypt-cost {config.bcrypt_cost} is not in {LOWEST_BCRYPT_COST} to {HIGHEST_BCRYPT_COST}",
-            "write --bcrypt-cost=10: each increment doubles the time to check a password",
+            "--corrupt-check-time is negative", "write --corrupt-check-time=12h, or 0 for no checks"
         )
+    for name, what in (("max-txn-ops", "transaction"), ("max-request-bytes", "write")):
+        if not getattr(config, FLAGS[name].field):
+            warnings.add(f"--{name} is 0, so every {what} is refused", fix=f"omit --{name} for the default")
 
 
 def _check_tls_limits(config: ServerConfig) -> None:
@@ -204,20 +217,17 @@ def _check_tls_limits(config: ServerConfig) -> None:
 
 
 def _check_self_signed(config: ServerConfig) -> None:
-    years = config.self_signed_cert_validity_years
     makes_one = config.makes_client_certificate or config.makes_peer_certificate
-    if makes_one and not 0 < years <= MAX_CERTIFICATE_YEARS:
+    if makes_one and not config.self_signed_cert_validity_years:
         raise ConfigError(
-            "selfSignedCertValidity is invalid,it should be greater than 0"
-            if not years
-            else f"--self-signed-cert-validity={years} is more than {MAX_CERTIFICATE_YEARS} years",
+            "selfSignedCertValidity is invalid,it should be greater than 0",
             "write --self-signed-cert-validity=1: the validity of a self-signed certificate in years",
         )
 
 
-def _check_compaction(config: ServerConfig) -> None:
+def _check_compaction(config: ServerConfig, warnings: Warnings) -> None:
     try:
-        kept = config.auto_compaction_period_seconds + config.auto_compaction_revisions
+        kept = config.auto_compaction_period_seconds or config.auto_compaction_revisions
     except ValueError as error:
         raise ConfigError(
             f"error parsing CompactionRetention: {error}",
@@ -228,16 +238,26 @@ def _check_compaction(config: ServerConfig) -> None:
             f"--auto-compaction-retention {config.auto_compaction_retention} is negative",
             "write --auto-compaction-retention=0 to keep all history",
         )
+    if config.auto_compaction_revisions and config.auto_compaction_retention[-1].isalpha():
+        warnings.add(
+            f"in revision mode, --auto-compaction-retention={config.auto_compaction_retention} keeps "
+            f"{config.auto_compaction_revisions} revisions",
+            fix="write a number of revisions, or --auto-compaction-mode=periodic",
+        )
 
 
-def _check_bindings(config: ServerConfig) -> None:
-    """Rejects host names in listen URLs, because their addresses can change."""
-    for flag, listed in (
+def _listened(config: ServerConfig) -> Iterable[tuple[str, tuple[str, ...]]]:
+    return (
         ("listen-peer-urls", config.listen_peer_urls),
         ("listen-client-urls", config.listen_client_urls),
         ("listen-client-http-urls", config.listen_client_http_urls),
         ("listen-metrics-urls", config.listen_metrics_urls),
-    ):
+    )
+
+
+def _check_bindings(config: ServerConfig) -> None:
+    """Rejects host names in listen URLs, because their addresses can change."""
+    for flag, listed in _listened(config):
         for url in listed:
             parts = urlsplit(url)
             host = parts.hostname or ""
@@ -249,22 +269,45 @@ def _check_bindings(config: ServerConfig) -> None:
                 )
 
 
-def _check_advertised_given(config: ServerConfig, given: Collection[str]) -> None:
-    if "listen-client-urls" in given and "advertise-client-urls" not in given:
-        example = next(iter(config.listen_client_urls), "http://10.0.0.1:2379")
+def _check_overlaps(config: ServerConfig) -> None:
+    """Rejects two listen URLs for one socket; the system would only say that the port is in use."""
+    first: dict[tuple[str, int], tuple[str, Url]] = {}
+    listened = [(flag, parse_url(url)) for flag, listed in _listened(config) for url in listed]
+    for flag, url in listened:
+        if config.socket_reuse_port or not url.port:
+            continue
+        for (host, port), (other_flag, other) in first.items():
+            is_pair = flag == other_flag and host == url.host and other.is_secure != url.is_secure
+            if port == url.port and not is_pair and _overlap(host, url.host):
+                raise ConfigError(
+                    f"--{other_flag}={other.text} and --{flag}={url.text} need the same port",
+                    "omit one of them, or give it another port",
+                )
+        first.setdefault((url.host, url.port), (flag, url))
+
+
+def _overlap(*hosts: str) -> bool:
+    one, other = ("127.0.0.1" if host == "localhost" else host for host in hosts)
+    is_same_family = (":" in one) == (":" in other)
+    return one == other or "::" in hosts or ("0.0.0.0" in hosts and is_same_family)  # noqa: S104 (only compared)
+
+
+def _check_advertised_given(
+    config: ServerConfig, given: Collection[str], warnings: Warnings, *, is_from_file: bool
+) -> None:
+    if "listen-client-urls" not in given or "advertise-client-urls" in given:
+        return
+    example = _with_host(config.listen_client_urls[0], "ADDRESS-CLIENTS-REACH")
+    if not is_from_file:
         raise ConfigError(
             "--advertise-client-urls is required when --listen-client-urls is set explicitly",
-            f"add --advertise-client-urls={_with_host(example, 'ADDRESS-CLIENTS-REACH')}",
+            f"add --advertise-client-urls={example}",
         )
-    if not config.listen_client_urls or not config.listen_peer_urls:
-        raise ConfigError(
-            "a member listens for clients and for the other members",
-            "write --listen-client-urls=http://localhost:2379 and --listen-peer-urls=http://localhost:2380",
-        )
-    if not config.initial_advertise_peer_urls or not config.advertise_client_urls:
-        raise ConfigError(
-            "a member advertises where clients and the other members reach it",
-            "write --advertise-client-urls and --initial-advertise-peer-urls",
+    if config.advertise_client_urls != config.listen_client_urls:
+        warnings.add(
+            "advertise-client-urls is not set, so the member list shows its default",
+            advertise_client_urls=",".join(config.advertise_client_urls),
+            fix=f"add advertise-client-urls: {example}",
         )
 
 
@@ -286,14 +329,14 @@ def _check_discovery(config: ServerConfig) -> None:
             "discovery URL should not be set when joining existing initial cluster",
             "write --initial-cluster as 'etcdctl member add' prints it, without --discovery-...",
         )
-    _check_positive(
-        config, ("discovery-dial-timeout", "discovery-request-timeout", "discovery-keepalive-timeout")
-    )
+    if config.discovery_endpoints:
+        timeouts = ("discovery-dial-timeout", "discovery-request-timeout", "discovery-keepalive-timeout")
+        _check_positive(config, timeouts)
     if bool(config.discovery_cert) != bool(config.discovery_key):
         raise ConfigError(
             "--discovery-cert and --discovery-key must be set together", "set both, to files that match"
         )
-    if config.discovery_srv_name and not config.discovery_srv:
+    if config.discovery_srv_name and not any(ways):
         raise ConfigError(
             "--discovery-srv-name has no effect without --discovery-srv", "add --discovery-srv=DOMAIN"
         )
@@ -341,7 +384,7 @@ def _resolved(listed: Iterable[str]) -> set[tuple[str, frozenset[str], int | str
         host = parts.hostname or ""
         try:
             addresses = frozenset(str(answer[4][0]) for answer in socket.getaddrinfo(host, None))
-        except OSError:
+        except (OSError, UnicodeError):
             addresses = frozenset({host})
         found.add((parts.scheme, addresses, parts.netloc + parts.path if is_socket(url) else parts.port))
     return found
@@ -389,4 +432,4 @@ def _is_loopback(url: str) -> bool:
 
 def _with_host(url: str, host: str) -> str:
     parts = urlsplit(url)
-    return f"{parts.scheme}://{host}:{parts.port}"
+    return url if is_socket(url) else f"{parts.scheme}://{host}:{parts.port}"

@@ -5,8 +5,7 @@ or as the next argument; a boolean flag takes a value only after `=`, so in `--p
 word is a stray argument. Each flag has an environment variable; an empty one counts as unset.
 
 A configuration file is YAML (or JSON, which is valid YAML) with etcd's keys. If one is used, all other flags
-and variables are ignored. Unknown keys cause a warning, because etcd ignores them; in the two TLS groups
-they are an error, because a misspelt key there could disable a protection.
+and variables are ignored. Unknown keys cause a warning, because etcd ignores them.
 """
 
 from __future__ import annotations
@@ -14,89 +13,42 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.server.config.checks import ConfigError, UsageError, Warnings, check, read_file
+from miniraft.server.config.checks import (
+    ConfigError,
+    InvalidValue,
+    UsageError,
+    Warnings,
+    already_bootstrapped,
+    check,
+)
+from miniraft.server.config.effective import effective
+from miniraft.server.config.former import ALIASES, DEAD_FLAGS, GATE_ALIASES, REMOVED, RETIRED, check_retired
 from miniraft.server.config.settings import FLAGS, ServerConfig
-from miniraft.server.config.values import BOOLEAN, DEFAULT_FEATURES, IGNORED_GATES, TEXT, boolean
+from miniraft.server.config.values import BOOLEAN, DEFAULT_FEATURES, IGNORED_GATES, TEXT, URLS, boolean
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from miniraft.server.config.values import Kind
-
-_V3_DISCOVERY = "v2 discovery was removed: write --discovery-endpoints and --discovery-token"
-# Flags of etcd 3.4 to 3.6 that still work -> the current flag, or the feature gate that replaced it.
-ALIASES = {
-    f"experimental-{name}": name
-    for name in (
-        "backend-bbolt-freelist-type",
-        "bootstrap-defrag-threshold-megabytes",
-        "compact-hash-check-time",
-        "compaction-batch-limit",
-        "compaction-sleep-interval",
-        "corrupt-check-time",
-        "distributed-tracing-address",
-        "distributed-tracing-instance-id",
-        "distributed-tracing-sampling-rate",
-        "distributed-tracing-service-name",
-        "downgrade-check-time",
-        "enable-distributed-tracing",
-        "memory-mlock",
-        "peer-skip-client-san-verification",
-        "snapshot-catchup-entries",
-        "warning-apply-duration",
-        "warning-unary-request-duration",
-        "watch-progress-notify-interval",
-    )
-}
-GATE_ALIASES = {
-    "experimental-initial-corrupt-check": "InitialCorruptCheck",
-    "experimental-compact-hash-check-enabled": "CompactHashCheck",
-    "experimental-enable-lease-checkpoint": "LeaseCheckpoint",
-    "experimental-enable-lease-checkpoint-persist": "LeaseCheckpointPersist",
-    "experimental-stop-grpc-service-on-defrag": "StopGRPCServiceOnDefrag",
-    "experimental-txn-mode-write-with-shared-buffer": "TxnModeWriteWithSharedBuffer",
-}
-
-# Flags that etcd accepts with any value and ignores.
-DEAD_FLAGS = frozenset({
-    "cluster-active-size", "cluster-remove-delay", "cluster-sync-interval", "config", "force",
-    "max-result-buffer", "max-retry-attempts", "peer-heartbeat-interval", "peer-election-timeout",
-    "retry-interval", "snapshot", "v", "vv",
-})  # fmt: skip
-
-# Flags of older versions that are rejected, as in etcd -> what to do instead.
-REMOVED = {
-    "debug": "write --log-level=debug",
-    "log-output": "write --log-outputs",
-    "log-package-levels": "write --log-level",
-    "enable-v2": "the v2 API was removed: omit the flag",
-    "experimental-enable-v2v3": "the v2 API was removed: omit the flag",
-    "proxy": "there is no proxy mode: use HAProxy, or clients with several endpoints",
-    "discovery": _V3_DISCOVERY,
-    "discovery-proxy": _V3_DISCOVERY,
-    "listen-peer-url": "write --listen-peer-urls",
-    "listen-client-url": "write --listen-client-urls",
-    "advertise-client-url": "write --advertise-client-urls",
-    "initial-advertise-peer-url": "write --initial-advertise-peer-urls",
-    "ca-file": "write --trusted-ca-file",
-    "peer-ca-file": "write --peer-trusted-ca-file",
-}
+    from miniraft.server.config.yaml_file import Setting
 
 _PREFIX = "ETCD_"
 _VARIABLES = {
     _PREFIX + name.replace("-", "_").upper(): name
-    for name in (*FLAGS, *ALIASES, *GATE_ALIASES, "config-file")
+    for name in (*FLAGS, *ALIASES, *GATE_ALIASES, *RETIRED, "config-file")
 }
 _KINDS: dict[str, Kind] = (
     {name: flag.kind for name, flag in FLAGS.items()}
     | {name: FLAGS[current].kind for name, current in ALIASES.items()}
+    | {name: retired.kind for name, retired in RETIRED.items()}
     | dict.fromkeys((*GATE_ALIASES, *DEAD_FLAGS, "version"), BOOLEAN)
     | {"config-file": TEXT}
 )
 _SECURITY_GROUPS = ("client-transport-security", "peer-transport-security")
 _PATHS = {flag.yaml_path: flag.name for flag in FLAGS.values() if flag.yaml_path} | {
-    (name,): name for name in (*ALIASES, *GATE_ALIASES)
+    (name,): name for name in (*ALIASES, *GATE_ALIASES, *RETIRED, "discovery-fallback")
 }
+_FLAT_KEYS = {flag.name: flag.yaml_path for flag in FLAGS.values() if len(flag.yaml_path) > 1}
 _GROUPS = {path[:depth] for path in _PATHS for depth in range(1, len(path))}
 
 
@@ -120,8 +72,9 @@ def load(arguments: Sequence[str], environment: Mapping[str, str]) -> Loaded:
     if given.help or given.version:
         return Loaded(ServerConfig(), warnings, given.help, given.version)
     settings = _combined(given, environment, warnings)
-    config = _config(settings, warnings)
-    check(config, settings.values, warnings)
+    config = effective(_config(settings, warnings), settings.values, warnings)
+    check_retired(settings.retired, warnings, has_data=already_bootstrapped(config))
+    check(config, settings.values, warnings, is_from_file=bool(settings.config_file))
     listened = (
         *config.listen_client_urls,
         *config.listen_client_http_urls,
@@ -143,6 +96,7 @@ def _combined(given: Settings, environment: Mapping[str, str], warnings: Warning
     settings = read_environment(environment, given, warnings)
     settings.values.update(given.values)
     settings.gates.update(given.gates)
+    settings.retired.update(given.retired)
     return settings
 
 
@@ -168,6 +122,7 @@ class Settings:
 
     values: dict[str, Any] = field(default_factory=dict)  # flag name -> parsed value
     gates: dict[str, bool] = field(default_factory=dict)  # feature gates set by their former flags
+    retired: dict[str, Any] = field(default_factory=dict)  # flags in RETIRED
     config_file: str = ""
     help: bool = False
     version: bool = False
@@ -180,8 +135,12 @@ class Settings:
             self.config_file = value
         elif name == "version":
             self.version = value
+        elif name in RETIRED:
+            self.retired[name] = value
         elif name not in DEAD_FLAGS:
             flag = FLAGS[ALIASES.get(name, name)]
+            if flag.kind is URLS and not value:  # changes nothing, as in etcd
+                value = self.values.get(flag.name, flag.default)
             self.values[flag.name] = flag.default if flag.zero_is_default and not value else value
 
 
@@ -224,7 +183,7 @@ def _read_text(name: str, kind: Kind, text: str) -> Any:
     except ValueError as error:
         what = "boolean value" if kind is BOOLEAN else "value"
         preposition = "for" if kind is BOOLEAN else "for flag"
-        raise UsageError(
+        raise InvalidValue(
             f'invalid {what} "{text}" {preposition} -{name}: {error}', f"--{name} takes {kind.name}"
         ) from None
 
@@ -287,7 +246,7 @@ def _set_from_variable(variable: str, text: str, given: Settings, settings: Sett
             "(either unset environment variable or disable flag)",
             f"unset {variable}, or omit --{name}",
         )
-    kind = _KINDS[name]
+    kind = TEXT if name in RETIRED else _KINDS[name]
     try:
         settings.set(name, kind.from_text(text))
     except ValueError as error:
@@ -298,67 +257,45 @@ def _set_from_variable(variable: str, text: str, given: Settings, settings: Sett
 
 def read_config_file(path: str, warnings: Warnings) -> Settings:
     """Reads a configuration file. Raises ConfigError if it is unreadable or invalid."""
-    settings = Settings()
-    for keys, value in _leaves(_load(path), (), path):
-        name = _PATHS.get(keys)
+    from miniraft.server.config.yaml_file import read_settings
+
+    settings = Settings(config_file=path)
+    for setting in read_settings(path, _GROUPS, warnings):
+        name = _PATHS.get(setting.keys)
         if name is None:
-            _report_unknown_key(keys, path, warnings)
-        elif value is not None:
-            settings.set(name, _read_value(path, keys, name, value))
+            _warn_of_unknown_key(setting, path, warnings)
+        elif name in RETIRED:
+            settings.set(name, setting.as_written)
+        elif not _is_unset(name, setting.value):
+            settings.set(name, _read_value(path, setting, _KINDS[name]))
     return settings
 
 
-def _load(path: str) -> dict[str, Any]:
-    import yaml
-
-    try:
-        document = yaml.safe_load(read_file("config-file", path))
-    except (yaml.YAMLError, UnicodeDecodeError, RecursionError) as error:
-        raise ConfigError(
-            f"error converting YAML to JSON: yaml: {_yaml_problem(error)}",
-            f"correct {path}: write YAML, key: value",
-        ) from None
-    if document is None:
-        return {}
-    if type(document) is not dict:
-        raise ConfigError(f"{path} holds no settings", "write YAML, one `key: value` per line")
-    return document
+def _is_unset(name: str, value: Any) -> bool:
+    """Whether a value in a file means the default, although it would not on the command line."""
+    if name == "self-signed-cert-validity":
+        return type(value) is int and value == 0
+    is_list = list in _KINDS[name].yaml_types
+    return value == "" and (
+        is_list or name in ("initial-cluster-state", "discovery-fallback", "v2-deprecation")
+    )
 
 
-def _yaml_problem(error: Exception) -> str:
-    mark, problem = getattr(error, "problem_mark", None), getattr(error, "problem", None)
-    if mark is None or problem is None:
-        return str(error).splitlines()[0]
-    return f"line {mark.line + 1}: {problem}"
-
-
-def _leaves(
-    group: dict[Any, Any], outer: tuple[str, ...], file: str
-) -> Iterator[tuple[tuple[str, ...], Any]]:
-    """Yields the keys and value of each setting in a group, including nested groups."""
-    for key, value in group.items():
-        keys = (*outer, str(key))
-        if keys not in _GROUPS:
-            yield keys, value
-        elif type(value) is dict:
-            yield from _leaves(value, keys, file)
-        elif value is not None:
-            raise ConfigError(
-                f"{file}: {'.'.join(keys)} is a group of keys, not a value", f"indent the keys below {key}:"
-            )
-
-
-def _report_unknown_key(keys: tuple[str, ...], file: str, warnings: Warnings) -> None:
-    name = ".".join(keys)
-    close = _closest(name, map(".".join, _PATHS))
+def _warn_of_unknown_key(setting: Setting, file: str, warnings: Warnings) -> None:
+    name = ".".join(setting.keys)
+    close = ".".join(_FLAT_KEYS.get(name, ())) or _closest(name, map(".".join, _PATHS))
     hint = f"did you mean {close}?" if close else "remove it"
-    if keys[0] in _SECURITY_GROUPS:
-        raise ConfigError(f"{file}: unknown key {name}", hint)
-    warnings.add("unknown key in the configuration file has no effect", path=file, key=name, hint=hint)
+    if name in FLAGS and not FLAGS[name].yaml_path:
+        hint = f"--{name} exists only on the command line"
+    is_security = close.startswith(_SECURITY_GROUPS) or name.startswith(_SECURITY_GROUPS)
+    effect = ", so it protects nothing" if is_security else ""
+    message = f"unknown key in the configuration file has no effect{effect}"
+    warnings.add(message, path=file, line=setting.line, key=name, hint=hint)
 
 
-def _read_value(file: str, keys: tuple[str, ...], name: str, value: Any) -> Any:
+def _read_value(file: str, setting: Setting, kind: Kind) -> Any:
     try:
-        return _KINDS[name].from_yaml(value)
+        return kind.from_yaml(setting.value if {int, bool} & {*kind.yaml_types} else setting.as_written)
     except ValueError as error:
-        raise ConfigError(f"{file}: {'.'.join(keys)}: {error}", f"correct {file}") from None
+        where = f"{file}, line {setting.line}: {'.'.join(setting.keys)}"
+        raise ConfigError(f"{where}: {error}", "correct that line") from None

@@ -8,11 +8,12 @@ This module reads no files and no clock.
 
 from __future__ import annotations
 
+import contextlib
 import re
 from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from miniraft.gotext import parse_duration
+from miniraft.gotext import parse_duration, parse_int
 from miniraft.server.config.values import (
     BOOLEAN,
     COUNT,
@@ -21,8 +22,11 @@ from miniraft.server.config.values import (
     DURATION,
     FEATURE_GATES,
     GATES,
+    LEVEL,
+    NAMES,
     NUMBER,
     ORIGINS,
+    OUTPUTS,
     RETENTION,
     STRINGS,
     TEXT,
@@ -61,7 +65,7 @@ def flag(
     """Declares a flag as a field of `ServerConfig`.
 
     `section` starts a new section of the help; `ignored` is the reason why the flag has no effect; with
-    `zero_is_default`, 0 means the default, as in etcd.
+    `zero_is_default`, 0 or an empty value means the default, as in etcd.
     """
     metadata = {
         "kind": kind,
@@ -85,9 +89,11 @@ class ServerConfig:
     )
     data_dir: str = flag(TEXT, "", "Folder for this member's data; empty: ${name}.etcd.")
     wal_dir: str = flag(TEXT, "", "Separate folder for the Raft log.")
-    snapshot_count: int = flag(COUNT, 10000, "Applied entries between two Raft snapshots.")
+    snapshot_count: int = flag(
+        COUNT, 10000, "Applied entries between two Raft snapshots.", zero_is_default=True
+    )
     snapshot_catchup_entries: int = flag(
-        COUNT, 5000, "Log entries kept before a snapshot for slow followers."
+        COUNT, 5000, "Log entries kept before a snapshot for slow followers.", zero_is_default=True
     )
     heartbeat_interval_ms: int = flag(COUNT, 100, "Milliseconds between two heartbeats.")
     election_timeout_ms: int = flag(COUNT, 1000, "Milliseconds without a leader before an election.")
@@ -127,12 +133,16 @@ class ServerConfig:
     )
     max_txn_ops: int = flag(COUNT, 128, "Maximum operations in one transaction.")
     max_request_bytes: int = flag(COUNT, 1572864, "Maximum size of a write request in bytes.")
-    max_concurrent_streams: int = flag(COUNT32, 2**32 - 1, "Maximum HTTP/2 streams per client connection.")
+    max_concurrent_streams: int = flag(
+        COUNT32, 2**32 - 1, "Maximum HTTP/2 streams per client connection.", zero_is_default=True
+    )
     grpc_keepalive_min_time_seconds: float = flag(DURATION, 5.0, "Minimum interval between a client's pings.")
     grpc_keepalive_interval_seconds: float = flag(
         DURATION, 7200.0, "Time between the server's pings; 0: none."
     )
-    grpc_keepalive_timeout_seconds: float = flag(DURATION, 20.0, "Time a ping may stay unanswered.")
+    grpc_keepalive_timeout_seconds: float = flag(
+        DURATION, 20.0, "Time a ping may stay unanswered; 0: no pings."
+    )
     socket_reuse_port: bool = flag(BOOLEAN, False, "Set SO_REUSEPORT on listeners.")
     socket_reuse_address: bool = flag(BOOLEAN, False, "Set SO_REUSEADDR on listeners.", ignored="always on")
     enable_grpc_gateway: bool = flag(BOOLEAN, True, "Serve JSON below /v3/.")
@@ -162,14 +172,18 @@ class ServerConfig:
     max_learners: int = flag(NUMBER, 1, "Maximum number of learners in the cluster.")
     auto_compaction_mode: str = flag(TEXT, "periodic", "periodic or revision.")
     auto_compaction_retention: str = flag(
-        RETENTION, "0", "History kept: hours, a duration or revisions; 0: all."
+        RETENTION, "0", "History kept: hours, a duration or revisions; 0: all.", zero_is_default=True
     )
     discovery_endpoints: tuple[str, ...] = flag(STRINGS, (), "Endpoints of a discovery service.")
     discovery_token: str = flag(TEXT, "", "Token of this cluster in the discovery service.")
-    discovery_dial_timeout_seconds: float = flag(DURATION, 2.0, "Timeout for connecting to the service.")
+    discovery_dial_timeout_seconds: float = flag(
+        DURATION, 2.0, "Timeout for connecting to the service.", zero_is_default=True
+    )
     discovery_request_timeout_seconds: float = flag(DURATION, 5.0, "Timeout for requests to the service.")
     discovery_keepalive_time_seconds: float = flag(DURATION, 2.0, "Time between pings to the service.")
-    discovery_keepalive_timeout_seconds: float = flag(DURATION, 6.0, "Time a ping may stay unanswered.")
+    discovery_keepalive_timeout_seconds: float = flag(
+        DURATION, 6.0, "Time a ping may stay unanswered.", zero_is_default=True
+    )
     discovery_insecure_transport: bool = flag(BOOLEAN, True, "Connect to the service without TLS.")
     discovery_insecure_skip_tls_verify: bool = flag(BOOLEAN, False, "Accept any service certificate.")
     discovery_cert: str = flag(TEXT, "", "Client certificate for the service.")
@@ -178,7 +192,7 @@ class ServerConfig:
     discovery_user: str = flag(TEXT, "", "User name for the service.")
     discovery_password: str = flag(TEXT, "", "Password for the service.")
     discovery_fallback: str = flag(
-        choice("exit"),
+        choice("exit", "proxy"),
         "exit",
         "What to do when discovery fails.",
         ignored="a member always exits if discovery fails",
@@ -186,7 +200,7 @@ class ServerConfig:
     discovery_srv: str = flag(TEXT, "", "DNS domain whose SRV records name the members.")
     discovery_srv_name: str = flag(TEXT, "", "Suffix of the SRV service.")
     v2_deprecation: str = flag(
-        choice("not-yet", "write-only", "write-only-drop-data", "gone"),
+        choice("not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"),
         "write-only",
         "Stage of the v2 store's removal.",
         ignored="there is no v2 store",
@@ -205,6 +219,11 @@ class ServerConfig:
     client_cert_allowed_hostname: tuple[str, ...] = flag(
         STRINGS, (), "Host names of which a client certificate must have one."
     )
+    client_cert_allowed_cn: tuple[str, ...] = flag(
+        NAMES,
+        (),
+        "Common names of which a client certificate must have one; in etcd only a key of the file.",
+    )
     peer_cert_file: str = flag(TEXT, "", "Certificate of the peer listener.")
     peer_key_file: str = flag(TEXT, "", "Key of the peer listener's certificate.")
     peer_trusted_ca_file: str = flag(TEXT, "", "CA of member certificates; if set, members must present one.")
@@ -219,7 +238,7 @@ class ServerConfig:
         STRINGS, (), "Host names of which a member's certificate must have one."
     )
     peer_cert_allowed_cn: tuple[str, ...] = flag(
-        STRINGS, (), "Common names of which a member's certificate must have one."
+        NAMES, (), "Common names of which a member's certificate must have one."
     )
     peer_skip_client_san_verification: bool = flag(
         BOOLEAN, False, "Do not check that a member's certificate covers its address."
@@ -242,10 +261,14 @@ class ServerConfig:
         section="Profiling, metrics, logging, tracing",
         ignored="Go's profiles do not exist here; use py-spy",
     )
-    metrics: str = flag(TEXT, "basic", "basic, or extensive for the latency of each RPC.")
+    metrics: str = flag(
+        TEXT, "basic", "basic, or extensive for the latency of each RPC.", zero_is_default=True
+    )
     logger: str = flag(TEXT, "zap", "Kind of logger: zap.")
-    log_outputs: tuple[str, ...] = flag(STRINGS, ("default",), "default, stderr, stdout or file paths.")
-    log_level: str = flag(TEXT, "info", "debug, info, warn, error, panic or fatal.")
+    log_outputs: tuple[str, ...] = flag(
+        OUTPUTS, ("default",), "default, stderr, stdout or file paths.", zero_is_default=True
+    )
+    log_level: str = flag(LEVEL, "info", "debug, info, warn, error, panic or fatal.", zero_is_default=True)
     log_format: str = flag(TEXT, "", "json or console; unset: console on a terminal, json elsewhere.")
     enable_log_rotation: bool = flag(BOOLEAN, False, "Rotate the log file.", ignored=_LOGROTATE)
     log_rotation_config_json: str = flag(
@@ -253,7 +276,7 @@ class ServerConfig:
     )
     warning_apply_duration_seconds: float = flag(DURATION, 0.1, "Log entries that take longer to apply.")
     warning_unary_request_duration_seconds: float = flag(
-        DURATION, 0.3, "Log unary requests that take longer."
+        DURATION, 0.3, "Log unary requests that take longer.", zero_is_default=True
     )
     enable_distributed_tracing: bool = flag(BOOLEAN, False, "Send traces by OTLP.", ignored=_NO_TRACING)
     distributed_tracing_address: str = flag(TEXT, "localhost:4317", "OTLP collector.", ignored=_NO_TRACING)
@@ -318,17 +341,21 @@ class ServerConfig:
         """
         if self.auto_compaction_mode != "periodic":
             return 0.0
-        if self.auto_compaction_retention.isdecimal():
-            return int(self.auto_compaction_retention) * 3600.0
+        with contextlib.suppress(ValueError):
+            return parse_int(self.auto_compaction_retention) * 3600.0
         return parse_duration(self.auto_compaction_retention)
 
     @property
     def auto_compaction_revisions(self) -> int:
         """The number of revisions kept by compaction in revision mode; 0 if that is off or in periodic mode.
 
-        Raises ValueError if it is not an integer.
+        A duration counts as its nanoseconds, as in etcd. Raises ValueError for anything else.
         """
-        return int(self.auto_compaction_retention) if self.auto_compaction_mode == "revision" else 0
+        if self.auto_compaction_mode != "revision":
+            return 0
+        with contextlib.suppress(ValueError):
+            return int(self.auto_compaction_retention)
+        return round(parse_duration(self.auto_compaction_retention) * 1e9)
 
     @property
     def makes_client_certificate(self) -> bool:
@@ -384,7 +411,7 @@ _GROUPS = (
         "",
         "cert-file key-file trusted-ca-file client-cert-auth client-cert-file client-key-file auto-tls",
     ),
-    ("client-transport-security", "client-cert-", "allowed-hostname"),
+    ("client-transport-security", "client-cert-", "allowed-hostname allowed-cn"),
     (
         "peer-transport-security",
         "peer-",

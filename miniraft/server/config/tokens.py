@@ -15,6 +15,8 @@ JWT = "jwt"
 NO_TOKENS = ""  # users cannot log in with a password, only with certificates
 _JWT_OPTIONS = ("pub-key", "priv-key", "sign-method", "ttl")
 _JWT_TTL_SECONDS = 300.0
+_SAFE_SECRET_BYTES = 32
+_MAX_KEY_BYTES = 1 << 20
 
 
 class TokenOptions(NamedTuple):
@@ -22,6 +24,7 @@ class TokenOptions(NamedTuple):
 
     kind: str
     jwt: JwtOptions | None = None  # set for the kind jwt
+    doubts: tuple[str, ...] = ()  # warnings for the log
 
 
 def read_token_options(text: str) -> TokenOptions:
@@ -30,38 +33,38 @@ def read_token_options(text: str) -> TokenOptions:
     Raises ValueError, whose message says what is wrong and what to write.
     """
     kind, _, rest = text.partition(",")
-    if kind == JWT:
-        return TokenOptions(JWT, _read_jwt_options(rest))
-    if kind not in (SIMPLE, NO_TOKENS):
+    if kind not in (SIMPLE, JWT, NO_TOKENS):
         raise ValueError(f"--auth-token: unknown kind of token {kind!r}: write simple or jwt,...")
-    if rest:
-        raise ValueError(f"--auth-token: {kind} has no options: remove {rest!r}")
-    return TokenOptions(kind)
+    options: dict[str, str] = {}
+    for part in rest.split(",") if rest else ():
+        name, equals, value = part.partition("=")
+        if not equals or name in options:
+            raise ValueError(f"--auth-token: {part!r} is not of the form option=value, or is repeated")
+        options[name] = value
+    if kind != JWT:
+        return TokenOptions(
+            kind, None, tuple(f"option {name} has an effect only with jwt" for name in options)
+        )
+    jwt = _read_jwt_options(options)
+    known = ", ".join(_JWT_OPTIONS)
+    doubts = [f"unknown JWT option {name}; known: {known}" for name in options if name not in _JWT_OPTIONS]
+    if jwt.ttl_seconds <= 0:
+        doubts.append("the ttl is not positive, so every new token has already expired")
+    if jwt.method.startswith("HS") and len(jwt.private_key) < _SAFE_SECRET_BYTES:
+        doubts.append(f"a secret of fewer than {_SAFE_SECRET_BYTES} bytes may be guessed from a token")
+    return TokenOptions(JWT, jwt, tuple(doubts))
 
 
-def _read_jwt_options(text: str) -> JwtOptions:
+def _read_jwt_options(options: dict[str, str]) -> JwtOptions:
     # Imported here because this is slow and rarely needed.
     from miniraft.member.auth.jwt_tokens import METHODS, JwtOptions, JwtTokens
 
-    options: dict[str, str] = {}
-    for part in text.split(",") if text else ():
-        name, equals, value = part.partition("=")
-        if name not in _JWT_OPTIONS or not equals or name in options:
-            raise ValueError(
-                f"--auth-token: {part!r} is not an option of jwt, or is repeated: "
-                f"write {', '.join(f'{option}=...' for option in _JWT_OPTIONS)}, each at most once"
-            )
-        options[name] = value
     if "sign-method" not in options:
         raise ValueError(f"--auth-token: jwt needs sign-method: one of {', '.join(METHODS)}")
-    ttl_seconds = _JWT_TTL_SECONDS
-    if "ttl" in options:
-        try:
-            ttl_seconds = parse_duration(options["ttl"])
-        except ValueError as error:
-            raise ValueError(f"--auth-token: ttl: {error}") from None
-        if ttl_seconds <= 0:
-            raise ValueError(f"--auth-token: ttl={options['ttl']} must be positive")
+    try:
+        ttl_seconds = parse_duration(options["ttl"]) if options.get("ttl") else _JWT_TTL_SECONDS
+    except ValueError as error:
+        raise ValueError(f"--auth-token: ttl: {error}") from None
     read = JwtOptions(
         options["sign-method"],
         ttl_seconds,
@@ -79,6 +82,10 @@ def _read_key(file: str) -> bytes:
     if not file:
         return b""
     try:
-        return Path(file).read_bytes()
+        with Path(file).open("rb") as opened:
+            key = opened.read(_MAX_KEY_BYTES + 1)
     except OSError as error:
         raise ValueError(f"--auth-token: cannot read {file}: {error.strerror}") from None
+    if len(key) > _MAX_KEY_BYTES:
+        raise ValueError(f"--auth-token: {file} is larger than {_MAX_KEY_BYTES} bytes")
+    return key

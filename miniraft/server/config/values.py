@@ -7,6 +7,7 @@ reason that can follow `invalid value "x" for flag -name: `.
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from urllib.parse import unquote, urlsplit
 
 from miniraft.gotext import NumberError, parse_bool, parse_duration, parse_int, parse_uint
 from miniraft.urls import parse_url
@@ -47,7 +48,7 @@ FEATURE_GROUPS = {"AllAlpha": frozenset(FEATURE_GATES) - _BETA, "AllBeta": _BETA
 _YAML_NAMES = {
     bool: "true or false",
     int: "a number",
-    float: "a number",
+    float: "a fraction",
     str: "text",
     list: "a list",
     dict: "a group of keys",
@@ -68,13 +69,15 @@ class Kind(NamedTuple):
         """Parses a YAML value. Lists are joined with commas; an integer for a duration is in nanoseconds."""
         if type(value) not in self.yaml_types or (type(value) is list and set(map(type, value)) - {str}):
             found = _YAML_NAMES.get(type(value), "nothing")
-            quotes = f'; put it in quotes: "{value}"' if str in self.yaml_types else ""
-            raise ValueError(f"must be {self.yaml_name}, not {found}{quotes}")
+            raise ValueError(f"must be {self.yaml_name}, not {found}")
         if type(value) is int and self.name == "duration":
-            return value / 1e9
+            return signed(str(value)) / 1e9
         if type(value) is int and value < 0 and self.name == "uint":
             raise ValueError(OUT_OF_RANGE)
-        return self.from_text(",".join(value) if type(value) is list else str(value))
+        text = ",".join(value) if type(value) is list else str(value)
+        if "\0" in text:
+            raise ValueError("must not contain a NUL character")
+        return _bounded(value) if self is NAMES and type(value) is list else self.from_text(text)
 
 
 def _read(parse: Callable[[str], Value], text: str) -> Value:
@@ -116,6 +119,16 @@ def duration(text: str) -> float:
         raise ValueError(f"{PARSE_ERROR}; a duration has a unit, as in 100ms, 5s or 1h30m") from None
 
 
+def level(text: str) -> str:
+    """Returns the usual spelling of a log level."""
+    return "warn" if text.lower() == "warning" else text.lower()
+
+
+def outputs(text: str) -> tuple[str, ...]:
+    """Parses a list of log outputs, in which a file may be written as a URL."""
+    return tuple(unquote(urlsplit(one).path) if one.startswith("file://") else one for one in strings(text))
+
+
 def strings(text: str) -> tuple[str, ...]:
     """Parses a comma-separated list and removes duplicates."""
     return _bounded(dict.fromkeys(part.strip() for part in text.split(",") if part.strip()))
@@ -145,7 +158,7 @@ def features(text: str) -> frozenset[str]:
 
 
 def _feature(part: str) -> tuple[str, bool]:
-    name, equals, value = part.partition("=")
+    name, equals, value = (piece.strip() for piece in part.partition("="))
     if not equals:
         raise ValueError(f"missing bool value for feature gate {name}; write {name}=true")
     if name not in FEATURE_GATES and name not in FEATURE_GROUPS:
@@ -176,9 +189,12 @@ COUNT = Kind("uint", unsigned, (int,), "an integer")
 COUNT32 = Kind("uint", unsigned32, (int,), "an integer")
 DURATION = Kind("duration", duration, (int, str), "nanoseconds or a duration such as 5s")
 STRINGS = Kind("list", strings, _LISTED)
+NAMES = Kind("list", strings, _LISTED)  # in a YAML list, a name may contain a comma
+OUTPUTS = Kind("list", outputs, _LISTED)
 URLS = Kind("urls", urls, _LISTED)
 ORIGINS = Kind("urls", origins, _LISTED)
-RETENTION = Kind("string", str, (int, str))
+RETENTION = Kind("string", str)
+LEVEL = Kind("string", level)
 GATES = Kind("Name=bool,...", features, _LISTED)
 
 

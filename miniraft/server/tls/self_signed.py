@@ -38,6 +38,7 @@ _CLIENT_SETTINGS: dict[str, Any] = {
     "client_key_file": "",
     "client_crl_file": "",
     "client_cert_allowed_hostname": (),
+    "client_cert_allowed_cn": (),
 }
 _PEER_SETTINGS: dict[str, Any] = {
     "peer_trusted_ca_file": "",

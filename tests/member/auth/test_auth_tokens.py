@@ -1,5 +1,8 @@
 """Simple tokens and signed ones."""
 
+import base64
+import hmac
+
 import jwt
 import pytest
 from cryptography.hazmat.primitives import serialization
@@ -159,3 +162,28 @@ def test_forged_and_malformed_tokens_are_refused():
 def test_unusable_keys_are_refused(options, text):
     with pytest.raises(ValueError, match=text):
         JwtTokens(options)
+
+
+def test_a_token_is_refused_before_its_time_even_if_it_was_verified_before():
+    tokens = JwtTokens(JwtOptions("HS256", 60.0, private_key=SECRET))
+    token = jwt.encode({"username": "ann", "revision": 7, "nbf": NOW}, SECRET)
+    assert tokens.verify(token, NOW) == ANN
+    assert error_message(tokens.verify, token, NOW - 1) == "etcdserver: invalid auth token"
+
+
+def test_claims_that_etcd_does_not_read_may_be_anything():
+    tokens = JwtTokens(JwtOptions("HS256", 60.0, private_key=SECRET))
+    claims = {"username": "ann", "revision": 7, "sub": 5, "jti": 5, "aud": "other", "iat": NOW + 99}
+    assert tokens.verify(jwt.encode(claims, SECRET), NOW) == ANN
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("secret", [pem(RSA_KEY), b"ssh-rsa AAAA", b'{"kty": "oct"}', b"x"], ids=len)
+def test_any_file_is_a_secret(secret):
+    tokens = JwtTokens(JwtOptions("HS256", 60.0, private_key=secret))
+    token = tokens.sign(ANN, NOW)
+    signed, _, signature = token.rpartition(".")
+    assert base64.urlsafe_b64decode(signature + "=") == hmac.digest(secret, signed.encode(), "sha256")
+    assert tokens.verify(token, NOW) == ANN
+    other_method = jwt.encode({"username": "root", "revision": 1}, RSA_KEY, algorithm="RS256")
+    assert error_message(tokens.verify, other_method, NOW) == "etcdserver: invalid auth token"

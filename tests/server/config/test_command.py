@@ -73,7 +73,14 @@ def test_a_usage_error_exits_with_2_and_prints_the_usage():
     assert result.returncode == 2
     assert result.stderr.startswith("flag provided but not defined: -nosuch")
     assert "Usage:" in result.stderr
-    assert run("--snapshot-count=x").returncode == 2
+
+
+def test_an_invalid_value_exits_with_2_and_one_line():
+    result = run("--snapshot-count=1\n2")
+    assert result.returncode == 2
+    assert result.stderr == (
+        'invalid value "1\\n2" for flag -snapshot-count: parse error (--snapshot-count takes uint)\n'
+    )
 
 
 @pytest.mark.parametrize(
@@ -116,8 +123,8 @@ def test_errors_on_a_terminal_are_plain_text():
     written = os.read(main, 4096).decode()
     os.close(main)
     assert written.splitlines() == [
-        'miniraft: "true" is not a valid flag',
-        "  write a boolean value after an equals sign, as in --client-cert-auth=true",
+        'miniraft: "true" is not a valid flag '
+        "(write a boolean value after an equals sign, as in --client-cert-auth=true)"
     ]
 
 

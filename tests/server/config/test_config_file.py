@@ -2,9 +2,10 @@
 
 import pytest
 
+from miniraft.server.assembly import client_tls
 from miniraft.server.config.checks import MAX_FILE_BYTES, ConfigError
 from miniraft.server.config.load import load
-from miniraft.server.config.settings import FLAGS
+from miniraft.server.config.settings import FLAGS, ServerConfig
 
 
 @pytest.fixture
@@ -90,17 +91,24 @@ def test_an_empty_file_is_all_defaults(write):
         ("snapshot-count: -1", "snapshot-count: value out of range"),
         ("snapshot-count: true", "snapshot-count: must be an integer, not true or false"),
         ("pre-vote: 'true'", "pre-vote: must be true or false, not text"),
-        ("name: 12", 'name: must be text, not a number; put it in quotes: "12"'),
+        ("\n\nname: [a]", "line 3: name: must be text, not a list"),
+        ('data-dir: "a\\0"', "must not contain a NUL character"),
+        ("max-wals: 1.5", "must be an integer, not a fraction"),
+        ("max-wals: 1e999", "must be an integer"),
+        ("max-wals: 1e30", "value out of range"),
+        ("corrupt-check-time: 1e30", "value out of range"),
+        ("cipher-suites: &a [*a]", "must be text, not a list"),
+        ("&a {<<: *a}", "nested too deeply"),
+        pytest.param("a: " + "[" * 100_000, "nest", id="deep"),
+        ("<<: 1", "<< needs a group of keys"),
+        ("? [a]\n: 1", "a key must be text"),
+        ("name: \x01", "yaml: line 1: "),
+        ("proxy: on", "there is no proxy mode"),
         ("grpc-keepalive-interval: 5", None),
         ("grpc-keepalive-interval: 5x", "grpc-keepalive-interval: parse error"),
         ("grpc-keepalive-interval: 1.5", "must be nanoseconds or a duration"),
-        ("listen-client-urls: 7", "must be text, not a number"),
+        ("listen-client-urls: 7", "URL scheme must be"),
         ("client-transport-security: yes", "client-transport-security is a group of keys"),
-        (
-            "client-transport-security: {client-cert-autth: true}",
-            "unknown key client-transport-security.client-",
-        ),
-        ("peer-transport-security: {nonsense: 1}", "unknown key peer-transport-security.nonsense"),
         ("{bad", "error converting YAML to JSON: yaml: line "),
         ("just words", "holds no settings"),
         ("- a", "holds no settings"),
@@ -129,3 +137,66 @@ def test_a_missing_or_too_large_file_is_refused(write, tmp_path):
 def test_no_two_flags_share_a_key():
     paths = [flag.yaml_path for flag in FLAGS.values() if flag.yaml_path]
     assert len(paths) == len(set(paths))
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("max-wals: 7\t# a week", {"max_wals": 7}),
+        ('{\n\t"max-wals":\t7\n}', {"max_wals": 7}),
+        ("\ufeff---\r\nmax-wals: 7\r\n---\r\n", {"max_wals": 7}),
+        ("max-wals: 7\n---\n{not read", {"max_wals": 7}),
+        ("Max-WALs: 7", {"max_wals": 7}),
+        ("max-wals: 0o17\nmax-snapshots: 05\nmax-txn-ops: 1_000", {"max_wals": 15, "max_txn_ops": 1000}),
+        ("max-wals: !!int '7'", {"max_wals": 7}),
+        (
+            "quota-backend-bytes: 4.294967296e+09\nmax-wals: 1e3",
+            {"quota_backend_bytes": 2**32, "max_wals": 1000},
+        ),
+        ("corrupt-check-time: 6e10", {"corrupt_check_time_seconds": 60.0}),
+        ("pre-vote: n\nforce-new-cluster: Y", {"pre_vote": False, "force_new_cluster": True}),
+        ("initial-cluster-token: 2026-03-04", {"initial_cluster_token": "2026-03-04"}),
+        ("initial-cluster-token: 1:30\nname: 010", {"initial_cluster_token": "1:30", "name": "010"}),
+        ("name: &a x\ndata-dir: &a y\nwal-dir: *a", {"name": "x", "data_dir": "y", "wal_dir": "y"}),
+        ("<<: [{max-wals: 7, name: a}, {max-wals: 8}]\nname: b", {"max_wals": 7, "name": "b"}),
+        ("experimental-snapshot-catch-up-entries: 9", {"snapshot_catchup_entries": 9}),
+        ("listen-client-urls: ''\ncors: ''\nhost-whitelist: ''\nlog-outputs: []", {}),
+        ("initial-cluster-state: ''\nauto-compaction-retention: ''\nself-signed-cert-validity: 0", {}),
+        ("proxy: off\nproxy-read-timeout: 0\ndiscovery:\nenable-v2: false\ndebug: false", {}),
+    ],
+)
+def test_yaml_is_read_as_by_etcd(write, text, expected):
+    assert load([write(text)], {})[:2] == (ServerConfig(**expected), [])
+
+
+def test_utf16_is_read_and_other_encodings_are_named(tmp_path):
+    file = tmp_path / "etcd.yaml"
+    file.write_text("max-wals: 7\nname: Zürich", "utf-16")
+    assert load([f"--config-file={file}"], {}).config.name == "Zürich"
+    file.write_text("max-wals: 7\nname: Zürich", "cp1252")
+    with pytest.raises(ConfigError, match="line 2") as caught:
+        load([f"--config-file={file}"], {})
+    assert "UTF-8" in caught.value.fix
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        ("max-wals: 1\nmax-wals: 7", "repeated key"),
+        ("max-wals: 7\n---\nmax-wals: 1", "only the first YAML document"),
+        ("max-wals: 7\nlisten-client-urls: http://127.0.0.1:1", "advertise-client-urls is not set"),
+        ("max-wals: 7\npeer-transport-security: {peer-client-cert-auth: true}", "protects nothing"),
+        ("max-wals: 7\nclient-cert-auth: true", "client-transport-security.client-cert-auth?"),
+        ("max-wals: 7\npeer-crl-file: a", "only on the command line"),
+    ],
+)
+def test_what_etcd_ignores_silently_causes_a_warning(write, text, words):
+    loaded = load([write(text)], {})
+    assert loaded.config.max_wals == 7
+    (warning,) = loaded.warnings
+    assert words in str(warning)
+
+
+def test_allowed_common_names_of_clients(write):
+    config = load([write("client-transport-security: {allowed-cn: ['Doe, Jo', api]}")], {}).config
+    assert client_tls(config).allowed_common_names == ("Doe, Jo", "api")

@@ -162,7 +162,7 @@ def test_flag_syntax():
     [
         (["--nosuch"], "flag provided but not defined: -nosuch"),
         (["--nmae=x"], "flag provided but not defined: -nmae"),
-        (["-debug"], "flag provided but not defined: -debug"),
+        (["-ca-file=x"], "flag provided but not defined: -ca-file"),
         (["--name"], "flag needs an argument: -name"),
         (["---name"], "bad flag syntax: ---name"),
         (["--=x"], "bad flag syntax: --=x"),
@@ -184,7 +184,7 @@ def test_flag_syntax():
         (["--listen-client-urls=http://1.2.3.4:99999"], "Port out of range"),
         (["--listen-peer-urls=http://1.2.3.4:1,"], "URL scheme must be http, https, unix, or unixs: "),
         (["--cors=foo"], "URL scheme must be"),
-        (["--discovery-fallback=proxy"], "invalid value"),
+        (["--discovery-fallback=retry"], "invalid value"),
     ],
 )
 def test_an_invalid_command_line_is_refused(words, message):
@@ -196,8 +196,8 @@ def test_the_error_for_a_misspelled_flag_suggests_the_right_one():
         load(["--listen-clients-urls=x"], {})
     assert caught.value.fix == "did you mean --listen-client-urls?"
     with pytest.raises(UsageError) as caught:
-        load(["--debug"], {})
-    assert caught.value.fix == "write --log-level=debug"
+        load(["--ca-file=x"], {})
+    assert caught.value.fix == "write --trusted-ca-file"
 
 
 @pytest.mark.parametrize("words", [["--client-cert-auth", "true"], ["true"], ["--", "true"]])

@@ -1,0 +1,167 @@
+"""Reads a YAML file as etcd's Go libraries do.
+
+libyaml parses it, because Go's parser is a port of libyaml: both accept tabs where PyYAML's own parser does
+not. The types of plain values follow Go's rules, in which `1e3` is a number and a date is text.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import yaml
+
+from miniraft.gotext import parse_int, parse_uint
+from miniraft.server.config.checks import ConfigError, read_file
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator
+
+    from miniraft.server.config.checks import Warnings
+
+_TAG = "tag:yaml.org,2002:"
+_FLOAT = re.compile(r"[-+]?(\.\d+|\d+(\.\d*)?)([eE][-+]?\d+)?", re.ASCII)
+_BOOLEANS = {
+    spelling: value
+    for value, words in ((True, "y yes true on"), (False, "n no false off"))
+    for word in words.split()
+    for spelling in (word, word.title(), word.upper())
+}
+
+
+class Setting(NamedTuple):
+    """A key that has a value."""
+
+    keys: tuple[str, ...]  # outermost first, in lower case: Go ignores the case
+    line: int
+    value: Any  # bool, int, float, str, a list of str, or a dict
+    as_written: Any  # the same, but a number or boolean as text
+
+
+class _Composer(yaml.composer.Composer, yaml.resolver.BaseResolver):
+    """Builds nodes from the events of a parser; in Python, because deep nesting would crash the one in C."""
+
+    def __init__(self, content: bytes) -> None:
+        yaml.composer.Composer.__init__(self)
+        yaml.resolver.BaseResolver.__init__(self)
+        parser = getattr(yaml, "CBaseLoader", yaml.BaseLoader)(content)
+        self.check_event = parser.check_event
+        self.peek_event = parser.peek_event
+        self.get_event = parser.get_event
+
+    def compose_node(self, parent: Any, index: Any) -> Any:
+        if not self.check_event(yaml.AliasEvent):
+            self.anchors.pop(self.peek_event().anchor, None)  # Go lets an anchor be defined again
+        return super().compose_node(parent, index)
+
+    def resolve(self, kind: Any, value: Any, implicit: Any) -> Any:
+        if kind is not yaml.ScalarNode or not implicit[0]:
+            return super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
+        if value in ("", "~", "null", "Null", "NULL"):
+            return f"{_TAG}null"
+        return f"{_TAG}merge" if value == "<<" else f"{_TAG}plain"
+
+
+def read_settings(path: str, groups: Collection[tuple[str, ...]], warnings: Warnings) -> list[Setting]:
+    """Returns the settings of a file, with those in the nested `groups`. Raises ConfigError."""
+    content = read_file("config-file", path)
+    try:
+        composer = _Composer(content)
+        root = composer.get_node() if composer.check_node() else None
+        if root is None or _is_null(root):
+            return []
+        if not isinstance(root, yaml.MappingNode):
+            raise ConfigError(f"{path} holds no settings", "write YAML, one `key: value` per line")
+        with contextlib.suppress(yaml.YAMLError):  # etcd does not read beyond the first document
+            if (second := composer.get_node()) is not None and not _is_null(second):
+                fix = f"remove the --- on or before line {second.start_mark.line + 1}"
+                warnings.add("only the first YAML document has an effect", path=path, fix=fix)
+        return list(_settings(root, (), groups, path, warnings))
+    except yaml.reader.ReaderError as error:
+        line = content.count(b"\n", 0, error.position) + 1
+        problem, fix = f"line {line}: {error.reason}", f"save {path} as UTF-8 text"
+    except yaml.MarkedYAMLError as error:
+        line = error.problem_mark.line + 1 if error.problem_mark else 1
+        problem, fix = (
+            f"line {line}: {error.problem}",
+            f"correct {path}: write `key: value`, indent with spaces",
+        )
+    except RecursionError:
+        problem, fix = "nested too deeply", f"correct {path}: write `key: value`"
+    raise ConfigError(f"error converting YAML to JSON: yaml: {problem}", fix)
+
+
+def _settings(
+    group: yaml.MappingNode,
+    outer: tuple[str, ...],
+    groups: Collection[tuple[str, ...]],
+    path: str,
+    warnings: Warnings,
+) -> Iterator[Setting]:
+    for name, (line, node) in _entries(group, path, warnings, {}).items():
+        keys = (*outer, name)
+        if _is_null(node):
+            continue
+        if keys not in groups:
+            yield Setting(keys, line, _value(node), _as_written(node))
+        elif isinstance(node, yaml.MappingNode):
+            yield from _settings(node, keys, groups, path, warnings)
+        else:
+            raise ConfigError(
+                f"{path}, line {line}: {'.'.join(keys)} is a group of keys, not a value",
+                f"indent the keys below {name}:",
+            )
+
+
+_Entries = dict[str, tuple[int, yaml.Node]]  # key -> its line and value
+
+
+def _entries(group: yaml.Node, path: str, warnings: Warnings, known: dict[int, _Entries]) -> _Entries:
+    """Returns the keys of a mapping, with those merged by `<<`. `known`: each mapping is read only once."""
+    if id(group) in known:
+        return known[id(group)]
+    if not isinstance(group, yaml.MappingNode):
+        raise yaml.MarkedYAMLError(problem="<< needs a group of keys", problem_mark=group.start_mark)
+    own: _Entries = {}
+    merged: _Entries = {}
+    for key, node in group.value:
+        if key.tag == f"{_TAG}merge":
+            for source in node.value if isinstance(node, yaml.SequenceNode) else [node]:
+                merged = _entries(source, path, warnings, known) | merged
+            continue
+        if not isinstance(key, yaml.ScalarNode):
+            raise yaml.MarkedYAMLError(problem="a key must be text", problem_mark=key.start_mark)
+        name, line = key.value.lower(), key.start_mark.line + 1
+        if name in own:
+            warnings.add("repeated key: only the last has an effect", path=path, key=name, line=line)
+        own[name] = line, node
+    known[id(group)] = merged | own
+    return known[id(group)]
+
+
+def _is_null(node: yaml.Node) -> bool:
+    return node.tag == f"{_TAG}null"
+
+
+def _as_written(node: yaml.Node) -> Any:
+    if isinstance(node, yaml.SequenceNode):
+        items = (item for item in node.value if not _is_null(item))
+        return [item.value if isinstance(item, yaml.ScalarNode) else {} for item in items]
+    return node.value if isinstance(node, yaml.ScalarNode) else {}
+
+
+def _value(node: yaml.Node) -> Any:
+    written = _as_written(node)
+    if not isinstance(written, str) or node.tag == f"{_TAG}str":
+        return written
+    if written in _BOOLEANS:
+        return _BOOLEANS[written]
+    digits = written.replace("_", "")
+    for parse in (parse_int, parse_uint):
+        with contextlib.suppress(ValueError):
+            return parse(digits, 0)
+    if not _FLOAT.fullmatch(digits):
+        return written
+    number = float(digits)
+    return int(number) if number.is_integer() else number
