@@ -7,6 +7,8 @@ and waits for a line on stdin. It then periodically prints the bytes written and
 
 Buckets are copied unchanged, because the store uses etcd's names and encodings (`storage/store.py`). No
 storage version is written. That is the native format of etcd 3.5; etcd 3.6 and later upgrade it at startup.
+The cluster version is left out: etcdutl would restore it, and etcd 3.6 refuses to start on a newer one than
+its own. Without one, the restored members agree on theirs, as in a new cluster.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ import gc
 import hashlib
 import os
 import sys
+from collections import deque
 from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -22,10 +25,12 @@ from typing import TYPE_CHECKING
 from miniraft.migrate.bolt.pages import PAGE_BYTES, BoltError
 from miniraft.migrate.bolt.writer import write_database
 from miniraft.migrate.snapshot.contents import SnapshotError, StoreContents, no_progress
+from miniraft.storage.store import BUCKET_NAMES, Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
+    from miniraft.migrate.bolt.writer import Packed
     from miniraft.migrate.snapshot.contents import Contents, Progress
 
 _STEP_BYTES = 1 << 20
@@ -61,7 +66,7 @@ def write_snapshot(
                     progress(done_bytes, size_bytes)
                     reported_bytes = done_bytes
 
-            write_database(write, contents.walk_packed(), page_count)
+            write_database(write, _without_cluster_version(contents), page_count)
             if not for_sending:
                 file.write(digest.digest())
             file.flush()
@@ -72,6 +77,15 @@ def write_snapshot(
         target.unlink(missing_ok=True)
         raise
     return size_bytes
+
+
+def _without_cluster_version(contents: Contents) -> Iterator[tuple[bytes, Iterable[Packed]]]:
+    for bucket, runs in contents.walk_packed():
+        if bucket == BUCKET_NAMES[Bucket.CLUSTER]:
+            deque(runs, maxlen=0)  # read all the same, so that the walk checks the whole file
+            yield bucket, ()
+        else:
+            yield bucket, runs
 
 
 def main(arguments: Sequence[str]) -> int:
