@@ -107,6 +107,16 @@ def _start(loaded: Loaded, words: list[str]) -> int:
     for warning in loaded.warnings:
         log.event(warning.level, warning.message, **warning.fields)
 
+    from pathlib import Path
+
+    from miniraft.datadir.layout import is_etcds_directory
+
+    if is_etcds_directory(Path(config.data_folder)):
+        from miniraft.migrate.takeover.start import take_over_at_start
+
+        if not take_over_at_start(config):
+            return 1
+
     import uvloop
 
     from miniraft.server.server import run_server

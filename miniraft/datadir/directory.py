@@ -341,10 +341,8 @@ class DataDirectory:
             return
         if layout.is_etcds_directory(self.root):
             raise DataDirectoryError(
-                f"{self.root} holds the data of an etcd member (its keyspace is a bbolt file), which this "
-                f"program cannot use in place. Nothing was changed. To migrate it, stop that etcd and run "
-                f"'etcdutl-py snapshot restore {self.store_file} --skip-hash-check --data-dir NEW-FOLDER'. "
-                "For one of several members, add --name, --initial-cluster and --initial-advertise-peer-urls"
+                f"{self.root} holds the data of an etcd member. Nothing was changed. The command 'miniraft' "
+                "takes it over when it is started on it with etcd's flags"
             )
         log = segments_in([path.name for path in self.wal.iterdir()]) if self.wal.is_dir() else []
         if self.store_file.exists() or log:

@@ -194,6 +194,7 @@ def export(call: Invocation) -> None:
         f"Wrote {target} ({size_bytes} bytes). Restore it with `etcdutl-py snapshot restore {target}`, or "
         "with etcdutl for an etcd member."
     )
+    _warn_of_etcds_log(call, source)
 
 
 def _entries_not_applied(folder: Path, contents: Contents) -> int:
@@ -244,6 +245,20 @@ def restore(call: Invocation) -> None:
         restored = restore_snapshot(request, verifying, importing)
     for line in _report(request, restored):
         call.console.error_line(line)
+    _warn_of_etcds_log(call, snapshot)
+
+
+def _warn_of_etcds_log(call: Invocation, source: Path) -> None:
+    """Says what is missing if the source is etcd's data directory, or the keyspace file in one."""
+    from miniraft.datadir.layout import is_etcds_directory, keyspace_file
+
+    file = (keyspace_file(source) if source.is_dir() else source).absolute()
+    for root in file.parents:
+        if keyspace_file(root) == file and is_etcds_directory(root):
+            call.console.error_line(
+                f"etcd's log in {root} was not read: its last acknowledged writes may be missing. To keep "
+                "them, start miniraft on that directory instead, with etcd's flags."
+            )
 
 
 def _report(request: RestoreRequest, restored: Restored) -> list[str]:
@@ -345,7 +360,7 @@ def migrate(call: Invocation) -> None:
     if not is_own_data_folder(root):
         raise CommandError(
             f"{root} is an etcd data directory: migrate it with etcd's etcdutl",
-            notes=("For miniraft: `etcdutl-py snapshot restore DIR/member/snap/db --skip-hash-check`.",),
+            notes=("To move to miniraft, start it on the directory, with etcd's flags.",),
         )
     call.console.error_line(
         f"Nothing to do: the store of {root} has the same format for every version of etcd's API. "

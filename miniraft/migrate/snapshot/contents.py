@@ -206,8 +206,9 @@ class BoltContents(Database, Contents):
         if not self.has_hash:
             raise SnapshotError(
                 "snapshot missing hash but --skip-hash-check=false",
-                "A file copied from a data directory has no hash: add --skip-hash-check. Otherwise it is "
-                "incomplete: save it again with `etcdctl-py snapshot save FILE`",
+                "If it is a saved snapshot, it is incomplete: save it again. A file from etcd's data "
+                "directory has no hash, and may lack the last writes: start miniraft on that directory "
+                "instead, or add --skip-hash-check if the file is all that is left",
             )
         end = len(self._data) - _HASH_BYTES
         expected = self._data[end:]
@@ -290,7 +291,8 @@ class StoreContents(Contents):
         """Always raises SnapshotError, because a store has no hash."""
         raise SnapshotError(
             "snapshot missing hash but --skip-hash-check=false",
-            "This is a copy of a member's store, which has no hash: add --skip-hash-check",
+            "A member's store has no hash: add --skip-hash-check. If that member was killed, its last writes "
+            "are only in its log: start it and stop it first",
         )
 
     def close(self) -> None:

@@ -121,7 +121,7 @@ def _build(
 ) -> Restored:
     store = directory.open_keyspace()
     try:
-        imported = _Import(contents, progress)
+        imported = Import(contents, progress)
         store.load(imported.runs())
         revision = imported.revision
         if request.bump_revision:
@@ -137,7 +137,7 @@ def _build(
     return Restored(first, revision, imported.alarm_count, imported.ignored_buckets)
 
 
-class _Import:
+class Import:
     """Selects the pairs to import: everything except the old cluster's membership."""
 
     def __init__(self, contents: Contents, progress: Progress) -> None:

@@ -3,16 +3,19 @@
 import hashlib
 import json
 import shutil
+from contextlib import closing
+from http.client import HTTPConnection
 
 import pytest
 
 from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.member.membership import decode_member
-from miniraft.migrate.snapshot.contents import BoltContents
+from miniraft.migrate.snapshot.contents import BoltContents, open_contents, value_of
 from miniraft.storage.store import Bucket
 from tests.migrate.snapshot.conftest import client_of, etcdutl, etcdutl_py, save, serving_miniraft
 from tests.support.etcdctl import last_error
-from tests.support.server_under_test import running_etcd
+from tests.support.server_under_test import MINIRAFT, running_etcd, running_server
+from tests.support.waiting import until
 
 FORMATS = ("simple", "json", "fields", "table")
 
@@ -127,6 +130,27 @@ def test_etcd_serves_a_restored_miniraft_snapshot(recorded, exported, tmp_path):
     assert json.loads(status.stdout)["revision"] == recorded.revision + 2
 
 
+def cluster_version(address):
+    with closing(HTTPConnection(address)) as connection:
+        connection.request("GET", "/version")
+        return json.load(connection.getresponse())["etcdcluster"]
+
+
+def test_a_snapshot_names_no_version_that_an_etcd_would_refuse(tmp_path):
+    """etcd 3.6 stops if the cluster version or the storage version in a restored file is above its own."""
+    with running_server(tmp_path, program=MINIRAFT) as address:
+        until(lambda: cluster_version(address) == "3.7.0")
+        save(address, tmp_path / "saved.db")
+    with open_contents(tmp_path / "data") as store:
+        assert value_of(store, b"cluster", b"clusterVersion") == b"3.7.0"
+    assert etcdutl_py("snapshot", "export", tmp_path / "data", tmp_path / "exported.db").returncode == 0
+    for name in ("saved.db", "exported.db"):
+        with open_contents(tmp_path / name) as snapshot:
+            assert value_of(snapshot, b"cluster", b"clusterVersion") is None
+            assert value_of(snapshot, b"meta", b"storageVersion") is None
+            assert value_of(snapshot, b"meta", b"term") is not None  # by which 3.6 recognises 3.5's format
+
+
 def test_an_exported_snapshot_ends_with_its_hash(exported):
     data = exported.read_bytes()
     assert data[-32:] == hashlib.sha256(data[:-32]).digest()
@@ -184,6 +208,7 @@ def test_database_of_a_real_data_directory(recorded, tmp_path):
     source = theirs / "member" / "snap" / "db"
     result = etcdutl_py("snapshot", "restore", source, "--data-dir", tmp_path / "ours", "--skip-hash-check")
     assert result.returncode == 0, result.stderr
+    assert "last acknowledged writes may be missing" in result.stderr
     ours, original = (etcdutl_py("hashkv", path, "-w", "json").stdout for path in (tmp_path / "ours", source))
     assert ours == original
 

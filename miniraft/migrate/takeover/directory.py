@@ -1,0 +1,101 @@
+"""Replaces etcd's data with miniraft's, in the same directory, and keeps etcd's beside it.
+
+etcd's files are only read, and renamed at the very end, by `datadir.directory.new_directory`. After a kill
+the next start therefore begins again, or completes the renames.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from itertools import count
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.datadir import layout
+from miniraft.datadir.directory import DataDirectoryError, new_directory
+from miniraft.member.position import store_config, store_position
+from miniraft.migrate.bolt.pages import BoltError
+from miniraft.migrate.snapshot.contents import SnapshotError, no_progress
+from miniraft.migrate.snapshot.restore import Import
+from miniraft.migrate.takeover import TakeoverError, UnusableError
+from miniraft.migrate.takeover.conversion import convert
+from miniraft.migrate.takeover.etcd_files import locked, read_member
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from miniraft.datadir.directory import DataDirectory
+    from miniraft.migrate.snapshot.contents import Contents, Progress
+    from miniraft.migrate.takeover.conversion import Conversion
+    from miniraft.migrate.takeover.entries import ApplySettings
+
+_ORIGINAL_NAME = "member.etcd"
+_ENTRIES_IN_A_WRITE = 100  # a segment is exceeded by at most one write
+
+
+class TakenOver(NamedTuple):
+    """The result of a takeover."""
+
+    conversion: Conversion
+    original: Path  # etcd's `member` folder
+
+
+def take_over(
+    root: Path,
+    wal: Path | None,
+    settings: ApplySettings,
+    reading: Progress = no_progress,
+    importing: Progress = no_progress,
+) -> TakenOver:
+    """Converts the data directory of a stopped etcd. Blocks. Raises TakeoverError.
+
+    `reading` reports on the log, `importing` on the keyspace.
+    """
+    log_folder = wal or layout.default_log_folder(root)
+    try:
+        name = _unused_name(root, log_folder)
+        with (
+            locked(root, log_folder),
+            new_directory(root, wal, set_aside=name) as directory,
+            read_member(root, log_folder, reading) as (etcd, keyspace),
+        ):
+            conversion = convert(etcd, settings)
+            _write(directory, conversion, keyspace, importing)
+    except (BoltError, UnusableError) as error:
+        raise TakeoverError(
+            f"cannot take over etcd's data in {root}: {error}. Nothing was changed. If the other members "
+            "are a majority, start those, then replace this one: 'etcdctl member remove', 'etcdctl member "
+            "add', and an empty data directory. Otherwise restore a snapshot: 'etcdutl-py snapshot restore'"
+        ) from error
+    except SnapshotError as error:
+        remedy = f". {error.remedy}" if error.remedy else ""
+        raise TakeoverError(f"cannot take over etcd's data in {root}: {error.message}{remedy}") from error
+    except BlockingIOError as error:
+        raise TakeoverError(f"{root}: {error.strerror}") from error
+    except (OSError, DataDirectoryError) as error:
+        raise TakeoverError(
+            f"cannot take over etcd's data in {root}: {error}. That data is intact. This user must be able "
+            "to read it and to write beside it, and the disk needs room for a copy; then start again"
+        ) from error
+    return TakenOver(conversion, root / name)
+
+
+def _unused_name(*folders: Path) -> str:
+    """A directory that went back to etcd may hold the original of an earlier takeover."""
+    names = (f"{_ORIGINAL_NAME}{number if number > 1 else ''}" for number in count(1))
+    return next(name for name in names if not any((folder / name).exists() for folder in folders))
+
+
+def _write(directory: DataDirectory, conversion: Conversion, keyspace: Contents, progress: Progress) -> None:
+    log, position = conversion.log, conversion.position
+    with closing(directory.open_keyspace()) as store:
+        if position.index:
+            store.load(Import(keyspace, progress).runs())
+            conversion.membership.write(store)
+            store_config(store, position.config)
+            store_position(store, position.index, position.term)
+            store.commit_now()
+    with closing(directory.create_log(log.metadata, log.snapshot)) as wal:
+        for start in range(0, len(log.entries), _ENTRIES_IN_A_WRITE):
+            wal.append(None, log.entries[start : start + _ENTRIES_IN_A_WRITE])
+        wal.append(log.hard_state, ())
+        wal.sync()

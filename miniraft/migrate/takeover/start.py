@@ -1,0 +1,88 @@
+"""The takeover as the first step of a member's start: its settings, its progress and its report."""
+
+from __future__ import annotations
+
+import signal
+import sys
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from miniraft.member.identity import format_id
+from miniraft.migrate.takeover import TakeoverError
+from miniraft.migrate.takeover.directory import take_over
+from miniraft.migrate.takeover.entries import ApplySettings
+from miniraft.server import assembly, log
+from miniraft.server.process import notify_systemd
+
+if TYPE_CHECKING:
+    from miniraft.migrate.takeover.directory import TakenOver
+    from miniraft.server.config.settings import ServerConfig
+
+_PROGRESS_SECONDS = 2.0
+_SYSTEMD_PATIENCE = "EXTEND_TIMEOUT_USEC=90000000"  # its default timeout for a start, from now on
+
+
+def take_over_at_start(config: ServerConfig) -> bool:
+    """Takes over the etcd directory in --data-dir. Blocks. Logs the reason and returns False if it fails."""
+    log.event("info", "taking over the data directory of an etcd", data_dir=config.data_folder)
+    started = time.monotonic()
+    previous = signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # removes the unfinished copy
+    try:
+        member = assembly.member_config(config, cluster_id=1, member_id=1)  # only its flags are needed
+        taken = take_over(
+            Path(config.data_folder),
+            Path(config.wal_dir) if config.wal_dir else None,
+            ApplySettings(member.min_lease_ttl_seconds, config.bcrypt_cost, config.max_learners),
+            _Progress("reading etcd's log"),
+            _Progress("copying etcd's keyspace"),
+        )
+    except (TakeoverError, ValueError) as error:
+        log.event("fatal", "cannot start", error=str(error))
+        return False
+    finally:
+        signal.signal(signal.SIGTERM, previous)
+    _report(taken, time.monotonic() - started)
+    return True
+
+
+class _Progress:
+    """Logs how far a long step is, and keeps systemd waiting."""
+
+    def __init__(self, message: str) -> None:
+        self._message = message
+        self._due = 0.0
+
+    def __call__(self, done_bytes: int, total_bytes: int) -> None:
+        now = time.monotonic()
+        if now >= self._due:
+            self._due = now + _PROGRESS_SECONDS
+            log.event(
+                "info", self._message, percent=100 * done_bytes // max(1, total_bytes), bytes=total_bytes
+            )
+            notify_systemd(_SYSTEMD_PATIENCE)
+
+
+def _report(taken: TakenOver, seconds: float) -> None:
+    conversion, recovered = taken.conversion, taken.conversion.log
+    for repair in recovered.repairs:
+        log.event("warn", "left out the end of etcd's log", repair=repair)
+    if conversion.has_v2_keys:
+        log.event(
+            "warn",
+            "keys that were written with etcd's v2 API were not taken over",
+            fix="if they are needed, go back to etcd with the original and copy them to the v3 API",
+        )
+    log.event(
+        "info",
+        "took over etcd's data; the original is no longer used, and can be deleted",
+        original=str(taken.original),
+        cluster_id=format_id(recovered.metadata.cluster_id),
+        member_id=format_id(recovered.metadata.member_id),
+        restored=conversion.is_restored,
+        applied_index=conversion.position.index,
+        last_index=recovered.snapshot.index + len(recovered.entries),
+        seconds=round(seconds, 2),
+    )
+    if len(conversion.membership.members) > 1 and not conversion.is_restored:
+        log.event("info", "this member cannot talk to etcd members: a majority has to run miniraft")

@@ -1,0 +1,87 @@
+"""Three real etcds, whose members convert on their own and have to agree afterwards."""
+
+import shutil
+
+import pytest
+
+from miniraft.pb import rpc_pb2 as pb
+from tests.migrate.takeover.etcds import Session, start_etcd, start_miniraft, stop
+from tests.migrate.takeover.rounds import run_round
+from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
+
+
+@pytest.mark.parametrize("seed", [0, 7])
+def test_killed_under_writes(tmp_path, seed):
+    run_round(tmp_path, seed)
+
+
+@pytest.fixture
+def processes(tmp_path):
+    with Processes(tmp_path) as made:
+        yield made
+
+
+def three_etcds(processes, *flags):
+    """Returns the members, the leader first, and their --initial-cluster."""
+    members = [processes.new(f"n{number}") for number in (1, 2, 3)]
+    cluster = initial_cluster(*members)
+    for member in members:
+        start_etcd(member, "3.5", cluster, *flags)
+    for member in members:
+        Session(member).put(b"first")
+    leader = wait_for_leader(members)
+    return sorted(members, key=lambda member: member is not leader), cluster
+
+
+def keys_everywhere(members):
+    served = [Session(member).served() for member in members]
+    assert len({(one["revision"], one["hash"]) for one in served}) == 1
+    return {pair.key for pair in served[0]["pairs"]}
+
+
+def test_one_member_after_the_other_while_etcd_goes_on_writing(processes):
+    """The first two have a majority before the third is converted. The first one lacks the last write."""
+    (leader, first, second), cluster = three_etcds(processes)
+    stop(first)
+    start_miniraft(first, cluster)
+    Session(leader).put(b"by two etcds")
+    stop(second)
+    start_miniraft(second, cluster)
+    Session(first).put(b"by two minirafts")
+    assert keys_everywhere([first, second]) == {b"first", b"by two etcds", b"by two minirafts"}
+    leader.kill()
+    start_miniraft(leader, cluster)
+    assert keys_everywhere([leader, first, second]) == {b"first", b"by two etcds", b"by two minirafts"}
+
+
+def test_a_promoted_learner_and_a_member_that_was_installing_a_snapshot(processes, tmp_path):
+    """After a restart etcd has no entries before its snapshot, so a new member gets its keyspace."""
+    flags = ("--snapshot-count", "10", "--strict-reconfig-check=false")
+    first, added = processes.new("first"), processes.new("added")
+    start_etcd(first, "3.5", initial_cluster(first), *flags)
+    call = Session(first)
+    call.put(b"first")
+    empty_keyspace = shutil.copy(first.data / "member" / "snap" / "db", tmp_path)
+    for _ in range(25):
+        call.put(b"many")
+    stop(first)
+    start_etcd(first, "3.5", initial_cluster(first), *flags[2:])
+    request = pb.MemberAddRequest(peerURLs=[added.peer_url], isLearner=True)
+    learner = call.soon("Cluster/MemberAdd", request).member.ID
+    cluster = initial_cluster(first, added)
+    start_etcd(added, "3.5", cluster, *flags[2:], state="existing")
+    call.soon("Cluster/MemberPromote", pb.MemberPromoteRequest(ID=learner))
+    Session(added).put(b"last")
+    before = [Session(member).served() for member in (first, added)]
+    for member in (first, added):
+        member.kill()
+
+    # As if it had died before it renamed the leader's keyspace
+    (snap_file,) = added.data.glob("member/snap/*.snap")
+    database = snap_file.with_name("db")
+    database.rename(snap_file.with_name(f"{snap_file.name.partition('-')[2]}.db"))
+    shutil.copy(empty_keyspace, database)
+    start_miniraft(first, initial_cluster(first))
+    start_miniraft(added, cluster, state="existing")
+    assert [Session(member).served() for member in (first, added)] == before
+    assert not added.status().isLearner
