@@ -94,7 +94,7 @@ class SocketConnection(asyncio.Protocol):
     def write_output(self) -> None:
         """Writes pending output; closes the socket if the HTTP connection has ended."""
         http = self.http
-        if http is None:
+        if http is None or self.transport.is_closing():  # uvloop raises an error for a closed socket
             return
         output = http.take_output()
         if output:
