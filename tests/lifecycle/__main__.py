@@ -1,0 +1,123 @@
+"""The lifecycle tester: random sequences of what operators do, on real processes and under writes.
+
+    python -m tests.lifecycle --runs 100 --jobs 8
+
+`plan` turns a seed into `actions`; `traffic` writes meanwhile and keeps the `model`; `checks` compares every
+member with the model after each action.
+"""
+
+import argparse
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from random import SystemRandom
+
+from tests.lifecycle.disks import namespace_command
+from tests.lifecycle.plan import make_plan
+
+_ROOT = Path(__file__).parents[2]
+
+
+def _parse(words):
+    parser = argparse.ArgumentParser("python -m tests.lifecycle", description=__doc__.partition("\n")[0])
+    parser.add_argument("--seed", type=int, help="the first seed (default: a random one)")
+    parser.add_argument("--runs", type=_count, default=1, help="how many consecutive seeds (default: 1)")
+    parser.add_argument("--actions", type=_count, default=25, help="actions for each seed (default: 25)")
+    parser.add_argument("--jobs", type=_count, default=4, help="seeds that run at once (default: 4)")
+    parser.add_argument("--etcd", action="store_true", help="test the real etcd instead of miniraft")
+    parser.add_argument("--keep", action="store_true", help="keep the logs of seeds that pass, too")
+    parser.add_argument("--no-tmpfs", action="store_true", help="use folders and a file size limit as disks")
+    options = parser.parse_args(words)
+    options.etcd_folder = None
+    if options.etcd:
+        found = shutil.which("etcdutl", path=os.environ.get("MINIRAFT_REAL_ETCD"))
+        if not found:
+            parser.error("put etcd and etcdutl 3.5 on the PATH, or set MINIRAFT_REAL_ETCD to their folder")
+        options.etcd_folder = str(Path(found).absolute().parent)
+    if options.seed is None:
+        options.seed = SystemRandom().randrange(1_000_000_000)
+    options.namespace = () if options.no_tmpfs else namespace_command()
+    return options
+
+
+def _count(text):
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError("must be at least 1")
+    return int(text)
+
+
+def _say(text):
+    sys.stdout.write(text + "\n")  # in one piece, because threads share the output
+    sys.stdout.flush()
+
+
+def _run_seed(seed, options):
+    """Returns the outcome that the seed's process reported."""
+    plan, began = make_plan(seed, options.actions, options.etcd), time.monotonic()
+    folder = Path(tempfile.mkdtemp(prefix=f"miniraft-lifecycle-{seed}-"))
+    task = {"seed": seed, "actions": options.actions, "folder": str(folder)}
+    task |= {"etcd_folder": options.etcd_folder, "has_tmpfs": bool(options.namespace)}
+    command = [*options.namespace, sys.executable, "-m", "tests.lifecycle.one_seed", json.dumps(task)]
+    outcome = {
+        "action": 0,
+        "failure": "the tester's process ended early",
+        "writes": 0,
+        "processor_seconds": 0,
+    }
+    lines = [f"{_clock()}   0. start {', '.join(plan.first_members)} with {' '.join(plan.flags)}"]
+    environment = os.environ | {"GRPC_VERBOSITY": "NONE"}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, cwd=_ROOT, env=environment) as process:
+        for report in map(json.loads, process.stdout):
+            outcome |= report
+            if number := report.get("action"):
+                lines.append(f"{_clock()} {number:3}. {plan.sequence[number - 1]}")
+                if options.runs == 1:
+                    _say(lines[-1])
+    (folder / "sequence.txt").write_text("\n".join([*lines, outcome["failure"] or "passed", ""]))
+    place = f"seed {seed} ({seed - options.seed + 1} of {options.runs})"
+    if outcome["failure"]:
+        switches = " --etcd" * options.etcd + " --no-tmpfs" * options.no_tmpfs
+        again = f"python -m tests.lifecycle --seed {seed} --actions {max(outcome['action'], 1)}{switches}"
+        heading = f"{place} FAILED in the last of these actions (times in UTC):"
+        _say("\n".join([heading, *lines, outcome["failure"], f"Logs and data: {folder}", f"Repeat: {again}"]))
+        return outcome
+    took = f"{time.monotonic() - began:.0f} s, {outcome['processor_seconds']:.0f} s of processor time"
+    _say(f"{place} passed: {outcome['writes']} writes, {took}" + f"; logs: {folder}" * options.keep)
+    if not options.keep:
+        shutil.rmtree(folder)
+    return outcome
+
+
+def _clock():
+    return time.strftime("%H:%M:%S", time.gmtime())
+
+
+def main(words=None):
+    options = _parse(words)
+    seeds = range(options.seed, options.seed + options.runs)
+    disks = "a tmpfs each" if options.namespace else "folders with a file size limit"
+    _say(
+        f"{'etcd' if options.etcd else 'miniraft'}, from seed {options.seed}; the members' disks are {disks}"
+    )
+    with ThreadPoolExecutor(options.jobs) as jobs:
+        outcomes = list(jobs.map(lambda seed: _run_seed(seed, options), seeds))
+    failed = [str(seed) for seed, outcome in zip(seeds, outcomes, strict=True) if outcome["failure"]]
+    writes, seconds = (sum(outcome[name] for outcome in outcomes) for name in ("writes", "processor_seconds"))
+    _say(
+        f"{len(seeds) - len(failed)} of {len(seeds)} seeds passed, with {writes} acknowledged writes and "
+        f"{seconds:.0f} s of processor time" + f"; failed: {', '.join(failed)}" * bool(failed)
+    )
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except KeyboardInterrupt:
+        sys.exit(130)

@@ -1,0 +1,137 @@
+"""What actions are made of: the cluster's shape while they are planned, an operator while they run."""
+
+import contextlib
+import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+import grpc
+
+from miniraft.client import messages as pb
+from miniraft.client import rpcs
+
+_WRITES_AROUND_A_STEP = 20
+
+
+@dataclass
+class Shape:
+    """The cluster as the actions planned so far leave it. It does not depend on timing."""
+
+    voters: list
+    learner: str | None = None  # etcd 3.5 allows one
+    backups: int = 0
+    names_used: int = field(init=False)
+
+    def __post_init__(self):
+        self.names_used = len(self.voters)
+
+    @property
+    def members(self):
+        return [*self.voters, self.learner] if self.learner else [*self.voters]
+
+    def new_name(self):
+        self.names_used += 1
+        return f"m{self.names_used}"
+
+    def can_spare(self, name):
+        """Whether a majority is left while this member is down."""
+        return name == self.learner or len(self.voters) >= 3
+
+
+class Action:
+    """Something that an operator does, or that happens to a cluster. Afterwards all members are running.
+
+    A subclass has `weight(shape)`, how likely it is next; `plan(random, shape)`, which makes every choice and
+    changes the shape; `run(operator)`; and `__str__`. `steps` names where a kill can interrupt it.
+    """
+
+    steps = ()
+    fault_of_etcd = None  # what etcd 3.5.30 does wrong in this action, which is therefore skipped on it
+
+
+class Interruption(NamedTuple):
+    step: str
+    victims: str  # "that member", "the leader" or "all"
+    delay_ms: float
+
+    def __str__(self):
+        return f"kill {self.victims} {self.delay_ms:g} ms into the {self.step}"
+
+
+class Operator:
+    """Carries out steps until they have succeeded. The planned interruption strikes in the first attempt."""
+
+    def __init__(self, cluster, model, traffic, random):
+        self.cluster, self.model, self.traffic, self.random = cluster, model, traffic, random
+        self.backups = []
+        self.interruption = None
+
+    def any_voter(self, but=None):
+        return self.random.choice([one for one in self.cluster.running_voters() if one is not but])
+
+    def write(self, count):
+        self.cluster.until(self.traffic.hurry(count), f"{count} writes to be acknowledged")
+
+    def request(self, step, member, attempt):
+        """Repeats `attempt`, which concerns `member`, until it returns a true value; returns that.
+
+        An attempt sends requests and does not wait for a condition: the first may run in another thread.
+        """
+        self.traffic.hurry(_WRITES_AROUND_A_STEP)
+        if interruption := self.take_interruption(step):
+            victims = self._victims(interruption, member)
+            with ThreadPoolExecutor(1) as thread:
+                first = thread.submit(attempt)
+                self._strike(interruption, victims)
+                with contextlib.suppress(grpc.RpcError):
+                    if result := first.result():
+                        return result
+        return self.cluster.until(attempt, f"the {step} ({member.name})")
+
+    def start(self, member, step="start"):
+        """Starts a member, and does not wait for it."""
+        self.traffic.hurry(_WRITES_AROUND_A_STEP)
+        interruption = self.take_interruption(step)
+        victims = self._victims(interruption, member) if interruption else []
+        member.start()
+        if interruption:
+            if not victims or interruption.victims == "all":
+                victims.append(member)
+            self.cluster.until(lambda: not member.process or member.process.output(), f"{member.name} to log")
+            self._strike(interruption, victims)
+
+    def take_interruption(self, step):
+        if self.interruption is None or self.interruption.step != step:
+            return None
+        interruption, self.interruption = self.interruption, None
+        return interruption
+
+    def make_leader(self, member):
+        def attempt():
+            leader = self.cluster.leader()
+            if leader not in (None, member):
+                leader.call(rpcs.MOVE_LEADER, pb.MoveLeaderRequest(targetID=member.id))
+            return leader is member
+
+        self.request("transfer", member, attempt)
+
+    def wait_until_serving(self, member):
+        """Also learns the member's id."""
+        if not member.is_learner:
+            self.cluster.until(member.catch_up, f"{member.name} to serve")
+        self.cluster.until(lambda: member.status().leader, f"{member.name} to have a leader")
+        member.id = self.cluster.until(member.status, f"the status of {member.name}").header.member_id
+
+    def _victims(self, interruption, member):
+        if interruption.victims == "all":
+            return self.cluster.running()
+        if interruption.victims == "the leader" and (leader := self.cluster.leader()):
+            return [leader]
+        return [member] if member.process else []
+
+    def _strike(self, interruption, victims):
+        time.sleep(interruption.delay_ms / 1000)
+        self.cluster.stop(victims)
+        for victim in victims:
+            victim.start()

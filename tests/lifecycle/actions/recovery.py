@@ -1,0 +1,178 @@
+"""Backups, restores and forced new clusters: the actions that may lose writes, but only recent ones."""
+
+import json
+import signal
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.lifecycle.actions.base import Action
+from tests.lifecycle.cluster import Fault, initial_cluster
+from tests.lifecycle.model import Copy
+
+_BUMP = ("--bump-revision=1000000", "--mark-compacted")
+
+
+class Backup(NamedTuple):
+    file: Path
+    contents: Copy
+    revision: int
+
+
+def _finished(process):
+    if code := process.wait():
+        raise Fault(f"etcdutl exited with status {code}: {process.output()[-1500:]}")
+    return process.output()
+
+
+def _applied_by(operator, member):
+    """Returns a mark of the model that the member has reached."""
+    mark = operator.model.mark()
+    operator.cluster.until(member.catch_up, f"{member.name} to serve")
+    return mark
+
+
+def restore(operator, backup, member, options=()):
+    """Gives a stopped member a restored data directory, for the cluster in its flags."""
+    command = (
+        *("snapshot", "restore", backup.file, f"--data-dir={member.data}", f"--name={member.name}"),
+        *(f"--initial-advertise-peer-urls={member.peer_url}", *member.flags, *options),
+    )
+    member.wipe()
+    if interruption := operator.take_interruption("restore"):
+        process = operator.cluster.etcdutl(*command)
+        operator.cluster.until(lambda: any(member.disk.path.iterdir()), "the restore to begin")
+        time.sleep(interruption.delay_ms / 1000)
+        process.send(signal.SIGKILL)
+        process.wait()
+        member.wipe()
+    _finished(operator.cluster.etcdutl(*command))
+
+
+@dataclass
+class BackUp(Action):
+    name: str
+    number: int
+    steps = ("backup",)
+
+    @staticmethod
+    def weight(shape):
+        return 3 if shape.backups else 6
+
+    @classmethod
+    def plan(cls, random, shape):
+        shape.backups += 1
+        return cls(random.choice(shape.voters), shape.backups)
+
+    def __str__(self):
+        return f"save backup {self.number} from {self.name}"
+
+    def run(self, operator):
+        member, file = (
+            operator.cluster.members[self.name],
+            operator.cluster.folder / f"backup-{self.number}.db",
+        )
+        mark = _applied_by(operator, member)
+        file.write_bytes(operator.request("backup", member, member.snapshot))
+        contents = operator.model.copy(mark)
+        status = _finished(operator.cluster.etcdutl("snapshot", "status", file, "--write-out=json"))
+        operator.backups.append(Backup(file, contents, json.loads(status.splitlines()[-1])["revision"]))
+
+
+@dataclass
+class Restore(Action):
+    """With the same names and token, the restored members have the ids of an earlier cluster."""
+
+    number: int
+    names: list
+    token: str
+    is_bumped: bool
+    last_is_late: bool
+    steps = ("restore", "start")
+
+    @staticmethod
+    def weight(shape):
+        return 3 if shape.backups else 0
+
+    @classmethod
+    def plan(cls, random, shape):
+        if random.random() < 0.3:
+            shape.voters = [shape.new_name() for _ in range(random.choice((1, 3)))]
+        shape.learner = None
+        number = random.choice((shape.backups, random.randint(1, shape.backups)))
+        token = random.choice(("etcd-cluster", f"token-{random.randrange(1000)}"))
+        last_is_late = len(shape.voters) >= 3 and random.random() < 0.4
+        return cls(number, [*shape.voters], token, random.random() < 0.3, last_is_late)
+
+    def __str__(self):
+        options = ", bumping the revision" * self.is_bumped + f", {self.names[-1]} late" * self.last_is_late
+        return f"restore backup {self.number} on {', '.join(self.names)} with the token {self.token}{options}"
+
+    def run(self, operator):
+        members = self.prepare(operator)
+        for member in members:
+            restore(operator, operator.backups[self.number - 1], member, _BUMP * self.is_bumped)
+        for member in members:
+            if self.last_is_late and member is members[-1]:
+                operator.write(60)
+            operator.start(member)
+        for member in members:
+            operator.wait_until_serving(member)
+
+    def prepare(self, operator):
+        """Kills the old cluster; returns the members of the new one, with their flags."""
+        cluster, backup = operator.cluster, operator.backups[self.number - 1]
+        cluster.stop(cluster.running())
+        for member in cluster.members.values():
+            if member.name not in self.names:
+                member.wipe()
+        with operator.traffic.paused():
+            operator.model.go_back(backup.contents, backup.revision)
+            cluster.members = {name: cluster.machine(name) for name in self.names}
+        members = list(cluster.members.values())
+        for member in members:
+            member.flags = (
+                f"--initial-cluster={initial_cluster(members)}",
+                f"--initial-cluster-token={self.token}",
+            )
+        return members
+
+
+@dataclass
+class ForceNewCluster(Action):
+    """All are killed, and one continues alone. It must have all that it had applied."""
+
+    name: str
+    steps = ("forced start", "start")
+
+    @staticmethod
+    def weight(shape):
+        return 1.5
+
+    @classmethod
+    def plan(cls, random, shape):
+        shape.voters, shape.learner = [random.choice(shape.voters)], None
+        return cls(shape.voters[0])
+
+    def __str__(self):
+        return f"force a new cluster on {self.name}"
+
+    def run(self, operator):
+        cluster, member = operator.cluster, operator.cluster.members[self.name]
+        operator.traffic.hurry(20)
+        mark = _applied_by(operator, member)
+        cluster.stop(cluster.running())
+        for lost in cluster.members.values():
+            if lost is not member:
+                lost.wipe()
+        with operator.traffic.paused():
+            operator.model.go_back(operator.model.copy(mark))
+            cluster.members = {self.name: member}
+        usual_flags = member.flags
+        member.flags = (*usual_flags, "--force-new-cluster")
+        operator.start(member, "forced start")
+        operator.write(10)
+        cluster.stop([member], signal.SIGTERM)
+        member.flags = usual_flags
+        operator.start(member)

@@ -1,0 +1,70 @@
+"""Turns a seed into flags and a sequence of actions. More actions continue the same sequence."""
+
+from random import Random
+from typing import NamedTuple
+
+from tests.lifecycle.actions import maintenance, membership, outages, recovery
+from tests.lifecycle.actions.base import Action, Interruption, Shape
+
+ACTIONS = (
+    *(membership.Add, membership.Promote, membership.Remove, membership.Replace),
+    *(membership.MoveLeader, membership.MovePeerUrl),
+    *(maintenance.Defragment, maintenance.Compact, maintenance.FillLogSegment),
+    *(recovery.BackUp, recovery.Restore, recovery.ForceNewCluster),
+    *(outages.Kill, outages.StopAll, outages.RollingRestart, outages.FillDisk),
+)
+_INTERRUPTED_SHARE = 0.4
+
+
+class Planned(NamedTuple):
+    action: Action
+    interruption: Interruption | None
+    is_skipped: bool
+
+    def __str__(self):
+        if self.is_skipped:
+            return f"{self.action}: skipped on etcd, because {self.action.fault_of_etcd}"
+        return f"{self.action}; {self.interruption}" if self.interruption else str(self.action)
+
+
+class Plan(NamedTuple):
+    first_members: list
+    flags: list
+    sequence: list
+
+
+def make_plan(seed, count, is_etcd=False):
+    random = Random(seed)
+    shape = Shape([f"m{number + 1}" for number in range(random.choice((1, 3, 3)))])
+    plan = Plan(shape.members, _flags(random, is_etcd), [])
+    for _ in range(count):
+        (kind,) = random.choices(ACTIONS, [kind.weight(shape) for kind in ACTIONS])
+        action = kind.plan(random, shape)
+        is_interrupted = action.steps and random.random() < _INTERRUPTED_SHARE
+        interruption = _interruption(random, action) if is_interrupted else None
+        plan.sequence.append(Planned(action, interruption, is_etcd and bool(action.fault_of_etcd)))
+    return plan
+
+
+def _flags(random, is_etcd):
+    """Most seeds keep so little of the log that a member which was down needs a snapshot."""
+    flags = ["--bcrypt-cost=4"]
+    if random.random() < 0.8:
+        prefix = "experimental-" * is_etcd
+        flags += [
+            f"--snapshot-count={random.choice((5, 20, 100))}",
+            f"--{prefix}snapshot-catchup-entries={random.choice((2, 20))}",
+            f"--{prefix}compaction-batch-limit={random.choice((10, 1000))}",
+            "--max-wals=1",
+        ]
+    if random.random() < 0.8:  # with the check, most changes of the membership wait for five seconds
+        flags.append("--strict-reconfig-check=false")
+    return flags
+
+
+def _interruption(random, action):
+    """Short delays are as likely as long ones, because steps take from a millisecond to a second."""
+    step = random.choice(action.steps)
+    longest_ms = 500 if step.endswith("start") or step == "backup" else 30
+    victims = "etcdutl" if step == "restore" else random.choice(("that member", "the leader", "all"))
+    return Interruption(step, victims, round(longest_ms / 100 ** random.random(), 1))
