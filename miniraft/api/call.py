@@ -138,6 +138,9 @@ class Call:
             return
         cost_bytes = cost(request)
         if cost_bytes and not service.has_space_for(cost_bytes):
+            if service.member.is_full:  # no alarm: the other members may have room
+                text = f"etcdserver: this member is out of space: {service.member.shortage}"
+                raise EtcdError(Code.RESOURCE_EXHAUSTED, text)
             if not service.member.alarms.is_raised(service.member.member_id, NOSPACE):
                 await self._raise_alarm()
             raise NoSpace

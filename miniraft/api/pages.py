@@ -135,6 +135,8 @@ class Monitoring:
             name = _ALARMS.get(alarm.type, "UNKNOWN")
             if name not in excluded:
                 return f"ALARM {name}"
+        if member.is_full and _ALARMS[NOSPACE] not in excluded:
+            return "OUT OF SPACE"
         if not serializable and not member.raft.leader:
             return "RAFT NO LEADER"
         try:

@@ -33,7 +33,10 @@ class CommittedState:
         self._databases = databases
         self._name = name
         self._unsafe_no_fsync = unsafe_no_fsync
-        self._transaction: Any = environment.begin()
+        try:
+            self._transaction: Any = environment.begin()
+        except lmdb.Error as error:
+            raise as_os_error(error, Path(name)) from error
         self._running = threading.Lock()
 
     @property
@@ -91,9 +94,11 @@ class CommittedState:
                 os.fsync(descriptor)
                 sync_folder(path.parent)
         except BaseException as error:
+            # Converted first: once the file is gone, the disk no longer looks full.
+            converted = as_os_error(error, Path(self._name)) if isinstance(error, lmdb.Error) else None
             path.unlink()
-            if isinstance(error, lmdb.Error):
-                raise as_os_error(error, Path(self._name)) from error
+            if converted is not None:
+                raise converted from error
             raise
         finally:
             os.close(descriptor)

@@ -36,6 +36,7 @@ from miniraft.datadir.disk import FILE_MODE, LOCK_FILE_NAME, FolderLock, RealDis
 from miniraft.datadir.layout import FORMAT, OUTGOING_PREFIX, TRANSFER_SUFFIX
 from miniraft.datadir.lmdb_file import check_structure, create_file
 from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.room import NoRoomError, require_disk
 from miniraft.datadir.staging import Staging
 from miniraft.datadir.upgrade import UpgradeError, upgrade
 from miniraft.member.position import load_position
@@ -245,11 +246,12 @@ class DataDirectory:
         such a start, `open_keyspace` checks the whole file first.
         """
         self._is_suspect = self._reading_file.exists()
-        self._reading_file.touch()
+        with suppress(OSError):  # a full disk must not prevent the start
+            self._reading_file.touch()
         try:
             yield self._is_suspect
         finally:
-            self._reading_file.unlink()
+            self._reading_file.unlink(missing_ok=True)
 
     # Replacing the keyspace ----------------------------------------------------------------
     def put_in_place(self, received: Path) -> None:
@@ -264,6 +266,7 @@ class DataDirectory:
         """
         copy = self.snapshots / "db.defragmented.tmp"
         copy.unlink(missing_ok=True)
+        require_disk(self.snapshots, store.size_in_use_bytes(), "the defragmented copy of the keyspace")
         try:
             store.prepare_defragmented(copy)
         except BaseException:
@@ -287,11 +290,16 @@ class DataDirectory:
     def defragment_at_start(self, store: LmdbStore, threshold_megabytes: int) -> None:
         """Applies --bootstrap-defrag-threshold-megabytes; 0: never defragment."""
         before_bytes = store.size_bytes()
-        if threshold_megabytes and before_bytes - store.size_in_use_bytes() >= threshold_megabytes << 20:
+        if not threshold_megabytes or before_bytes - store.size_in_use_bytes() < threshold_megabytes << 20:
+            return
+        try:
             self.defragment(store)
-            self._log(
-                "info", "defragmented at start", before_bytes=before_bytes, size_bytes=store.size_bytes()
-            )
+        except NoRoomError as error:
+            if store.failure is not None:
+                raise
+            self._log("warn", "not defragmented at start", error=str(error))
+            return
+        self._log("info", "defragmented at start", before_bytes=before_bytes, size_bytes=store.size_bytes())
 
     def received_file(self, metadata: SnapshotMetadata) -> Path:
         """Returns where another member's keyspace is kept until it replaces this one's."""

@@ -175,8 +175,9 @@ class FolderLock:
                 "stop it, or give this member a folder of its own with --data-dir",
                 str(folder),
             ) from None
-        os.ftruncate(self._descriptor, 0)
-        os.write(self._descriptor, f"{os.getpid()}\n".encode())
+        with contextlib.suppress(OSError):  # the id is only for that message, and the disk may be full
+            os.ftruncate(self._descriptor, 0)
+            os.write(self._descriptor, f"{os.getpid()}\n".encode())
 
     @property
     def is_held(self) -> bool:

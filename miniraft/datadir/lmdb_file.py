@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import errno
 import os
+import tempfile
+from contextlib import contextmanager, suppress
 from itertools import chain, islice, pairwise
 from operator import lt
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import lmdb
@@ -13,23 +16,26 @@ from google_crc32c import extend
 from google_crc32c import value as crc32c
 
 from miniraft.datadir.disk import FILE_MODE, make_folder, sync_folder
+from miniraft.datadir.room import NoRoomError, is_address_space_limited, is_disk_full, no_address_space
 from miniraft.storage.store import BUCKET_NAMES, MAX_KEY_BYTES, Bucket, StoreDamaged
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 # Address space, not memory or disk: 32 times the default quota, 8 times the largest recommended one.
 # Doubled when the file approaches it.
 MAP_BYTES = 64 << 30
 SMALLEST_MAP_BYTES = 64 << 20
-_FULL_BYTES = 64 << 10
 _INDEX_BYTES = 8
+# Where address space is limited, a map has only this much room: the rest is needed for memory.
+MAP_STEP_BYTES = 64 << 20
+_LOCKS_BYTES = 8192  # LMDB's table of 126 readers
+_LIBRARY_MAJOR_VERSION = 3  # of py-lmdb, as in pyproject.toml
 _RUN_PAIRS = 128
 _RUN_PAIRS_OF_LARGE = 4  # in a table with values larger than a page: each may take a megabyte or more
 _UNFINISHED_SUFFIX = ".tmp"
 _LOCKS_SUFFIX = "-lock"
-_DAMAGE = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError, lmdb.PanicError)
+_DAMAGE = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError)
 _SYSTEM_ERRORS = (
     errno.ENOSPC,
     errno.EDQUOT,
@@ -55,6 +61,24 @@ def with_checksum(key: bytes, value: bytes) -> bytes:
     return value + checksum.to_bytes(CHECKSUM_BYTES, "little")
 
 
+def check_library() -> None:
+    """Raises OSError unless py-lmdb is one that is known to do what the store relies on.
+
+    That is more than its documentation promises: see lmdb_commit.py. And only the LMDB that comes
+    with it can copy the state of a given transaction.
+    """
+    if int(lmdb.__version__.partition(".")[0]) != _LIBRARY_MAJOR_VERSION:
+        found = f"version {lmdb.__version__}"
+    elif not lmdb.version(subpatch=True)[-1]:
+        found = "built without its own, patched LMDB"
+    else:
+        return
+    raise OSError(
+        f"the installed Python package lmdb is {found}, which miniraft cannot use: run "
+        f"pip install --force-reinstall --only-binary lmdb 'lmdb=={_LIBRARY_MAJOR_VERSION}.*'"
+    )
+
+
 def create_file(path: Path) -> None:
     """Atomically and durably creates an empty store. Raises OSError."""
     make_folder(path.parent)
@@ -78,34 +102,83 @@ def open_file(path: Path, map_bytes: int, *, unsafe_no_fsync: bool) -> tuple[Any
 
     Raises OSError, including StoreDamaged.
     """
+    check_library()
     size = path.stat().st_size if path.exists() else 0
     if path.exists() and size == 0:
         raise StoreDamaged(str(path), "it is empty")
-    while True:
+    # No environment variable may choose the format of a new file.
+    options: dict[str, Any] = {} if size else {"lib_version": 0}
+    small_bytes = min(map_bytes, size + MAP_STEP_BYTES)
+    for tried_bytes in (small_bytes,) if is_address_space_limited() else (map_bytes, small_bytes):
         try:
-            environment = lmdb.open(
-                str(path),
-                map_size=map_bytes,
-                subdir=False,
-                sync=not unsafe_no_fsync,
-                metasync=not unsafe_no_fsync,
-                mode=FILE_MODE,
-                max_dbs=len(Bucket),
-                lock=True,
-            )
-            path.with_name(path.name + _LOCKS_SUFFIX).unlink()  # no other process may open the store
-        except lmdb.MemoryError as error:  # address space is limited
-            map_bytes //= 2
-            if map_bytes < max(SMALLEST_MAP_BYTES, 2 * size):
-                raise as_os_error(error, path) from error
+            with _name_with_locks(path) as name:
+                environment = lmdb.open(
+                    str(name),
+                    map_size=tried_bytes,
+                    subdir=False,
+                    sync=not unsafe_no_fsync,
+                    metasync=not unsafe_no_fsync,
+                    mode=FILE_MODE,
+                    max_dbs=len(Bucket),
+                    lock=True,
+                    **options,
+                )
+        except lmdb.MemoryError:
+            continue
         except lmdb.Error as error:
             if _system_error(error) is not None:
                 raise as_os_error(error, path) from error
             raise StoreDamaged(
                 str(path), f"it was not written by this program, or is damaged ({error})"
             ) from error
+        return environment, int(environment.info()["map_size"])
+    raise no_address_space(path, small_bytes)
+
+
+@contextmanager
+def _name_with_locks(path: Path) -> Iterator[Path]:
+    """Yields a name for the file, beside which LMDB's lock file exists until the block ends.
+
+    LMDB would map that file without allocating it, so that a full disk ends the process with SIGBUS. It is
+    written here instead, on another disk if need be. No other process opens the store, so none needs it.
+    """
+    locks = path.with_name(path.name + _LOCKS_SUFFIX)
+    try:
+        _write_locks(locks)
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+        elsewhere = _locks_elsewhere(path)
+        if elsewhere is None:
+            raise OSError(error.errno, f"{error.strerror}: free some disk space", str(locks)) from error
+        with elsewhere as folder:
+            yield Path(folder, path.name)
+    else:
+        yield path
+    finally:
+        with suppress(OSError):
+            locks.unlink()
+
+
+def _locks_elsewhere(path: Path) -> tempfile.TemporaryDirectory[str] | None:
+    """Returns a private folder with a link to the file and a lock file, if there is room for one."""
+    for parent in ("/dev/shm", None):  # noqa: S108 (the folder in it has a random name)
+        folder = None
+        try:
+            folder = tempfile.TemporaryDirectory(prefix="miniraft-", dir=parent)
+            Path(folder.name, path.name).symlink_to(path.absolute())
+            _write_locks(Path(folder.name, path.name + _LOCKS_SUFFIX))
+        except OSError:
+            if folder is not None:
+                folder.cleanup()
         else:
-            return environment, int(environment.info()["map_size"])
+            return folder
+    return None
+
+
+def _write_locks(locks: Path) -> None:
+    locks.touch(FILE_MODE)
+    locks.write_bytes(bytes(_LOCKS_BYTES))
 
 
 def open_buckets(environment: Any, path: Path) -> list[Any]:
@@ -183,23 +256,19 @@ def as_os_error(error: lmdb.Error, path: Path) -> OSError:
     text = str(error)
     if isinstance(error, _DAMAGE):
         return StoreDamaged(str(path), text)
+    if isinstance(error, lmdb.MapFullError):
+        return OSError(errno.ENOSPC, f"the store failed: {text}", str(path))
     number = _system_error(error) or errno.EIO
     # LMDB reports a write that was cut short by a full disk as an I/O error.
-    if isinstance(error, lmdb.MapFullError) or (number == errno.EIO and _is_full(path.parent)):
+    if _system_error(error) == errno.EIO and is_disk_full(path.parent):
         number = errno.ENOSPC
+    if number in (errno.ENOSPC, errno.EDQUOT):
+        return NoRoomError(number, os.strerror(number), str(path))
     return OSError(number, f"the store failed: {text}", str(path))
 
 
 def _system_error(error: lmdb.Error) -> int | None:
     return next((code for code in _SYSTEM_ERRORS if os.strerror(code) in str(error)), None)
-
-
-def _is_full(folder: Path) -> bool:
-    try:
-        space = os.statvfs(folder)
-    except OSError:
-        return False
-    return space.f_bavail * space.f_frsize < _FULL_BYTES
 
 
 def check_structure(path: Path) -> None:

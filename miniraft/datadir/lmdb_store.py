@@ -1,12 +1,5 @@
 """The store on disk: an LMDB file, with uncommitted changes held in memory.
 
-Threads. py-lmdb releases the GIL around every put. In a thread beside a busy event loop, each put
-then waits for the GIL (35 µs measured); on the event loop itself it costs 0.2 µs. So during a commit
-the thread only begins and ends the transaction, and the event loop makes the changes in between
-(`open`, `fill`, `write`). Changes that would block the loop for more than `LOOP_BUDGET_SECONDS` are made in
-the thread. LMDB's write lock belongs to the thread that began the transaction, so the same thread must
-end it.
-
 Reads on the event loop see the last finished commit and the later changes in memory. Copies use a read
 transaction of their own, so commits continue meanwhile and do not reuse the pages that a copy reads.
 LMDB's lock file is removed once the store is open: the lock on the data folder keeps out other
@@ -23,10 +16,8 @@ is found to be damaged refuses further use: see server/keyspace_replacement.py.
 from __future__ import annotations
 
 import errno
-import threading
 from bisect import bisect_left
 from itertools import chain, repeat
-from time import perf_counter, sleep
 from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
@@ -34,9 +25,11 @@ from google_crc32c import extend
 from google_crc32c import value as crc32c
 
 from miniraft.datadir.committed_state import CommittedState
+from miniraft.datadir.lmdb_commit import LmdbCommit, make_changes
 from miniraft.datadir.lmdb_file import (
     CHECKSUM_BYTES,
     MAP_BYTES,
+    MAP_STEP_BYTES,
     SMALLEST_MAP_BYTES,
     as_os_error,
     check_length,
@@ -46,101 +39,22 @@ from miniraft.datadir.lmdb_file import (
     open_file,
     with_checksum,
 )
+from miniraft.datadir.room import NoRoomError, has_address_space, is_address_space_limited, no_address_space
 from miniraft.datadir.uncommitted import Changes, merge
-from miniraft.storage.store import MAX_KEY_BYTES, Bucket, CheckedStore, Commit, StoreDamaged
+from miniraft.storage.store import BUCKET_NAMES, MAX_KEY_BYTES, Bucket, CheckedStore, StoreDamaged
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
     from pathlib import Path
 
-    Layer = list[Changes]  # one for each bucket
+    from miniraft.datadir.lmdb_commit import Layer
 
-LOOP_BUDGET_SECONDS = 0.005
 MAX_LAYER_OPERATIONS: Final = 16_384
-_PAUSE_SECONDS = 0.001
-_PART_OPERATIONS = 250
-_PART_BYTES = 256 << 10
 _VALUES_AT_ONCE = 64
 _LARGE_VALUES_AT_ONCE = 8  # each may have a megabyte or more
 _LOAD_BYTES = 32 << 20
 _OPERATION_OVERHEAD_BYTES = 150  # the approximate memory of a change, without key and value
-_NO_MORE: Final = object()
-
-
-class LmdbCommit(Commit):
-    """A write transaction, and the changes it commits."""
-
-    def __init__(self, store: LmdbStore, layers: list[Layer]) -> None:
-        self.layer_count = len(layers)
-        self.written = False
-        self._store = store
-        self._layers = layers
-        self._transaction: Any = None
-        self._parts: Iterator[None] = iter(())
-        self._failure: OSError | None = None
-        self._is_abandoned = False
-        self._running = threading.Lock()  # held while the thread works; `abandon` waits for it
-
-    def open(self) -> None:
-        """Begins the transaction. Blocks. Optional; must run in the same thread as `write`.
-
-        An error is raised by `write`, where the caller expects it.
-        """
-        with self._running:
-            self._open()
-
-    def _open(self) -> None:
-        if self._transaction is None and not self._is_abandoned:
-            try:
-                self._transaction, self._parts = self._store.begin_write(self._layers)
-            except lmdb.Error as error:
-                self._failure = self._store.fail(error)
-
-    def fill(self, budget_seconds: float = LOOP_BUDGET_SECONDS) -> None:
-        """Makes as many changes as fit into `budget_seconds`, on the event loop. Called after `open`."""
-        until = perf_counter() + budget_seconds
-        try:
-            while perf_counter() < until:
-                if next(self._parts, _NO_MORE) is _NO_MORE:
-                    break
-        except lmdb.Error as error:
-            self._failure = self._store.fail(error)
-
-    def write(self) -> None:
-        with self._running:
-            if self.written or self._is_abandoned:
-                raise ValueError("this commit was already written, or its store closed")
-            self._open()
-            if self._failure is not None:
-                raise self._failure
-            try:
-                for _ in self._parts:
-                    pass
-                self._transaction.commit()
-            except lmdb.Error as error:
-                self._failure = self._store.fail(error)
-                raise self._failure from error
-            self.written = True
-
-    def finish(self) -> None:
-        self._store.finish_commit(self)
-
-    def release(self) -> None:
-        """Frees the changes of a finished commit, a layer at a time. Blocks.
-
-        Freeing a million objects at once would block the event loop.
-        """
-        while self._layers:
-            del self._layers[-1]
-            sleep(_PAUSE_SECONDS)
-
-    def abandon(self) -> None:
-        """Aborts the transaction unless it was written. Waits for a running `write`."""
-        with self._running:
-            self._is_abandoned = True
-            if self._transaction is not None and not self.written:
-                self._parts = iter(())
-                self._transaction.abort()
+_SPARE_ADDRESS_BYTES = 256 << 20  # not given to the map, so that requests still find memory
 
 
 class LmdbStore(CheckedStore):
@@ -174,6 +88,7 @@ class LmdbStore(CheckedStore):
         self._pending_operations = 0
         self._pending_bytes = 0
         self._commit: LmdbCommit | None = None
+        self._committing = 0, 0  # its operations and bytes
         self._states: list[CommittedState] = []  # handed out
         # A defragmented file that has replaced the old one but is not in use yet: environment, map size and
         # tables.
@@ -316,6 +231,7 @@ class LmdbStore(CheckedStore):
 
     # Commits ------------------------------------------------------------------------------
     def begin_commit(self) -> LmdbCommit | None:
+        """See `Store.begin_commit`. Raises NoRoomError if the map cannot grow; the changes stay pending."""
         if self.failure is not None:
             raise self.refusal()
         if self._commit is not None or self.is_changing or self._defragmented or not self._pending_operations:
@@ -323,6 +239,7 @@ class LmdbStore(CheckedStore):
         if not self._make_room(self._pending_bytes):
             return None
         commit = self._commit = LmdbCommit(self, self._layers[::-1])
+        self._committing = self._pending_operations, self._pending_bytes
         self._pending_layers = self._pending_operations = self._pending_bytes = 0
         self._add_layer()
         return commit
@@ -330,7 +247,7 @@ class LmdbStore(CheckedStore):
     def begin_write(self, layers: Sequence[Layer]) -> tuple[Any, Iterator[None]]:
         """Begins a transaction; returns it and an iterator that makes the changes, one part per step."""
         transaction = self._environment.begin(write=True)
-        return transaction, _make_changes(transaction, self._databases, layers)
+        return transaction, make_changes(transaction, self._databases, layers)
 
     def finish_commit(self, commit: LmdbCommit) -> None:
         """Implements `Commit.finish`."""
@@ -341,6 +258,29 @@ class LmdbStore(CheckedStore):
         self._list_values()
         self._reader.abort()
         self._begin_reader()
+
+    def retract_commit(self) -> None:
+        """Makes the changes of the running commit pending again, after its `write` raised NoRoomError."""
+        self._commit = None
+        self._pending_operations += self._committing[0]
+        self._pending_bytes += self._committing[1]
+        # Without this, every attempt would leave one more layer for reads to search.
+        newest, before = self._layers[:2]
+        if sum(len(changes.values) for changes in (*newest, *before)) <= MAX_LAYER_OPERATIONS:
+            for newer, older in zip(self._layers.pop(0), before, strict=True):
+                for key, value in newer.values.items():
+                    older.set(key, value)
+            self._list_values()
+        self._pending_layers = len(self._layers)
+
+    def uncommitted(self) -> list[tuple[bytes, dict[bytes, bytes | None]]]:
+        """Returns a copy of the changes in memory, oldest first, each part with the name of its bucket."""
+        return [
+            (BUCKET_NAMES[bucket], layer[bucket].values.copy())
+            for layer in reversed(self._layers)
+            for bucket in Bucket
+            if layer[bucket].values
+        ]
 
     def commit_now(self) -> None:
         """Commits the pending changes. Blocks; for programs without an event loop. Raises OSError."""
@@ -387,6 +327,13 @@ class LmdbStore(CheckedStore):
         self.failure = as_os_error(error, self._path)
         return self.failure
 
+    def fail_commit(self, error: lmdb.Error) -> OSError:
+        """Like `fail`, except that the store survives a full disk: the last commit's pages are untouched."""
+        converted = as_os_error(error, self._path)
+        if not isinstance(converted, NoRoomError):
+            self.failure = converted
+        return converted
+
     def _begin_reader(self) -> None:
         self._reader: Any = self._environment.begin()
         page_bytes = self._environment.stat()["psize"]
@@ -401,15 +348,19 @@ class LmdbStore(CheckedStore):
     def _make_room(self, changed_bytes: int) -> bool:
         """Grows the map well before a commit could fill it; LMDB copies each page that it changes.
 
-        Returns whether there is enough room: the map cannot grow while a thread reads.
+        Returns whether there is enough room: the map cannot grow while a thread reads. Raises NoRoomError.
         """
         needed = self._size_bytes + 4 * changed_bytes + SMALLEST_MAP_BYTES // 4
         if needed <= self._map_bytes:
             return True
         if self.has_active_readers():
             return False
-        while self._map_bytes < needed:
-            self._map_bytes *= 2
+        step_bytes = MAP_STEP_BYTES if is_address_space_limited() else self._map_bytes
+        grown_bytes = max(needed, self._map_bytes + step_bytes)
+        # Asked first, because LMDB gives up the old map before it finds that there is no room for the new.
+        if not has_address_space(grown_bytes - self._map_bytes + _SPARE_ADDRESS_BYTES):
+            raise no_address_space(self._path, grown_bytes)
+        self._map_bytes = -(-grown_bytes >> 20) << 20  # whole pages
         self._reader.abort()  # the map may move, so there must be no reader
         try:
             self._environment.set_mapsize(self._map_bytes)
@@ -489,44 +440,3 @@ class LmdbStore(CheckedStore):
         self._reader.abort()
         self._environment.close()
         self.drop_defragmented()
-
-
-def _make_changes(transaction: Any, databases: Sequence[Any], layers: Sequence[Layer]) -> Iterator[None]:
-    """Makes the changes in a write transaction, oldest layer first; yields after every small part."""
-    for layer in layers:
-        for database, changes in zip(databases, layer, strict=True):
-            in_order = changes.between(b"", None)
-            if in_order is None:
-                continue
-            with transaction.cursor(database) as cursor:
-                for puts, deletes in _in_parts(in_order):
-                    for key in deletes:
-                        if cursor.set_key(key):
-                            cursor.delete()
-                    if puts:
-                        # Appending after the last key needs no search, and fills pages completely.
-                        append = not cursor.last() or puts[0][0] > cursor.key()
-                        consumed, _ = cursor.putmulti(puts, dupdata=False, append=append)
-                        if consumed != len(puts):
-                            raise lmdb.Error(f"only {consumed} of {len(puts)} changes were taken")
-                    yield
-
-
-def _in_parts(
-    changes: Iterator[tuple[bytes, bytes | None]],
-) -> Iterator[tuple[list[tuple[bytes, bytes]], list[bytes]]]:
-    """Splits the changes into parts of limited size; yields the puts and deletes of each."""
-    puts: list[tuple[bytes, bytes]] = []
-    deletes: list[bytes] = []
-    part_bytes = 0
-    for key, value in changes:
-        if value is None:
-            deletes.append(key)
-        else:
-            puts.append((key, with_checksum(key, value)))
-            part_bytes += len(value)
-        if len(puts) + len(deletes) >= _PART_OPERATIONS or part_bytes >= _PART_BYTES:
-            yield puts, deletes
-            puts, deletes, part_bytes = [], [], 0
-    if puts or deletes:
-        yield puts, deletes

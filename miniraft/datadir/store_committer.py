@@ -2,6 +2,8 @@
 
 A commit begins `interval_ms` after its first change, or earlier when enough changes are pending.
 Copies for followers and hashes are made concurrently, in other threads.
+
+A commit that finds no room is tried again later. Its changes stay in memory, and the log keeps them durable.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ from dataclasses import dataclass
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from miniraft.datadir.room import NoRoomError, require_disk
 from miniraft.member.figures import StorageFigures
 from miniraft.storage.store import StoreDamaged
 
@@ -21,13 +24,19 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from miniraft.datadir.committed_state import CommittedState
-    from miniraft.datadir.lmdb_store import LmdbCommit, LmdbStore
+    from miniraft.datadir.lmdb_commit import LmdbCommit
+    from miniraft.datadir.lmdb_store import LmdbStore
     from miniraft.raft.state import SnapshotMetadata
 
 Result = TypeVar("Result")
 
 _FEW_LAYERS = 2
 _RETRY_SECONDS = 0.01
+_NO_ROOM_SECONDS = 1.0  # until the next attempt, at least
+_NO_ROOM_PAUSES = 5  # and that many times as long as the failed one took
+# Hashes, and exports for clients, that run at once; others wait. Each takes one of LMDB's 126 reader slots,
+# and a thread or a process.
+MAX_READERS = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +74,10 @@ class StoreCommitter:
         """
         self.store = store
         self.committed = applied()  # nothing is uncommitted in a store just opened
+        self.shortage: NoRoomError | None = None  # why the last commit failed
+        self.hash_slots = asyncio.Semaphore(MAX_READERS)
+        self.export_slots = asyncio.Semaphore(MAX_READERS)
+        self._no_room_seconds = _NO_ROOM_SECONDS
         self._loop = asyncio.get_running_loop()
         self._applied = applied
         self._on_committed = on_committed
@@ -91,7 +104,12 @@ class StoreCommitter:
         operations = store.pending_operations()
         if not operations:
             return
-        if operations >= policy.operation_limit or store.pending_bytes() >= policy.bytes_limit:
+        if self.shortage is not None:
+            if store.pending_bytes() >= policy.max_pending_bytes:
+                self._fail(self.shortage)
+            elif self._timer is None:
+                self._timer = self._loop.call_later(self._no_room_seconds, self._interval_over)
+        elif operations >= policy.operation_limit or store.pending_bytes() >= policy.bytes_limit:
             is_writing = not self._begin() and self._task is not None and not self._task.done()
             if is_writing and store.pending_bytes() >= policy.max_pending_bytes:
                 self._fail(TimeoutError(f"the disk hangs, and {store.pending_bytes()} bytes wait for it"))
@@ -108,6 +126,7 @@ class StoreCommitter:
         """Continues with another store, whose file is at log position `committed`."""
         self.store = store
         self.committed = committed
+        self.shortage = None
         self._paused = False
 
     def freeze(self) -> None:
@@ -122,6 +141,7 @@ class StoreCommitter:
 
         `check`: see `CommittedState.copy_to`. Commits continue meanwhile. Raises OSError.
         """
+        require_disk(path.parent, self.store.size_in_use_bytes(), "a copy of the keyspace")
         state, committed = await self._committed_state()
         await self._read(lambda: self._copy(state, path, check=check))
         return committed
@@ -172,12 +192,14 @@ class StoreCommitter:
         return self._loop.run_in_executor(self._thread, work)
 
     async def flush(self) -> None:
-        """Waits until all writes made so far are on disk. Raises OSError if that fails."""
+        """Waits until all writes made so far are on disk. Raises OSError, including NoRoomError."""
         await self._wait_until_idle()
-        while self.store.pending_operations() and not self._begin():
+        while self.store.pending_operations() and not self._begin() and self.shortage is None:
             await asyncio.sleep(_RETRY_SECONDS)  # a change is incomplete, or the file is in exclusive use
             await self._wait_until_idle()
         await self._wait_until_idle()
+        if (shortage := self.shortage) is not None:
+            raise NoRoomError(shortage.errno, shortage.strerror, shortage.filename)
 
     async def _wait_until_idle(self) -> None:
         while not self._idle.is_set():
@@ -207,6 +229,9 @@ class StoreCommitter:
         applied = self._applied()
         try:
             commit = self.store.begin_commit()
+        except NoRoomError as error:
+            self.shortage = error
+            return False
         except OSError as error:
             self._fail(error)
             return False
@@ -220,16 +245,27 @@ class StoreCommitter:
         return True
 
     async def _commit(self, commit: LmdbCommit, applied: SnapshotMetadata) -> None:
+        began = perf_counter()
         try:
             await self.in_thread(commit.open)
             commit.fill()
             await self.in_thread(lambda: self._write(commit))
             commit.finish()
         except Exception as error:  # noqa: BLE001 (a member cannot run without a store)
+            await self.in_thread(commit.abandon)
             self._idle.set()
-            self._fail(error if isinstance(error, OSError) else OSError(f"{type(error).__name__}: {error}"))
+            if isinstance(error, NoRoomError):
+                self.store.retract_commit()
+                self.shortage = error
+                self._no_room_seconds = max(_NO_ROOM_SECONDS, _NO_ROOM_PAUSES * (perf_counter() - began))
+                self.schedule()
+            else:
+                self._fail(
+                    error if isinstance(error, OSError) else OSError(f"{type(error).__name__}: {error}")
+                )
             return
         self._idle.set()
+        self.shortage = None
         self.committed = applied
         self._on_committed(applied)
         self.schedule()

@@ -89,6 +89,9 @@ class Member:
         self._config = config
         self.limits = config.limits
         self.figures = figures or MemberFigures()
+        # Set by the driver: what it lacks room for, and whether requests that take space must be refused.
+        self.shortage = ""
+        self.is_full = False
 
         self.authorization = Authorization(store, config.token_ttl_ms)
         self._machine = StateMachine(
@@ -388,6 +391,8 @@ class Member:
             f"memberID:{alarm.member_id} alarm:{alarm_name(alarm.type)}"
             for alarm in self._machine.alarms.all()
         ]
+        if self.shortage:
+            alarms.append(self.shortage)
         return tuple(alarms if self.raft.leader else [_NO_LEADER_STATUS, *alarms])
 
     @property

@@ -10,9 +10,10 @@ from __future__ import annotations
 import asyncio
 import errno
 import time
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, TypeVar
 
+from miniraft.datadir.room import NoRoomError
 from miniraft.errors import Code, EtcdError
 from miniraft.member.host import SnapshotFile
 from miniraft.server import log
@@ -69,7 +70,8 @@ class Maintenance:
         # A running compaction is about to free more space.
         while self._member.compaction_unfinished and time.monotonic() < until:  # noqa: ASYNC110 (no event)
             await asyncio.sleep(_POLL_SECONDS)
-        await self._committer.flush()  # so that recent deletions free space too
+        with suppress(NoRoomError):  # a smaller file may be what the commit needs
+            await self._committer.flush()  # so that recent deletions free space too
         store = self._committer.store
         before_bytes, in_use_bytes = store.size_bytes(), store.size_in_use_bytes()
         log.event("info", "defragmenting", size_bytes=before_bytes, in_use_bytes=in_use_bytes)
@@ -92,8 +94,9 @@ class Maintenance:
 
     async def _hash_store(self) -> int:
         began = time.monotonic()
-        await self._committer.flush()
-        hashed = await self._committer.hash()
+        async with self._committer.hash_slots:
+            await self._committer.flush()
+            hashed = await self._committer.hash()
         self._figures.hash_seconds.observe(time.monotonic() - began)
         return hashed
 

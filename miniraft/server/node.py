@@ -29,6 +29,7 @@ from miniraft.server.bridge import Background, resolve_with, run
 from miniraft.server.delays import Delays
 from miniraft.server.maintenance import ClientSnapshot, Maintenance
 from miniraft.server.peers.transport import PeerEvents
+from miniraft.server.shortage import ShortageWatch
 from miniraft.server.snapshot_exchange import SnapshotExchange
 from miniraft.server.timers import CompactionPacer, Ticker, WatchReplayer
 from miniraft.storage.store import StoreDamaged
@@ -112,6 +113,9 @@ class Node(Host, PeerEvents):
             figures,
             drain=self._drain_and_carry_out,
             fail=self.fail,
+        )
+        self._shortage = ShortageWatch(
+            member, wal, folder.wal, self._committer, is_preallocated=not config.unsafe_no_fsync
         )
         self._maintenance = Maintenance(member, self._committer, folder, self.storage_figures)
         self._questions = Background()  # pending requests to other members
@@ -328,6 +332,7 @@ class Node(Host, PeerEvents):
         if self._ticks % _TICKS_BETWEEN_VERSIONS == 0 and leads:
             self._negotiate_version()
         self._compactor.resume()
+        self._shortage.check()
         self.service.tick(self._config.election_ticks)
         self.wake()
 
@@ -349,6 +354,7 @@ class Node(Host, PeerEvents):
     def _on_durable(self, sequence: int) -> None:
         if self._failed:
             return
+        self._shortage.log_written()
         if messages := self.member.persisted(sequence):
             self._send(messages)
         self._drain_and_carry_out()

@@ -7,6 +7,9 @@
   the member holds a `CommittedState`, however many commits follow.
 - The file is sent while it is being written. The export does not wait for a slow client, because the store
   must keep all old pages, and cannot grow its map, until the export has finished reading.
+- A backup is needed most when the disk is full. Without ample room for the file, the process writes to a
+  socket instead, at the client's pace, and a client that stops reading is cut off. Changes that the store had
+  no room to commit are passed to the process too.
 """
 
 from __future__ import annotations
@@ -14,18 +17,26 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
+import marshal
 import os
+import socket
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from miniraft.datadir.room import NoRoomError, free_disk_bytes
+from miniraft.datadir.store_committer import MAX_READERS
+
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator
+    from collections.abc import AsyncGenerator, Callable
 
     from miniraft.datadir.committed_state import CommittedState
     from miniraft.datadir.store_committer import StoreCommitter
 
 BLOB_BYTES = 256 << 10  # etcd uses 32 KiB; clients accept at least 4 MiB
+STALL_SECONDS = 30.0  # for a client that the export has to wait for
+_SPARE_BYTES = 128 << 20  # of the disk, left for the log and the store
+_POLL_SECONDS = 0.01
 _READY = -1  # reported instead of a number of bytes: the process has started and is waiting
 _READ_BLOBS = 4  # at a time, because switching to a thread takes longer than reading a blob
 
@@ -42,40 +53,87 @@ async def snapshot_blobs(
     As in etcd, the last blob is the SHA-256 hash of the others and is not included in the remaining bytes.
     Raises OSError, possibly after part of the snapshot has been sent.
     """
-    process = _Export(await _start(committer.store.name, export))
-    try:
-        await committer.flush()  # while the process starts
-        await process.wait_for(_READY)
-        async with committer.exclusive():
-            process.begin(committer.store.committed_state())
-            await process.wait_for(0)
-        try:
-            descriptor = os.open(export, os.O_RDONLY | os.O_CLOEXEC)
-        except FileNotFoundError:  # the process has already failed; `wait_for` raises its error
-            await process.wait_for(process.total_bytes)
-            raise
-        digest = hashlib.sha256()
-        with os.fdopen(descriptor, "rb", buffering=0):
-            start = 0
-            while start < process.total_bytes:
-                await process.wait_for(start + 1)
-                end = min(process.done_bytes, start + _READ_BLOBS * blob_bytes)
-                for blob in await _read(descriptor, range(start, end, blob_bytes), digest):
-                    start += len(blob)
-                    yield blob, process.total_bytes - start
+    digest = hashlib.sha256()
+    async with contextlib.AsyncExitStack() as resources:
+        slot = resources.enter_context(contextlib.ExitStack())  # given back once the process has ended
+        await committer.export_slots.acquire()
+        slot.callback(committer.export_slots.release)
+        needed_bytes = (MAX_READERS + 1) * committer.store.size_in_use_bytes() + _SPARE_BYTES
+        if free_disk_bytes(export.parent) >= needed_bytes:
+            resources.push_async_callback(asyncio.to_thread, export.unlink, missing_ok=True)  # may be slow
+            process = _Export(await _start(committer.store.name, export), slot.close)
+            blobs = _from_file(process, export, blob_bytes, digest)
+        else:
+            ours, theirs = socket.socketpair()
+            resources.enter_context(ours).setblocking(False)
+            with theirs:
+                process = _Export(await _start(committer.store.name, theirs.fileno()), slot.close)
+            blobs = _from_socket(process, ours, blob_bytes, digest)
+        resources.push_async_callback(process.end)
+        resources.push_async_callback(blobs.aclose)
+        await _begin(process, committer)
+        remaining_bytes = process.total_bytes
+        async for blob in blobs:
+            remaining_bytes -= len(blob)
+            yield blob, remaining_bytes
         await process.wait_for(process.total_bytes)
         yield digest.digest(), 0
-    finally:
-        await process.end()
-        await asyncio.to_thread(export.unlink, missing_ok=True)  # slow for a large file
 
 
-async def _start(store: str, export: Path) -> Any:
+async def _begin(process: _Export, committer: StoreCommitter) -> None:
+    """Lets the process read a state with all previous writes; returns once it has opened the store."""
+    with contextlib.suppress(NoRoomError):
+        await committer.flush()  # while the process starts
+    await process.wait_for(_READY)
+    async with committer.exclusive():
+        store, changes = committer.store, []
+        if committer.shortage is not None:
+            while store.is_changing and store.failure is None:  # noqa: ASYNC110 (no event)
+                await asyncio.sleep(_POLL_SECONDS)
+            changes = store.uncommitted()
+        await process.begin(store.committed_state(), changes)
+        await process.wait_for(0)
+
+
+async def _from_file(
+    process: _Export, export: Path, blob_bytes: int, digest: hashlib._Hash
+) -> AsyncGenerator[bytes]:
+    try:
+        descriptor = os.open(export, os.O_RDONLY | os.O_CLOEXEC)
+    except FileNotFoundError:  # the process has already failed; `wait_for` raises its error
+        await process.wait_for(process.total_bytes)
+        raise
+    with os.fdopen(descriptor, "rb", buffering=0):
+        start = 0
+        while start < process.total_bytes:
+            await process.wait_for(start + 1)
+            end = min(process.done_bytes, start + _READ_BLOBS * blob_bytes)
+            for blob in await _read(descriptor, range(start, end, blob_bytes), digest):
+                start += len(blob)
+                yield blob
+
+
+async def _from_socket(
+    process: _Export, ours: socket.socket, blob_bytes: int, digest: hashlib._Hash
+) -> AsyncGenerator[bytes]:
+    loop = asyncio.get_running_loop()
+    while blob := await loop.sock_recv(ours, blob_bytes):
+        digest.update(blob)
+        reason = f"the client read nothing for {STALL_SECONDS:g} s, and the disk has no room to keep it"
+        stall = loop.call_later(STALL_SECONDS, process.kill, reason)
+        try:
+            yield blob
+        finally:
+            stall.cancel()
+
+
+async def _start(store: str, export: Path | int) -> Any:
     paths = [str(Path(__file__).parents[2]), *sys.path]
     return await asyncio.create_subprocess_exec(
         sys.executable,
         # -S: PYTHONPATH has all paths, so the slow `site` module is not needed.
         *("-P", "-S", "-m", "miniraft.migrate.snapshot.export", store, str(export)),
+        pass_fds=(export,) if isinstance(export, int) else (),
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
@@ -86,17 +144,23 @@ async def _start(store: str, export: Path) -> Any:
 class _Export:
     """The process that writes the file, and its progress."""
 
-    def __init__(self, process: Any) -> None:
+    def __init__(self, process: Any, on_end: Callable[[], None]) -> None:
         self.done_bytes = _READY - 1
         self.total_bytes = 0
         self._process = process
         self._progress = asyncio.Event()
+        self._kill_reason = ""
         self._following = asyncio.create_task(self._follow())
+        self._following.add_done_callback(lambda _: on_end())
 
-    def begin(self, state: CommittedState) -> None:
+    async def begin(self, state: CommittedState, changes: list[Any]) -> None:
         """Tells the process to start reading the store's file; releases the state when it has finished."""
-        self._process.stdin.write(b"\n")
         self._following.add_done_callback(lambda _: state.abandon())
+        self._process.stdin.write(b"%d\n" % len(changes))
+        with contextlib.suppress(ConnectionError):  # it has failed; `wait_for` raises its error
+            while changes and not self._process.stdin.is_closing():
+                self._process.stdin.write(marshal.dumps(changes.pop(0)))
+                await self._process.stdin.drain()
 
     async def _follow(self) -> None:
         try:
@@ -105,7 +169,7 @@ class _Export:
                 self._progress.set()
             error = (await self._process.stderr.read()).decode(errors="replace").strip()
             if await self._process.wait() or self.done_bytes != self.total_bytes:
-                raise OSError(f"the snapshot could not be created: {error}")
+                raise OSError(f"the snapshot could not be created: {self._kill_reason or error}")
         finally:
             self._progress.set()
 
@@ -117,10 +181,15 @@ class _Export:
             self._progress.clear()
             await self._progress.wait()
 
-    async def end(self) -> None:
+    def kill(self, reason: str = "") -> None:
         """Kills the process if it is still running."""
+        self._kill_reason = self._kill_reason or reason
         with contextlib.suppress(ProcessLookupError):
             self._process.kill()
+
+    async def end(self) -> None:
+        """Kills the process, and waits until it has ended."""
+        self.kill()
         await self._process.wait()
         await asyncio.gather(self._following, return_exceptions=True)
 

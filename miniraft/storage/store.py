@@ -70,8 +70,8 @@ class Commit(Protocol):
     def write(self) -> None:
         """Makes the writes durable, atomically. Blocks; runs outside the event loop.
 
-        Raises OSError if the disk is full or fails. The store is then unusable and the owner stops the
-        member, because the state in memory may differ from the one on disk.
+        Raises OSError if the disk is full or fails. Unless the store offers a way to repeat the commit, it is
+        then unusable and the owner stops the member: the state in memory may differ from the one on disk.
         """
 
     def finish(self) -> None:

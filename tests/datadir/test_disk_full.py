@@ -2,17 +2,17 @@
 
 import errno
 import os
-import subprocess
 
 import pytest
 
 from miniraft.datadir.disk import RealDisk
 from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.room import NoRoomError
 from miniraft.storage.log.records import WalError
 from miniraft.storage.log.write_ahead_log import create_log, log_exists, open_log
 from miniraft.storage.store import Bucket
 from tests.storage.log.log_building import BOOTSTRAP, METADATA, entries
-from tests.support.requirements import require
+from tests.support.small_disks import fill, mounted_disk
 from tests.support.store_commits import commit_all
 
 DISK_BYTES = 4 << 20
@@ -21,23 +21,8 @@ DISK_BYTES = 4 << 20
 @pytest.fixture
 def small_disk(tmp_path):
     """A file system of 4 MiB."""
-    require(os.geteuid() == 0, "mounting", "run the tests as root in a machine that allows it")
-    folder = tmp_path / "small"
-    folder.mkdir()
-    mounted = subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "tmpfs", str(folder)],
-        capture_output=True,
-        text=True,
-    )
-    require(mounted.returncode == 0, f"mounting a tmpfs ({mounted.stderr.strip()})", "allow it here")
-    yield folder
-    subprocess.run(["umount", "-l", str(folder)], check=True)
-
-
-def fill(folder, free_bytes):
-    """Fills the disk until only `free_bytes` are left."""
-    free = os.statvfs(folder)
-    (folder / "filler").write_bytes(bytes(max(0, free.f_bavail * free.f_bsize - free_bytes)))
+    with mounted_disk(tmp_path / "small", DISK_BYTES) as folder:
+        yield folder
 
 
 def test_no_space_for_a_new_log(small_disk):
@@ -100,14 +85,14 @@ def test_no_space_for_a_commit_or_a_copy(small_disk):
     commit_all(store)
     before = list(store.scan(Bucket.KEY))
     fill(small_disk, 300_000)
-    with pytest.raises(OSError, match="the store failed") as raised:
+    with pytest.raises(NoRoomError, match="No space left") as raised:
         store.committed_state().copy_to(small_disk / "copy")
     assert raised.value.errno == errno.ENOSPC
     assert list(store.scan(Bucket.KEY)) == before  # the store is still usable after a failed copy
     for number in range(100, 300):
         store.put(Bucket.KEY, number.to_bytes(8, "big"), b"v" * 5000)
     commit = store.begin_commit()
-    with pytest.raises(OSError, match="the store failed") as raised:
+    with pytest.raises(NoRoomError, match="No space left") as raised:
         commit.write()
     assert raised.value.errno == errno.ENOSPC
     store.close()
@@ -117,3 +102,28 @@ def test_no_space_for_a_commit_or_a_copy(small_disk):
     store.put(Bucket.KEY, b"again", b"1")
     commit_all(store)
     store.close()
+
+
+def test_a_commit_without_space_can_be_repeated(small_disk):
+    store = LmdbStore(small_disk / "db")
+    fill(small_disk, 0)
+    expected = {}
+    for attempt in range(20):
+        store.put(Bucket.KEY, b"%02d" % attempt, bytes(20_000))
+        commit = store.begin_commit()
+        store.put(Bucket.KEY, b"%02d" % attempt, b"meanwhile")
+        store.delete(Bucket.KEY, b"%02d" % (attempt - 2))
+        expected = {b"%02d" % number: b"meanwhile" for number in (attempt - 1, attempt) if number >= 0}
+        with pytest.raises(NoRoomError):
+            commit.write()
+        store.retract_commit()
+        assert dict(store.scan(Bucket.KEY)) == expected
+    assert len(store.uncommitted()) == 1
+    (small_disk / "filler").unlink()
+    commit_all(store)
+    store.close()
+    fill(small_disk, 0)
+    store = LmdbStore(small_disk / "db")  # opening needs no space
+    assert dict(store.scan(Bucket.KEY)) == expected
+    store.close()
+    assert sorted(path.name for path in small_disk.iterdir()) == ["db", "filler"]

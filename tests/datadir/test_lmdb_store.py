@@ -14,7 +14,7 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from miniraft.datadir import lmdb_store
+from miniraft.datadir import lmdb_commit, lmdb_store
 from miniraft.datadir.lmdb_file import SMALLEST_MAP_BYTES, verify_store
 from miniraft.datadir.lmdb_store import MAX_LAYER_OPERATIONS, LmdbStore
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
@@ -205,7 +205,7 @@ def test_a_large_batch_moves_to_the_thread_when_the_time_budget_is_spent(tmp_pat
 
 def test_the_loop_is_blocked_only_for_the_time_budget(tmp_path, monkeypatch):
     made = []
-    original = lmdb_store._make_changes
+    original = lmdb_store.make_changes
 
     def counted(*arguments):
         for step in original(*arguments):
@@ -213,8 +213,8 @@ def test_the_loop_is_blocked_only_for_the_time_budget(tmp_path, monkeypatch):
             yield step
 
     clock = iter(range(1000))
-    monkeypatch.setattr(lmdb_store, "_make_changes", counted)
-    monkeypatch.setattr(lmdb_store, "perf_counter", lambda: next(clock))
+    monkeypatch.setattr(lmdb_store, "make_changes", counted)
+    monkeypatch.setattr(lmdb_commit, "perf_counter", lambda: next(clock))
     store = LmdbStore(tmp_path / "db", unsafe_no_fsync=True)
     for number in range(20_000):
         store.put(Bucket.KEY, number.to_bytes(8, "big"), b"v")
@@ -415,3 +415,14 @@ def test_a_page_that_hides_an_entry_is_found_though_all_checksums_are_right(tmp_
     with pytest.raises(StoreDamaged):
         store.get(Bucket.META, b"a")
     store.close()
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "found"),
+    [("__version__", "4.0.0", "version 4.0.0"), ("version", lambda subpatch: (0, 9, 33, 0), "built without")],
+)
+def test_an_lmdb_that_may_not_do_what_the_store_needs_is_refused(tmp_path, monkeypatch, name, value, found):
+    monkeypatch.setattr(f"lmdb.{name}", value)
+    with pytest.raises(OSError, match=f"lmdb is {found}.*pip install"):
+        LmdbStore(tmp_path / "db")
+    assert not list(tmp_path.iterdir())

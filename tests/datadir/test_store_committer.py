@@ -7,7 +7,8 @@ import threading
 import pytest
 
 from miniraft.datadir.committed_state import CommittedState
-from miniraft.datadir.lmdb_store import LmdbCommit, LmdbStore
+from miniraft.datadir.lmdb_commit import LmdbCommit
+from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.datadir.store_committer import CommitPolicy, StoreCommitter
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 from miniraft.storage.store import Bucket

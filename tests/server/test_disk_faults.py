@@ -15,7 +15,7 @@ import pytest
 from miniraft.datadir import directory
 from miniraft.datadir.committed_state import CommittedState
 from miniraft.datadir.directory import DataDirectory
-from miniraft.datadir.lmdb_store import LmdbCommit
+from miniraft.datadir.lmdb_commit import LmdbCommit
 from miniraft.errors import EtcdError
 from miniraft.member.commands import RequestKind
 from miniraft.member.comparison import hash_keyspace
@@ -181,7 +181,7 @@ def test_a_hanging_keyspace_file_blocks_no_request_and_loses_nothing(machine):
     run_with_timeout(scenario(), 3 * PATIENCE_SECONDS)
 
 
-def test_a_full_disk_under_the_keyspace_stops_the_member_and_loses_nothing(machine):
+def test_a_failed_commit_stops_the_member_and_loses_nothing(machine):
     async def scenario():
         server = await machine.start()
         await put(server, "a", "1")

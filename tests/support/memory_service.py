@@ -148,6 +148,8 @@ class MemoryChanges:
 class MemoryMember:
     """The parts of a `Member` that the API uses."""
 
+    is_full = False
+
     def __init__(self, limits, commands):
         self.cluster_id = CLUSTER_ID
         self.member_id = MEMBER_ID

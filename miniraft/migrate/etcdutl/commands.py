@@ -209,11 +209,11 @@ def _entries_not_applied(folder: Path, contents: Contents) -> int:
     if not log.is_dir():
         return 0
     try:
-        entries = read_log_as_it_is(folder, log).entries
+        recovered = read_log_as_it_is(folder, log)
     except WalError:
         return 0  # a member could not start with this log either
     applied = int.from_bytes(value_of(contents, b"meta", APPLIED_INDEX_KEY) or b"", "big")
-    return max(0, entries[-1].index - applied) if entries else 0
+    return max(0, recovered.snapshot.index + len(recovered.entries) - applied)
 
 
 @SNAPSHOT.command("restore <filename> --data-dir {output dir} [options]", *RESTORE_FLAGS)

@@ -1,9 +1,10 @@
 """Writes a store as an etcd snapshot: a bbolt file, followed by its SHA-256 hash.
 
-    python -m miniraft.migrate.snapshot.export STORE NEW_FILE
+    python -m miniraft.migrate.snapshot.export STORE NEW_FILE|DESCRIPTOR
 
 is the subprocess that a running member uses (server/snapshot_stream.py). It prints `-1 0` when it is ready
-and waits for a line on stdin. It then periodically prints the bytes written and the total.
+and waits for a line on stdin, with the number of parts of uncommitted changes that follow it. It then
+periodically prints the bytes written and the total.
 
 Buckets are copied unchanged, because the store uses etcd's names and encodings (`storage/store.py`). No
 storage version is written. That is the native format of etcd 3.5; etcd 3.6 and later upgrade it at startup.
@@ -15,6 +16,7 @@ from __future__ import annotations
 
 import gc
 import hashlib
+import marshal
 import os
 import sys
 from collections import deque
@@ -24,6 +26,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.migrate.bolt.pages import PAGE_BYTES, BoltError
 from miniraft.migrate.bolt.writer import write_database
+from miniraft.migrate.snapshot.changed_store import ChangedStoreContents
 from miniraft.migrate.snapshot.contents import SnapshotError, StoreContents, no_progress
 from miniraft.storage.store import BUCKET_NAMES, Bucket
 
@@ -38,9 +41,9 @@ _FILE_MODE = 0o600  # a snapshot holds every secret of the store
 
 
 def write_snapshot(
-    contents: Contents, target: Path, progress: Progress = no_progress, *, for_sending: bool = False
+    contents: Contents, target: Path | int, progress: Progress = no_progress, *, for_sending: bool = False
 ) -> int:
-    """Writes the snapshot sequentially to a new file and returns its size in bytes.
+    """Writes the snapshot sequentially to a new file, or a descriptor, and returns its size in bytes.
 
     `progress` receives the number of bytes flushed. With `for_sending`, the file is temporary: it is not
     synced and has no hash, which the sender computes while streaming. On failure the file is removed. Raises
@@ -49,7 +52,8 @@ def write_snapshot(
     page_count = contents.page_count()
     digest = hashlib.sha256()
     size_bytes = page_count * PAGE_BYTES + (0 if for_sending else digest.digest_size)
-    descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, _FILE_MODE)
+    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+    descriptor = target if isinstance(target, int) else os.open(target, flags, _FILE_MODE)
     try:
         with os.fdopen(descriptor, "wb") as file:
             progress(0, size_bytes)
@@ -74,7 +78,8 @@ def write_snapshot(
                 os.fsync(file.fileno())
             progress(size_bytes, size_bytes)
     except BaseException:
-        target.unlink(missing_ok=True)
+        if not isinstance(target, int):
+            target.unlink(missing_ok=True)
         raise
     return size_bytes
 
@@ -90,13 +95,15 @@ def _without_cluster_version(contents: Contents) -> Iterator[tuple[bytes, Iterab
 
 def main(arguments: Sequence[str]) -> int:
     """Runs the module as a program. An error is printed as one line on stderr."""
-    source, target = map(Path, arguments)
+    source = Path(arguments[0])
+    target = int(arguments[1]) if arguments[1].isdigit() else Path(arguments[1])
     gc.disable()  # the export creates no reference cycles
     _print_progress(-1, 0)  # ready: all imports are done
-    if not sys.stdin.readline():
+    if not (line := sys.stdin.buffer.readline()):
         return 1  # the member has closed the pipe
     try:
-        with closing(StoreContents(source)) as contents:
+        parts = [marshal.load(sys.stdin.buffer) for _ in range(int(line))]  # noqa: S302 (from the member)
+        with closing(ChangedStoreContents(source, parts) if parts else StoreContents(source)) as contents:
             write_snapshot(contents, target, _print_progress, for_sending=True)
     except (OSError, SnapshotError, BoltError, ValueError) as error:
         sys.stderr.write(f"{error}\n")

@@ -2,7 +2,8 @@
 
 from miniraft.datadir import lmdb_store
 from miniraft.datadir.disk import sync_folder
-from miniraft.datadir.lmdb_store import LOOP_BUDGET_SECONDS, MAX_LAYER_OPERATIONS, LmdbCommit
+from miniraft.datadir.lmdb_commit import LOOP_BUDGET_SECONDS, LmdbCommit
+from miniraft.datadir.lmdb_store import MAX_LAYER_OPERATIONS
 
 __all__ = ["LOOP_BUDGET_SECONDS", "MAX_LAYER_OPERATIONS", "LmdbCommit", "LmdbStore"]
 

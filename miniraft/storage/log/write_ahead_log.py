@@ -114,6 +114,11 @@ class WriteAheadLog:
         return self._file
 
     @property
+    def segment_room_bytes(self) -> int:
+        """How much can be appended before another segment is needed."""
+        return self._segment_bytes - self._offset
+
+    @property
     def is_segment_full(self) -> bool:
         """Whether the next append must first create a segment, which is slow."""
         return self._offset >= self._segment_bytes

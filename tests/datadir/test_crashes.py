@@ -1,0 +1,253 @@
+"""A crash between any two steps of any change to a data directory, and again during the start after it.
+
+Before each call that changes or syncs a file, the whole tree is copied: that is what a killed process would
+leave. Each copy must open as the old or the new state, without leftovers.
+"""
+
+import os
+import shutil
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import pytest
+
+from miniraft.datadir import layout
+from miniraft.datadir.directory import DataDirectory, DataDirectoryError, new_directory
+from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.staging import NotEmptyError, Staging
+from miniraft.member.position import load_position, store_position
+from miniraft.member.restore import check_fit
+from miniraft.raft.state import ConfigState, SnapshotMetadata
+from miniraft.storage.store import Bucket, StoreDamaged
+from tests.storage.log.log_building import METADATA
+
+CALLS = ("fsync", "fdatasync", "pwrite", "rename", "replace", "unlink", "mkdir", "rmdir", "open")
+ROOT = Path(__file__).parents[2]
+ETCDS_FILES = {"snap/db": bytes(16) + 0xED0CDAED.to_bytes(4, "little"), "snap/1.snap": b"etcd's"}
+ETCDS_LOG = {"0000000000000000-0000000000000000.wal": b"etcd's log", "0.tmp": b""}
+
+
+@pytest.fixture(autouse=True)
+def quick_disk(monkeypatch):
+    monkeypatch.setattr(os, "fsync", lambda _: None)  # a copy sees the page cache anyway
+    monkeypatch.delattr(os, "posix_fallocate", raising=False)  # the copies stay small
+
+
+@pytest.fixture(params=["data/member/wal", "log"])
+def wal(request):
+    return request.param
+
+
+def contents_of(folder):
+    paths = sorted(folder.rglob("*"))
+    return [(path.relative_to(folder), path.is_file() and path.read_bytes()) for path in paths]
+
+
+@contextmanager
+def crashes(base):
+    """Yields a list that receives a copy of `base` in each state that it passes through."""
+    copies, last, is_copying = [], None, False
+
+    def copy():
+        nonlocal last, is_copying
+        is_copying = True
+        if (contents := contents_of(base)) != last:
+            last = contents
+            copies.append(shutil.copytree(base, base.with_name(f"{base.name}-{len(copies)}")))
+        is_copying = False
+
+    def copying(call):
+        def wrapped(*arguments, **options):
+            if not is_copying:
+                copy()
+            return call(*arguments, **options)
+
+        return wrapped
+
+    with pytest.MonkeyPatch.context() as patch:
+        for name in CALLS:
+            if hasattr(os, name):
+                patch.setattr(os, name, copying(getattr(os, name)))
+        yield copies
+        copy()
+
+
+def at(index):
+    return SnapshotMetadata(index, 1, ConfigState((1,)))
+
+
+def write(store, index):
+    with closing(store):
+        store.put(Bucket.KEY, b"data", b"as of %d" % index)
+        store_position(store, index, 1)
+        store.commit_now()
+
+
+def create(directory, index):
+    write(directory.open_keyspace(), index)
+    directory.create_log(METADATA, at(index)).close()
+
+
+@contextmanager
+def opened(base, wal):
+    directory = DataDirectory(base / "data", base / wal)
+    directory.keep()
+    try:
+        yield directory
+    finally:
+        directory.release()
+
+
+def start(base, wal):
+    """Opens a directory as a member does; returns the index of its data, or what it lacks."""
+    if layout.is_etcds_directory(base / "data"):
+        return "etcd's"
+    with opened(base, wal) as directory:
+        if directory.has_log():
+            log, recovered = directory.open_log()
+            log.close()
+            try:
+                store = directory.open_keyspace(recovered)
+            except StoreDamaged:
+                return "damaged"
+            with closing(store):
+                state = load_position(store).index
+                check_fit(recovered, state)
+                assert store.get(Bucket.KEY, b"data") == b"as of %d" % state
+        else:
+            directory.open_keyspace().close()
+            state = "no log"
+    assert os.listdir(directory.snapshots) == ["db"]  # noqa: PTH208
+    assert not [path for path in base.rglob("*.tmp") if "etcd" not in str(path.relative_to(base))] or (
+        state == "no log" and [path.suffixes[0] for path in base.rglob("*.tmp")] == [".wal"]
+    )  # an unfinished first segment, which `create_log` removes
+    return state
+
+
+def states_after(copies, wal, *, twice=False):
+    """Returns the states in which the copies start, without repetitions. `twice`: that start crashes too."""
+    states = []
+    for copy in copies:
+        with crashes(copy) as again:
+            state = start(copy, wal)
+        if twice:
+            assert {start(one, wal) for one in again} == {state}
+        if states[-1:] != [state]:
+            states.append(state)
+    return states
+
+
+@pytest.fixture
+def base(tmp_path):
+    (tmp_path / "base").mkdir()
+    return tmp_path / "base"
+
+
+def test_the_first_start(base, wal):
+    with crashes(base) as copies, opened(base, wal) as directory:
+        create(directory, 5)
+    assert states_after(copies, wal) == ["no log", 5]
+
+
+def test_a_defragmentation(base):
+    with opened(base, "log") as directory:
+        create(directory, 5)
+        with closing(directory.open_keyspace()) as store, crashes(base) as copies:
+            directory.defragment(store)
+    assert any(list(copy.rglob("db.defragmented.tmp")) for copy in copies)
+    assert states_after(copies, "log", twice=True) == [5]
+
+
+@pytest.mark.parametrize("before", [5, "damaged"])
+def test_the_installation_of_another_members_keyspace(base, before):
+    with opened(base, "log") as directory:
+        create(directory, 5)
+        if before == "damaged":
+            directory.store_file.write_bytes(b"?" * 9000)
+        incoming = layout.next_incoming_file(directory.snapshots, 2)
+        write(LmdbStore(incoming), 9)
+        log, _ = directory.open_log()
+        with closing(log), crashes(base) as copies:
+            directory.install(incoming, at(9), log)
+    assert states_after(copies, "log", twice=True) == [before, 9]
+
+
+def test_a_new_directory(base, wal):
+    with crashes(base) as copies, new_directory(base / "data", base / wal) as directory:
+        create(directory, 7)
+    for copy in copies:  # instead of a start, it is built again
+        again = shutil.copytree(copy, copy.with_name(f"{copy.name}-again"))
+        try:
+            with new_directory(again / "data", again / wal) as directory:
+                create(directory, 8)
+        except NotEmptyError:
+            assert start(again, wal) == 7
+        else:
+            assert start(again, wal) == 8
+    assert states_after(copies, wal) == ["no log", 7]
+
+
+def write_etcds(base, wal):
+    for folder, files in ((base / "data" / "member", ETCDS_FILES), (base / wal, ETCDS_LOG)):
+        for name, data in files.items():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            (folder / name).write_bytes(data)
+
+
+def replace_etcds(base, wal):
+    with new_directory(base / "data", base / wal, set_aside="member.etcd") as directory:
+        create(directory, 7)
+
+
+def test_a_new_directory_in_place_of_another(base, wal):
+    write_etcds(base, wal)
+    with crashes(base) as copies:
+        replace_etcds(base, wal)
+    assert states_after(copies, wal) == ["etcd's", 7]
+    for copy in copies:
+        if start(copy, wal) == "etcd's":
+            replace_etcds(copy, wal)
+        assert start(copy, wal) == 7
+        kept = copy / "data" / "member.etcd"
+        log = copy / "log" / "member.etcd" if wal == "log" else kept / "wal"
+        assert {name: (kept / name).read_bytes() for name in ETCDS_FILES} == ETCDS_FILES
+        assert {path.name: path.read_bytes() for path in log.iterdir()} == ETCDS_LOG
+
+
+def test_new_data_is_not_put_in_place_without_its_log(base, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(Staging, "finish", lambda _: None)
+        with new_directory(base / "data", base / "log") as directory:
+            create(directory, 7)
+    with pytest.raises(DataDirectoryError, match="start with the same --wal-dir"):
+        DataDirectory(base / "data")
+    assert start(base, "log") == 7
+
+
+@pytest.mark.parametrize("has_renamed", [False, True])
+def test_a_defragmentation_whose_rename_fails(base, monkeypatch, has_renamed):
+    def put_in_place(copy):
+        if has_renamed:
+            copy.replace(directory.store_file)
+        raise OSError("the disk failed")
+
+    with opened(base, "log") as directory:
+        create(directory, 5)
+        monkeypatch.setattr(directory, "put_in_place", put_in_place)
+        with closing(directory.open_keyspace()) as store:
+            with pytest.raises(OSError, match="the disk failed"):
+                directory.defragment(store)
+            assert (store.failure is not None) is has_renamed
+            if not has_renamed:
+                store.put(Bucket.LEASE, b"later", b"v")
+                store.commit_now()
+                assert b"later" in directory.store_file.read_bytes()
+    assert start(base, "log") == 5
+
+
+def test_only_the_data_directory_spells_the_keyspaces_path_or_opens_it():
+    sources = [
+        path for path in (ROOT / "miniraft").rglob("*.py") if path.parent.name not in ("datadir", "storage")
+    ]
+    words = ('"snap" / "db"', "LmdbStore(", ".prepare_defragmented(", "create_file(")
+    assert [(path.name, word) for path in sources for word in words if word in path.read_text()] == []
