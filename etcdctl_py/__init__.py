@@ -8,8 +8,9 @@ Modules:
     commands/    one module for each subject, with a function for each command, under `@command`
     command      commands, groups, and one run from arguments to exit code; also used by etcdutl-py
     options      the global flags and the ETCDCTL_* variables
+    endpoints    turns the endpoints as they were written into URLs
     cluster      connects to the members with miniraft.client
     output       the formats of --write-out
     failure      errors of commands, and advice for errors of the server
-    explain      the cause of a failed connection, and what to do about it
+    mistakes     advice for command lines that were damaged by copying, or written for API version 2
 """

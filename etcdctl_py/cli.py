@@ -58,6 +58,10 @@ class Invocation(Call):
 
     def run(self) -> None:
         """See Call.run."""
+        for name in self.flags_with_wrong_dash():  # the command may succeed, and do something else
+            self.console.error_line(
+                f"Warning: \u2013{name} begins with a typographic dash: it is not a flag."
+            )
         try:
             super().run()
         except CommandError as error:
@@ -90,6 +94,16 @@ class Invocation(Call):
         ):
             return self.cluster.send(rpc, request)
 
+    def flags_with_wrong_dash(self) -> list[str]:
+        """Returns the flags of this command that became arguments because of a typographic dash."""
+        words = [word for word in self.arguments[: self.before_dash] if not word.isascii()]
+        if not words:
+            return []
+        from etcdctl_py.mistakes import flag_with_wrong_dash
+
+        known = {name for flag in self.context.flags for name in (flag.long, flag.shorthand) if name}
+        return [name for name in map(flag_with_wrong_dash, words) if name in known]
+
     def note_ignored(self, used: int) -> None:
         """Reports surplus arguments, which etcdctl silently ignores."""
         if len(self.arguments) > used:
@@ -109,12 +123,19 @@ def run(arguments: list[str], console: Console, root: Group = ROOT, kind: type[C
         else:
             _dispatch(root, kind, arguments, console)
     except CommandError as error:
+        error.notes = (*_damage(root, arguments), *error.notes)
         for line in error.lines():
             console.error_line(line)
         return error.code
     except SilentExit as stop:
         return stop.code
     return ExitCode.SUCCESS
+
+
+def _damage(root: Group, arguments: list[str]) -> list[str]:
+    from etcdctl_py.mistakes import damage_by_copying
+
+    return damage_by_copying(arguments, {flag.long for flag in find(root, arguments)[0].flags})
 
 
 def _dispatch(root: Group, kind: type[Call], arguments: list[str], console: Console) -> None:

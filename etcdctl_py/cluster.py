@@ -7,10 +7,11 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, NoReturn, TypeVar
 
-from etcdctl_py.failure import CommandError, ExitCode, bad_arguments, server_error
+from etcdctl_py.endpoints import url_of, urls_of
+from etcdctl_py.failure import CommandError, bad_arguments, server_error
+from etcdctl_py.options import DAY_SECONDS
 from miniraft.client import Client, EtcdError, OutcomeUnknownError, UnavailableError
-from miniraft.client.endpoints import address
-from miniraft.client.sockets import SocketGrpc
+from miniraft.client.sockets import SETTINGS, SocketGrpc
 from miniraft.client.transport import ConnectionFailure
 from miniraft.errors import Code
 
@@ -31,6 +32,10 @@ if TYPE_CHECKING:
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 
+_SHORTEST_REQUEST_SECONDS = 0.001
+_SHORTEST_KEEPALIVE_SECONDS = 10.0  # as in etcdctl: servers close connections with more frequent pings
+_KEEPALIVE_TIMEOUT_SECONDS = 20.0  # gRPC's, for a --keepalive-timeout of 0
+
 
 class Cluster:
     """A client, with the endpoints as the user wrote them."""
@@ -49,7 +54,7 @@ class Cluster:
 
     def at(self, endpoint: str) -> Cluster:
         """Returns a cluster that sends to one member only."""
-        url = _url(endpoint, self._options)
+        url = self._urls.get(endpoint) or url_of(endpoint, self._options, may_probe=not self.in_this_thread)
         return Cluster(
             self.client.at(url), {endpoint: url}, self._options, in_this_thread=self.in_this_thread
         )
@@ -60,6 +65,9 @@ class Cluster:
         Raises CommandError, which for a failed connection has the cause.
         """
         timeout_seconds = self._options["command-timeout"] if limited else math.inf
+        if timeout_seconds < _SHORTEST_REQUEST_SECONDS:
+            advice = "Nothing was sent: --command-timeout leaves no time. For a long wait, give it as 1h."
+            raise CommandError("context deadline exceeded", notes=(advice,))
         with self.explaining():
             return self.client.within(timeout_seconds, wait_for_ready=False).call(rpc, request)
 
@@ -91,10 +99,8 @@ def connect(options: Options, console: Console, prompt: str = "Password: ") -> C
             "--discovery-srv is not supported",
             notes=("Look up the records (dig SRV _etcd-client._tcp.<domain>) and give them as --endpoints.",),
         )
-    if not options.endpoints:
-        raise CommandError("etcdclient: no available endpoints", ExitCode.BAD_CONNECTION)
     _check_tls_flags(options)
-    urls = {endpoint: _url(endpoint, options) for endpoint in options.endpoints}
+    urls = urls_of(options, console)
     user, password = "", ""
     if options["user"] and not options["auth-jwt-token"]:
         user, password = _credentials(options, console, prompt)
@@ -102,26 +108,34 @@ def connect(options: Options, console: Console, prompt: str = "Password: ") -> C
     if console.connect is not None:
         transport, runtime = console.connect()
     else:
-        transport = SocketGrpc(tls_files(options), options["dial-timeout"])
-        runtime = None
+        transport, runtime = _transport(options), None
     client = Client(
         list(urls.values()),
         # Without a password etcdctl does not log in.
         user=user if password else "",
         password=password,
         token=options["auth-jwt-token"],
-        timeout=options["command-timeout"],
+        timeout=options.start_timeout_seconds,
         transport=transport,
         runtime=runtime,
     )
     return Cluster(client, urls, options, in_this_thread=console.connect is not None)
 
 
-def _url(endpoint: str, options: Options) -> str:
-    try:
-        return address(endpoint, tls=options.wants_tls)
-    except ValueError as error:
-        raise CommandError(str(error)) from None
+def _transport(options: Options) -> SocketGrpc:
+    """Returns the transport. It pings as the flags say if they were given, otherwise as the client does."""
+    interval_ms, timeout_ms = SETTINGS.ping_interval_ms, SETTINGS.ping_timeout_ms
+    if "keepalive-time" in options.given:
+        seconds = options["keepalive-time"]
+        interval_ms = round(max(seconds, _SHORTEST_KEEPALIVE_SECONDS) * 1000) if seconds > 0 else 0
+    if "keepalive-timeout" in options.given:
+        seconds = options["keepalive-timeout"]
+        # At least a second, because an idle connection is checked four times within it.
+        timeout_ms = round(
+            min(max(seconds, 1) if seconds > 0 else _KEEPALIVE_TIMEOUT_SECONDS, DAY_SECONDS) * 1000
+        )
+    settings = SETTINGS._replace(ping_interval_ms=interval_ms, ping_timeout_ms=timeout_ms)
+    return SocketGrpc(tls_files(options), options.connect_timeout_seconds, settings=settings)
 
 
 def _credentials(options: Options, console: Console, prompt: str) -> tuple[str, str]:

@@ -129,12 +129,20 @@ class Context(NamedTuple):
         try:
             return flags.parse(words)
         except FlagError as error:
-            similar = _most_similar(error.unknown, list(flags.by_name))
-            notes = (
-                f"Run '{self.path} --help' for its flags.",
-                *([f"Did you mean --{similar}?"] if similar else []),
-            )
+            notes = (f"Run '{self.path} --help' for its flags.", *self._flag_advice(error.unknown, words))
             raise CommandError(str(error), notes=notes) from None
+
+    def _flag_advice(self, unknown: str, words: list[str]) -> list[str]:
+        from etcdctl_py.mistakes import former_commands, former_flag
+
+        advice = former_commands(self.path, words)
+        written = unknown if unknown.startswith("-") else f"--{unknown}"
+        is_client = any(flag.long == "endpoints" for flag in self.flags)
+        is_alone = any(word.partition("=")[0] == written for word in words)  # not the -r of -rev
+        if is_client and is_alone and (former := former_flag(unknown)):
+            return [*advice, f"{written} {former}"]
+        similar = _most_similar(unknown, [flag.long for flag in (*self.flags, HELP)])
+        return advice or ([f"Did you mean --{similar}?"] if similar else [])
 
 
 def find(root: Group, arguments: list[str]) -> tuple[Context, list[str]]:
@@ -156,9 +164,12 @@ def find(root: Group, arguments: list[str]) -> tuple[Context, list[str]]:
 
 def unknown_command(context: Context, name: str) -> CommandError:
     """Returns the error for a word that is not a sub-command of the context's group."""
+    from etcdctl_py.mistakes import former_commands
+
     group = context.command
-    notes = [f"Run '{context.path} --help' for usage."]
-    if isinstance(group, Group):
+    former = former_commands(context.path, [name])
+    notes = [f"Run '{context.path} --help' for usage.", *former]
+    if isinstance(group, Group) and not former:
         similar = [other for other in group.list_commands() if other.startswith(name)]
         similar = similar or [found for found in [_most_similar(name, group.list_commands())] if found]
         notes += [f"Did you mean {' or '.join(similar)}?"] if similar else []

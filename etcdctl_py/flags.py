@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 
 
 class FlagError(Exception):
-    """A flag with an invalid value, or an unknown flag, whose name is `unknown`. The message is etcdctl's."""
+    """A flag with an invalid value, or an unknown flag, named in `unknown` as `name` or `-n`.
+
+    The message is etcdctl's.
+    """
 
     def __init__(self, message: str, unknown: str = "") -> None:
         super().__init__(message)
@@ -155,7 +158,9 @@ class FlagSet:
             letter, letters = letters[0], letters[1:]
             flag = self.by_shorthand.get(letter)
             if flag is None:
-                raise FlagError(f"unknown shorthand flag: {_quote_rune(letter)} in -{letter}{letters}")
+                raise FlagError(
+                    f"unknown shorthand flag: {_quote_rune(letter)} in -{letter}{letters}", f"-{letter}"
+                )
             if letters.startswith("=") and len(letters) > 1:
                 value, letters = letters[1:], ""
             elif not flag.takes_value:

@@ -13,6 +13,10 @@ if TYPE_CHECKING:
 
     from etcdctl_py.console import Console
 
+DAY_SECONDS = 86_400.0  # the longest wait for a socket: the limits of systems begin at 24 days
+_COMMAND_TIMEOUT_SECONDS = 5.0
+_SHORTEST_TIMEOUT_SECONDS = 0.1
+
 WRITE_OUT = Flag("write-out", TEXT, "simple", "output format: fields, json, protobuf, simple or table", "w")
 GLOBAL_FLAGS = (
     Flag(
@@ -21,10 +25,12 @@ GLOBAL_FLAGS = (
     WRITE_OUT,
     switch("hex", "print keys and values as hexadecimal bytes"),
     switch("debug", "print the effective options to stderr"),
-    Flag("dial-timeout", DURATION, 2.0, "timeout for connecting to one endpoint"),
-    Flag("command-timeout", DURATION, 5.0, "timeout for a command with a single response"),
-    Flag("keepalive-time", DURATION, 2.0, "accepted for compatibility; keepalive is always on"),
-    Flag("keepalive-timeout", DURATION, 6.0, "accepted for compatibility; keepalive is always on"),
+    Flag("dial-timeout", DURATION, 2.0, "timeout for connecting to one endpoint (0: --command-timeout)"),
+    Flag(
+        "command-timeout", DURATION, _COMMAND_TIMEOUT_SECONDS, "timeout for a command with a single response"
+    ),
+    Flag("keepalive-time", DURATION, 2.0, "idle time before a ping, at least 10s if given (0: no pings)"),
+    Flag("keepalive-timeout", DURATION, 6.0, "timeout for the answer to a ping"),
     number("max-request-bytes", "accepted for compatibility; only the server's limit applies"),
     number("max-recv-bytes", "accepted for compatibility; responses have no size limit"),
     switch("insecure-transport", "use no TLS for endpoints that are given without a scheme", default=True),
@@ -67,7 +73,22 @@ class Options:
     @property
     def endpoints(self) -> list[str]:
         """The endpoints as they were written."""
-        return list(self._values["endpoints"])
+        return [endpoint.strip() for endpoint in self._values["endpoints"]]
+
+    @property
+    def start_timeout_seconds(self) -> float:
+        """The time to begin a command that has no timeout, such as a watch: any --command-timeout works."""
+        given: float = self["command-timeout"]
+        return given if given >= _SHORTEST_TIMEOUT_SECONDS else _COMMAND_TIMEOUT_SECONDS
+
+    @property
+    def connect_timeout_seconds(self) -> float:
+        """The time to connect to an endpoint.
+
+        etcdctl applies --dial-timeout only to logging in, so values in which nobody connects work there.
+        """
+        given: float = self["dial-timeout"]
+        return min(given if given >= _SHORTEST_TIMEOUT_SECONDS else self.start_timeout_seconds, DAY_SECONDS)
 
     @property
     def wants_tls(self) -> bool:
@@ -92,7 +113,9 @@ def gather(given: Mapping[str, Any], console: Console) -> Options:
         flag = known.get(name)
         if flag is None:
             if name not in _OTHER_VARIABLES:
-                console.error_line(f"Warning: {name} is not a variable of etcdctl and is ignored.")
+                console.error_line(
+                    f"Warning: {name} is not a variable of etcdctl and is ignored.{_former(name)}"
+                )
         elif environment[name]:
             _check_conflict(flag, given)
             try:
@@ -105,6 +128,15 @@ def gather(given: Mapping[str, Any], console: Console) -> Options:
     if options["debug"]:
         _show_settings(options, console)
     return options
+
+
+def _former(name: str) -> str:
+    """Returns a sentence about the variable that replaces one of API version 2, or ""."""
+    from etcdctl_py.mistakes import former_flag
+
+    advice = former_flag(name.removeprefix("ETCDCTL_").lower().replace("_", "-"))
+    new = advice.partition("Use: --")[2]
+    return f" Use {variable(new)}." if any(flag.long == new for flag in GLOBAL_FLAGS) else ""
 
 
 def _check_conflict(flag: Flag, given: Mapping[str, Any]) -> None:

@@ -234,6 +234,11 @@ def delete_request(arguments: list[str], flags: dict[str, Any]) -> pb.DeleteRang
 )
 def delete(call: Invocation) -> None:
     """Delete a key or a range of keys."""
+    if call.flags_with_wrong_dash() and len(call.arguments) > 1 and not call.flags["range"]:
+        raise bad_arguments(
+            "nothing was deleted: as the end of a range, that word would cover nearly all later keys",
+            "If it is meant as one, add --range.",
+        )
     request = delete_request(call.arguments, call.flags)
     show = call.output.formatter(show_deleted, show_delete_fields)
     if len(call.arguments) == 2 and not call.flags["range"]:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from etcdctl_py.cluster import in_parallel
 from etcdctl_py.command import Group, command
 from etcdctl_py.failure import CommandError, bad_arguments
-from etcdctl_py.flags import number, switch
+from etcdctl_py.flags import number, string, switch
 from etcdctl_py.output import go_bool, name_of, plain, unsupported
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
@@ -282,13 +282,20 @@ def _show_alarm_fields(output: Output, answer: pb.AlarmResponse) -> None:
 
 
 # defrag ------------------------------------------------------------------------------------
-@command("defrag [options]", _CLUSTER)
+@command(
+    "defrag [options]", _CLUSTER, string("data-dir", "[deprecated] the same as: etcdutl-py defrag --data-dir")
+)
 def defrag(call: Invocation) -> None:
     """Defragment the members' stores, which returns free space to their disks.
 
     A member of etcd serves no requests meanwhile: defragment one after the other. If the store is large,
     increase --command-timeout.
     """
+    if call.flags["data-dir"]:
+        from etcdctl_py.commands.snapshot import run_etcdutl
+
+        run_etcdutl(call, "defrag", [f"--data-dir={call.flags['data-dir']}"])
+        return
     output, failed = call.output, False
     attempt = "Failed to defragment etcd member[{}]"
     for endpoint, _, error in _send_to_each(call, rpcs.DEFRAGMENT, pb.DefragmentRequest(), attempt):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from itertools import groupby
 from threading import Event as Signal
 from threading import Thread
@@ -38,7 +39,7 @@ class Mirror:
         self._target_prefix = to_bytes(call.flags["dest-prefix"]) or self._prefix
         if call.flags["no-dest-prefix"]:
             self._target_prefix = b""
-        self._max_operations = call.flags["max-txn-ops"]
+        self._max_operations = call.flags["max-txn-ops"] or sys.maxsize
         self._keys = prefix(self._prefix)
         self.copied = 0
 
@@ -53,7 +54,8 @@ class Mirror:
             answer = self._call.send(rpcs.RANGE, request, limited=False)
             request.revision = request.revision or answer.header.revision
             for pair in answer.kvs:
-                self._target.send(rpcs.PUT, pb.PutRequest(key=self.target_key(pair.key), value=pair.value))
+                put = pb.PutRequest(key=self.target_key(pair.key), value=pair.value)
+                self._target.send(rpcs.PUT, put, limited=False)
                 self.copied += 1
             if not answer.more:
                 return request.revision
@@ -87,7 +89,7 @@ class Mirror:
     "make-mirror [options] <destination>",
     string("prefix", "copy only keys with this prefix"),
     number("rev", "follow changes from this revision on, without copying first (0: copy)"),
-    unsigned("max-txn-ops", "maximum number of changes per transaction", 128),
+    unsigned("max-txn-ops", "maximum number of changes per transaction (0: no limit)", 128),
     string("dest-prefix", "replace the prefix with this one at the destination"),
     switch("no-dest-prefix", "drop the prefix at the destination"),
     string("dest-cert", "client certificate file for the destination"),
@@ -134,7 +136,15 @@ def _target_options(call: Invocation) -> Options:
         values[name] = call.flags[f"dest-{name}"]
     values |= {"endpoints": [call.arguments[0]], "auth-jwt-token": "", "discovery-srv": ""}
     values["insecure-skip-tls-verify"] = False  # that flag applies to the source
-    return Options(values)
+    return Options(values, call.options.given & frozenset(_KEPT))
 
 
-_KEPT = ("write-out", "hex", "debug", "dial-timeout", "command-timeout")
+_KEPT = (
+    "write-out",
+    "hex",
+    "debug",
+    "dial-timeout",
+    "command-timeout",
+    "keepalive-time",
+    "keepalive-timeout",
+)

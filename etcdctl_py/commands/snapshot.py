@@ -51,6 +51,9 @@ def save(call: Invocation) -> None:
     The file is written as <filename>.part and renamed when it is complete. To inspect and restore it:
       etcdutl-py snapshot status <filename>
       etcdutl-py snapshot restore <filename> --data-dir <new directory>
+
+    With - as <filename>, it goes to standard output, and is complete only if the exit code is 0:
+      snapshot save - | gzip > backup.db.gz
     """
     (name,) = call.take(1, "snapshot save expects one argument")
     endpoints = call.options.endpoints
@@ -60,9 +63,12 @@ def save(call: Invocation) -> None:
             "Each member has its own store: give only the one to copy in --endpoints,"
             f" as in --endpoints={endpoints[0]}",
         )
+    if name == "-":
+        _save_to_output(call)
+        return
     target = Path(name)
     if target.exists() and not target.is_file():  # a device would be replaced by the snapshot
-        raise _failed(f"{target} is not a regular file", "Give the name of a file to save the snapshot to.")
+        raise _failed(f"{target} is not a regular file", "Give the name of a file, or - for standard output.")
     partial = target.with_name(target.name + ".part")
     answers = _answers(call)
     try:
@@ -72,6 +78,7 @@ def save(call: Invocation) -> None:
     try:
         with file, Progress(call.console, "Saving") as progress:
             _save(answers, file, progress)
+            os.fsync(file.fileno())
         partial.replace(target)
     except OSError as error:
         raise _failed(
@@ -80,6 +87,15 @@ def save(call: Invocation) -> None:
     finally:
         partial.unlink(missing_ok=True)
     call.console.line(f"Snapshot saved at {target}")
+
+
+def _save_to_output(call: Invocation) -> None:
+    console = call.console
+    if console.stdout.isatty():
+        raise _failed("standard output is a terminal", "Redirect it: snapshot save - > backup.db")
+    with Progress(console, "Saving") as progress:
+        _save(_answers(call), console.stdout, progress)
+    console.error_line("Snapshot written to standard output")
 
 
 def _problem(error: OSError) -> str:
@@ -98,7 +114,7 @@ def _answers(call: Invocation) -> Iterator[pb.SnapshotResponse]:
     deadline = None if limit_seconds is None else time.monotonic() + limit_seconds
 
     def chunks() -> Iterator[pb.SnapshotResponse]:
-        client = cluster.client.within(call.options["command-timeout"], wait_for_ready=False)
+        client = cluster.client.within(call.options.start_timeout_seconds, wait_for_ready=False)
         try:
             with cluster.explaining(), client.stream(rpcs.SNAPSHOT, pb.SnapshotRequest()) as stream:
                 while chunk := stream.next(None if deadline is None else deadline - time.monotonic()):
@@ -127,7 +143,6 @@ def _save(answers: Iterator[pb.SnapshotResponse], file: BinaryIO, progress: Prog
         digest.update(tail[:-_HASH_BYTES])
         tail = tail[-_HASH_BYTES:]
     file.flush()
-    os.fsync(file.fileno())
     if size_bytes % 512 != _HASH_BYTES:
         raise _failed(
             f"sha256 checksum not found [bytes: {size_bytes}]", "The copy is incomplete: try again."
@@ -150,7 +165,8 @@ def status(call: Invocation) -> None:
 
     The same as: etcdutl-py snapshot status <filename>
     """
-    _run_etcdutl(call, "snapshot status", [f"--write-out={call.options['write-out']}"])
+    call.take(1, "snapshot status requires exactly one argument")
+    run_etcdutl(call, "snapshot status", [f"--write-out={call.options['write-out']}"])
 
 
 @SNAPSHOT.command("restore <filename> [options]", *RESTORE_FLAGS)
@@ -164,18 +180,18 @@ def restore(call: Invocation) -> None:
 
     The same as: etcdutl-py snapshot restore <filename> [options]
     """
+    call.take(1, "snapshot restore requires exactly one argument")
     given = [flag.long for flag in call.context.command.flags if flag.long in call.given]
-    _run_etcdutl(call, "snapshot restore", [f"--{name}={_text_of(call.flags[name])}" for name in given])
+    run_etcdutl(call, "snapshot restore", [f"--{name}={_text_of(call.flags[name])}" for name in given])
 
 
 def _text_of(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _run_etcdutl(call: Invocation, path: str, flags: list[str]) -> None:
+def run_etcdutl(call: Invocation, path: str, flags: list[str]) -> None:
     """Runs a command of etcdutl-py as a child process, and exits with its exit code."""
     call.console.error_line(f"Deprecated: Use `etcdutl {path}` or `etcdutl-py {path}` instead.\n")
-    call.take(1, f"{path} requires exactly one argument")
     # Use the search path of this process: `-m` alone would put the working directory first.
     search_path = os.pathsep.join(entry or os.curdir for entry in sys.path)
     command = [

@@ -114,7 +114,7 @@ def watch(call: Invocation) -> None:
 
 
 def _open(call: Invocation, spec: WatchSpec) -> WatchResponses[Sync]:
-    client = call.cluster.client.within(call.options["command-timeout"], wait_for_ready=False)
+    client = call.cluster.client.within(call.options.start_timeout_seconds, wait_for_ready=False)
     return client.watch_responses(spec.request)
 
 

@@ -73,6 +73,8 @@ class Channels:
         if channel is None or its_credentials is not credentials:
             scheme, _, address = endpoint.partition("://")
             target = f"unix:{address}" if scheme.startswith("unix") else address
+            if target.startswith("unix:@"):
+                target = target.replace("unix:@", "unix-abstract:", 1)
             if credentials is None:
                 channel = grpc.aio.insecure_channel(target, options=OPTIONS)
             else:

@@ -11,22 +11,61 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+_DEFAULT_PORT = 2379
+_LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 (Windows does not connect to the former)
+
 
 def address(endpoint: str, *, tls: bool) -> str:
-    """Returns an endpoint as a URL with a port. `tls` sets a missing scheme. Raises ValueError."""
-    scheme, separator, rest = endpoint.strip().partition("://")
-    if not separator:
-        scheme, rest = "https" if tls else "http", scheme
-    rest = rest.rstrip("/")
-    if scheme not in ("http", "https", "unix", "unixs") or not rest:
+    """Returns an endpoint as a URL with a port. `tls` sets a missing scheme. Raises ValueError.
+
+    It takes what etcd's client takes: `:2379` is this machine, `unix:name` a socket, and the user, path and
+    query of a URL are ignored.
+    """
+    text = endpoint.strip()
+    scheme, _, path = text.partition(":")
+    if scheme in ("unix", "unixs") and not path.isdecimal():  # unix:2379 is a port of the host unix
+        path = path.removeprefix("//").rstrip("/")
+        if not path:
+            raise ValueError(f"endpoint {endpoint!r}: write host:port, or unix:///path for a socket")
+        return f"{scheme}://{path}"
+    scheme, separator, rest = text.partition("://")
+    if separator:
+        for end in "/?#":
+            rest = rest.partition(end)[0]
+        scheme, rest = scheme.lower(), rest.rpartition("@")[2].replace("%25", "%")  # the zone of IPv6
+    else:
+        scheme, rest = "https" if tls else "http", text.rstrip("/")
+    if scheme not in ("http", "https") or not rest or "/" in rest:
         raise ValueError(f"endpoint {endpoint!r}: write host:port, http://, https:// or unix:///path")
-    if scheme.startswith("http"):
-        _, colon, port = rest.rpartition("]")[2].partition(":")
-        if not colon:
-            rest += ":2379"
-        elif not port.isdecimal() or int(port) > 65535 or rest.startswith(":"):
-            raise ValueError(f"endpoint {endpoint!r}: write host:port, the port a number up to 65535")
-    return f"{scheme}://{rest}"
+    _, colon, port = rest.rpartition("]")[2].partition(":")
+    host = rest.removesuffix(colon + port) or "localhost"
+    number = _port_number(port) if colon else _DEFAULT_PORT
+    if number is None:
+        problem = "an IPv6 address in brackets" if ":" in port else "the port a number up to 65535"
+        raise ValueError(f"endpoint {endpoint!r}: write host:port, {problem}")
+    if not _is_host(host):
+        raise ValueError(f"endpoint {endpoint!r}: write host:port; {host!r} is not a name or an address")
+    return f"{scheme}://{host}:{number}"
+
+
+def _port_number(port: str) -> int | None:
+    digits = port.removeprefix("+")
+    if digits.isdecimal():
+        return int(digits) if len(digits) < 100 and int(digits) <= 65535 else None
+    try:
+        return socket.getservbyname(port, "tcp")
+    except (OSError, ValueError):
+        return None
+
+
+def _is_host(host: str) -> bool:
+    if host.isascii():
+        return host.isprintable()
+    try:
+        host.encode("idna")
+    except UnicodeError:
+        return False
+    return True
 
 
 def uses_tls(endpoint: str) -> bool:
@@ -50,12 +89,14 @@ def connect(endpoint: str, timeout: float) -> socket.socket:
         connection = socket.socket(socket.AF_UNIX)
         try:
             connection.settimeout(timeout)
-            connection.connect(endpoint.partition("://")[2])
+            path = endpoint.partition("://")[2]
+            connection.connect("\0" + path[1:] if path.startswith("@") else path)  # @: an abstract socket
         except BaseException:
             connection.close()
             raise
         return connection
     host, port = host_and_port(endpoint)
+    host = _LOOPBACK.get(host, host)
     # A str would be encoded as an internationalized name, with a codec that is slow to import.
     name: Any = host.encode() if host.isascii() else host
     try:

@@ -113,7 +113,7 @@ def _check_empty(flag: str, folder: Path, leftovers: set[str]) -> None:
         names = {entry.name for entry in folder.iterdir()} if folder.exists() else set()
     except OSError as error:
         raise NotEmptyError(flag, folder) from error
-    if names - leftovers:
+    if names - leftovers - {"lost+found"}:  # at the root of every ext4 volume
         raise NotEmptyError(flag, folder)
 
 

@@ -441,7 +441,12 @@ def parse_timeout_ms(value: bytes) -> float:
 
 
 def _write_timeout(timeout_ms: int) -> bytes:
-    return b"%dm" % timeout_ms if timeout_ms < 10**_TIMEOUT_DIGITS else b"%dS" % (timeout_ms // 1000)
+    """Uses the finest unit with which the number has no more digits than gRPC allows."""
+    limit = 10**_TIMEOUT_DIGITS
+    for unit, unit_ms in ((b"m", 1), (b"S", 1000), (b"M", 60_000)):
+        if timeout_ms // unit_ms < limit:
+            return b"%d%b" % (timeout_ms // unit_ms, unit)
+    return b"%dH" % min(timeout_ms // 3_600_000, limit - 1)
 
 
 def is_grpc(content_type: bytes | None) -> bool:

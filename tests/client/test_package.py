@@ -74,7 +74,7 @@ def test_the_error_names_an_unreachable_member():
 
 
 @pytest.mark.parametrize(
-    "endpoint", ["", "ftp://host", "http://", "host:port", "host:99999", "[::1", ":2379", []]
+    "endpoint", ["", "ftp://host", "http://", "host:port", "host:99999", "[::1", "::1:2379", []]
 )
 def test_invalid_endpoints_are_refused(endpoint):
     with pytest.raises(ValueError, match="endpoint"):

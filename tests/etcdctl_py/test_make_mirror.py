@@ -164,19 +164,20 @@ def test_several_pages_are_copied_while_keys_change(sites, tmp_path, tool):
         wait_until_holds(run, target, source.pairs())
 
 
-def test_the_rev_and_max_txn_ops_flags(sites, tmp_path):
+@pytest.mark.parametrize(("limit", "transactions"), [("2", [0, 0, 1, 1, 2]), ("0", [0] * 5)])
+def test_the_rev_and_max_txn_ops_flags(sites, tmp_path, limit, transactions):
     """Flags of etcdctl since 3.6."""
     source, target = sites["source", "etcd"], sites["target", "miniraft"]
     revision = source.fill({b"m/before": b"not copied", b"m/then": b"copied"})
     target.fill({})
-    flags = ("--rev", str(revision), "--max-txn-ops", "2", "--dest-prefix", "copy/", "--prefix", "m/")
+    flags = ("--rev", str(revision), "--max-txn-ops", limit, "--dest-prefix", "copy/", "--prefix", "m/")
     with mirror(tmp_path, "etcdctl-py", source, target, *flags) as run:
         wait_until_holds(run, target, {b"copy/then": b"copied"})
         keys = [b"m/%d" % number for number in range(5)]
         source.call(rpc.TxnRequest(success=[put_operation(key, b"v") for key in keys]))
         wait_until_holds(run, target, {b"copy/then": b"copied"} | {b"copy/" + key[2:]: b"v" for key in keys})
     revisions = [target.revision_of(b"copy/%d" % number) for number in range(5)]
-    assert [revision - revisions[0] for revision in revisions] == [0, 0, 1, 1, 2]
+    assert [revision - revisions[0] for revision in revisions] == transactions
 
 
 @pytest.mark.parametrize("rev", ["0", "1"])

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from etcdctl_py.console import Console
+from miniraft.datadir.disk import FolderLock
 from miniraft.migrate.etcdutl import commands as etcdutl
 from tests.support.etcdctl import assert_equal, run_ours, run_process, run_real
 from tests.support.free_ports import free_port
@@ -269,3 +270,50 @@ def test_the_backup_and_restore_drill(tmp_path, authority):
     with machine.running(restored):
         assert machine.etcdctl("get", "pod").out == b"pod\nrunning\n"
         machine.etcdctl("put", "pod", "again")
+
+
+def test_a_snapshot_goes_to_standard_output(server, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    expected = run_real("snapshot", "status", str(saved(server, tmp_path / "file.db"))).out
+    ours = run_process("--endpoints", server, "snapshot", "save", "-")
+    assert ours.code == 0, ours.error_text
+    assert [path.name for path in tmp_path.iterdir()] == ["file.db"]
+    Path("piped.db").write_bytes(ours.out)
+    assert run_real("snapshot", "status", "piped.db").out == expected
+    assert run_real("snapshot", "restore", "piped.db").code == 0, "it checks the hash at the end"
+
+
+def test_a_snapshot_does_not_go_to_a_terminal():
+    words = ("--endpoints", f"127.0.0.1:{free_port()}", "snapshot", "save", "-")
+    ends = os.openpty()
+    try:
+        done = subprocess.run(
+            [sys.executable, "-m", "etcdctl_py", *words], stdout=ends[1], stderr=subprocess.PIPE
+        )
+    finally:
+        for end in ends:
+            os.close(end)
+    assert done.returncode == 5
+    assert b"standard output is a terminal" in done.stderr
+
+
+def test_a_new_volume_can_be_restored_to_and_defragmented(snapshot, tmp_path):
+    (tmp_path / "lost+found").mkdir()
+    assert (
+        run_ours("snapshot", "restore", str(snapshot), "--data-dir", str(tmp_path), run=etcdutl.run).code == 0
+    )
+    assert (tmp_path / "lost+found").is_dir()
+    ours = run_ours("defrag", "--data-dir", str(tmp_path), environment={"ETCDCTL_ENDPOINTS": "unix:///none"})
+    assert ours.code == 0, ours.error_text
+    assert "Defragmented" in ours.error_text
+
+
+def test_defrag_waits_for_the_directory_as_long_as_timeout_says(snapshot, tmp_path, monkeypatch):
+    assert (
+        run_ours("snapshot", "restore", str(snapshot), "--data-dir", str(tmp_path), run=etcdutl.run).code == 0
+    )
+    words, lock = ("defrag", "--data-dir", str(tmp_path)), FolderLock(tmp_path)
+    for flags in ((), ("--timeout=200ms",)):
+        assert "another process" in run_ours(*words, *flags, run=etcdutl.run).last_error
+    monkeypatch.setattr(etcdutl.time, "sleep", lambda _: lock.release())
+    assert "Defragmented" in run_ours(*words, "--timeout=0", run=etcdutl.run).error_text

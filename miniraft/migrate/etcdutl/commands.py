@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import math
 import re
 import shlex
+import time
 from contextlib import closing
 from functools import cached_property
 from pathlib import Path
@@ -15,7 +17,7 @@ from etcdctl_py.commands.help import completion, show_help, version
 from etcdctl_py.commands.snapshot import RESTORE_FLAGS
 from etcdctl_py.console import Progress
 from etcdctl_py.failure import CommandError, bad_arguments
-from etcdctl_py.flags import string, switch, unsigned
+from etcdctl_py.flags import DURATION, Flag, number, string, switch
 from etcdctl_py.options import WRITE_OUT
 from etcdctl_py.output import Output, unsupported
 from miniraft.gotext import humanize_bytes
@@ -28,6 +30,7 @@ if TYPE_CHECKING:
     from miniraft.migrate.snapshot.restore import Restored, RestoreRequest
 
 _MIN_VERSION = (3, 5)
+_LOCK_INTERVAL_SECONDS = 0.1
 _DATA_DIR = string("data-dir", "required: the data directory of a member that is not running")
 
 SNAPSHOT = Group("snapshot", "inspect and restore snapshots, or export one from a stopped member")
@@ -35,6 +38,7 @@ ROOT = Group(
     "etcdutl-py",
     "works on files, without a server",
     WRITE_OUT,
+    Flag("timeout", DURATION, 0.0, "if given, defrag waits this long for a member to stop (0: no limit)"),
     commands={
         "completion": completion("etcdutl"),
         "help": show_help,
@@ -158,7 +162,7 @@ def status(call: Invocation) -> None:
     show(columns)
 
 
-@ROOT.command("hashkv <filename>", unsigned("rev", "the last revision to hash (0: the latest)"))
+@ROOT.command("hashkv <filename>", number("rev", "the last revision to hash (0: the latest)"))
 def hashkv(call: Invocation) -> None:
     """Hash the keyspace in a snapshot (or a data directory's database), as `endpoint hashkv` does online."""
     from miniraft.migrate.snapshot.contents import open_contents
@@ -166,7 +170,7 @@ def hashkv(call: Invocation) -> None:
 
     show = _row_printer(call)
     with open_contents(call.take_file()) as contents:
-        hashed = hash_kv(contents, call.flags["rev"])
+        hashed = hash_kv(contents, max(call.flags["rev"], 0))
     columns = [
         Column("hash", "Hash", "hash", hashed.hash),
         Column("hash revision", "Hash revision", "hashRevision", hashed.revision),
@@ -305,14 +309,31 @@ def defrag(call: Invocation) -> None:
     def log(_level: str, message: str, **fields: object) -> None:  # of an upgrade, which comes first
         call.console.error_line(" ".join([message, *(f"{name}={value}" for name, value in fields.items())]))
 
+    wait_seconds = (call.flags["timeout"] or math.inf) if "timeout" in call.given else 0.0
     try:
-        before_bytes, after_bytes = _defragment(root, log)
+        before_bytes, after_bytes = _defragment_when_free(root, wait_seconds, log)
     except (OSError, DataDirectoryError) as error:
         reason = _describe_error(error) if isinstance(error, FileNotFoundError) else str(error)
         raise CommandError(f"Failed to defragment etcd data[{root}] ({reason})") from error
     call.console.error_line(
         f"Defragmented {root}: {humanize_bytes(before_bytes)}, now {humanize_bytes(after_bytes)}."
     )
+
+
+def _defragment_when_free(root: Path, wait_seconds: float, log: Callable[..., None]) -> tuple[int, int]:
+    from miniraft.datadir.directory import DataDirectoryError
+
+    deadline, is_reported = time.monotonic() + wait_seconds, False
+    while True:
+        try:
+            return _defragment(root, log)
+        except DataDirectoryError as error:
+            if not isinstance(error.__cause__, BlockingIOError) or time.monotonic() >= deadline:
+                raise
+        if not is_reported:
+            log("info", f"Waiting until no other process uses {root}.")
+            is_reported = True
+        time.sleep(_LOCK_INTERVAL_SECONDS)
 
 
 def _defragment(root: Path, log: Callable[..., None]) -> tuple[int, int]:
