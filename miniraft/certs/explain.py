@@ -82,16 +82,16 @@ def _lines(certificate: x509.Certificate) -> Iterator[str]:
 def _kind(certificate: x509.Certificate) -> str:
     try:
         constraints = certificate.extensions.get_extension_for_class(x509.BasicConstraints).value
-    except x509.ExtensionNotFound:
+    except (x509.ExtensionNotFound, ValueError):
         return "a certificate"
     return "a certificate authority" if constraints.ca else "a leaf certificate: it cannot sign others"
 
 
 def _permissions(certificate: x509.Certificate) -> Iterator[str]:
-    with suppress(x509.ExtensionNotFound):
+    with suppress(x509.ExtensionNotFound, ValueError):
         usage = certificate.extensions.get_extension_for_class(x509.KeyUsage).value
         yield from (description for name, description in _KEY_USAGES.items() if getattr(usage, name))
-    with suppress(x509.ExtensionNotFound):
+    with suppress(x509.ExtensionNotFound, ValueError):
         extended = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
         yield from (_USAGES.get(usage, usage.dotted_string) for usage in extended)
 

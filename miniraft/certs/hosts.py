@@ -19,7 +19,10 @@ if TYPE_CHECKING:
 LOCAL_HOSTS = ("localhost", "127.0.0.1", "::1")
 _LABEL = r"[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?"
 _DNS_NAME = re.compile(rf"(\*\.)?{_LABEL}(\.{_LABEL})*\.?")
+_MATCHABLE = re.compile(r"\w[\w-]*(\.\w[\w-]*)*", re.ASCII)
 MAX_DNS_NAME_LENGTH = 253
+_EXTENSIONS_TAG, _DNS_TAG, _IP_TAG = 0xA3, 0x82, 0x87
+_ALTERNATIVE_NAMES_OID = bytes((85, 29, 17))  # 2.5.29.17
 
 
 def general_name(host: str) -> x509.GeneralName:
@@ -43,20 +46,18 @@ class CertificateNames:
     __slots__ = ("common_name", "dns_names", "ip_addresses", "issuer")
 
     def __init__(self, certificate: x509.Certificate) -> None:
-        from cryptography import x509
         from cryptography.x509.oid import NameOID
 
         common_names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
         self.common_name = str(common_names[-1].value) if common_names else ""  # the last one counts
         self.issuer = certificate.issuer.rfc4514_string()
-        self.dns_names: list[str] = []
-        self.ip_addresses: list[str] = []
-        try:
-            names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        except x509.ExtensionNotFound:
-            return
-        self.dns_names = names.get_values_for_type(x509.DNSName)
-        self.ip_addresses = [str(address) for address in names.get_values_for_type(x509.IPAddress)]
+        names = _alternative_names(certificate.tbs_certificate_bytes)
+        self.dns_names = [value.decode("ascii", "replace") for tag, value in names if tag == _DNS_TAG]
+        self.ip_addresses = [
+            str(ipaddress.ip_address(value))
+            for tag, value in names
+            if tag == _IP_TAG and len(value) in (4, 16)
+        ]
 
     def __str__(self) -> str:
         names = [f"DNS:{name}" for name in self.dns_names] + [
@@ -66,20 +67,72 @@ class CertificateNames:
 
     def covers(self, host: str) -> bool:
         """Whether the certificate names `host`, an address or a DNS name (RFC 6125)."""
-        try:
-            address = str(ipaddress.ip_address(host))
-        except ValueError:
-            return any(dns_name_matches(name, host) for name in self.dns_names)
-        return address in self.ip_addresses
+        return names_cover(self.dns_names, self.ip_addresses, host)
+
+
+def _alternative_names(signed_part: bytes) -> list[tuple[int, bytes]]:
+    """Returns the tags and values of the subject alternative names (RFC 5280, 4.1 and 4.2.1.6).
+
+    `cryptography` reads all extensions or none, and refuses some that Go reads, such as an explicit CA:FALSE.
+    """
+    for tag, field in _members(signed_part):
+        for _, extension in _members(field) if tag == _EXTENSIONS_TAG else ():
+            (_, oid), *_, (_, value) = _elements(extension)
+            if oid == _ALTERNATIVE_NAMES_OID:
+                return _members(value)
+    return []
+
+
+def _members(sequence: bytes) -> list[tuple[int, bytes]]:
+    return [member for _, content in _elements(sequence)[:1] for member in _elements(content)]
+
+
+def _elements(der: bytes) -> list[tuple[int, bytes]]:
+    """Splits consecutive DER values into tags and contents."""
+    elements, at = [], 0
+    while at + 2 <= len(der):
+        tag, length, start = der[at], der[at + 1], at + 2
+        if length & 0x80:  # the number of bytes that hold the length
+            start += length & 0x7F
+            length = int.from_bytes(der[at + 2 : start])
+        at = start + length
+        elements.append((tag, der[start:at]))
+    return elements
+
+
+def names_cover(dns_names: Iterable[str], ip_addresses: Iterable[str], host: str) -> bool:
+    """Whether the alternative names of a certificate cover `host`, by Go's rules."""
+    address = _address(host)
+    if address is None:
+        return any(dns_name_matches(name, host) for name in dns_names)
+    return address in map(_address, ip_addresses)
+
+
+def is_address(host: str) -> bool:
+    """Whether a host is an IP address."""
+    return _address(host) is not None
+
+
+def _address(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return None
+    return getattr(address, "ipv4_mapped", None) or address
 
 
 def dns_name_matches(pattern: str, host: str) -> bool:
-    """Whether a DNS name in a certificate matches `host`. `*.` matches exactly one label."""
-    pattern, host = pattern.lower().rstrip("."), host.lower().rstrip(".")
-    if pattern.startswith("*."):
-        first, _, rest = host.partition(".")
-        return bool(first) and rest == pattern[2:]
-    return pattern == host
+    """Whether a DNS name in a certificate matches `host`, which may end with a dot.
+
+    `*.` matches exactly one label. Names that are not well-formed match only if they are equal.
+    """
+    if not (pattern.isascii() and host.isascii()) or host in ("", "."):
+        return False
+    pattern, host = pattern.lower(), host.lower()
+    name = host.removesuffix(".")
+    if not _MATCHABLE.fullmatch(name):
+        return pattern == host
+    return pattern in (host, name) or ("." in name and pattern == "*." + name.partition(".")[2])
 
 
 def missing_hosts(certificate: x509.Certificate, hosts: Iterable[str]) -> list[str]:

@@ -1,15 +1,20 @@
-"""The runtime and transport of an `AsyncClient`: asyncio and grpc.aio."""
+"""The runtime and transport of an `AsyncClient`: asyncio, and grpc.aio for connections without TLS."""
 
 from __future__ import annotations
 
 import asyncio
 import math
+import os
 import random
+from functools import cache
 from typing import TYPE_CHECKING, Any
 
 import grpc.aio
 
+from miniraft.client.async_sockets import AsyncSocketGrpc
+from miniraft.client.certificates import TlsFiles, make_context
 from miniraft.client.channels import Channels, closed_failure
+from miniraft.client.endpoints import host_and_port, uses_tls
 from miniraft.client.threads import clock
 from miniraft.client.transport import CONNECT_TIMEOUT_SECONDS, RpcFailure
 from miniraft.errors import Code
@@ -18,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Coroutine
 
     from miniraft.client.certificates import Files
-    from miniraft.client.transport import Metadata
+    from miniraft.client.transport import Metadata, Stream
 
 
 class EventLoop:
@@ -61,15 +66,19 @@ class _Event(asyncio.Event):
 
 
 class AsyncGrpc:
-    """Transport over grpc.aio."""
+    """Transport over grpc.aio. It leaves TLS to `AsyncSocketGrpc`, unless a proxy is in between."""
 
     def __init__(self, files: Files) -> None:
         self._channels = Channels(files)
+        self._with_tls = AsyncSocketGrpc(TlsFiles(files, make_context))
+        self._is_direct_tls = cache(lambda endpoint: uses_tls(endpoint) and not _has_proxy(endpoint))
 
     async def call(
         self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float
     ) -> bytes:
         """Returns the response to one request. Raises RpcFailure."""
+        if self._is_direct_tls(endpoint):
+            return await self._with_tls.call(endpoint, path, request, metadata, timeout)
         deadline = clock() + timeout
         try:
             channel = self._channels.to(endpoint)  # the reference keeps a replaced channel open
@@ -82,8 +91,10 @@ class AsyncGrpc:
             raise closed_failure() from None
         return answer
 
-    def open(self, endpoint: str, path: str, metadata: Metadata) -> _Stream:
+    def open(self, endpoint: str, path: str, metadata: Metadata) -> Stream:
         """Opens a stream."""
+        if self._is_direct_tls(endpoint):
+            return self._with_tls.open(endpoint, path, metadata)
         try:
             return _Stream(self._channels, endpoint, path, metadata)
         except grpc.aio.UsageError:
@@ -91,7 +102,18 @@ class AsyncGrpc:
 
     async def close(self) -> None:
         """Ends every call and stream."""
+        await self._with_tls.close()
         await self._channels.close()
+
+
+def _has_proxy(endpoint: str) -> bool:
+    """Whether the variables that grpcio reads name a proxy for an endpoint. As in Go, not for loopback."""
+    if endpoint.startswith("unix") or not any(map(os.getenv, ("grpc_proxy", "https_proxy", "http_proxy"))):
+        return False
+    host = host_and_port(endpoint)[0].lower()
+    exempt = os.environ.get("no_grpc_proxy", os.environ.get("no_proxy", "")).lower()  # noqa: SIM112
+    suffixes = ("localhost", *filter(None, map(str.strip, exempt.split(","))))
+    return not (host == "::1" or host.startswith("127.") or host.endswith(suffixes))
 
 
 class _Stream:

@@ -7,9 +7,10 @@ import threading
 import time
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from miniraft.client.endpoints import uses_tls
+from miniraft.client.endpoints import connect, host_and_port, uses_tls
 
 if TYPE_CHECKING:
+    import socket
     import ssl
     from collections.abc import Callable
 
@@ -72,27 +73,54 @@ def make_context(
     """
     import ssl
 
+    from miniraft.certs.contexts import EtcdContext
+    from miniraft.certs.remedies import weakness
+
+    def set_up(context: ssl.SSLContext) -> None:
+        context.set_alpn_protocols(["h2"])
+        if cert:
+            try:  # an empty password keeps OpenSSL from prompting for the one of an encrypted key
+                context.load_cert_chain(cert, key, password="")
+            except ssl.SSLError as error:
+                if weak := weakness(error):
+                    raise ValueError(f"{cert} cannot be used: {weak.cause}; {weak.remedy}") from None
+                raise ValueError(f"{cert} and {key} are no certificate with its key: {error}") from None
+
     if bool(cert) != bool(key):
         raise ValueError("a client certificate needs both cert= and key=")
+    context = EtcdContext(ssl.PROTOCOL_TLS_CLIENT, set_up)
     try:
-        if verify or cacert:
-            context = ssl.create_default_context(cafile=cacert)
-        else:  # loading the system's authorities takes 30 ms
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        if verify or cacert:  # loading the system's authorities takes 30 ms
+            context.trust(cacert)
     except ssl.SSLError:
         raise ValueError(f"{cacert} has no certificate in PEM form") from None
-    # Accept exactly what Go's verifier accepts, and therefore etcdctl: certificates for etcd are often made
-    # by simple tools, and fail OpenSSL's strict checks.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    context.hostname_checks_common_name = False
-    context.set_alpn_protocols(["h2"])
     if not verify:
-        context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
-    if cert:
-        try:  # an empty password keeps OpenSSL from prompting for the one of an encrypted key
-            context.load_cert_chain(cert, key, password="")
-        except ssl.SSLError as error:
-            raise ValueError(f"{cert} and {key} are no certificate with its key: {error}") from None
+    if key_log := os.environ.get("SSLKEYLOGFILE"):  # as in Python's default context
+        context.keylog_filename = key_log
     return context
+
+
+def secure(
+    connection: socket.socket, endpoint: str, context: ssl.SSLContext, timeout: float
+) -> ssl.SSLSocket:
+    """Returns the connection with TLS, or closes it and raises OSError. `timeout` is for each step.
+
+    OpenSSL alone accepts most certificates, and examining a chain needs an import that would slow down every
+    command of etcdctl-py. So chains are examined only after one was refused, on a new connection.
+    """
+    import ssl
+
+    from miniraft.certs.contexts import EtcdContext
+
+    host = "localhost" if endpoint.startswith("unix") else host_and_port(endpoint)[0]
+    was_examined = getattr(context, "examines_chains", True)
+    with connection:  # a handshake takes the descriptor from it
+        connection.settimeout(timeout)
+        try:
+            return context.wrap_socket(connection, server_hostname=host)
+        except ssl.SSLCertVerificationError:
+            if was_examined or not isinstance(context, EtcdContext):
+                raise
+    context.examine_chains()
+    return secure(connect(endpoint, timeout), endpoint, context, timeout)

@@ -16,7 +16,8 @@ import ssl
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.client.certificates import make_context
+from miniraft.certs.remedies import EXPIRED, NAME_MISMATCH, OUT_OF_DATE, UNKNOWN_AUTHORITY, weakness
+from miniraft.client.certificates import make_context, secure
 from miniraft.client.endpoints import connect, host_and_port, uses_tls
 
 if TYPE_CHECKING:
@@ -28,9 +29,6 @@ _ANSWER_TIMEOUT_SECONDS = 3.0
 # An HTTP/2 server first sends a SETTINGS frame: 3 bytes of length, then the type.
 _HTTP2_TYPE_AT, _HTTP2_SETTINGS = 3, b"\4\0"
 _PEER_PORT = 2380  # and 12380, 22380, ... where several members are on one machine
-_UNKNOWN_AUTHORITY = frozenset({2, 18, 19, 20, 21, 27})
-_NOT_YET_VALID, _EXPIRED = 9, 10
-_NAME_MISMATCH = frozenset({62, 64})
 
 
 class Cause(NamedTuple):
@@ -184,7 +182,7 @@ def _probe_tls(endpoint: _Endpoint, connection: socket.socket) -> Cause:
     context = make_context(*endpoint.files, verify=endpoint.verifies_servers)
     context.set_alpn_protocols(["http/1.1"])
     try:
-        secured = context.wrap_socket(connection, server_hostname=endpoint.host)
+        secured = secure(connection, endpoint.url, context, min(_ANSWER_TIMEOUT_SECONDS, endpoint.timeout))
     except ssl.SSLCertVerificationError as error:
         return _certificate_cause(endpoint, error)
     except OSError as error:
@@ -263,7 +261,7 @@ _CLIENT_CERTIFICATE_ALERTS = (
 
 def _certificate_cause(endpoint: _Endpoint, error: ssl.SSLCertVerificationError) -> Cause:
     code = error.verify_code
-    if code in _UNKNOWN_AUTHORITY:
+    if code in UNKNOWN_AUTHORITY:
         cacert = endpoint.files[0]
         trusted = f"--cacert={cacert}" if cacert else "the system's authorities"
         return Cause(
@@ -272,20 +270,23 @@ def _certificate_cause(endpoint: _Endpoint, error: ssl.SSLCertVerificationError)
             " --cacert.",
             is_permanent=True,
         )
-    if code in _NAME_MISMATCH:
+    if code in NAME_MISMATCH:
         names = ", ".join(_certificate_names(endpoint)) or "no name at all"
         return Cause(
             f"the server's certificate is not for {endpoint.host}: it is for {names}",
             "Use one of these in --endpoints, or make a certificate whose SAN covers the address.",
             is_permanent=True,
         )
-    if code in {_EXPIRED, _NOT_YET_VALID}:
-        state = "has expired" if code == _EXPIRED else "is not valid yet"
+    if code in OUT_OF_DATE:
+        state = "has expired" if code == EXPIRED else "is not valid yet"
         return Cause(
             f"the server's certificate {state}",
             "Renew it (etcd reads the new files without a restart), and check this machine's clock.",
             is_permanent=True,
         )
+    if weak := weakness(error):
+        advice = f"{weak.remedy[0].upper()}{weak.remedy[1:]}"
+        return Cause(f"the server's certificate is refused: {weak.cause}", advice, is_permanent=True)
     return Cause(
         f"the server's certificate does not verify: {error.verify_message}",
         "Check --cacert and the server's certificate.",

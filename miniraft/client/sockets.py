@@ -16,7 +16,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 from weakref import WeakSet
 
-from miniraft.client.endpoints import connect, host_and_port
+from miniraft.client.certificates import secure
+from miniraft.client.endpoints import connect
 from miniraft.client.threads import clock
 from miniraft.client.transport import (
     CONNECT_TIMEOUT_SECONDS,
@@ -306,7 +307,8 @@ class _Link:
         self._longest_wait_ms = settings.ping_timeout_ms / 4
         self._process_id = os.getpid()
         self.lock = threading.Lock()  # for the attributes below; not held while waiting for the socket
-        self._socket = connection if context is None else _secure(connection, endpoint, context, deadline)
+        timeout = max(deadline - clock(), _MIN_STEP_TIMEOUT_SECONDS)
+        self._socket = connection if context is None else secure(connection, endpoint, context, timeout)
         self._would_block: tuple[type[OSError], ...] = (BlockingIOError,)
         if context is not None:
             import ssl
@@ -407,19 +409,6 @@ class _Link:
                         socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
                 else:
                     self._socket.close()
-
-
-def _secure(
-    connection: socket.socket, endpoint: str, context: ssl.SSLContext, deadline: float
-) -> socket.socket:
-    """Raises OSError."""
-    host = "localhost" if endpoint.startswith("unix") else host_and_port(endpoint)[0]
-    try:
-        connection.settimeout(max(deadline - clock(), _MIN_STEP_TIMEOUT_SECONDS))
-        return context.wrap_socket(connection, server_hostname=host)
-    except BaseException:
-        connection.close()
-        raise
 
 
 def _to_bytes(value: str | bytes) -> bytes:

@@ -18,7 +18,7 @@ from miniraft.client import (
     Client,
     PermissionDeniedError,
     UnavailableError,
-    channels,
+    async_sockets,
     diagnosis,
     prefix,
     sockets,
@@ -178,7 +178,7 @@ def test_repeated_failures_are_diagnosed_once(kind, monkeypatch):
 
     monkeypatch.setattr(diagnosis, "diagnose", diagnose)
     monkeypatch.setattr(sockets, "DIAGNOSIS_INTERVAL_SECONDS", PATIENCE_SECONDS)
-    monkeypatch.setattr(channels, "DIAGNOSIS_INTERVAL_SECONDS", PATIENCE_SECONDS)
+    monkeypatch.setattr(async_sockets, "DIAGNOSIS_INTERVAL_SECONDS", PATIENCE_SECONDS)
     with Etcd() as plain, kind(f"https://{plain.endpoint}") as client:
         for _ in range(20):
             with pytest.raises(UnavailableError, match="planted cause"):

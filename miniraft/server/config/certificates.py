@@ -9,16 +9,20 @@ from __future__ import annotations
 
 import ssl
 import stat
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
+from warnings import catch_warnings
 
 from miniraft.certs.hosts import CertificateNames
+from miniraft.certs.remedies import OUT_OF_DATE, UNKNOWN_AUTHORITY, WRONG_PURPOSE
 from miniraft.server.assembly import client_tls, peer_tls
 from miniraft.server.config.checks import ConfigError, read_file
 from miniraft.server.tls.context import TlsError, load_pair
-from miniraft.server.tls.handshake import HandshakeRefused, read_revocations
+from miniraft.server.tls.handshake import HandshakeRefused, describe_tls_error, read_revocations
+from miniraft.server.tls.rehearsal import rehearse
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -26,6 +30,7 @@ if TYPE_CHECKING:
     from miniraft.server.config.checks import Warnings
     from miniraft.server.config.settings import ServerConfig
     from miniraft.server.tls.context import TlsOptions
+    from miniraft.server.tls.rehearsal import Refusal
 
 EXPIRY_WARNING = timedelta(days=30)
 _CREATE_HINT = "issue a certificate for {hosts}, or make one: miniraft-certs --member {name}={hosts}"
@@ -65,8 +70,6 @@ def check_certificates(config: ServerConfig, warnings: Warnings) -> None:
         config.peer_client_cert_auth,
         config.makes_peer_certificate,
     )
-    for side in (clients, peers):
-        _check_side(config, side, warnings)
     for prefix, cert_file, key_file in (
         ("client-", config.client_cert_file, config.client_key_file),
         ("peer-client-", config.peer_client_cert_file, config.peer_client_key_file),
@@ -75,6 +78,7 @@ def check_certificates(config: ServerConfig, warnings: Warnings) -> None:
         if cert_file:
             _load_pair(prefix, cert_file, key_file)
     for side in (clients, peers):
+        _check_side(config, side, warnings)
         _check_rules(side, warnings)
     _warn_of_exposed_keys(config, warnings)
 
@@ -132,7 +136,14 @@ def _check_side(config: ServerConfig, side: _Side, warnings: Warnings) -> None:
         if side.tls.trusted_ca_file
         else []
     )
-    _check_certificate(config, side, certificate, authorities, warnings)
+    _check_certificate(config, side, certificate, warnings)
+    is_allowed = _check_usages(side, certificate, warnings)
+    if refusal := _rehearse(side):
+        code = getattr(refusal.error, "verify_code", None)
+        is_current = certificate.not_valid_before_utc <= datetime.now(UTC) <= certificate.not_valid_after_utc
+        is_reported = (code == WRONG_PURPOSE and not is_allowed) or (code in OUT_OF_DATE and not is_current)
+        if not is_reported:
+            _warn_of_refusal(side, refusal, authorities, warnings)
 
 
 def _hosts(side: _Side) -> str:
@@ -175,7 +186,8 @@ def _load_certificates(flag: str, path: str) -> list[x509.Certificate]:
     from cryptography import x509
 
     try:
-        return x509.load_pem_x509_certificates(read_file(flag, path))
+        with catch_warnings(action="ignore"):  # of serial number 0, which older kubeadm gave its CAs
+            return x509.load_pem_x509_certificates(read_file(flag, path))
     except ValueError:
         raise ConfigError(
             f"{path} holds no certificate in PEM format", f"set --{flag} to a file with BEGIN CERTIFICATE"
@@ -192,11 +204,7 @@ def _load_pair(prefix: str, cert_file: str, key_file: str) -> x509.Certificate:
 
 
 def _check_certificate(
-    config: ServerConfig,
-    side: _Side,
-    certificate: x509.Certificate,
-    authorities: list[x509.Certificate],
-    warnings: Warnings,
+    config: ServerConfig, side: _Side, certificate: x509.Certificate, warnings: Warnings
 ) -> None:
     file = side.tls.cert_file
     remake = _CREATE_HINT.format(name=config.name, hosts=_hosts(side))
@@ -227,42 +235,56 @@ def _check_certificate(
                 names=str(names),
                 fix=remake,
             )
-    _warn_usage(side, certificate, warnings)
-    # Only peer certificates must be issued by this CA; on the client side it is for client certificates.
-    if side.prefix and authorities and not any(_issued_by(certificate, ca) for ca in authorities):
+
+
+def _check_usages(side: _Side, certificate: x509.Certificate, warnings: Warnings) -> bool:
+    """Returns whether the extended key usages allow what the certificates are used for; warns if not."""
+    from miniraft.certs.chains import CLIENT, SERVER, UNREADABLE, allows
+
+    uses = [(side.tls.cert_file, certificate, SERVER, "server")]
+    if (file := side.tls.client_cert_file) and side.tls.require_client_certificate:
+        uses.append((file, _load_certificates("peer-client-cert-file", file)[0], CLIENT, "client"))
+    try:
+        forbidden = [(file, role) for file, used, usage, role in uses if not allows(used, usage)]
+    except UNREADABLE:
+        return True  # the trial handshake will tell
+    for file, role in forbidden:
+        warnings.add(
+            f"certificate does not allow {role} authentication: handshakes will fail with 'bad certificate'",
+            file=file,
+            fix=f"issue it with extendedKeyUsage {role}Auth, or use miniraft-certs",
+        )
+    return not forbidden
+
+
+def _rehearse(side: _Side) -> Refusal | None:
+    """Tries a handshake with the listener's certificate. The lists of allowed names are about others."""
+    tls = replace(side.tls, crl_file="", allowed_hostnames=(), allowed_common_names=())
+    if not (side.prefix and tls.trusted_ca_file):  # which CA the other end trusts is not known
+        tls = replace(tls, trusted_ca_file=tls.cert_file, require_client_certificate=False)
+    return rehearse(tls)
+
+
+def _warn_of_refusal(
+    side: _Side, refusal: Refusal, authorities: list[x509.Certificate], warnings: Warnings
+) -> None:
+    file = side.tls.client_cert_file if refusal.is_of_caller else side.tls.cert_file
+    if side.prefix and authorities and getattr(refusal.error, "verify_code", None) in UNKNOWN_AUTHORITY:
         warnings.add(
             "peer certificate is not issued by the CA in --peer-trusted-ca-file: members that trust only "
             "that CA will reject this one",
             file=file,
-            issuer=certificate.issuer.rfc4514_string(),
+            issuer=_load_certificates("peer-cert-file", file)[0].issuer.rfc4514_string(),
             ca_file=side.tls.trusted_ca_file,
             ca=", ".join(ca.subject.rfc4514_string() for ca in authorities),
+            fix=f"add that CA to the CA file, or append the intermediate certificates to {file}",
         )
-
-
-def _warn_usage(side: _Side, certificate: x509.Certificate, warnings: Warnings) -> None:
-    from cryptography import x509
-    from cryptography.x509.oid import ExtendedKeyUsageOID
-
-    try:
-        usages = set(certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value)
-    except x509.ExtensionNotFound:
-        return
-    wanted = {ExtendedKeyUsageOID.SERVER_AUTH: "server authentication"}
-    if side.prefix:
-        wanted[ExtendedKeyUsageOID.CLIENT_AUTH] = "client authentication"
-    for usage, words in wanted.items():
-        if usage not in usages and ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE not in usages:
-            warnings.add(
-                f"certificate does not allow {words}: handshakes will fail with 'bad certificate'",
-                file=side.tls.cert_file,
-                fix=f"issue it with extendedKeyUsage {words}, or use miniraft-certs",
-            )
-
-
-def _issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
-    """Whether a CA issued a certificate, or may be part of its chain; the chain is not verified."""
-    return certificate.issuer == authority.subject or certificate.issuer == authority.issuer
+    else:
+        warnings.add(
+            "a trial handshake with this certificate failed: connections will fail too",
+            file=file,
+            error=describe_tls_error(refusal.error),
+        )
 
 
 def _warn_of_exposed_keys(config: ServerConfig, warnings: Warnings) -> None:

@@ -12,6 +12,7 @@ import ssl
 from dataclasses import replace
 
 from miniraft.certs.hosts import CertificateNames
+from miniraft.certs.remedies import weakness
 from miniraft.errors import Code, EtcdError
 from miniraft.server.tls.context import TlsOptions, client_context
 from miniraft.server.tls.handshake import HandshakeRefused, describe_tls_error
@@ -80,11 +81,13 @@ def _explain_tls(url: str, host: str, port: int, tls: TlsOptions) -> str:
             f"the certificate of {url} is for [{names}] and does not cover the host {host}: issue it with "
             f"that name, or use one of its names in the peer URL"
         )
+    if chain_error and (weak := weakness(chain_error)):
+        return f"the certificate of {url} is refused, because {weak.cause}: {weak.remedy}"
     if chain_error:
         trusted = tls.trusted_ca_file or "the system's certificate authorities"
         return (
             f"the certificate of {url} was issued by [{names.issuer}] and is not trusted by {trusted}: "
-            f"{chain_error}; all members need the same CA in --peer-trusted-ca-file"
+            f"{chain_error.verify_message}; all members need the same CA in --peer-trusted-ca-file"
         )
     presented = tls.client_cert_file or "none, because --peer-cert-file is not set"
     return (
@@ -101,14 +104,16 @@ def _no_agreement(url: str, error: Exception) -> str:
     )
 
 
-def _fetch_certificate(host: str, port: int, tls: TlsOptions) -> tuple[CertificateNames, str]:
+def _fetch_certificate(
+    host: str, port: int, tls: TlsOptions
+) -> tuple[CertificateNames, ssl.SSLCertVerificationError | None]:
     """Returns the names in the other end's certificate, and the error in verifying its chain, if any."""
-    chain_error = ""
+    chain_error = None
     try:
         with _connect(host, port, _context(tls, verify=True)):
             pass
     except ssl.SSLCertVerificationError as error:
-        chain_error = error.verify_message
+        chain_error = error
     except ssl.SSLError:
         pass  # the second connection shows the reason
     with _connect(host, port, _context(tls, verify=False)) as connection:
@@ -121,9 +126,8 @@ def _fetch_certificate(host: str, port: int, tls: TlsOptions) -> tuple[Certifica
 
 
 def _context(tls: TlsOptions, *, verify: bool) -> ssl.SSLContext:
-    """Returns the context for calls to peers, without the checks of names."""
+    """Returns the context for calls to peers, without the lists of allowed names."""
     context = client_context(replace(tls, allowed_hostnames=(), allowed_common_names=()))
-    context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED if verify else ssl.CERT_NONE
     return context
 

@@ -7,6 +7,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import NamedTuple
 
+from miniraft.certs.contexts import EtcdContext
+from miniraft.certs.remedies import weakness
 from miniraft.server.tls.handshake import CertificateRules, ServerContext, enforce_rules
 
 VERSIONS = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
@@ -87,60 +89,69 @@ class TlsOptions:
 # Contexts -------------------------------------------------------------------------------------
 def server_context(tls: TlsOptions) -> ssl.SSLContext:
     """Returns the context for a listener. Raises TlsError."""
-    context = _context(ssl.PROTOCOL_TLS_SERVER, tls, ("h2", "http/1.1"))
-    load_pair(context, f"--{tls.flag_prefix}", tls.cert_file, tls.key_file)
+
+    def set_up(context: ssl.SSLContext) -> None:
+        _set_protocols(context, tls.limits, ("h2", "http/1.1"))
+        load_pair(context, f"--{tls.flag_prefix}", tls.cert_file, tls.key_file)
+
+    context = ServerContext(ssl.PROTOCOL_TLS_SERVER, set_up)
+    _trust_ca_file(context, tls)
     if tls.require_client_certificate:
         context.verify_mode = ssl.CERT_REQUIRED
+        context.examine_chains()
     enforce_rules(context, replace(tls.name_rules, crl_file=tls.crl_file))
     return context
 
 
 def client_context(tls: TlsOptions) -> ssl.SSLContext:
     """Returns the context for a connection to another server, from the current files. Raises TlsError."""
-    context = _context(ssl.PROTOCOL_TLS_CLIENT, tls, ("h2",))
-    context.hostname_checks_common_name = False
-    if tls.client_cert_file:
-        load_pair(context, f"--{tls.flag_prefix}client-", tls.client_cert_file, tls.client_key_file)
-    if not tls.verifies_servers:
-        context.check_hostname = False
+
+    def set_up(context: ssl.SSLContext) -> None:
+        _set_protocols(context, tls.limits, ("h2",))
+        if tls.client_cert_file:
+            load_pair(context, f"--{tls.flag_prefix}client-", tls.client_cert_file, tls.client_key_file)
+
+    context = EtcdContext(ssl.PROTOCOL_TLS_CLIENT, set_up)
+    _trust_ca_file(context, tls)
+    if tls.verifies_servers:
+        if not tls.trusted_ca_file:
+            context.trust(None)
+        context.examine_chains()
+    else:
         context.verify_mode = ssl.CERT_NONE
-    elif not tls.trusted_ca_file:
-        context.load_default_certs()
     enforce_rules(context, tls.name_rules)
     return context
 
 
-def _context(protocol: int, tls: TlsOptions, alpn_protocols: tuple[str, ...]) -> ssl.SSLContext:
-    """Returns a context with the settings common to both directions."""
+def _set_protocols(context: ssl.SSLContext, limits: TlsLimits, alpn_protocols: tuple[str, ...]) -> None:
     try:
-        check_limits(tls.limits)
+        check_limits(limits)
     except ValueError as error:
         raise TlsError(
             str(error), "correct --tls-min-version, --tls-max-version and --cipher-suites"
         ) from None
-    is_server = protocol == ssl.PROTOCOL_TLS_SERVER
-    context = ServerContext(protocol) if is_server else ssl.SSLContext(protocol)
     context.set_alpn_protocols(alpn_protocols)
-    apply_limits(context, tls.limits)
-    # As in Go, every certificate in the CA file is trusted, also an intermediate CA or a leaf certificate.
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    if tls.trusted_ca_file:
-        flag = f"--{tls.flag_prefix}trusted-ca-file"
-        _read(flag, tls.trusted_ca_file)
-        try:
-            context.load_verify_locations(tls.trusted_ca_file)
-        except OSError as error:
-            raise TlsError(
-                f"{tls.trusted_ca_file} holds no certificate in PEM format ({error})", f"correct {flag}"
-            ) from None
-    return context
+    apply_limits(context, limits)
+
+
+def _trust_ca_file(context: EtcdContext, tls: TlsOptions) -> None:
+    if not tls.trusted_ca_file:
+        return
+    flag = f"--{tls.flag_prefix}trusted-ca-file"
+    _read(flag, tls.trusted_ca_file)
+    try:
+        context.trust(tls.trusted_ca_file)
+    except OSError as error:
+        raise TlsError(
+            f"{tls.trusted_ca_file} holds no certificate in PEM format ({error})", f"correct {flag}"
+        ) from None
 
 
 def load_pair(context: ssl.SSLContext, prefix: str, cert_file: str, key_file: str) -> None:
     """Loads a certificate and its key, whose flags begin with `prefix`. Raises TlsError."""
     _read(f"{prefix}cert-file", cert_file)
     key = _read(f"{prefix}key-file", key_file)
-    if b"ENCRYPTED" in key:
+    if b"BEGIN ENCRYPTED" in key or b",ENCRYPTED" in key:
         raise TlsError(
             f"{key_file} is encrypted, and a server cannot ask for the passphrase",
             f"decrypt it with 'openssl pkey -in {key_file} -out plain.key', and use plain.key",
@@ -153,6 +164,8 @@ def load_pair(context: ssl.SSLContext, prefix: str, cert_file: str, key_file: st
     try:
         context.load_cert_chain(cert_file, key_file)
     except ssl.SSLError as error:
+        if weak := weakness(error):
+            raise TlsError(f"{cert_file} cannot be used, because {weak.cause}", weak.remedy) from None
         reason = (
             f"tls: private key does not match public key: {key_file} is not the key of {cert_file}"
             if error.reason == "KEY_VALUES_MISMATCH"

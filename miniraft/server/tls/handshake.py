@@ -13,7 +13,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from miniraft.certs.contexts import Connection, EtcdContext
 from miniraft.certs.hosts import CertificateNames
+from miniraft.certs.remedies import weakness
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -34,6 +36,8 @@ _EXPLANATIONS = {
     "TLSV1_ALERT_UNKNOWN_CA": "the other end does not know the CA of this member's certificate",
     "SSLV3_ALERT_BAD_CERTIFICATE": "the other end does not accept this member's certificate",
     "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "the other end does not accept this member's certificate",
+    "NO_SHARED_CIPHER": "no cipher suite fits both ends and this member's key; with TLS 1.2, the key usage "
+    "of an ECDSA certificate must include digitalSignature: issue it so, or allow TLS 1.3",
     "HTTP_REQUEST": "an http request was sent to an https port",
     "WRONG_VERSION_NUMBER": "the other end does not use TLS",
 }
@@ -41,6 +45,8 @@ _EXPLANATIONS = {
 
 def describe_tls_error(error: Exception) -> str:
     """Returns a readable reason for a failed connection or handshake."""
+    if weak := weakness(error):
+        return f"certificate verification failed: {weak.cause}; {weak.remedy}"
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"certificate verification failed: {error.verify_message}"
     reason: str | None = getattr(error, "reason", None)  # set on OpenSSL's errors only
@@ -95,39 +101,35 @@ def read_revocations(file: str) -> x509.CertificateRevocationList:
         ) from error
 
 
-class ServerContext(ssl.SSLContext):
+class ServerConnection(Connection):
+    """See ServerContext."""
+
+    outgoing: ssl.MemoryBIO
+
+    def do_handshake(self, *arguments: Any) -> None:
+        try:
+            super().do_handshake(*arguments)
+        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            raise
+        except ssl.SSLError as error:
+            error.alert = self.outgoing.read()  # type: ignore[attr-defined]
+            raise
+
+
+class ServerContext(EtcdContext):
     """A context whose handshake errors carry the TLS alert for the other end, as `alert`.
 
     OpenSSL writes this alert when a handshake fails, but event loops close the connection without sending
     it. A client with a wrong certificate would only learn that the connection was closed.
     """
 
-    def __new__(cls, protocol: int) -> ServerContext:
-        """Raises ValueError for an unknown protocol."""
-        context = super().__new__(cls, protocol)
-        context.sslobject_class = ServerConnection
-        return context
+    sslobject_class = ServerConnection
 
     def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **named: Any) -> Any:
         """See ssl.SSLContext."""
         connection = super().wrap_bio(incoming, outgoing, *args, **named)
-        connection.outgoing = outgoing  # type: ignore[attr-defined]
+        connection.outgoing = outgoing
         return connection
-
-
-class ServerConnection(ssl.SSLObject):
-    """See ServerContext."""
-
-    outgoing: ssl.MemoryBIO
-
-    def do_handshake(self) -> None:
-        try:
-            super().do_handshake()
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
-            raise
-        except ssl.SSLError as error:
-            error.alert = self.outgoing.read()  # type: ignore[attr-defined]
-            raise
 
 
 def enforce_rules(context: ssl.SSLContext, rules: CertificateRules) -> None:

@@ -1,0 +1,147 @@
+"""Verifies a certificate chain by the rules of Go's crypto/x509, which etcd and etcdctl use.
+
+OpenSSL refuses some chains that are valid by these rules; `contexts.py` says how the two work together.
+`cryptography` parses the certificates and checks the signatures. Its own verifier is of no use here, because
+it follows the rules for public web sites. Whatever this module does not understand, it refuses.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import TYPE_CHECKING, TypeVar
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+from cryptography.x509.oid import ExtendedKeyUsageOID, ExtensionOID
+
+from miniraft.certs.constraints import satisfies
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+    from datetime import datetime
+
+    Chain = tuple[x509.Certificate, ...]  # each certificate is followed by its issuer; the last is trusted
+
+Extension = TypeVar("Extension", bound=x509.ExtensionType)
+
+SERVER, CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
+# What `cryptography` raises for a certificate that it cannot read
+UNREADABLE = (
+    ValueError,
+    TypeError,
+    UnsupportedAlgorithm,
+    x509.InvalidVersion,
+    x509.DuplicateExtension,
+    x509.UnsupportedGeneralNameType,
+)
+_MAX_CANDIDATES = 32  # bounds the work that the other end can cause before it is authenticated
+
+_MIN_RSA_BITS = 2048  # OpenSSL's limit; Go's is 1024
+_CURVES = (ec.SECP224R1, ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
+_HASHES = (hashes.SHA256, hashes.SHA384, hashes.SHA512)
+_MAY_BE_CRITICAL = frozenset(
+    {
+        ExtensionOID.BASIC_CONSTRAINTS,
+        ExtensionOID.CERTIFICATE_POLICIES,
+        ExtensionOID.CRL_DISTRIBUTION_POINTS,
+        ExtensionOID.EXTENDED_KEY_USAGE,
+        ExtensionOID.KEY_USAGE,
+        ExtensionOID.NAME_CONSTRAINTS,
+        ExtensionOID.SUBJECT_ALTERNATIVE_NAME,
+    }
+)
+
+
+def find_chain(
+    presented: Sequence[x509.Certificate],
+    trusted: Sequence[x509.Certificate],
+    usage: x509.ObjectIdentifier,
+    now: datetime,
+) -> Chain | None:
+    """Returns a valid chain from the first presented certificate to a trusted one, or None.
+
+    `usage` is SERVER or CLIENT. The host name is not checked here.
+    """
+    candidates = _candidates((presented[0],), presented[1:], trusted)
+    for chain in islice(candidates, _MAX_CANDIDATES):
+        try:
+            if chain[-1] in trusted and _is_valid(chain, usage, now):
+                return chain
+        except (InvalidSignature, *UNREADABLE):
+            continue
+    return None
+
+
+def _candidates(
+    chain: Chain, intermediates: Sequence[x509.Certificate], trusted: Sequence[x509.Certificate]
+) -> Iterator[Chain]:
+    """Yields the chains whose names fit, also the incomplete ones, so that they count as work."""
+    yield chain
+    if chain[-1] not in trusted:
+        for issuer in (*trusted, *intermediates):
+            if issuer.subject == chain[-1].issuer and issuer not in chain:
+                yield from _candidates((*chain, issuer), intermediates, trusted)
+
+
+def _is_valid(chain: Chain, usage: x509.ObjectIdentifier, now: datetime) -> bool:
+    """Raises InvalidSignature, and the errors in UNREADABLE."""
+    if not all(_is_usable(certificate, usage, now) for certificate in chain):
+        return False
+    for depth in reversed(range(1, len(chain))):  # from the top, so that only trusted keys are used
+        issuer, issued = chain[depth], chain[depth - 1]
+        if not _may_issue(issuer, chain[:depth], is_trusted=depth == len(chain) - 1):
+            return False
+        if not isinstance(issued.signature_hash_algorithm, (*_HASHES, type(None))):  # None: Ed25519
+            return False
+        issued.verify_directly_issued_by(issuer)
+    return True
+
+
+def _is_usable(certificate: x509.Certificate, usage: x509.ObjectIdentifier, now: datetime) -> bool:
+    policies = extension(certificate, x509.PolicyConstraints)
+    return (
+        certificate.not_valid_before_utc <= now <= certificate.not_valid_after_utc
+        and allows(certificate, usage)
+        and all(one.oid in _MAY_BE_CRITICAL for one in certificate.extensions if one.critical)
+        and (policies is None or policies.require_explicit_policy is None)
+        and _has_strong_key(certificate)
+    )
+
+
+def allows(certificate: x509.Certificate, usage: x509.ObjectIdentifier) -> bool:
+    """Whether the extended key usage allows SERVER or CLIENT."""
+    usages = extension(certificate, x509.ExtendedKeyUsage)
+    return usages is None or usage in usages or ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE in usages
+
+
+def _has_strong_key(certificate: x509.Certificate) -> bool:
+    key = certificate.public_key()
+    if isinstance(key, rsa.RSAPublicKey):
+        return key.key_size >= _MIN_RSA_BITS
+    if isinstance(key, ec.EllipticCurvePublicKey):
+        return isinstance(key.curve, _CURVES)
+    return isinstance(key, ed25519.Ed25519PublicKey)
+
+
+def _may_issue(issuer: x509.Certificate, below: Chain, *, is_trusted: bool) -> bool:
+    basic = extension(issuer, x509.BasicConstraints)
+    if basic is None:
+        return is_trusted and issuer.version is x509.Version.v1  # which has no extensions
+    if not basic.ca or (basic.path_length is not None and len(below) - 1 > basic.path_length):
+        return False
+    key_usage = extension(issuer, x509.KeyUsage)
+    if key_usage is not None and not key_usage.key_cert_sign:
+        return False
+    constraints = extension(issuer, x509.NameConstraints)
+    names = [name for one in below for name in extension(one, x509.SubjectAlternativeName) or ()]
+    return constraints is None or satisfies(names, constraints)
+
+
+def extension(certificate: x509.Certificate, kind: type[Extension]) -> Extension | None:
+    """Returns the value of an extension, or None if the certificate lacks it."""
+    try:
+        return certificate.extensions.get_extension_for_class(kind).value
+    except x509.ExtensionNotFound:
+        return None

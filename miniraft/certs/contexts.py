@@ -1,0 +1,214 @@
+"""A TLS context that accepts the certificates that etcd accepts.
+
+OpenSSL verifies every handshake, and that the other end has the key of its certificate. But it refuses some
+chains that Go accepts, and Python offers no callback to decide otherwise. It does show each handshake message
+before OpenSSL processes it. If the other end's chain has one of those forms and is valid by Go's rules
+(`chains.py`), that one connection continues with a context that trusts the verified certificate. If anything
+goes wrong on this way, OpenSSL decides by itself.
+
+Host names are matched by Go's rules (`hosts.py`) as the last step of the handshake.
+"""
+
+from __future__ import annotations
+
+import os
+import ssl
+from contextlib import suppress
+from functools import cache
+from typing import TYPE_CHECKING, Any, Self
+
+from miniraft.certs.hosts import is_address, names_cover
+from miniraft.certs.remedies import ADDRESS_MISMATCH, HOST_MISMATCH
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    File = str | os.PathLike[str]
+
+_HANDSHAKE, _CERTIFICATE = 22, 11  # a content type and a message type (RFC 8446, 5.1 and 4)
+_MAX_ANCHORS = 64
+_MAX_PRESENTED_CERTIFICATES = 10  # further ones are left to OpenSSL
+# Follows a certificate in OpenSSL's format "TRUSTED CERTIFICATE": trusted for serverAuth and clientAuth.
+_TRUSTED_FOR_TLS = bytes.fromhex("3016 3014 06082b06010505070301 06082b06010505070302")
+
+
+class _Handshake:
+    """What the two kinds of connection, with and without a socket, add to the handshake."""
+
+    context: Any
+    getpeercert: Any
+    host = ""  # that the server's certificate must cover
+    first_context: ssl.SSLContext  # keeps alive what OpenSSL still refers to
+
+    def do_handshake(self, *arguments: Any) -> None:
+        """Raises ssl.SSLCertVerificationError also if the certificate is for another host."""
+        super().do_handshake(*arguments)  # type: ignore[misc]
+        context = self.context
+        if context.protocol == ssl.PROTOCOL_TLS_CLIENT and context.verify_mode != ssl.CERT_NONE:
+            _check_host(self.getpeercert(), self.host)
+        if getattr(context, "examines_chains", False):
+            self.context = _without_callback(context.protocol)  # or it would be called for every record
+
+
+class Connection(_Handshake, ssl.SSLObject):
+    """A connection of an event loop."""
+
+
+class _Socket(_Handshake, ssl.SSLSocket):
+    pass
+
+
+class EtcdContext(ssl.SSLContext):
+    """A context for one end of connections. Call `trust`, and `examine_chains` for all that Go accepts."""
+
+    sslobject_class = Connection
+    sslsocket_class = _Socket
+    examines_chains = False
+
+    def __new__(cls, protocol: int, _set_up: Callable[[ssl.SSLContext], None]) -> Self:
+        """See `__init__`."""
+        return super().__new__(cls, protocol)
+
+    def __init__(self, _protocol: int, set_up: Callable[[ssl.SSLContext], None]) -> None:
+        """`set_up` gives a context this end's certificate and limits, but no authorities."""
+        self._set_up = set_up
+        self._authorities: list[bytes] | None = None  # in DER; None: the system's
+        self._anchored: dict[bytes, ssl.SSLContext] = {}  # by the certificate that each trusts
+        self.check_hostname = False  # `_Handshake` does that
+        self.options |= ssl.OP_NO_RENEGOTIATION  # as in Go
+        # As in Go, every certificate in the CA file is trusted, also an intermediate or a leaf certificate.
+        self.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        set_up(self)
+
+    def trust(self, file: File | None) -> None:
+        """Trusts the certificates in a PEM file, or else the system's authorities. Raises OSError."""
+        if not file:
+            self.load_default_certs()
+            return
+        with open(file, "rb") as opened:  # noqa: PTH123 - pathlib is slow to import
+            self._authorities = certificates_in(opened.read())
+        self.load_verify_locations(file)
+
+    def examine_chains(self) -> None:
+        """Makes later handshakes accept the chains that only Go accepts. These import `cryptography`."""
+        self._msg_callback = _on_message
+        self.examines_chains = True
+
+    def wrap_bio(  # type: ignore[override]
+        self,
+        incoming: ssl.MemoryBIO,
+        outgoing: ssl.MemoryBIO,
+        server_side: bool = False,
+        server_hostname: str | None = None,
+        **named: Any,
+    ) -> Any:
+        """See ssl.SSLContext."""
+        connection: Any = super().wrap_bio(incoming, outgoing, server_side, _sni(server_hostname), **named)
+        connection.host, connection.first_context = server_hostname or "", self
+        return connection
+
+    def wrap_socket(  # type: ignore[override]
+        self, sock: Any, *, server_hostname: str | None = None, **named: Any
+    ) -> ssl.SSLSocket:
+        """Returns a connected socket with TLS, always after its handshake."""
+        named["do_handshake_on_connect"] = False
+        connection: Any = super().wrap_socket(sock, server_hostname=_sni(server_hostname), **named)
+        connection.host, connection.first_context = server_hostname or "", self
+        try:
+            connection.do_handshake()
+        except BaseException:
+            connection.close()
+            raise
+        return connection  # type: ignore[no-any-return]
+
+    def context_for(self, presented: list[bytes]) -> ssl.SSLContext:
+        """Returns the context with which OpenSSL verifies a chain. Raises OSError and ValueError."""
+        from miniraft.certs.anchors import find_anchor
+
+        authorities = self.get_ca_certs(binary_form=True) if self._authorities is None else self._authorities
+        anchor = find_anchor(presented, authorities, of_client=self.protocol == ssl.PROTOCOL_TLS_SERVER)
+        if anchor is None:
+            return self
+        context = self._anchored.get(anchor)
+        if context is None:
+            context = ssl.SSLContext(self.protocol)
+            self._set_up(context)
+            _trust_for_tls(context, anchor)
+            if len(self._anchored) >= _MAX_ANCHORS:
+                self._anchored.clear()
+            self._anchored[anchor] = context
+        return context
+
+
+def _on_message(connection: Any, direction: str, version: int, content: int, kind: int, data: bytes) -> None:
+    if (direction, content, kind) == ("read", _HANDSHAKE, _CERTIFICATE):
+        presented = _certificates_of_message(data, is_tls13=version == ssl.TLSVersion.TLSv1_3)
+        if presented:
+            with suppress(Exception):  # if our files are being replaced, for instance: OpenSSL decides
+                connection.context = connection.first_context.context_for(presented)
+
+
+def _certificates_of_message(message: bytes, *, is_tls13: bool) -> list[bytes]:
+    """Splits a Certificate message (RFC 8446, 4.4.2; RFC 5246, 7.4.2). OpenSSL rejects a malformed one."""
+
+    def end_of_field(at: int, length_bytes: int) -> int:
+        return at + length_bytes + int.from_bytes(message[at : at + length_bytes])
+
+    certificates: list[bytes] = []
+    at = (end_of_field(4, 1) if is_tls13 else 4) + 3
+    while at < len(message) and len(certificates) < _MAX_PRESENTED_CERTIFICATES:
+        end = end_of_field(at, 3)
+        certificates.append(message[at + 3 : end])
+        at = end_of_field(end, 2) if is_tls13 else end
+    return certificates
+
+
+def certificates_in(pem: bytes) -> list[bytes]:
+    """Returns the certificates of a PEM file in DER, without parsing them."""
+    from binascii import Error, a2b_base64
+
+    certificates = []
+    for block in pem.split(b"-----BEGIN CERTIFICATE-----")[1:]:
+        with suppress(Error):
+            certificates.append(a2b_base64(block.partition(b"-----")[0]))
+    return certificates
+
+
+def _trust_for_tls(context: ssl.SSLContext, certificate: bytes) -> None:
+    """Trusts a certificate whatever its extensions say. OpenSSL reads that format from files only."""
+    pem = ssl.DER_cert_to_PEM_cert(certificate + _TRUSTED_FOR_TLS).replace(" CERT", " TRUSTED CERT").encode()
+    if hasattr(os, "memfd_create"):  # a container may have no folder to write to
+        with os.fdopen(os.memfd_create("certificate"), "wb", buffering=0) as file:
+            file.write(pem)
+            context.load_verify_locations(f"/proc/self/fd/{file.fileno()}")
+        return
+    from pathlib import Path
+    from tempfile import TemporaryDirectory
+
+    with TemporaryDirectory() as folder:
+        path = Path(folder, "certificate.pem")
+        path.write_bytes(pem)
+        context.load_verify_locations(path)
+
+
+@cache
+def _without_callback(protocol: int) -> ssl.SSLContext:
+    return ssl.SSLContext(protocol)
+
+
+def _sni(host: str | None) -> str | None:
+    """Returns the name to ask a server for. Go's servers refuse one that ends with a dot."""
+    return (host or "").rstrip(".") or None
+
+
+def _check_host(certificate: dict[str, Any], host: str) -> None:
+    names = certificate.get("subjectAltName", ())
+    dns_names = [value for kind, value in names if kind == "DNS"]
+    addresses = [value.strip() for kind, value in names if kind == "IP Address"]
+    if names_cover(dns_names, addresses, host if host.isascii() else host.encode("idna").decode()):
+        return
+    code, what = (ADDRESS_MISMATCH, "IP address") if is_address(host) else (HOST_MISMATCH, "Hostname")
+    message = f"{what} mismatch, certificate is not valid for {host!r}."
+    error = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, f"certificate verify failed: {message}")
+    error.verify_code, error.verify_message, error.reason = code, message, "CERTIFICATE_VERIFY_FAILED"
+    raise error

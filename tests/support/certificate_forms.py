@@ -1,0 +1,217 @@
+"""Certificates of many forms, made by the openssl program, and what Go and miniraft think of each."""
+
+import subprocess
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.support.requirements import require_program
+
+P256 = "ec -pkeyopt ec_paramgen_curve:P-256"
+NO_IDS = {"authorityKeyIdentifier": "none", "subjectKeyIdentifier": "none"}
+ANY = {"extendedKeyUsage": "anyExtendedKeyUsage"}
+ENCIPHERS = {"keyUsage": "critical,keyEncipherment"}
+FOR_MAIL = {"extendedKeyUsage": "emailProtection"}
+UNKNOWN_CRITICAL = {"1.3.6.1.4.1.99999.1": "critical,ASN1:NULL"}
+_AUTHORITY = {"basicConstraints": "critical,CA:TRUE", "keyUsage": "keyCertSign"}
+_LEAF = {"subjectAltName": "IP:127.0.0.1,DNS:localhost", "extendedKeyUsage": "serverAuth,clientAuth"}
+
+
+class Files(NamedTuple):
+    cacert: Path
+    cert: Path
+    key: Path
+
+
+class Maker:
+    """Makes certificates in a folder; NAME.crt and NAME.key. Subjects differ between folders."""
+
+    def __init__(self, folder):
+        require_program("openssl")
+        folder.mkdir(parents=True, exist_ok=True)
+        self.folder = folder
+
+    def run(self, command):
+        done = subprocess.run(["bash", "-ec", command], cwd=self.folder, capture_output=True, text=True)
+        assert done.returncode == 0, done.stderr
+
+    def make(self, name, by, extensions, *, subject=None, key=P256, options=""):
+        """`key`: a type, or the name of a certificate whose key is used again. None omits an extension."""
+        lines = [f"{extension}={value}\n" for extension, value in extensions.items() if value is not None]
+        (self.folder / f"{name}.ext").write_text("".join(lines))
+        if (self.folder / f"{key}.key").exists():
+            (self.folder / f"{name}.key").write_bytes((self.folder / f"{key}.key").read_bytes())
+            key_options = f"-new -key {name}.key"
+        else:
+            key_options = f"-newkey {key} -nodes -keyout {name}.key"
+        signer = f"-key {name}.key" if by is None else f"-CA {by}.crt -CAkey {by}.key"
+        self.run(
+            f"openssl req {key_options} -subj /O={self.folder.name}/CN={subject or name} -out {name}.csr;"
+            f"openssl x509 -req -in {name}.csr {signer} -days 90 {f'-extfile {name}.ext' if lines else ''}"
+            f" {options} -out {name}.crt"
+        )
+        return name
+
+    def authority(self, name="ca", by=None, extensions=(), **options):
+        return self.make(name, by, _AUTHORITY | dict(extensions), **options)
+
+    def leaf(self, by="ca", extensions=(), name="leaf", **options):
+        return self.make(name, by, _LEAF | dict(extensions), **options)
+
+    def files(self, presented=("leaf",), trusted=("ca",)):
+        for file, names in (("presented.pem", presented), ("trusted.pem", trusted)):
+            (self.folder / file).write_text("".join((self.folder / f"{n}.crt").read_text() for n in names))
+        return Files(
+            *(self.folder / name for name in ("trusted.pem", "presented.pem", f"{presented[0]}.key"))
+        )
+
+
+def direct(leaf=(), ca=(), ca_options=(), **leaf_options):
+    """A leaf that the trusted authority has issued."""
+
+    def make(m):
+        m.leaf(m.authority(extensions=ca, **dict(ca_options)), leaf, **leaf_options)
+        return m.files()
+
+    return make
+
+
+def indirect(leaf=(), middle=(), ca=(), presented=("leaf", "middle"), trusted=("ca",), **middle_options):
+    """A leaf that an intermediate authority has issued."""
+
+    def make(m):
+        m.leaf(m.authority("middle", m.authority(extensions=ca), middle, **middle_options), leaf)
+        return m.files(presented, trusted)
+
+    return make
+
+
+def namesake(trusted, leaf=NO_IDS):
+    """Another authority has the subject of the one that issued the leaf."""
+
+    def make(m):
+        m.authority("other", subject="ca")
+        m.leaf(m.authority(), leaf)
+        return m.files(("leaf", "ca"), trusted)
+
+    return make
+
+
+def self_signed(extensions, trusted):
+    def make(m):
+        m.authority()
+        m.leaf(None, extensions)
+        return m.files(trusted=trusted)
+
+    return make
+
+
+def renewed_authority(m):
+    m.leaf(m.authority(), {"authorityKeyIdentifier": "keyid,issuer:always"})
+    return m.files(trusted=[m.authority("renewed", subject="ca", key="ca")])
+
+
+def expired_copy_of_the_authority(m):
+    m.leaf(m.authority())
+    return m.files(("leaf", m.authority("old", subject="ca", key="ca", options="-days -1")), ("old", "ca"))
+
+
+def commented_files(m):
+    """As `openssl ecparam -genkey` and `openssl x509 -text` write them, with the line ends of Windows."""
+    files = direct()(m)
+    m.run(
+        "openssl ecparam -name prime256v1 > both; echo 'not ENCRYPTED' >> both;"
+        "openssl ec -in leaf.key >> both;"
+        "openssl x509 -text -in leaf.crt >> both; sed 's/$/\\r/' both | tee presented.pem > leaf.key"
+    )
+    return files
+
+
+def limited_to(names):
+    return {"nameConstraints": f"critical,{names}"}
+
+
+ACCEPTED = {
+    "ordinary": direct(),
+    "key-encipherment-only": direct(ENCIPHERS, key="rsa:2048"),
+    "data-encipherment": direct({"keyUsage": "keyEncipherment,dataEncipherment"}, key="rsa:2048"),
+    "ecdsa-may-not-sign": direct(ENCIPHERS),
+    "subject-of-its-authority": direct(NO_IDS, subject="ca"),
+    "namesake-first": namesake(("other", "ca")),
+    "namesake-last": namesake(("ca", "other")),
+    "netscape-client": direct({"nsCertType": "client"}),
+    "netscape-server": direct({"nsCertType": "server"}),
+    "any-usage": direct(ANY),
+    "no-usage": direct({"extendedKeyUsage": None}),
+    "any-usage-of-authority": direct(ca=ANY),
+    "any-usage-of-both": direct(ANY, ANY),
+    "any-usage-of-intermediate": indirect(middle=ANY),
+    "odd-leaf-of-intermediate": indirect(ANY, presented=("leaf", "middle", "ca")),
+    "intermediate-out-of-order": indirect(presented=("leaf", "ca", "middle")),
+    "intermediate-with-subject-of-root": indirect(NO_IDS, NO_IDS, subject="ca"),
+    "trusted-intermediate": indirect(ANY, presented=("leaf",), trusted=("middle",)),
+    "trusted-leaf": indirect(ANY, presented=("leaf",), trusted=("leaf",)),
+    "trusted-self-signed": self_signed(ANY, ("leaf",)),
+    "renewed-authority": renewed_authority,
+    "expired-copy-of-authority": expired_copy_of_the_authority,
+    "version-1-authority": direct(ANY, dict.fromkeys(_AUTHORITY)),
+    "sha1-authority": direct(ANY, ca_options={"options": "-sha1"}),
+    "within-constraints": direct(ANY, limited_to("permitted;DNS:localhost,permitted;IP:127.0.0.0/255.0.0.0")),
+    "common-name-outside-constraints": direct(
+        {"subjectAltName": "IP:127.0.0.1"}, limited_to("permitted;DNS:inside.test"), subject="outside.test"
+    ),
+    "ed25519": direct(ANY, ca_options={"key": "ed25519"}, key="ed25519"),
+    "p521": direct(key="ec -pkeyopt ec_paramgen_curve:P-521"),
+    "rsa-pss-signature": direct(ANY, ca_options={"key": "rsa:2048"}, options="-sigopt rsa_padding_mode:pss"
+        " -sigopt rsa_pss_saltlen:digest"),
+    "serial-zero": direct(options="-set_serial 0"),
+    "serial-negative": direct(options="-set_serial -5"),
+    "serial-zero-of-authority": direct(ANY, ca_options={"options": "-set_serial 0"}),
+    "explicit-default": direct({"basicConstraints": "DER:30:03:01:01:00"}),  # not DER, strictly
+    "commented-files": commented_files,
+}  # fmt: skip
+
+# Most leaves have a form that OpenSSL refuses anyway, so that the decision is left to miniraft's own rules.
+REFUSED = {
+    "expired": direct(ANY, options="-days -1"),
+    "expired-authority": direct(ANY, ca_options={"options": "-days -1"}),
+    "expired-intermediate": indirect(ANY, options="-days -1"),
+    "only-the-namesake-trusted": namesake(("other",), NO_IDS | ANY),
+    "untrusted-self-signed": self_signed(ANY, ("ca",)),
+    "missing-intermediate": indirect(ANY, presented=("leaf",)),
+    "for-mail": direct(FOR_MAIL | ENCIPHERS),
+    "authority-for-mail": direct(ANY, FOR_MAIL),
+    "intermediate-for-mail": indirect(ANY, FOR_MAIL, ANY),
+    "issued-by-a-leaf": indirect(ANY, {"basicConstraints": "CA:FALSE"}),
+    "issued-by-a-trusted-leaf": direct(ANY, {"basicConstraints": "CA:FALSE"}),
+    "issued-by-version-1": indirect(ANY, dict.fromkeys(_AUTHORITY)),
+    "authority-may-not-sign": direct(ANY, {"keyUsage": "digitalSignature"}),
+    "path-too-long": indirect(ANY, ca={"basicConstraints": "CA:TRUE,pathlen:0"}),
+    "name-not-permitted": indirect(ANY, ca=limited_to("permitted;DNS:host")),
+    "name-excluded": direct(ANY, limited_to("excluded;DNS:LOCALHOST")),
+    "address-not-permitted": direct(ANY, limited_to("permitted;IP:10.0.0.0/255.0.0.0")),
+    "address-excluded": direct(ANY, limited_to("excluded;IP:127.0.0.0/255.0.0.0")),
+    "wildcard-over-excluded": direct(
+        ANY | {"subjectAltName": "IP:127.0.0.1,DNS:*.a.test"}, limited_to("excluded;DNS:b.a.test")
+    ),
+    "mail-not-permitted": direct(
+        ANY | {"subjectAltName": "IP:127.0.0.1,email:a@b.test"}, limited_to("permitted;email:c.test")
+    ),
+    "policy-required": indirect(ANY, {"policyConstraints": "requireExplicitPolicy:0"}),
+    "unknown-critical-extension": direct(ANY | UNKNOWN_CRITICAL),
+    "unknown-critical-extension-of-authority": direct(ANY, UNKNOWN_CRITICAL),
+    "sha1": direct(ANY, options="-sha1"),
+    "plain-sha1": direct(options="-sha1"),
+    "sha224": direct(ANY, options="-sha224"),
+    "sha1-intermediate": indirect(ANY, options="-sha1"),
+}
+
+# The differences: see "What differs from etcd" in docs/guide.md.
+ONLY_GO_ACCEPTS = {
+    "rsa-1024": direct(key="rsa:1024"),
+    "rsa-1024-authority": direct(ca_options={"key": "rsa:1024"}),
+    "any-usage-of-leaf-and-intermediate": indirect(ANY, ANY),
+}
+ONLY_OPENSSL_ACCEPTS = {
+    "plain-sha224": direct(options="-sha224"),
+    "authority-without-basic-constraints": direct(ca={"basicConstraints": None}),
+}
