@@ -31,6 +31,7 @@ nav:
   - How to:
       - Guide: guide.md
       - Members by hand: members.md
+      - In etcd's place: in-etcds-place.md
       - Certificates: certificates.md
       - Docker: docker.md
       - The Python client: client.md

@@ -101,7 +101,9 @@ def _start(loaded: Loaded, words: list[str]) -> int:
     try:
         log.configure(config.log_format or "auto", config.log_level, config.log_outputs)
     except OSError as error:
-        _report(f"cannot open the log file {error.filename}: {error.strerror}", "correct --log-outputs")
+        file = error.filename or ",".join(config.log_outputs)
+        fix = "let this user write to it, or " if isinstance(error, PermissionError) else ""
+        _report(f"cannot open the log file {file}: {error.strerror}", f"{fix}correct --log-outputs")
         return 1
     log.event("info", "Running: ", args=["miniraft", *words])
     for warning in loaded.warnings:

@@ -47,6 +47,7 @@ from miniraft.server.peers.server import PeerServer
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.process import notify_systemd, process_metrics
 from miniraft.server.readiness import shorten_first_election, verify_peers, wait_until_ready
+from miniraft.server.remedies import with_remedy
 from miniraft.server.sockets import ListenError
 from miniraft.storage.log.records import WalError
 from miniraft.storage.store import StoreDamaged
@@ -109,7 +110,7 @@ class RunningServer:
             await self._prepare()
         except _START_ERRORS as error:
             await self._resources.aclose()
-            raise StartError(str(error)) from error
+            raise StartError(with_remedy(error, self._config.data_folder, self._config.wal_dir)) from error
         except BaseException:
             await self._resources.aclose()
             raise

@@ -14,6 +14,7 @@ from miniraft.migrate.takeover.directory import take_over
 from miniraft.migrate.takeover.entries import ApplySettings
 from miniraft.server import assembly, log
 from miniraft.server.process import notify_systemd
+from miniraft.server.remedies import with_remedy
 
 if TYPE_CHECKING:
     from miniraft.migrate.takeover.directory import TakenOver
@@ -38,7 +39,7 @@ def take_over_at_start(config: ServerConfig) -> bool:
             _Progress("copying etcd's keyspace"),
         )
     except (TakeoverError, ValueError) as error:
-        log.event("fatal", "cannot start", error=str(error))
+        log.event("fatal", "cannot start", error=with_remedy(error, config.data_folder, config.wal_dir))
         return False
     finally:
         signal.signal(signal.SIGTERM, previous)

@@ -5,8 +5,10 @@ Errors use etcd's wording where it exists, and say what to write. `certificates.
 
 from __future__ import annotations
 
+import errno
 import ipaddress
 import json
+import os
 import socket
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -16,6 +18,7 @@ from miniraft.server.config.settings import FLAGS
 from miniraft.server.config.tokens import read_token_options
 from miniraft.server.config.values import is_socket
 from miniraft.server.log import LEVELS, Event
+from miniraft.server.remedies import remedy
 from miniraft.server.tls.context import check_limits
 from miniraft.urls import Url, parse_url
 
@@ -26,6 +29,14 @@ if TYPE_CHECKING:
 
 MAX_ELECTION_TIMEOUT_MS = 50000
 MAX_FILE_BYTES = 1 << 20
+_STORED = (
+    "name",
+    "data-dir",
+    "initial-cluster",
+    "initial-cluster-token",
+    "initial-advertise-peer-urls",
+    "advertise-client-urls",
+)
 _POSITIVE = ("compact-hash-check-time", "compaction-batch-limit", "heartbeat-interval", "election-timeout")
 
 
@@ -75,6 +86,8 @@ def check(
 
     Raises ConfigError for the first error found.
     """
+    _check_encoding(config)
+    _check_writable(config)
     _check_name(config)
     _check_positive(config, _POSITIVE)
     _check_timing(config)
@@ -102,11 +115,29 @@ def already_bootstrapped(config: ServerConfig) -> bool:
     except (FileNotFoundError, NotADirectoryError):
         return False
     except OSError as error:
-        flag, folder = ("--wal-dir", config.wal_dir) if config.wal_dir else ("--data-dir", config.data_folder)
-        fix = f"correct {flag}"
-        if isinstance(error, PermissionError):
-            fix = f"run as the owner of {folder}, or give it to this user with chown -R"
-        raise ConfigError(f"open {config.wal_folder}: {str(error.strerror).lower()}", fix) from None
+        raise _folder_error(config, config.wal_folder, error.errno) from None
+
+
+def _folder_error(config: ServerConfig, folder: str, number: int | None) -> ConfigError:
+    fix = remedy(number, config.data_folder, config.wal_dir) or "correct --data-dir or --wal-dir"
+    return ConfigError(f"open {folder}: {os.strerror(number or 0).lower()}", fix)
+
+
+def _check_writable(config: ServerConfig) -> None:
+    """A member would start without these permissions, and fail at its next log file or snapshot."""
+    for folder in (config.wal_folder, f"{config.data_folder}/member/snap"):
+        if os.path.isdir(folder) and not os.access(folder, os.R_OK | os.W_OK | os.X_OK):  # noqa: PTH112 (never raises)
+            is_read_only = os.statvfs(folder).f_flag & os.ST_RDONLY
+            raise _folder_error(config, folder, errno.EROFS if is_read_only else errno.EACCES)
+
+
+def _check_encoding(config: ServerConfig) -> None:
+    """Checks the values that are stored, or sent to other members."""
+    for name in _STORED:
+        try:
+            "".join(getattr(config, FLAGS[name].field)).encode()
+        except UnicodeEncodeError:
+            raise ConfigError(f"--{name} is not UTF-8 text", "write it in UTF-8, or in ASCII") from None
 
 
 def is_ip(host: str) -> bool:

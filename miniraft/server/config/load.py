@@ -298,4 +298,7 @@ def _read_value(file: str, setting: Setting, kind: Kind) -> Any:
         return kind.from_yaml(setting.value if {int, bool} & {*kind.yaml_types} else setting.as_written)
     except ValueError as error:
         where = f"{file}, line {setting.line}: {'.'.join(setting.keys)}"
-        raise ConfigError(f"{where}: {error}", "correct that line") from None
+        is_quoted = str not in kind.yaml_types and setting.is_quoted
+        raise ConfigError(
+            f"{where}: {error}", "write it without quotes" if is_quoted else "correct that line"
+        ) from None

@@ -22,6 +22,12 @@ if TYPE_CHECKING:
 
 _TAG = "tag:yaml.org,2002:"
 _FLOAT = re.compile(r"[-+]?(\.\d+|\d+(\.\d*)?)([eE][-+]?\d+)?", re.ASCII)
+_MISTAKES = (
+    (r" *\t\s*[\w-]", "indent with spaces instead of a tab"),
+    (r"[^#]*\xa0", "replace the no-break space with a space"),
+    (r"\s*//", "start the comment with #"),
+    (r"\s*```", "remove the ```"),
+)
 _BOOLEANS = {
     spelling: value
     for value, words in ((True, "y yes true on"), (False, "n no false off"))
@@ -37,6 +43,7 @@ class Setting(NamedTuple):
     line: int
     value: Any  # bool, int, float, str, a list of str, or a dict
     as_written: Any  # the same, but a number or boolean as text
+    is_quoted: bool
 
 
 class _Composer(yaml.composer.Composer, yaml.resolver.BaseResolver):
@@ -70,6 +77,7 @@ def read_settings(path: str, groups: Collection[tuple[str, ...]], warnings: Warn
         composer = _Composer(content)
         root = composer.get_node() if composer.check_node() else None
         if root is None or _is_null(root):
+            warnings.add("the configuration file is empty, so all settings have their defaults", path=path)
             return []
         if not isinstance(root, yaml.MappingNode):
             raise ConfigError(f"{path} holds no settings", "write YAML, one `key: value` per line")
@@ -83,13 +91,20 @@ def read_settings(path: str, groups: Collection[tuple[str, ...]], warnings: Warn
         problem, fix = f"line {line}: {error.reason}", f"save {path} as UTF-8 text"
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else 1
-        problem, fix = (
-            f"line {line}: {error.problem}",
-            f"correct {path}: write `key: value`, indent with spaces",
-        )
+        problem, fix = f"line {line}: {error.problem}", f"correct {path}: {_likely_mistake(content, line)}"
     except RecursionError:
         problem, fix = "nested too deeply", f"correct {path}: write `key: value`"
     raise ConfigError(f"error converting YAML to JSON: yaml: {problem}", fix)
+
+
+def _likely_mistake(content: bytes, error_line: int) -> str:
+    """Looks for what editors and pasting leave behind; the parser may notice it only some lines later."""
+    lines = content.decode(errors="replace").split("\n")[:error_line]
+    for number, line in reversed(list(enumerate(lines, 1))):
+        for pattern, fix in _MISTAKES:
+            if re.match(pattern, line):
+                return f"in line {number}, {fix}"
+    return "write `key: value`, and indent the keys of a group alike"
 
 
 def _settings(
@@ -104,7 +119,7 @@ def _settings(
         if _is_null(node):
             continue
         if keys not in groups:
-            yield Setting(keys, line, _value(node), _as_written(node))
+            yield Setting(keys, line, _value(node), _as_written(node), node.tag == f"{_TAG}str")
         elif isinstance(node, yaml.MappingNode):
             yield from _settings(node, keys, groups, path, warnings)
         else:

@@ -81,7 +81,9 @@ def test_the_file_may_be_json(write):
 
 
 def test_an_empty_file_is_all_defaults(write):
-    assert load([write("")], {}).config.name == "default"
+    loaded = load([write("")], {})
+    assert loaded.config == ServerConfig()
+    assert "is empty" in loaded.warnings[0].message
 
 
 @pytest.mark.parametrize(
@@ -200,3 +202,19 @@ def test_what_etcd_ignores_silently_causes_a_warning(write, text, words):
 def test_allowed_common_names_of_clients(write):
     config = load([write("client-transport-security: {allowed-cn: ['Doe, Jo', api]}")], {}).config
     assert client_tls(config).allowed_common_names == ("Doe, Jo", "api")
+
+
+@pytest.mark.parametrize(
+    ("text", "fix"),
+    [
+        ("socket-options:\n\treuse-port: true", "in line 2, indent with spaces"),
+        ("name:\xa0a\nmax-wals: 1", "in line 1, replace the no-break space"),
+        ('// a member\n{\n"name": "a"}', "in line 1, start the comment with #"),
+        ("```yaml\nname: a\n```", "in line 1, remove the ```"),
+        ("max-wals: '1'", "without quotes"),
+    ],
+)
+def test_the_remedy_names_common_mistakes(write, text, fix):
+    with pytest.raises(ConfigError) as caught:
+        load([write(text)], {})
+    assert fix in caught.value.fix

@@ -1,0 +1,157 @@
+"""Runs the command lines of the systemd unit and the static pod, with addresses and folders of the test."""
+
+import contextlib
+import functools
+import os
+import re
+import shlex
+import shutil
+import socket
+import subprocess
+import sys
+import urllib.request
+from pathlib import Path
+
+import pytest
+import yaml
+
+from miniraft.client import Client
+from miniraft.version import SERVER_VERSION
+from tests.documentation.clones import ROOT
+from tests.documentation.pages import blocks
+from tests.support.certificates import Authority
+from tests.support.free_ports import free_port
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.real_etcd import real_binary
+from tests.support.waiting import until
+
+BLOCKS = {block.kind: block.text for block in blocks((ROOT / "docs/in-etcds-place.md").read_text())}
+PROGRAMS = Path(sys.executable).parent
+
+
+class Machines:
+    """Stands in for the machines of the page: a folder for each, and a port for each address."""
+
+    def __init__(self, folder):
+        self.folder = folder
+        self.authority = Authority(folder / "ca")
+        self.processes = []
+        self._port = functools.cache(lambda _machine, _port: free_port())
+
+    def address(self, name, host, port):
+        return f"127.0.0.1:{self._port(name if host == '127.0.0.1' else host, int(port))}"
+
+    def start(self, name, program, arguments, **variables):
+        def move(word):
+            word = re.sub(r"([\d.]{7,}):(\d+)", lambda found: self.address(name, *found.groups()), word)
+            return re.sub(r"/(?:etc|var)/.*", lambda found: self._file(name, found[0]), word)
+
+        environment = {key: value for key, value in os.environ.items() if not key.startswith("ETCD")}
+        with (self.folder / f"{name}.log").open("ab") as log:
+            command = [program, *map(move, arguments)]
+            self.processes.append(subprocess.Popen(command, stderr=log, env=environment | variables))
+
+    def _file(self, name, path):
+        """Returns the place of a file, and creates it if it is a certificate or key."""
+        file = self.folder / name / path.lstrip("/")
+        file.parent.mkdir(parents=True, exist_ok=True)
+        if file.name == "ca.crt":
+            shutil.copy(self.authority.cert_file, file)
+        elif file.suffix and not file.exists():
+            issued = self.authority.issue(name, valid_days=365)
+            shutil.copy(issued.cert_file, file.with_suffix(".crt"))
+            shutil.copy(issued.key_file, file.with_suffix(".key"))
+        return str(file)
+
+    def client(self, name):
+        issued = self.authority.issue("client")
+        url = f"https://{self.address(name, '127.0.0.1', 2379)}"
+        files = {"cacert": self.authority.cert_file, "cert": issued.cert_file, "key": issued.key_file}
+        return Client(url, timeout=PATIENCE_SECONDS, **files)
+
+    def stop(self):
+        """Stops the members one after the other, as systemd and the kubelet do; returns the exit codes."""
+        codes = []
+        while self.processes:
+            self.processes[-1].terminate()
+            codes.append(self.processes[-1].wait(PATIENCE_SECONDS))
+            self.processes.pop()
+        return codes
+
+    def kill(self):
+        while self.processes:
+            process = self.processes.pop()
+            process.kill()
+            process.wait()
+
+    def logs(self):
+        return "".join(log.read_text()[-2000:] for log in self.folder.glob("*.log"))
+
+
+@pytest.fixture
+def machines(tmp_path):
+    machines = Machines(tmp_path)
+    yield machines
+    machines.kill()
+    print(machines.logs())
+
+
+def start_units(machines, folder, program=None):
+    """Starts the unit on three machines, and waits until each has told systemd that it is ready."""
+    (line,) = re.findall(r"^ExecStart=(.*)$", BLOCKS["ini"].replace("\\\n", " "), re.MULTILINE)
+    written, *arguments = shlex.split(line)
+    path = str(folder / "notify")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(path)
+        systemd.settimeout(2 * PATIENCE_SECONDS)
+        for n in "123":
+            own = [
+                word if "n2=" in word else word.replace("10.0.0.1", f"10.0.0.{n}").replace("n1", f"n{n}")
+                for word in arguments
+            ]
+            machines.start(f"n{n}", program or PROGRAMS / Path(written).name, own, NOTIFY_SOCKET=path)
+        for _ in "123":
+            while systemd.recv(4096) != b"READY=1":
+                pass
+
+
+def test_the_unit_forms_a_cluster(machines, tmp_path_factory):
+    start_units(machines, tmp_path_factory.mktemp("run"))
+    with machines.client("n1") as first, machines.client("n3") as third:
+        first.put("greeting", "hello")
+        assert third.get("greeting").value == b"hello"
+    assert machines.stop() == [0, 0, 0]
+
+
+def test_the_unit_continues_where_etcd_stopped(machines, tmp_path_factory):
+    start_units(machines, tmp_path_factory.mktemp("run"), real_binary("etcd"))
+    with machines.client("n1") as client:
+        client.put("greeting", "hello")
+    machines.kill()
+    start_units(machines, tmp_path_factory.mktemp("run"))
+    with machines.client("n2") as client:
+        assert client.get("greeting").value == b"hello"
+
+
+def test_the_pod_answers_its_probes_and_serves(machines):
+    (container,) = yaml.safe_load(BLOCKS["yaml"])["spec"]["containers"]
+    program, *arguments = container["command"]
+    machines.start("cp1", PROGRAMS / program, arguments)
+    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
+
+    def passes(probe):
+        url = f"http://{machines.address('cp1', probe['host'], ports[probe['port']])}{probe['path']}"
+        with contextlib.suppress(OSError), urllib.request.urlopen(url, timeout=PATIENCE_SECONDS) as response:
+            return response.status == 200
+
+    for probe in ("startupProbe", "readinessProbe", "livenessProbe"):
+        until(functools.partial(passes, container[probe]["httpGet"]), machines.logs)
+    with machines.client("cp1") as client:
+        client.put("greeting", "hello")
+        assert client.get("greeting").value == b"hello"
+    assert machines.stop() == [0]
+
+
+def test_the_guide_names_the_version_that_members_report():
+    differences = (ROOT / "docs/guide.md").read_text().partition("## What differs from etcd")[2]
+    assert f"version {SERVER_VERSION}" in differences
