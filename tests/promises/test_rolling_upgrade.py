@@ -1,0 +1,78 @@
+"""A cluster of the previous release is upgraded one member at a time, while it serves."""
+
+import sys
+
+import pytest
+
+from miniraft.datadir.layout import FORMAT
+from miniraft.pb.rpc_pb2 import MoveLeaderRequest, MoveLeaderResponse
+from tests.promises.releases import assert_local_cluster_continues, export, launcher
+from tests.support.member_processes import Processes, Writer, initial_cluster, wait_for_leader
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import retry_until, until
+
+PREVIOUS_RELEASE = "965372b"
+TODAY = (sys.executable,)
+# A member that misses 60 writes needs a snapshot.
+FLAGS = ("--snapshot-count=20", "--snapshot-catchup-entries=5")
+INSTALLED = "installed the snapshot from the leader"
+
+
+@pytest.fixture(scope="module")
+def old(tmp_path_factory):
+    return launcher(export(PREVIOUS_RELEASE, tmp_path_factory.mktemp("previous") / "release"))
+
+
+def test_members_are_upgraded_one_at_a_time_under_writes(old, tmp_path):
+    with Processes(tmp_path) as processes:
+        members = first, second, third = [processes.new(name) for name in ("n1", "n2", "n3")]
+
+        def start(member, release):
+            member.launcher = release
+            member.start(initial_cluster(*members), "new", *FLAGS)
+
+        def wait_for_writes(count):
+            wanted = len(writer.acknowledged) + count
+            until(lambda: len(writer.acknowledged) >= wanted, "writes to be acknowledged")
+
+        def restart(member, release, leader):
+            """The other two serve meanwhile, and `leader` then sends the member a snapshot."""
+
+            def leads():
+                request = MoveLeaderRequest(targetID=leader.status().header.member_id)
+                wait_for_leader(members).call("Maintenance/MoveLeader", request, MoveLeaderResponse)
+                return leader.is_leader()
+
+            retry_until(leads, f"{leader.name} to lead")
+            member.process.terminate()
+            member.process.wait(PATIENCE_SECONDS)
+            writer.members = [other for other in members if other is not member]
+            wait_for_writes(60)
+            installations = member.log().count(INSTALLED)
+            start(member, release)
+            until(lambda: member.log().count(INSTALLED) > installations, member.log)
+            member.status()
+            writer.members = [member]
+            wait_for_writes(5)
+            writer.members = members
+
+        for member in members:
+            start(member, old)
+        wait_for_leader(members)
+        with Writer(members) as writer:
+            restart(first, TODAY, leader=second)
+            restart(second, old, leader=first)
+            restart(second, TODAY, leader=third)
+            restart(third, TODAY, leader=first)
+            restart(first, TODAY, leader=third)
+
+        revision = wait_for_leader(members).status().header.revision
+        assert len({member.hash_kv(revision) for member in members}) == 1
+        for member in members:
+            retry_until(lambda member=member: writer.assert_nothing_lost(member) is None, member.log)
+            assert (member.data / "member" / "format").read_text() == FORMAT
+            assert "Traceback" not in member.log()
+
+
+def test_a_local_cluster_of_the_previous_release_continues(old, tmp_path):
+    assert_local_cluster_continues(old, tmp_path)
