@@ -363,7 +363,7 @@ def test_unknown_record(record, reason):
 
 
 def test_the_format_does_not_change_without_its_version():
-    """If this fails, raise FORMAT_VERSION: members would misread their existing logs."""
+    """If this fails, raise FORMAT_VERSION and add an upgrade: members would misread their existing logs."""
     disk = build_log([[(HardState(2, 3, 1), entries(1, 2))], [(None, (), SnapshotMetadata(1, 1, CONFIG))]])
     assert (FORMAT_VERSION, sha256(bytes_of(disk)).hexdigest()[:16]) == (1, "436aa6fb742816ed")
 
