@@ -63,7 +63,7 @@ def clone(tmp_path_factory):
 def run_page(clone, *arguments):
     """Runs a page or section in a network namespace of its own."""
     environment = ENVIRONMENT
-    if "Moving from etcd, and back" in arguments:
+    if {"Moving from etcd, and back", "Backup and restore"} & set(arguments):
         environment = environment | {"PATH": f"{real_binary('etcd').parent}:{environment['PATH']}"}
     type_in(clone, environment, *arguments, wrapper=(*_IN_NAMESPACE, sys.executable, "-c", _WITH_LOOPBACK))
 
@@ -87,6 +87,12 @@ def test_a_whole_page(clone, page):
 )
 def test_an_independent_section(clone, page, section):
     run_page(clone, page, section)
+
+
+def test_backup_and_restore_with_the_real_tools(clone, tmp_path):
+    page = tmp_path / "guide.md"
+    page.write_text(re.sub(r"(etcd[cu]tl)-py", r"\1", (ROOT / "docs" / "guide.md").read_text()))
+    run_page(clone, page, "Backup and restore")
 
 
 PROGRAMS = {

@@ -15,6 +15,7 @@ from tests.documentation.clones import ENVIRONMENT, make_clone, type_in
 from tests.support.compose import ComposeCluster, NotAcknowledged, require_docker
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
 
 
@@ -163,6 +164,29 @@ def test_five_members_tolerate_two_failures_and_report_no_leader_after_three(hea
     healthy.docker("start", healthy.container(leader))
     healthy.put_soon(alive[1:], "after", "4")
     until(lambda: _has(healthy, leader, "after", "4"), f"{leader} to catch up")
+
+
+def test_backup_and_restore_with_the_real_tools(healthy):
+    """As in docs/docker.md, with etcdctl on the host and etcdutl mounted into the containers."""
+    folder = healthy.folder
+    healthy.put("n1", "restored", "yes")
+    tls = ("--cacert=ca.crt", "--cert=client.crt", "--key=client.key")
+    save = ("snapshot", "save", "backup.db", f"--endpoints=https://127.0.0.1:{healthy.ports['n1']}", *tls)
+    subprocess.run([real_binary("etcdctl"), *save], cwd=folder, check=True, timeout=PATIENCE_SECONDS)
+    (folder / "backup.db").chmod(0o644)  # for the containers' user
+    healthy.put("n1", "restored", "no")
+    healthy.compose("kill")
+    mounts = (f"-v{real_binary('etcdutl')}:/usr/local/bin/etcdutl:ro", f"-v{folder}/backup.db:/backup.db:ro")
+    restore = (
+        "rm -r $ETCD_DATA_DIR && etcdutl snapshot restore /backup.db --data-dir $ETCD_DATA_DIR "
+        "--name $ETCD_NAME --initial-cluster $ETCD_INITIAL_CLUSTER "
+        "--initial-advertise-peer-urls $ETCD_INITIAL_ADVERTISE_PEER_URLS"
+    )
+    for name in healthy.members:
+        healthy.compose("run", "--rm", "--no-deps", "-T", *mounts, name, "sh", "-c", restore)
+    healthy.resume()
+    assert {healthy.get(name, "restored") for name in healthy.members} == {"yes"}
+    healthy.put_soon(healthy.members, "restored", "and written")
 
 
 def test_a_member_can_be_stopped_while_it_starts(cluster):
