@@ -51,6 +51,11 @@ def take_over(
     `reading` reports on the log, `importing` on the keyspace.
     """
     log_folder = wal or layout.default_log_folder(root)
+    if (root / "member").is_mount():
+        raise TakeoverError(
+            f"cannot take over etcd's data in {root}: its folder member is a mount point, which cannot be "
+            "renamed. Nothing was changed. Mount the volume at --data-dir instead, with that folder inside it"
+        )
     try:
         name = _unused_name(root, log_folder)
         with (

@@ -79,7 +79,8 @@ def _segments(root: Path, wal: Path) -> list[Path]:
         raise TakeoverError(
             f"{root} holds the keyspace of an etcd, but its log is not in {wal}. Nothing was changed. Start "
             "with the --wal-dir that etcd had. If the keyspace is a snapshot that was copied there, move it "
-            "out and restore it: 'etcdutl-py snapshot restore FILE'"
+            "out and restore it: 'etcdutl-py snapshot restore FILE'. If etcd never got as far as serving "
+            "here, remove its folder member"
         )
     return [wal / segment.name for segment in segments]
 

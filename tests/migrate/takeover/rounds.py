@@ -4,8 +4,8 @@
 
 A round passes if no acknowledged write is missing or applied twice on any member, the members have the same
 hash, and their history up to the last acknowledged write is the one that etcd serves from a copy of the
-directories. The seed chooses etcd's version, whether it takes Raft snapshots, and how its members die; the
-timing is the machine's.
+directories. The seed chooses etcd's version, whether it takes Raft snapshots and compacts, and how its
+members die; the timing is the machine's.
 """
 
 import argparse
@@ -14,6 +14,7 @@ import shutil
 import tempfile
 import threading
 import time
+from contextlib import suppress
 from pathlib import Path
 from random import Random
 
@@ -89,6 +90,7 @@ def run_round(folder, seed):
     random = Random(seed)
     version, death = VERSIONS[seed % 2], _DEATHS[seed // 2 % len(_DEATHS)]
     flags = random.choice([(), ("--snapshot-count", str(random.randint(20, 200)))])
+    compacts = random.random() < 0.5
     with Processes(folder) as processes:
         members = [processes.new(f"n{number}") for number in (1, 2, 3)]
         cluster = initial_cluster(*members)
@@ -99,6 +101,11 @@ def run_round(folder, seed):
         listed = Session(members[0]).served()["members"]
         with Load(members) as load:
             load.wait_for_more(random.randint(50, 500))
+            if compacts:
+                with suppress(grpc.RpcError):  # a timeout; it may still be applied
+                    compaction = pb.CompactionRequest(revision=max(load.acknowledged.copy().values()))
+                    Session(members[0])("KV/Compact", compaction)
+                load.wait_for_more(2 * _WRITERS)
             _kill(members, death, load)
         last = max(load.acknowledged.values())
         behind = sum(_stored_revision(member) < last for member in members)
@@ -125,7 +132,8 @@ def run_round(folder, seed):
         Session(members[0]).put(b"scratch")
         assert members[0].hash_kv(last) == ours
     return (
-        f"etcd {version}, killed {death}{', with snapshots' if flags else ''}: {len(load.acknowledged)} "
+        f"etcd {version}, killed {death}{', with snapshots' if flags else ''}"
+        f"{', compacted' if compacts else ''}: {len(load.acknowledged)} "
         f"acknowledged writes kept; {behind} of etcd's 3 keyspace files lacked some"
     )
 
