@@ -24,6 +24,7 @@ from miniraft.tasks import Cancelled, Task
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Mapping, Sequence
 
+    from miniraft.api.memory import ResponseMemory
     from miniraft.api.metrics.figures import Metrics
     from miniraft.api.operation import Operation
     from miniraft.http.exchange import Exchange, Headers, RequestHead
@@ -66,9 +67,13 @@ class ClientApi:
         metrics: Metrics,
         options: ApiOptions | None = None,
         operations: Sequence[Operation] = OPERATIONS,
+        memory: ResponseMemory | None = None,
     ) -> None:
+        """`memory`: shared with the member's other listeners."""
         options = options or ApiOptions()
-        self.context = Context(service, operations, options.watch_progress_interval_ms, options.slow_call_ms)
+        self.context = Context(
+            service, operations, options.watch_progress_interval_ms, options.slow_call_ms, memory
+        )
         self.max_message_bytes = self.context.max_message_bytes
         metrics.add_api(self.context)
         self._endpoints = self.context.endpoints if options.serve_grpc else {}

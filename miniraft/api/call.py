@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from google.protobuf.message import DecodeError
 
+from miniraft.api.memory import Holder, NoRoomError
 from miniraft.errors import (
     Code,
     EtcdError,
@@ -33,6 +34,7 @@ from miniraft.member.alarms import NOSPACE, alarm_request
 from miniraft.member.auth.users import ANONYMOUS, Caller
 from miniraft.member.commands import Request, RequestKind, Result
 from miniraft.pb.log_pb2 import ProposalHeader
+from miniraft.storage.steps import SMALL_RESPONSE_BYTES
 from miniraft.tasks import Cancelled, Future, Signal, Task
 
 if TYPE_CHECKING:
@@ -72,7 +74,7 @@ class Route:
         self.version_counts = context.count_version(metadata.get(b"client-api-version"))
 
 
-class Call:
+class Call(Holder):
     """One call, as passed to its operation. Subclasses connect it to a transport.
 
     Invariants: a call is answered exactly once, unless its client has disconnected; `task` is None unless
@@ -89,6 +91,11 @@ class Call:
     task: Task | None = None
     end_reason: EtcdError | None = None  # set by `end`
     deadline: dict[Call, None] | None = None  # the calls that share this call's timer: see `Deadlines`
+    # Only used by calls with large responses: see `memory.py`
+    is_read = (
+        False  # set by the operation: it changes nothing, so its response may be dropped and built again
+    )
+    is_repeated = False  # served again after waiting for memory; its first read index is still valid
 
     # For operations ---------------------------------------------------------------------------
     @property
@@ -149,6 +156,19 @@ class Call:
         service = self.context.service
         with contextlib.suppress(EtcdError):  # the client gets NoSpace in any case
             await service.propose(RequestKind.ALARM, alarm_request(service.member.member_id, NOSPACE))
+
+    # Response memory --------------------------------------------------------------------------
+    def reserve(self, size_bytes: int) -> None:
+        """Reserves memory for the response, as counted by `memory_for`. Raises NoRoomError.
+
+        A unary call is then served again once there is room, so it must not have changed anything yet.
+        """
+        if not self.route.context.memory.reserve(self, size_bytes):
+            raise NoRoomError(size_bytes)
+
+    def cut_off(self, reason: EtcdError) -> None:
+        """Ends the call, and discards what has not been sent."""
+        self.end(reason)
 
     # Authentication and authorization. While authentication is off, all checks pass. -----------
     async def caller(self) -> Caller:
@@ -251,12 +271,16 @@ class Call:
     def failed(self, error: BaseException) -> None:
         """Ends the call with the error that the operation raised, or with the reason passed to `end`."""
         endpoint = self.route.endpoint
+        if self.task is not None:
+            self._stopped_waiting()
         if isinstance(error, Cancelled) and self.end_reason is not None:
             error = self.end_reason
         reported = client_error(endpoint, error)
         endpoint.ended(reported.code, self)
         if not isinstance(reported, ClientGone):
             self.refuse(reported)
+        if self.claim is not None:
+            self.context.memory.ended(self)
 
 
 class UnaryCall(Call):
@@ -287,6 +311,8 @@ class UnaryCall(Call):
             awaited = coroutine.send(None)
         except StopIteration as stop:
             self._answer(stop.value)
+        except NoRoomError as error:
+            self._repeat(error.size_bytes)
         except Exception as error:  # noqa: BLE001 (answered and, if unexpected, logged)
             self.failed(error)
         else:
@@ -295,27 +321,59 @@ class UnaryCall(Call):
                 self._wait(task)
 
     def _done(self, response: Any, error: BaseException | None) -> None:
-        if self.task is not None:
-            self._stopped_waiting()
         if error is None:
             self._answer(response)
+        elif isinstance(error, NoRoomError):
+            self._repeat(error.size_bytes)
         else:
             self.failed(error)
+
+    def _repeat(self, size_bytes: int) -> None:
+        """Waits for memory, then serves the request from its beginning, with its check of permissions."""
+        endpoint = self.route.endpoint
+
+        async def serve() -> Any:
+            await self.context.memory.wait(self, size_bytes)
+            return await endpoint.serve(self, _parse(endpoint.operation.request, self.raw))
+
+        self.is_repeated = True
+        task = Task(serve(), self._done)
+        if self.task is None:
+            self._wait(task)
+        else:  # it keeps its deadline
+            self.task = task
+            if self.end_reason is not None:
+                task.cancel()
 
     def _answer(self, response: bytes | list[bytes] | Message) -> None:
         endpoint = self.route.endpoint
         try:
-            if isinstance(response, list) and len(response) > 1:
-                size_bytes = sum(map(len, response))
-                self.respond_in_pieces(response)
-            else:
-                if not isinstance(response, bytes):
-                    response = response[0] if isinstance(response, list) else response.SerializeToString()
-                size_bytes = len(response)
+            if not isinstance(response, bytes):
+                if not isinstance(response, list):
+                    response = response.SerializeToString()
+                elif len(response) == 1:
+                    response = response[0]
+            size_bytes = len(response) if isinstance(response, bytes) else sum(map(len, response))
+            is_counted = size_bytes > SMALL_RESPONSE_BYTES or self.claim is not None
+            if is_counted:
+                if self.is_read:
+                    self.reserve(self.memory_for(size_bytes))
+                if self.claim is not None:
+                    self.meter()
+            if self.task is not None:
+                self._stopped_waiting()
+            if isinstance(response, bytes):
                 self.respond(response)
+            else:
+                self.respond_in_pieces(response)
+        except NoRoomError as error:
+            self._repeat(error.size_bytes)
+            return
         except Exception as error:  # noqa: BLE001 (must not propagate to the code that resolved the future)
             self.failed(error)
             return
+        if is_counted:
+            self.context.memory.written(self)
         endpoint.messages_sent += 1
         self.route.context.sent_bytes += size_bytes
         endpoint.ended(_OK, self)
@@ -335,6 +393,8 @@ class StreamCall(Call):
     on_incoming: Callable[[], None]  # called after a request, the end of requests, or a fault
     room: Signal  # set when the client has read enough for more to be sent
     background: Task | None  # see `run_in_background`
+    shares_responses = True  # with other streams that send the same bytes
+    pending_bytes: Callable[[], int] | None = None  # of responses that the operation has not written yet
 
     def _open(self) -> None:
         """Initialises the stream's state. Must be called once, by the subclass."""
@@ -368,6 +428,10 @@ class StreamCall(Call):
     def has_room(self) -> bool:
         """Whether more can be sent now: False while the client does not read."""
         raise NotImplementedError
+
+    @property
+    def held_bytes(self) -> int:
+        return super().held_bytes + (0 if self.pending_bytes is None else self.pending_bytes())
 
     # For operations ---------------------------------------------------------------------------
     async def receive(self, kind: type[Request]) -> Request | None:
@@ -419,6 +483,8 @@ class StreamCall(Call):
         self.route.endpoint.messages_sent += 1
         self.context.sent_bytes += size_bytes
         self.write(pieces, size_bytes)
+        if self.claim is not None:
+            self.context.memory.written(self)
 
     def send_all_now(self, responses: Sequence[bytes]) -> None:
         """Sends several responses at nearly the cost of one, without waiting. Check `has_room` first."""
@@ -477,6 +543,8 @@ class StreamCall(Call):
         if error is None:
             self.finish()
             self.route.endpoint.ended(_OK, self)
+            if self.claim is not None:
+                self.context.memory.ended(self)
         else:
             self.failed(error)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from miniraft.api.memory import ResponseMemory
 from miniraft.api.renewals import SharedRenewals
 from miniraft.api.responses import HeaderWriter, WatchResponses
 from miniraft.errors import Code, DeadlineExceeded, NoLeader, ServerStopped
@@ -109,10 +110,12 @@ class Context:
         operations: Iterable[Operation],
         progress_interval_ms: int,
         slow_call_ms: int = 300,
+        memory: ResponseMemory | None = None,
     ) -> None:
         """`progress_interval_ms`: --watch-progress-notify-interval; `slow_call_ms`:
-        --warning-unary-request-duration."""
+        --warning-unary-request-duration; `memory`: shared with the member's other APIs."""
         self.service = service
+        self.memory = memory or ResponseMemory(service.host)
         self.endpoints = {operation.path: Endpoint(operation) for operation in operations}
         self.headers = HeaderWriter(service.member)
         self.max_message_bytes = service.member.limits.max_request_bytes + _GRPC_OVERHEAD_BYTES

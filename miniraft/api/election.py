@@ -75,6 +75,7 @@ async def resign(call: Call, request: ResignRequest) -> ResignResponse:
 @unary(_ELECTION + "Leader", json="election/leader")
 async def leader(call: Call, request: LeaderRequest) -> LeaderResponse:
     """Returns the current leader."""
+    call.is_read = True
     with errors_as_unknown():
         revision, pair = await KeyQueue(call, request.name).first()
     if pair is None:

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from miniraft.api.context import Context, Endpoint
-    from miniraft.http.exchange import Exchange, Headers, RequestHead
+    from miniraft.http.exchange import Caller, Exchange, Headers, RequestHead
     from miniraft.storage.steps import Steps
 
 PREFIX = "/v3/"
@@ -40,6 +40,7 @@ NO_SNIFF = (b"x-content-type-options", b"nosniff")
 _RESPONSE_HEADERS: Headers = (JSON, (b"grpc-metadata-content-type", b"application/grpc"))
 
 _METADATA_PREFIX = b"grpc-metadata-"
+_PAIR_TEXT_BYTES = 80  # the field names and punctuation of a key-value pair
 
 # A gateway client is not authenticated by its certificate (CVE-2018-16886). The text is etcd's.
 _CERTIFICATE_IGNORED = (
@@ -145,6 +146,7 @@ class _JsonCall(Call, Receiver):
     """The common part of unary and streaming JSON calls."""
 
     _conversion: Task | None = None  # of a large response, while it is running
+    _converting_bytes = 0  # the estimated size of its text
 
     def __init__(self, exchange: Exchange, known: _JsonRoute) -> None:
         self.exchange = exchange
@@ -156,17 +158,42 @@ class _JsonCall(Call, Receiver):
         self._cancel_conversion()
         self.end(ClientGone())
 
+    def memory_for(self, size_bytes: int, pairs: int = 0) -> int:
+        return size_bytes * 4 // 3 + pairs * _PAIR_TEXT_BYTES  # base64
+
+    @property
+    def client(self) -> Caller:
+        return self.exchange.caller
+
+    @property
+    def unsent_bytes(self) -> int:
+        return self.exchange.unsent_bytes
+
+    @property
+    def held_bytes(self) -> int:
+        return super().held_bytes + self._converting_bytes
+
+    def meter(self) -> None:
+        self.exchange.meter()
+
+    def cut_off(self, reason: EtcdError) -> None:
+        self.exchange.abort()
+        self._cancel_conversion()
+        self.end(reason)
+
     def _convert(self, pieces: Sequence[bytes], send: Callable[[list[bytes]], None]) -> None:
         """Converts a large response in steps, and then calls `send` with the parts of its text."""
 
         def done(texts: list[bytes], error: BaseException | None) -> None:
-            self._conversion = None
+            self._conversion, self._converting_bytes = None, 0
             if error is None:
                 send(texts)
             elif not isinstance(error, Cancelled):
                 self.refuse(client_error(self.route.endpoint, error))
                 self.end(ClientGone())
 
+        reserved_bytes = 0 if self.claim is None else self.claim.reserved_bytes
+        self._converting_bytes = max(reserved_bytes, self.memory_for(sum(map(len, pieces))))
         self._conversion = Task(self.service.in_turns(self._texts(list(pieces))), done)
 
     def _texts(self, pieces: list[bytes]) -> Steps[list[bytes]]:
@@ -239,6 +266,8 @@ class JsonUnaryCall(_JsonCall, UnaryCall):
 class JsonStreamCall(_JsonCall, StreamCall):
     """A stream of JSON objects in each direction."""
 
+    shares_responses = False
+
     def __init__(self, exchange: Exchange, known: _JsonRoute) -> None:
         super().__init__(exchange, known)
         self._open()
@@ -298,6 +327,11 @@ class JsonStreamCall(_JsonCall, StreamCall):
     @property
     def has_room(self) -> bool:
         return self.exchange.has_room and self._conversion is None
+
+    @property
+    def waits_for_client(self) -> bool:
+        """See Call. Unsent bytes may all be in the socket's buffer, while more responses are pending."""
+        return self.unsent_bytes > 0 or not self.exchange.has_room
 
     def room_available(self) -> None:
         self.room.set()

@@ -11,7 +11,7 @@ from miniraft.http.grpc import PREFIX_BYTES, GrpcServerCall
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from miniraft.http.exchange import RequestHead
+    from miniraft.http.exchange import Caller, RequestHead
     from miniraft.http.http2 import Http2Connection
 
 
@@ -20,6 +20,14 @@ class _GrpcCall(GrpcServerCall, Call):
 
     def client_certificate(self) -> bytes | None:
         return self.connection.caller.certificate
+
+    @property
+    def client(self) -> Caller:
+        return self.connection.caller
+
+    def cut_off(self, reason: EtcdError) -> None:
+        self.abort_call(reason.code, reason.message)
+        self.end(reason)
 
     def refuse(self, error: EtcdError) -> None:
         self.finish_call(error.code, error.message)

@@ -101,9 +101,15 @@ class MessageCodec:
                 inner = MessageCodec(field.message_type)
                 yield field.name, field.is_repeated, inner.encode_pieces(islice(pieces, piece.content_pieces))
                 continue
-            for name, value in self._plan.to_json(self._class.FromString(piece)).items():
-                text, is_array = orjson.dumps(value), isinstance(value, list)
-                yield name, is_array, (text[1:-1] if is_array else text,)
+            yield from self._convert(piece)
+
+    def _convert(self, piece: bytes) -> list[tuple[str, bool, Iterable[bytes]]]:
+        """Not a generator, which would keep several copies of the piece between two steps."""
+        fields: list[tuple[str, bool, Iterable[bytes]]] = []
+        for name, value in self._plan.to_json(self._class.FromString(piece)).items():
+            text, is_array = orjson.dumps(value), isinstance(value, list)
+            fields.append((name, is_array, (text[1:-1] if is_array else text,)))
+        return fields
 
 
 class _Plan:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from miniraft.api.memory import NoRoomError
 from miniraft.api.operation import replicated, stream, unary
 from miniraft.api.pieces import enclosed
+from miniraft.api.reservations import reserve_for_sorting, reserve_for_write, reserving
 from miniraft.api.responses import (
     delete_range_response,
     long_range_response,
@@ -29,10 +31,10 @@ from miniraft.member.validation import (
 )
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.kv_pb2 import KeyValue
-from miniraft.storage.keyspace.plain_puts import conditional_puts, is_plain_get, plain_put
-from miniraft.storage.keyspace.ranges import has_bounds
+from miniraft.storage.keyspace.plain_puts import conditional_puts, is_plain_get, key_of_plain_get, plain_put
+from miniraft.storage.keyspace.ranges import has_bounds, with_pairs
 from miniraft.storage.keyspace.results import RangeResult
-from miniraft.storage.steps import Pace, begin, run
+from miniraft.storage.steps import SMALL_RESPONSE_BYTES, Pace, begin, run
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
@@ -60,6 +62,7 @@ def _serve_get(call: Call, raw: bytes) -> bytes | Coroutine[Any, None, bytes] | 
     service = call.route.context.service
     if len(raw) < 3 or raw[0] != _KEY or not 0 < raw[1] < 128:
         return None
+    call.is_read = True
     if raw[1] == len(raw) - 2 and not service.member.is_learner:
         return _get_linearizable(call, raw[2:])
     if raw[1] == len(raw) - 4 and raw.endswith(_SERIALIZABLE) and not service.authorization.enabled:
@@ -97,9 +100,10 @@ async def range_(call: Call, request: rpc.RangeRequest) -> bytes | list[bytes]:
     service = context.service
     applies = service.member.figures.applies
     began = applies.clock()
+    call.is_read = True
     try:
         check_range(request)
-        if not request.serializable:
+        if not request.serializable and not call.is_repeated:
             if service.member.is_learner:
                 raise LearnerUnsupported
             await service.read_index()
@@ -116,8 +120,11 @@ async def range_(call: Call, request: rpc.RangeRequest) -> bytes | list[bytes]:
 
 async def _read_in_steps(call: Call, request: rpc.RangeRequest) -> list[bytes]:
     """Reads many or large keys in steps, with other work in between. Returns the response in pieces."""
+    await reserve_for_sorting(call, request)
     return await call.service.read_in_turns(
-        lambda keyspace: range_response_while_reading(call.context.headers, keyspace.range_in_steps(request))
+        lambda keyspace: range_response_while_reading(
+            call.context.headers, reserving(call, keyspace.range_in_steps(request))
+        )
     )
 
 
@@ -138,15 +145,22 @@ def _has_space(call: Call) -> bool:
     return service.has_space_for(service.member.limits.max_cost_bytes)
 
 
+async def _serve_put(call: Call, request: rpc.PutRequest) -> bytes:
+    await call.require_space(put_cost, request)
+    check_put(request)
+    if request.prev_kv:
+        await reserve_for_write(call, request, Authorization.check_put)
+    return await _propose_put(call)
+
+
 @replicated(
     _KV + "Put",
     RequestKind.PUT,
     json="kv/put",
-    check=check_put,
     cost=put_cost,
     authorize=Authorization.check_put,
     is_refused_when_corrupt=True,
-    answer=put_response,
+    serve=_serve_put,
     quick=_serve_plain_put,
 )
 def put(state: StateMachine, request: rpc.PutRequest) -> PutResult:
@@ -156,6 +170,8 @@ def put(state: StateMachine, request: rpc.PutRequest) -> PutResult:
 
 async def _serve_delete_range(call: Call, request: rpc.DeleteRangeRequest) -> list[bytes]:
     check_delete_range(request)
+    if request.prev_kv:
+        await reserve_for_write(call, request, Authorization.check_delete_range)
     result = await call.propose(RequestKind.DELETE_RANGE, call.raw)
     return await call.service.in_turns(
         delete_range_response(call.header_field(result.revision), result, Pace())
@@ -191,9 +207,12 @@ def _serve_conditional_puts(call: Call, raw: bytes) -> Coroutine[Any, None, Answ
     txn = conditional_puts(raw)
     if txn is None or not all(map(is_plain_get, txn.otherwise)) or not _has_space(call):
         return None
-    most = call.route.context.service.member.limits.max_txn_operations
-    is_within_bound = max(len(txn.conditions), len(txn.puts), len(txn.otherwise)) <= most
-    return _propose_txn(call) if is_within_bound else None
+    member = call.route.context.service.member
+    if max(len(txn.conditions), len(txn.puts), len(txn.otherwise)) > member.limits.max_txn_operations:
+        return None
+    keys = txn.otherwise and [key_of_plain_get(operation) for operation in txn.otherwise]
+    needs_memory = keys and member.keyspace.gets_more_than(keys, SMALL_RESPONSE_BYTES)
+    return None if needs_memory else _propose_txn(call)
 
 
 async def _propose_txn(call: Call) -> Answer:
@@ -214,7 +233,9 @@ async def _serve_txn(call: Call, request: rpc.TxnRequest) -> Answer:
     service = call.service
     await call.require_space(txn_cost, request)
     if check_txn(request, service.member.limits.max_txn_operations):
+        await reserve_for_write(call, request, Authorization.check_txn)
         return await _propose_txn(call)
+    call.is_read = True
     result = await _read_txn(call, request)
     return await call.service.in_turns(txn_response(call.header_field(result.revision), result, Pace()))
 
@@ -224,13 +245,16 @@ async def _read_txn(call: Call, request: rpc.TxnRequest) -> TxnResult:
     applies = service.member.figures.applies
     began = applies.clock()
     try:
-        if not is_serializable(request):
+        if not is_serializable(request) and not call.is_repeated:
             await service.read_index()
         if service.authorization.enabled:
             service.authorization.check_txn(await call.caller(), request)
         if service.member.keyspace.is_small(request):
             return service.member.keyspace.read_only_txn(request)
-        return await service.read_in_turns(lambda keyspace: keyspace.read_only_txn_in_steps(request))
+        await reserve_for_sorting(call, request)
+        return await service.read_in_turns(
+            lambda keyspace: reserving(call, keyspace.read_only_txn_in_steps(request), keeps_pairs=True)
+        )
     finally:
         applies.read("read-only txn", began)
 
@@ -300,6 +324,7 @@ async def range_stream(call: StreamCall) -> None:
     if not request.serializable:
         await service.read_index()
     await call.require_read(request.key, request.range_end)
+    call.meter()
     await _send_parts(call, request)
 
 
@@ -310,7 +335,7 @@ async def _send_parts(call: StreamCall, request: rpc.RangeRequest) -> None:
     first: RangeResult | None = None  # without its pairs; later results only count the remaining keys
     while True:
         request.limit = part_keys if left is None else min(part_keys, left)
-        result = await service.read_range(request)
+        result = await _read_part(call, request)
         if first is None:
             first = result._replace(kvs=())
             request.revision = request.revision if request.revision > 0 else first.revision
@@ -322,7 +347,24 @@ async def _send_parts(call: StreamCall, request: rpc.RangeRequest) -> None:
         sent_bytes = await _send_part(call, b"", RangeResult(0, result.kvs, False, 0))
         part_keys = _next_part_keys(part_keys, sent_bytes, service.member.limits.max_request_bytes)
         request.key = KeyValue.FromString(result.kvs[-1]).key + b"\0"
+        del result  # not counted while the client does not read
+        await call.wait_for_room()
         await service.turns.next()  # let other work run; it may revoke the client's permissions
+        await call.require_read(request.key, request.range_end)
+
+
+async def _read_part(call: StreamCall, request: rpc.RangeRequest) -> RangeResult:
+    """Reads the pairs of one response, once there is memory for them."""
+    while True:
+        try:
+            return await call.service.read_in_turns(
+                lambda keyspace: with_pairs(
+                    reserving(call, keyspace.range_in_steps(request), keeps_pairs=True)
+                )
+            )
+        except NoRoomError as error:
+            size_bytes = error.size_bytes  # waiting here would keep the pairs, through the traceback
+        await call.context.memory.wait(call, size_bytes)
         await call.require_read(request.key, request.range_end)
 
 
@@ -330,7 +372,6 @@ async def _send_part(call: StreamCall, header: bytes, result: RangeResult) -> in
     """Sends one response; returns its size in bytes."""
     response = await call.service.in_turns(long_range_response(header, result, Pace()))
     call.send_now(enclosed(_RANGE_RESPONSE, response))
-    await call.wait_for_room()
     return sum(map(len, response))
 
 

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 _LEASE = "/etcdserverpb.Lease/"
 _LEASE_COST_BYTES = 64  # counted against the quota for each lease
 _UNKNOWN_TTL = -1
+_KEY_OVERHEAD_BYTES = 12  # of memory: its place in a list, its tag and its length
+_LISTED_LEASE_BYTES = 100  # of memory, while the leases are sorted
 _KEYS = b"\x2a"  # LeaseTimeToLiveResponse.keys: field 5
 
 
@@ -129,13 +131,18 @@ async def _keys(call: Call, lease_id: int) -> list[bytes] | None:
     await service.read_index()
     service.authorization.check_lease_read(await call.caller(), lease_id)
     lease = service.member.keyspace.leases.find(lease_id)
-    return None if lease is None else list(lease.keys)
+    if lease is None:
+        return None
+    keys = list(lease.keys)
+    call.reserve(call.memory_for(sum(map(len, keys)) + len(keys) * _KEY_OVERHEAD_BYTES))
+    return keys
 
 
 @unary(_LEASE + "LeaseLeases", json=("lease/leases", "kv/lease/leases"))
 async def leases(call: Call, _request: rpc.LeaseLeasesRequest) -> list[bytes]:
     """Lists all leases, on the leader in order of expiry."""
     await call.require_user()
+    call.reserve(len(call.service.member.keyspace.leases) * _LISTED_LEASE_BYTES)
     return await call.service.in_turns(_list_leases(call, await call.caller()))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from miniraft.api.call import client_error
@@ -10,7 +11,7 @@ from miniraft.api.operation import stream
 from miniraft.errors import EtcdError
 from miniraft.pb.rpc_pb2 import WatchRequest
 from miniraft.storage.keyspace.key_ranges import FIRST_KEY
-from miniraft.storage.steps import Pace
+from miniraft.storage.steps import SMALL_RESPONSE_BYTES, Pace
 from miniraft.storage.watch.stream import Notice
 from miniraft.tasks import Signal
 
@@ -43,7 +44,7 @@ async def watch(call: StreamCall) -> None:
         await call.wait_until_disconnected()
     finally:
         planner.stop()
-        watches.close()
+        sender.close()
 
 
 async def _is_authorized(call: StreamCall, watches: WatchStream, request: WatchRequest) -> bool:
@@ -103,11 +104,22 @@ class _Sender:
     def __init__(self, call: StreamCall) -> None:
         self.watches = call.service.member.watches.open_stream(self.send)
         self.watches.send_at_once = self.send_at_once
+        self.watches.may_hold = self._may_hold
+        call.pending_bytes = self._pending_bytes
         self.has_sent = Signal()
         self._call = call
         self._responses = call.context.watch_responses.of
         self._unsent: deque[Sequence[bytes]] = deque()  # the remaining fragments of a message
         self._long: EventsMessage | None = None  # is being encoded by `run`; later messages have to wait
+        self._is_waiting = False  # for memory
+        self._granted_bytes = 0  # after waiting, for the events that the hub is reading again
+
+    def close(self) -> None:
+        """Ends the watches, and drops what has not been written."""
+        self.watches.close()
+        self._unsent.clear()
+        self._long = None
+        self._call.pending_bytes = None
 
     def send(self) -> None:
         """Sends pending messages for as long as the client has room."""
@@ -131,6 +143,8 @@ class _Sender:
         call = self._call
         if self._unsent or self._long is not None or not call.has_room:
             return False
+        if message.size_bytes > SMALL_RESPONSE_BYTES and (message.is_long or not call.shares_responses):
+            return False  # this stream needs memory of its own for it
         try:
             self._send(message)
         except Exception as error:  # noqa: BLE001 (as above)
@@ -146,6 +160,33 @@ class _Sender:
         self._call.send_now(responses[0])
         if len(responses) > 1:
             self._unsent += responses[1:]
+
+    # Memory: see `memory.py`. A watcher that is refused keeps only its position, like any slow one. -------
+    def _may_hold(self, size_bytes: int) -> bool:
+        call, memory = self._call, self._call.context.memory
+        is_granted, self._granted_bytes = self._granted_bytes > 0, 0
+        size_bytes = call.memory_for(size_bytes)
+        total_bytes = call.held_bytes + size_bytes
+        if is_granted or memory.reserve(call, total_bytes):
+            memory.add(call, total_bytes)
+            return True
+        # If the stream has something to send, the watcher tries again after that.
+        if not self._is_waiting and call.has_room and not self._pending_bytes():
+            self._is_waiting = True
+            memory.wait(call, size_bytes).when_done(partial(self._granted, size_bytes))
+        return False
+
+    def _granted(self, size_bytes: int) -> None:
+        self._is_waiting, self._granted_bytes = False, size_bytes
+        self.watches.resume()
+        self._call.context.memory.settle(self._call)
+
+    def _pending_bytes(self) -> int:
+        if self._granted_bytes and not self.watches.is_replaying:  # cancelled, compacted, or slow again
+            self._granted_bytes = 0
+        long_bytes = 0 if self._long is None else 2 * self._long.size_bytes  # its events and their encoding
+        fragments_bytes = sum(len(piece) for response in self._unsent for piece in response)
+        return self._granted_bytes + self.watches.queued_bytes + long_bytes + fragments_bytes
 
     async def run(self) -> None:
         """Continues to send each time the client has room again, and encodes long messages."""

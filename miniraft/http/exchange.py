@@ -119,6 +119,18 @@ class Exchange(ABC):
     def has_room(self) -> bool:
         """Whether the output buffer has room. Writers of large bodies wait while it has none."""
 
+    @property
+    @abstractmethod
+    def unsent_bytes(self) -> int:
+        """How much of the response is still queued, also after `end`."""
+
+    @abstractmethod
+    def abort(self) -> None:
+        """Discards what is queued, also after `end`. The client sees that the response is incomplete."""
+
+    def meter(self) -> None:  # noqa: B027 (only HTTP/2 has such a limit)
+        """Declares, before the response, that the application limits its memory instead of the connection."""
+
     @abstractmethod
     def consumed(self, size_bytes: int) -> None:
         """Reports that this much of the body was processed, so that the client may send as much again."""

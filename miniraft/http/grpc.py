@@ -222,7 +222,7 @@ class GrpcServerCall(GrpcStream):
             or framed_bytes > connection.window_bytes
             or stream_id not in connection.streams
         ):
-            self.send_headers(_HEADERS)
+            self._send_first_headers()
             self.send_end(_pack_prefix(0, length), message, trailers=_OK)
             return
         connection.window_bytes -= framed_bytes
@@ -243,6 +243,16 @@ class GrpcServerCall(GrpcStream):
         """Ends the call with a status, after all messages."""
         trailers = _OK if not (code or message or metadata) else _status_block(code, message, metadata)
         self.send_end(trailers=trailers if self.has_sent_headers else _HEADERS + trailers)
+
+    def abort_call(self, code: Code, message: str) -> None:
+        """Discards what is queued, even of a finished call, and ends the call with a status at once.
+
+        Unlike a reset, trailers can say why, and they need no flow-control window either.
+        """
+        if self.stream_id in self.connection.streams:
+            self.connection.drop_waiting(self)
+            self.end_frame = None
+            self.finish_call(code, message)
 
     # Called by GrpcStream and the connection ----------------------------------------------------
     @property
@@ -327,7 +337,7 @@ class GrpcClientCall(GrpcStream):
                 self._abort(GrpcStatus(Code.UNKNOWN, "the response is not gRPC"))
             elif ended:
                 self._end(_read_status(fields))
-        elif self._partial:
+        elif self._partial and _read_status(fields).code == Code.OK:
             self._end(GrpcStatus(Code.INTERNAL, "unexpected EOF: the response ends inside a message"))
         else:
             self._end(_read_status(fields))

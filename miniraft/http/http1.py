@@ -93,6 +93,7 @@ class Http1Connection(ServerConnection):
         """
         self.caller = caller
         self.exchange: Exchange | None = None  # the current one; writes to others are discarded
+        self.request_count = 0
         self.has_room = True  # see Exchange
         self.expects_one_message = False  # see Exchange
         self._open_exchange = open_exchange
@@ -241,6 +242,7 @@ class Http1Connection(ServerConnection):
         return head
 
     def _start_exchange(self, head: Http1Head) -> None:
+        self.request_count += 1
         if head.is_websocket:
             from miniraft.http.websocket import WebSocketExchange  # slow to import and rarely needed
 
@@ -331,6 +333,11 @@ class Http1Connection(ServerConnection):
         if self._output_bytes >= HIGH_WATER_BYTES:
             self.has_room = False
         self._schedule_flush()
+
+    @property
+    def unsent_bytes(self) -> int:
+        """The size of the output that the driver has not taken yet."""
+        return self._output_bytes
 
     def begin_response(self, *, is_last: bool = False) -> bytes:
         """Begins the response, and returns its Connection header (RFC 9112, 9.3).

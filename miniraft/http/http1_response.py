@@ -27,7 +27,7 @@ _NO_LINE_ENDS = bytes.maketrans(b"\r\n\0", b"   ")
 class Http1Exchange(Exchange):
     """One request over HTTP/1, and its response."""
 
-    __slots__ = ("_connection", "_has_chunks", "_is_bodiless", "_parsed")
+    __slots__ = ("_connection", "_has_chunks", "_is_bodiless", "_number", "_parsed")
 
     def __init__(self, connection: Http1Connection, parsed: Http1Head) -> None:
         self.caller = connection.caller
@@ -35,6 +35,7 @@ class Http1Exchange(Exchange):
         self.timeout = parsed.timeout
         self._connection = connection
         self._parsed = parsed
+        self._number = connection.request_count
 
     def accept_body(self) -> None:
         """Requests the body, because the application has not responded yet."""
@@ -90,6 +91,16 @@ class Http1Exchange(Exchange):
     @property
     def has_room(self) -> bool:
         return self._connection.has_room
+
+    @property
+    def unsent_bytes(self) -> int:
+        """See Exchange. The next request is read only when little of this response is left."""
+        connection = self._connection
+        return connection.unsent_bytes if connection.request_count == self._number else 0
+
+    def abort(self) -> None:
+        if self._connection.request_count == self._number:
+            self._connection.lost()
 
     def consumed(self, size_bytes: int) -> None:
         if self._connection.exchange is self:

@@ -6,6 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from miniraft.api.application import ClientApi, MonitoringApi
+from miniraft.api.memory import ResponseMemory
 from miniraft.server import assembly, log
 from miniraft.server.listener import Listener
 
@@ -58,8 +59,10 @@ class ClientListeners:
         serves = {self._grpc: {"serve_http": not has_http}}
         if has_http:
             serves[self._http] = {"serve_grpc": False}
+        memory = ResponseMemory(service.host, self._config.max_response_memory_bytes)
         for listener, what in serves.items():
-            listener.application = ClientApi(service, metrics, assembly.api_options(self._config, **what))
+            options = assembly.api_options(self._config, **what)
+            listener.application = ClientApi(service, metrics, options, memory=memory)
             listener.on_blocking_request = on_blocking_request
             await listener.start()
             for url in listener.urls:

@@ -22,6 +22,7 @@ Result = TypeVar("Result")
 
 STEP_KEYS: Final = 500
 STEP_BYTES: Final = 1 << 20
+SMALL_RESPONSE_BYTES: Final = 16 * 1024  # up to this size, a response never waits for memory
 _MERGED: Final = 32  # the number of sorted runs that are merged into one
 
 # Yields the pairs of a large response as they become available: serialized KeyValues, often none.

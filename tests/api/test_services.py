@@ -127,14 +127,14 @@ def test_range_stream_does_not_see_concurrent_writes(api, revision):
     for number in range(30):
         api.put(b"k%03d" % number, b"old")
     keyspace = api.service.member.keyspace
-    read, written = api.service.read_range, []
+    read, written = api.service.read_in_turns, []
 
-    async def range_then_write(request):
-        result = await read(request)
+    async def range_then_write(begin):
+        result = await read(begin)
         written.append(keyspace.put(PutRequest(key=b"k029", value=b"new")))
         return result
 
-    api.service.read_range = range_then_write
+    api.service.read_in_turns = range_then_write
     chunks = stream_chunks(api, RangeRequest(key=b"k", range_end=b"l", revision=revision))
     assert len(written) == len(chunks) > 1
     assert {pair.value for chunk in chunks for pair in chunk.kvs} == {b"old"}

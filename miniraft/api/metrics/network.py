@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from miniraft.api.context import Context, Endpoint
+    from miniraft.api.memory import ResponseMemory
     from miniraft.api.metrics.families import Labels, Metric
     from miniraft.api.metrics.figures import PeerStatistics
 
@@ -31,6 +32,18 @@ def client_families(apis: Sequence[Context]) -> Iterable[Metric]:
         "etcd_server_client_requests_total", "Calls by the client's API version.", _client_requests(apis)
     )
     yield from _calls(_methods(apis))
+    if apis:
+        yield from _response_memory(apis[0].memory)
+
+
+def _response_memory(memory: ResponseMemory) -> Iterable[Metric]:
+    prefix = "miniraft_response_memory_"
+    yield gauge(prefix + "bytes", "Memory of the responses being built or sent.", memory.used_bytes)
+    yield gauge(prefix + "limit_bytes", "The value of --max-response-memory-bytes.", memory.limit_bytes)
+    yield gauge(prefix + "waiting_calls", "Calls that wait for response memory.", memory.waiting_count)
+    yield counter(
+        prefix + "cut_off_total", "Responses ended because they were not read.", memory.cut_off_count
+    )
 
 
 def _calls(methods: Sequence[tuple[Labels, list[Endpoint]]]) -> Iterable[Metric]:

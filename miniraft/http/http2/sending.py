@@ -60,7 +60,7 @@ class Sender:
         self.is_flush_scheduled = True  # the driver is going to call `take_output`
         self.window_bytes = DEFAULT_WINDOW_BYTES
         self.initial_window_bytes = DEFAULT_WINDOW_BYTES  # of each stream
-        self.response_bytes = 0  # queued data of completely written responses
+        self.response_bytes = 0  # queued data of completely written responses that are not metered
         self.early_pings = 0  # received since this end last sent headers or data
         self.first_frame_bytes = 0  # the longest DATA frame that a new stream may send immediately
         self._frame_bytes = DEFAULT_FRAME_BYTES
@@ -144,7 +144,7 @@ class Sender:
         self.window_bytes -= size_bytes
         stream.credit_bytes -= size_bytes
         stream.waiting_bytes -= size_bytes
-        if stream.end_frame is not None:
+        if stream.end_frame is not None and not stream.is_metered:
             self.response_bytes -= size_bytes
         pieces = stream.waiting
         while size_bytes and pieces:
@@ -187,8 +187,8 @@ class Sender:
             stream.room_available()
 
     def drop_waiting(self, stream: Http2Stream) -> None:
-        """Discards the queued data of a stream that was reset."""
-        if stream.end_frame is not None:
+        """Discards the queued data of a stream that ends early."""
+        if stream.end_frame is not None and not stream.is_metered:
             self.response_bytes -= stream.waiting_bytes
         stream.waiting_bytes = 0
         stream.waiting = None

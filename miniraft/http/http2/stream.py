@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from miniraft.http.exchange import Exchange
 from miniraft.http.http2.field_blocks import write_fields
+from miniraft.http.http2.frames import ErrorCode
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -21,7 +22,6 @@ if TYPE_CHECKING:
     from miniraft.http.exchange import RequestHead
     from miniraft.http.http2.connection import Http2Connection
     from miniraft.http.http2.field_blocks import Field
-    from miniraft.http.http2.frames import ErrorCode
 
 # States of `inbound`. The connection has a fast path for the first one.
 OPEN: Final = 0
@@ -46,6 +46,7 @@ class Http2Stream:
     credit_bytes = 0
     waiting: deque[bytes | memoryview] | None = None  # body data that was written, but not sent yet
     waiting_bytes = 0
+    is_metered = False  # see `meter`
     queue: deque[Http2Stream] | None = None  # set while the stream is scheduled to send
     end_frame: bytes | None = None  # sent after the body; empty: no frame; None: the body continues
 
@@ -79,6 +80,15 @@ class Http2Stream:
     def has_room(self) -> bool:
         """Whether no written data is queued."""
         return not self.waiting_bytes
+
+    @property
+    def unsent_bytes(self) -> int:
+        """How much of the body is still queued."""
+        return self.waiting_bytes
+
+    def meter(self) -> None:
+        """Declares, before the response, that the application limits its memory instead of the connection."""
+        self.is_metered = True
 
     @property
     def is_writable(self) -> bool:
@@ -116,7 +126,7 @@ class Http2Stream:
                 self.waiting = deque()
             self.waiting += pieces
             self.waiting_bytes += size_bytes
-        if self.end_frame is not None:
+        if self.end_frame is not None and not self.is_metered:
             self.connection.response_bytes += self.waiting_bytes
         if not had_waiting:
             self.connection.send_waiting(self)
@@ -154,6 +164,9 @@ class Http2Exchange(Http2Stream, Exchange):
 
     def end(self) -> None:
         self.send_end()
+
+    def abort(self) -> None:
+        self.reset(ErrorCode.ENHANCE_YOUR_CALM)
 
     def respond(self, status: int, headers: Sequence[Field], body: bytes = b"") -> None:
         """See Exchange. A response to HEAD has the content-length of the omitted body."""

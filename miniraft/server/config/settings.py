@@ -133,6 +133,12 @@ class ServerConfig:
     )
     max_txn_ops: int = flag(COUNT, 128, "Maximum operations in one transaction.")
     max_request_bytes: int = flag(COUNT, 1572864, "Maximum size of a write request in bytes.")
+    max_response_memory_bytes: int = flag(
+        COUNT,
+        268435456,
+        "Memory for responses that are being built or sent; large reads wait for it. Not in etcd.",
+        zero_is_default=True,
+    )
     max_concurrent_streams: int = flag(
         COUNT32, 2**32 - 1, "Maximum HTTP/2 streams per client connection.", zero_is_default=True
     )

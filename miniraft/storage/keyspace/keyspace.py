@@ -140,6 +140,26 @@ class Keyspace:
             raise FutureRevision if revision > current else Compacted
         return (yield from self._pairs.range(request, revision if revision > 0 else current, current))
 
+    def preview_in_steps(self, request: RangeRequest) -> Steps[RangeResult]:
+        """Like `range_in_steps`, to learn the size of a response: it is not counted in the metrics, and reads
+        the current revision instead of one that does not exist."""
+        current = self.revision
+        revision = (
+            request.revision if max(1, self.compact_revision) <= request.revision < current else current
+        )
+        return self.pinned(lambda: self._pairs.range(request, revision, current, is_counted=False))
+
+    def gets_more_than(self, keys: Sequence[bytes], size_bytes: int) -> bool:
+        """Returns whether the current pairs of some keys are larger than `size_bytes` in all."""
+        pairs = self._pairs
+        if len(keys) * pairs.largest_bytes > size_bytes:
+            for key in keys:
+                if (entry := pairs.index.find(key, self.revision)) is not None:
+                    size_bytes -= len(pairs.read(entry))
+                    if size_bytes < 0:
+                        return True
+        return False
+
     def read_only_txn(self, request: TxnRequest) -> TxnResult:
         """Runs a transaction whose branches contain only ranges.
 
@@ -148,7 +168,7 @@ class Keyspace:
         return run(self._new_transaction().read(request))
 
     def read_only_txn_in_steps(self, request: TxnRequest) -> Steps[TxnResult]:
-        """Like `read_only_txn`, in steps."""
+        """Like `read_only_txn`, in steps. Yields the pairs as they are read; the result has them too."""
         return self.pinned(lambda: self._new_transaction().read(request))
 
     def _new_transaction(self) -> Transaction:

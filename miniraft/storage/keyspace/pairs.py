@@ -86,9 +86,11 @@ class Pairs:
             raise self.store.damaged(f"revision {main_of(entry)} is missing")
         return pair
 
-    def range(self, request: RangeRequest, revision: int, current: int) -> Steps[RangeResult]:
+    def range(
+        self, request: RangeRequest, revision: int, current: int, *, is_counted: bool = True
+    ) -> Steps[RangeResult]:
         """Reads a range as of `revision`. Yields the pairs; the result has the revision `current`."""
-        self.counters.ranges += 1
+        self.counters.ranges += is_counted
         key = request.key
         end = upper_bound(key, request.range_end)
         count = yield from KeyCursor(self.index, key, end, revision).count()

@@ -102,6 +102,11 @@ def is_plain_get(operation: bytes) -> bool:
     return 4 < size < _ONE_BYTE and operation.startswith(bytes((_GET, size - 2, _KEY, size - 4)))
 
 
+def key_of_plain_get(operation: bytes) -> bytes:
+    """Returns the key of a serialized RequestOp for which `is_plain_get` holds."""
+    return operation[4:]
+
+
 def put_bytes(put: PlainPut) -> int:
     """Returns the total size of the key and the value."""
     key, _, value = put

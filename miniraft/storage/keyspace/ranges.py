@@ -12,7 +12,7 @@ from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import RangeRequest
 from miniraft.storage.keyspace.encoding import encode_without_values
 from miniraft.storage.keyspace.key_index import PLACE, numbers_of
-from miniraft.storage.steps import PAUSE, STEP_BYTES, STEP_KEYS, Sorting
+from miniraft.storage.steps import PAUSE, STEP_BYTES, STEP_KEYS, Sorting, batches
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -43,12 +43,13 @@ _NUMBERS: Final = {RangeRequest.MOD: 0, RangeRequest.CREATE: 1, RangeRequest.VER
 
 
 def with_pairs(steps: Steps[RangeResult]) -> Steps[RangeResult]:
-    """Runs the steps of a range, and returns a result that includes the pairs they yielded."""
+    """Runs the steps of a range, and returns a result that includes the pairs which they yield."""
     pairs: list[bytes] = []
     try:
         while True:
-            pairs += next(steps)
-            yield PAUSE
+            batch = next(steps)
+            pairs += batch
+            yield batch
     except StopIteration as end:
         result: RangeResult = end.value
         return result._replace(kvs=pairs) if pairs else result
@@ -179,8 +180,9 @@ class RangeReader:
     def _read_pairs(self, found: list[_Found]) -> Iterator[list[bytes]]:
         return read_pairs(self._store, [entry for _, entry in found])
 
-    def _without_values(self, pairs: list[bytes]) -> Iterable[list[bytes]]:
-        return ([_without_value(pair) for pair in pairs] if self._request.keys_only else pairs,)
+    def _without_values(self, pairs: list[bytes]) -> Iterator[list[bytes]]:
+        for batch in batches(pairs):
+            yield list(map(_without_value, batch) if self._request.keys_only else batch)
 
 
 def _value_of(pair: bytes) -> bytes:

@@ -154,6 +154,7 @@ class Transaction:
         self, branch: Branch
     ) -> Steps[list[RangeResult | PutResult | DeleteRangeResult | TxnResult]]:
         responses: list[RangeResult | PutResult | DeleteRangeResult | TxnResult] = []
+        got: list[bytes] = []  # by gets, in this step
         for kind, request in branch.operations:
             read_bytes = 0  # by an operation that has no steps of its own
             if kind == "request_put":
@@ -162,6 +163,7 @@ class Transaction:
             elif kind == "request_range" and is_get(request):
                 responses.append(found := self._get(request))
                 read_bytes = sum(map(len, found.kvs))
+                got += found.kvs
             elif kind == "request_range":
                 responses.append((yield from self._range(request)))
             elif kind == "request_delete_range":
@@ -171,7 +173,8 @@ class Transaction:
                 nested = yield from self._run_branch(request)
                 responses.append(TxnResult(0, request.succeeded, nested))
             if self._pace.ends_step(1, read_bytes):
-                yield PAUSE
+                yield got
+                got = []
         return responses
 
     def _get(self, request: RangeRequest) -> RangeResult:

@@ -278,7 +278,8 @@ class WatchHub:
         """Sends a watcher the events that were read for it, and updates its position."""
         del self._replaying[watcher]
         events = reading.found.pop(watcher, None)
-        if events and watcher.stream.is_full:
+        message = self.message(watcher, self.revision, events) if events else None
+        if message is not None and not watcher.stream.accepts(message.size_bytes):
             self._join_slow(watcher)
             return
         watcher.next_revision = reading.last_revision + 1
@@ -286,8 +287,8 @@ class WatchHub:
             self._join_synced(watcher)
         else:
             self.join_replay(watcher)
-        if events:
-            watcher.stream.push_events(watcher, self.revision, events)
+        if message is not None:
+            watcher.stream.queue_events(watcher, message)
 
 
 class WatcherIndex:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from miniraft.errors import Compacted
 from miniraft.pb.rpc_pb2 import WatchCreateRequest
 from miniraft.storage.keyspace.key_ranges import FIRST_KEY, upper_bound
-from miniraft.storage.steps import STEP_BYTES, STEP_KEYS
+from miniraft.storage.steps import SMALL_RESPONSE_BYTES, STEP_BYTES, STEP_KEYS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -140,7 +140,9 @@ class WatchStream:
     its events, nothing of a watch follows its end, and a progress notification follows the events that it
     covers. `on_ready` is called when the queue becomes non-empty. `send_at_once` may be set to a function
     that tries to send an event message immediately, without queueing it, and returns whether it did.
-    `max_messages` overrides MAX_MESSAGES.
+    `may_hold` may be set to a function that returns whether there is memory for events of some size; after a
+    refusal, the watcher continues once the queue is empty or `resume` is called. `max_messages` overrides
+    MAX_MESSAGES.
 
     Invariants: the queue holds at most `max_messages` event messages plus one for each watcher, and
     MAX_BYTES of events (the last message may exceed this). Each watcher that found the queue full is in
@@ -151,6 +153,7 @@ class WatchStream:
     def __init__(self, hub: WatchHub, on_ready: Callable[[], None], max_messages: int | None = None) -> None:
         self.watchers: dict[int, Watcher] = {}
         self.send_at_once: Callable[[EventsMessage], bool] | None = None
+        self.may_hold: Callable[[int], bool] | None = None
         self._hub = hub
         self._on_ready = on_ready
         self._max_messages = MAX_MESSAGES if max_messages is None else max_messages
@@ -213,11 +216,13 @@ class WatchStream:
             self._forget(watcher)
         self._hub.stream_closed(self)
         self._queue.clear()
+        self._event_bytes = 0
 
     # Messages ---------------------------------------------------------------------------------
     def take(self) -> Message | None:
         """Removes and returns the next message to send, or returns None if there is none."""
         if not self._queue:
+            self.resume()
             return None
         message = self._queue.popleft()
         if isinstance(message, Notice):
@@ -228,10 +233,32 @@ class WatchStream:
             self._event_bytes -= message.size_bytes
             self._hub.event_count += count
         if self._slow and self._has_much_room:
+            self.resume()
+        return message
+
+    def resume(self) -> None:
+        """Lets the slow watchers continue."""
+        if self._slow:
             slow, self._slow = self._slow, {}
             for watcher in slow:
                 self._hub.join_replay(watcher)
-        return message
+
+    @property
+    def queued_bytes(self) -> int:
+        """The approximate memory of the events in the queue."""
+        return self._event_bytes
+
+    @property
+    def is_replaying(self) -> bool:
+        """Whether the history is being read for one of the watchers."""
+        return any(watcher.state is WatcherState.REPLAYING for watcher in self.watchers.values())
+
+    def accepts(self, size_bytes: int) -> bool:
+        """Returns whether events of this size may be queued now."""
+        if self.is_full:
+            return False
+        is_small = self._event_bytes + size_bytes <= SMALL_RESPONSE_BYTES
+        return is_small or self.may_hold is None or self.may_hold(size_bytes)
 
     @property
     def is_full(self) -> bool:
@@ -251,21 +278,26 @@ class WatchStream:
         return self._event_bytes <= MAX_BYTES // 2 and len(self._queue) <= self._max_messages // 2
 
     def push_events(self, watcher: Watcher, revision: int, events: Sequence[WatchEvent]) -> bool:
-        """Sends or queues events for one watcher. Returns False, without any change, if the queue is full.
+        """Sends or queues events for one watcher. Returns False, without any change, if there is no room.
 
         The callbacks run immediately and may cancel this watch or others.
         """
         message = self._hub.message(watcher, revision, events)
         if not self._queue and self.send_at_once is not None and self.send_at_once(message):
             self._hub.event_count += len(events)
-        elif self.is_full:
-            return False
+            watcher.has_had_events = True
+        elif self.accepts(message.size_bytes):
+            self.queue_events(watcher, message)
         else:
-            self.event_count += len(events)
-            self._event_bytes += message.size_bytes
-            self._push(message)
-        watcher.has_had_events = True
+            return False
         return True
+
+    def queue_events(self, watcher: Watcher, message: EventsMessage) -> None:
+        """Queues a message that the stream `accepts`."""
+        self.event_count += len(message.events)
+        self._event_bytes += message.size_bytes
+        watcher.has_had_events = True
+        self._push(message)
 
     def wait_for_room(self, watcher: Watcher) -> None:
         """Makes the watcher continue its replay once the queue has room again."""
