@@ -39,6 +39,18 @@ def keys_everywhere(members):
     return {pair.key for pair in served[0]["pairs"]}
 
 
+def test_the_last_write_is_kept_although_no_disk_says_that_it_is_committed(processes):
+    """etcd writes the commit index to its log only with the next entry."""
+    members, cluster = three_etcds(processes, "--backend-batch-interval", "1h")
+    Session(members[0]).put(b"last")
+    for member in members:
+        member.process.kill()
+    for member in members:
+        member.kill()
+        start_miniraft(member, cluster)
+    assert keys_everywhere(members) == {b"first", b"last"}
+
+
 def test_one_member_after_the_other_while_etcd_goes_on_writing(processes):
     """The first two have a majority before the third is converted. The first one lacks the last write."""
     (leader, first, second), cluster = three_etcds(processes)
