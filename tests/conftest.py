@@ -46,6 +46,7 @@ _LONG_FILES = (
     "foreign/test_patroni.py",
     "cluster/test_web_page.py",
     "e2e/test_membership_processes.py",
+    "e2e/test_remedies.py",
     "playground/test_playground_page.py",
     "testing/test_documentation.py",
     "sim/test_simulation.py",

@@ -28,17 +28,20 @@ A store is only ever open under the keyspace's own name, so what it writes is wh
 from __future__ import annotations
 
 from contextlib import ExitStack, closing, contextmanager, suppress
+from random import SystemRandom
 from shutil import rmtree
 from typing import TYPE_CHECKING
 
 from miniraft.datadir import layout
-from miniraft.datadir.disk import FILE_MODE, LOCK_FILE_NAME, FolderLock, RealDisk, make_folder, sync_folder
+from miniraft.datadir.disk import LOCK_FILE_NAME, FolderLock, RealDisk, make_folder, replace_file, sync_folder
+from miniraft.datadir.identity import read_identity, write_identity
 from miniraft.datadir.layout import FORMAT, OUTGOING_PREFIX, TRANSFER_SUFFIX
 from miniraft.datadir.lmdb_file import check_structure, create_file
 from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.datadir.room import NoRoomError, require_disk
 from miniraft.datadir.staging import Staging
 from miniraft.datadir.upgrade import UpgradeError, upgrade
+from miniraft.member.identity import new_identity
 from miniraft.member.position import load_position
 from miniraft.member.restore import is_in_log, needs_received_snapshot
 from miniraft.storage.log.segment import segments_in
@@ -49,13 +52,20 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
+    from miniraft.member.identity import DirectoryIdentity
     from miniraft.raft.state import SnapshotMetadata
     from miniraft.storage.log.records import WalMetadata
     from miniraft.storage.log.recovery import RecoveredLog
     from miniraft.storage.log.write_ahead_log import WriteAheadLog
 
 _RECEIVED = "received-*.db"
-_LEFTOVERS = (f"*{TRANSFER_SUFFIX}", "db.tmp", "*.defragmented.tmp", "*-lock")  # beside the keyspace
+_LEFTOVERS = (
+    "../identity.tmp",
+    f"*{TRANSFER_SUFFIX}",
+    "db.tmp",
+    "*.defragmented.tmp",
+    "*-lock",
+)  # beside the keyspace
 
 
 def _no_log(_level: str, _message: str, **_fields: object) -> None:
@@ -94,7 +104,6 @@ class DataDirectory:
         self._reading_file = self.snapshots / "db.reading"
         self._is_suspect = False  # an earlier start died while it read the keyspace
         self._format_file = layout.format_file(root)
-        self._unverified_file = root / "member" / "unverified"
         self._certificates = root / "fixtures"
         self._outgoing_count = 0
         self._is_kept = self._is_discarded = False
@@ -153,27 +162,29 @@ class DataDirectory:
         if not self._had_certificates:
             rmtree(self._certificates, ignore_errors=True)
         self.store_file.unlink(missing_ok=True)
-        self._unverified_file.unlink(missing_ok=True)
+        layout.identity_file(self.root).unlink(missing_ok=True)
         for folder in (layout.default_log_folder(self.root), self.snapshots):
             if folder.exists():
                 folder.rmdir()
         self._format_file.unlink()
         self._format_file.parent.rmdir()
 
-    @property
-    def is_unverified(self) -> bool:
-        """Whether the member began without data, and no peer has confirmed yet that it never had any."""
-        return self._unverified_file.exists()
+    # The identity --------------------------------------------------------------------------
+    def read_identity(self) -> DirectoryIdentity:
+        """Returns the identity of a directory that has a log. Raises DataDirectoryError."""
+        try:
+            return read_identity(self.root)
+        except (FileNotFoundError, ValueError) as error:
+            raise DataDirectoryError(
+                f"{layout.identity_file(self.root)} is missing or damaged ({error}), as after an incomplete "
+                "copy. Copy the whole directory again; or remove this member ('etcdctl member remove'), add "
+                "it again ('etcdctl member add') and start it with an empty data directory. If it is the "
+                "only member left, start it once with --force-new-cluster"
+            ) from error
 
-    def set_unverified(self, is_unverified: bool) -> None:
-        """Durably changes `is_unverified`. Blocks. Raises OSError."""
-        if is_unverified == self.is_unverified:
-            return
-        if is_unverified:
-            self._unverified_file.touch(FILE_MODE)
-        else:
-            self._unverified_file.unlink()
-        sync_folder(self._unverified_file.parent)
+    def set_identity(self, identity: DirectoryIdentity) -> None:
+        """Durably changes the identity."""
+        write_identity(self.root, identity)
 
     # The log -------------------------------------------------------------------------------
     def has_log(self) -> bool:
@@ -187,8 +198,14 @@ class DataDirectory:
             self._log("warn", "repaired the end of the log", repair=repair)
         return wal, recovered
 
-    def create_log(self, metadata: WalMetadata, snapshot: SnapshotMetadata) -> WriteAheadLog:
-        """Creates a log that begins after `snapshot`: the last step in making a directory."""
+    def create_log(
+        self, metadata: WalMetadata, snapshot: SnapshotMetadata, identity: DirectoryIdentity | None = None
+    ) -> WriteAheadLog:
+        """Creates a log that begins after `snapshot`: the last step in making a directory.
+
+        Without an `identity`, the directory continues the data of an established member that had none.
+        """
+        self.set_identity(identity or new_identity(SystemRandom(), is_established=True))
         return create_log(self._log_disk(), metadata, snapshot)
 
     def _log_disk(self) -> RealDisk:
@@ -363,11 +380,7 @@ class DataDirectory:
         make_folder(self.snapshots)
         make_folder(self.wal)
         if not self._format_file.exists():
-            unfinished = self._format_file.with_suffix(".tmp")
-            unfinished.write_text(FORMAT)
-            unfinished.chmod(FILE_MODE)
-            unfinished.replace(self._format_file)
-            sync_folder(self._format_file.parent)
+            replace_file(self._format_file, FORMAT)
         for pattern in _LEFTOVERS:
             for path in self.snapshots.glob(pattern):
                 path.unlink(missing_ok=True)

@@ -134,6 +134,18 @@ class RealDisk(Disk):
             sync_folder(self._folder)
 
 
+def replace_file(path: Path, text: str) -> None:
+    """Durably and atomically gives a small file these contents. Blocks. Raises OSError."""
+    unfinished = path.with_suffix(".tmp")
+    with unfinished.open("w") as file:
+        unfinished.chmod(FILE_MODE)
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())
+    unfinished.replace(path)
+    sync_folder(path.parent)
+
+
 def sync_folder(folder: Path) -> None:
     """Makes creations, renames and removals in `folder` durable. Raises OSError."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

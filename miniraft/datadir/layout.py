@@ -2,7 +2,7 @@
 
 lock                                      locked by the process that uses the directory
 member/format                             the program and version of the layout: `FORMAT`
-member/unverified                         exists until a peer has confirmed that this member is new
+member/identity                           the directory's id and lineage: `member/recognition.py`
 member/wal/                               the Raft log (or --wal-dir)
 member/snap/db                            the keyspace
 member/snap/db.reading                    exists while a start reads the keyspace
@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from pathlib import Path
 
-FORMAT = "miniraft 2\n"
+FORMAT = "miniraft 3\n"
 INCOMING_PREFIX = "incoming-"
 OUTGOING_PREFIX = "outgoing-"
 TRANSFER_SUFFIX = ".snapshot.tmp"
@@ -54,6 +54,11 @@ def default_log_folder(root: Path) -> Path:
 def format_file(root: Path) -> Path:
     """Returns the file that marks a directory as miniraft's."""
     return root / "member" / "format"
+
+
+def identity_file(root: Path) -> Path:
+    """Returns the file that tells a directory from others with the same member id."""
+    return root / "member" / "identity"
 
 
 def next_incoming_file(folder: Path, sender_id: int) -> Path:

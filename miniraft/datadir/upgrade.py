@@ -7,11 +7,13 @@ able to begin again wherever a crash has interrupted it. There is no way back.
 from __future__ import annotations
 
 import errno
-import os
+from random import SystemRandom
 from typing import TYPE_CHECKING
 
 from miniraft.datadir import layout, upgrade_from_1
-from miniraft.datadir.disk import FILE_MODE, RealDisk, sync_folder
+from miniraft.datadir.disk import RealDisk, replace_file
+from miniraft.datadir.identity import write_identity
+from miniraft.member.identity import new_identity
 from miniraft.storage.log.records import WalError
 from miniraft.storage.log.recovery import read_log
 
@@ -24,11 +26,24 @@ if TYPE_CHECKING:
     Log = Callable[..., None]  # is called with a level, a message and fields
     Step = Callable[[Path, Path, Log], None]  # gets the directory and the folder of its Raft log
 
+
+def _add_identity(root: Path, _wal: Path, _log: Log) -> None:
+    """Format 2 had only a marker, for a directory that no peer had accepted yet."""
+    is_established = not (root / "member" / "unverified").exists()
+    write_identity(root, new_identity(SystemRandom(), is_established=is_established))
+
+
+def _remove_marker(root: Path, _wal: Path, _log: Log) -> None:
+    (root / "member" / "unverified").unlink(missing_ok=True)
+
+
 # What member/format says -> the step from there, and what it says afterwards. Rows are never removed.
 STEPS: dict[str, tuple[Step, str]] = {
     "miniraft 1\n": (upgrade_from_1.write_copies, "miniraft 1 to 2, copied\n"),
     "miniraft 1 to 2, copied\n": (upgrade_from_1.remove_old_log, "miniraft 1 to 2, old log removed\n"),
     "miniraft 1 to 2, old log removed\n": (upgrade_from_1.move_copies, "miniraft 2\n"),
+    "miniraft 2\n": (_add_identity, "miniraft 2 to 3, identity added\n"),
+    "miniraft 2 to 3, identity added\n": (_remove_marker, "miniraft 3\n"),
 }
 
 
@@ -47,7 +62,7 @@ def upgrade(root: Path, wal: Path, log: Log) -> None:
         step, following = STEPS[found]
         try:
             step(root, wal, log)
-            _write_format(file, following)
+            replace_file(file, following)
         except (OSError, ValueError, WalError) as error:
             raise UpgradeError(f"cannot upgrade {root} from {found.strip()!r}: {_explain(error)}") from error
         found = following
@@ -60,17 +75,6 @@ def read_log_as_it_is(root: Path, wal: Path) -> RecoveredLog:
     if file.exists() and file.read_text(errors="replace") == upgrade_from_1.FORMAT:
         return upgrade_from_1.read_old_log(wal)
     return read_log(RealDisk(wal)).recovered
-
-
-def _write_format(file: Path, text: str) -> None:
-    unfinished = file.with_suffix(".tmp")
-    unfinished.touch(FILE_MODE)
-    with unfinished.open("w") as opened:
-        opened.write(text)
-        opened.flush()
-        os.fsync(opened.fileno())
-    unfinished.replace(file)
-    sync_folder(file.parent)
 
 
 def _explain(error: Exception) -> str:

@@ -6,8 +6,8 @@ an empty log, and since entry 1 is in no log, it always gets the whole state fro
 not derive a different initial state from the member list that it happens to be started with.
 
 With an empty data directory, the driver has to do the following:
-- state "new": call `new_cluster` and `seed_store`, commit the store, then create a log that starts after
-  `FirstState.snapshot`.
+- state "new": call `new_cluster`, `check_objections` and `seed_store`, commit the store, then create a log
+  that starts after `FirstState.snapshot`.
 - state "existing": get the member list from the peers, call `find_own_member`, create a log that starts
   after `NOTHING`, leave the store empty, and pass the member list to `Cluster.assume`.
 In this order, a crash leaves at most a store without a log, and everything is repeated at the next start.
@@ -20,9 +20,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.errors import EtcdError
+from miniraft.member import remedies
 from miniraft.member.identity import bootstrap_member_id, cluster_id, format_id
 from miniraft.member.membership import Cluster, MemberInfo, config_of, write_member
 from miniraft.member.position import load_position, store_config, store_position
+from miniraft.member.recognition import Introduction, judge
 from miniraft.member.restore import check_fit
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.entry import Entry, EntryKind
@@ -33,12 +35,16 @@ from miniraft.storage.store import Bucket
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
+    from miniraft.member.identity import DirectoryIdentity
     from miniraft.storage.log.recovery import RecoveredLog
     from miniraft.storage.store import Store
 
 
 FIRST_INDEX = 1
 FIRST_TERM = 1
+# Where the log of a restored member begins: the same for all, and after that of a member started empty
+# beside them, which therefore receives their data.
+RESTORED_INDEX = 2
 NOTHING = SnapshotMetadata(0, 0, ConfigState((), ()))  # the initial position of a joining member
 
 
@@ -77,6 +83,28 @@ def new_cluster(initial_cluster: Mapping[str, Sequence[str]], name: str, cluster
     )
 
 
+def check_objections(
+    first: FirstState,
+    name: str,
+    identity: DirectoryIdentity,
+    peers: Sequence[tuple[Introduction, Sequence[MemberInfo]]],
+) -> None:
+    """Raises BootstrapError if a running peer, given with its member list, objects to this first start."""
+    own = Introduction(first.cluster_id, first.member_id, name, identity, first.snapshot.index)
+    (own_urls,) = (member.peer_urls for member in first.members if member.id == first.member_id)
+    for peer, members in peers:
+        if peer.cluster_id == first.cluster_id:
+            # A member list that lacks an initial member has removed it.
+            is_removed = peer.record_of(first.member_id) is None
+            verdict = judge(own, own_urls, peer._replace(is_receiver_removed=is_removed))
+        else:
+            # Other flags give other ids: what counts is that cluster's member at this address.
+            there = (member.id for member in members if not set(own_urls).isdisjoint(member.peer_urls))
+            verdict = judge(own._replace(member_id=next(there, own.member_id)), own_urls, peer)
+        if verdict is not None and verdict.must_stop:
+            raise BootstrapError(verdict.text)
+
+
 def seed_store(store: Store, first: FirstState) -> None:
     """Writes the initial state into an empty store. Idempotent."""
     for member in first.members:
@@ -86,10 +114,11 @@ def seed_store(store: Store, first: FirstState) -> None:
 
 
 def find_own_member(
-    members: Iterable[MemberInfo], name: str, advertised_peer_urls: Sequence[str]
+    members: Iterable[MemberInfo], name: str, advertised_peer_urls: Sequence[str], *, has_leader: bool = True
 ) -> MemberInfo:
     """Finds this member in the member list of a running cluster (--initial-cluster-state=existing).
 
+    `has_leader`: whether that cluster has one, which decides the remedy.
     Raises BootstrapError if no member has these peer URLs, or if the one that has them was started before.
     """
     wanted = set(advertised_peer_urls)
@@ -97,12 +126,11 @@ def find_own_member(
     for member in listed:
         if set(member.peer_urls) != wanted:
             continue
-        if member.name:
+        if member.has_run:
             raise BootstrapError(
                 f"member {format_id(member.id)} ({member.name}) with these peer URLs has run before, but its"
-                f" data is missing: remove it with `etcdctl member remove {format_id(member.id)}`,"
-                f" add it again with `etcdctl member add {name} --peer-urls={','.join(sorted(wanted))}`,"
-                " then start it with an empty data directory"
+                " data is missing. If the data is elsewhere, point --data-dir at it. If it is lost, "
+                + remedies.replace_member(member.id, name, sorted(wanted), has_leader=has_leader)
             )
         return member
     known = "; ".join(f"{format_id(m.id)} {','.join(m.peer_urls)}" for m in listed) or "no members"

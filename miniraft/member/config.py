@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from miniraft.member.identity import DirectoryIdentity
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
@@ -47,7 +49,7 @@ class MemberConfig:
     raft: RaftConfig
     name: str = ""
     client_urls: tuple[str, ...] = ()  # published to the cluster: --advertise-client-urls
-    incarnation: int = 0  # random number that a member draws when it starts without data; published
+    directory: DirectoryIdentity = field(default_factory=DirectoryIdentity)
     tick_ms: int = 100
     commit_time_ms: int = 5000  # time allowed for a commit, in addition to two elections
     read_retry_ms: int = 500  # an unanswered read index request is retried after this time

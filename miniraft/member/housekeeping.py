@@ -1,4 +1,4 @@
-"""A member's own proposals: its name and client URLs, the cluster version, alarms, compactions.
+"""A member's own proposals: what it publishes about itself, the cluster version, alarms, compactions.
 
 Like any proposal they can be lost, and no client is waiting to retry them. They are therefore proposed
 again until they have been applied; applying them twice is harmless.
@@ -21,17 +21,23 @@ if TYPE_CHECKING:
 
     from miniraft.member.config import MemberConfig
     from miniraft.member.effects import Note
-    from miniraft.member.membership import Cluster
+    from miniraft.member.membership import Cluster, MemberInfo
     from miniraft.member.writes import WriteRequests
     from miniraft.raft.raft import Raft
     from miniraft.storage.keyspace.keyspace import Keyspace
+
+_HELD_INDEX_INTERVAL_MS = 60_000  # between two reports of it, while clients write
 
 
 class Housekeeping:
     """Makes these proposals when they are due."""
 
-    def __init__(self, config: MemberConfig, writes: WriteRequests) -> None:
+    def __init__(self, config: MemberConfig, writes: WriteRequests, start_index: int) -> None:
+        """`start_index`: the end of the log with which the member starts."""
         self._config = config
+        self._start_index = start_index
+        self._own: MemberInfo | None = None  # as last seen in the member list
+        self._own_since = (0, 0)  # the time and the revision when it last changed
         self._propose = writes.add_own
         self._auto_compaction = auto_compaction(
             config.auto_compaction_period_ms, config.auto_compaction_revisions
@@ -63,7 +69,7 @@ class Housekeeping:
         self._propose(RequestKind.COMPACT, CompactionRequest(revision=target).SerializeToString())
         return CompactionDue(target, keyspace.revision)
 
-    def tick(self, raft: Raft, cluster: Cluster, now_ms: int) -> None:
+    def tick(self, raft: Raft, cluster: Cluster, revision: int, now_ms: int) -> None:
         """Makes the other proposals. Each is retried once per request timeout."""
         if not raft.leader:
             return
@@ -73,24 +79,43 @@ class Housekeeping:
             self._version_at_ms = retry_at_ms
             message = SetClusterVersion(version=self.common_version)
             self._propose(RequestKind.SET_CLUSTER_VERSION, message.SerializeToString())
-        if self._needs_publishing(cluster) and now_ms >= self._publish_at_ms:
+        own = cluster.member(raft.member_id)
+        if own != self._own:
+            self._own, self._own_since, self._publish_at_ms = own, (now_ms, revision), 0
+        if now_ms >= self._publish_at_ms and self._needs_publishing(raft, revision, now_ms):
             self._publish_at_ms = retry_at_ms
-            self._propose(RequestKind.PUBLISH_MEMBER, self._publish_request())
+            self._propose(RequestKind.PUBLISH_MEMBER, self._publish_request(raft.applied))
         if self._pending_alarms and now_ms >= self._alarms_at_ms:
             self._alarms_at_ms = retry_at_ms
             for alarm in sorted(self._pending_alarms):
                 self._propose(RequestKind.ALARM, alarm_request(raft.member_id, alarm))
 
-    def _needs_publishing(self, cluster: Cluster) -> bool:
-        config, own = self._config, cluster.member(self._config.member_id)
-        return own is not None and (own.name, own.client_urls) != (config.name, config.client_urls)
+    def _needs_publishing(self, raft: Raft, revision: int, now_ms: int) -> bool:
+        config, own = self._config, self._own
+        if own is None:
+            return False
+        if (own.name, own.client_urls, own.directory_id) != (
+            config.name,
+            config.client_urls,
+            config.directory.id,
+        ):
+            return True
+        # The held index lets peers recognise an old copy of the directory: one made before this start, or
+        # some time ago while the member ran.
+        if not own.directory_id or len(raft.config.members) == 1:
+            return False
+        if own.held_index <= self._start_index < raft.applied:
+            return True
+        since_ms, revision_then = self._own_since
+        return revision != revision_then and now_ms >= since_ms + _HELD_INDEX_INTERVAL_MS
 
-    def _publish_request(self) -> bytes:
+    def _publish_request(self, applied: int) -> bytes:
         config = self._config
         message = PublishMember(
             member_id=config.member_id,
             name=config.name,
             client_urls=list(config.client_urls),
-            incarnation=config.incarnation,
+            incarnation=config.directory.id,
+            held_index=applied if config.directory.id else 0,
         )
         return message.SerializeToString()

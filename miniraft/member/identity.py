@@ -1,4 +1,4 @@
-"""Member ids and cluster ids, and the peer URLs from which they are computed.
+"""The ids of members, clusters and data directories, and the peer URLs from which the first two are computed.
 
 The formulas are etcd's, so both programs compute the same ids. A member id is the first eight bytes of
 the SHA-1 of its sorted, concatenated peer URLs followed by the cluster token or, for a member added later,
@@ -8,15 +8,44 @@ by the time in whole Unix seconds. The cluster id is the same over the ids of th
 from __future__ import annotations
 
 import hashlib
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.errors import MemberUrlsInvalid
 from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
+    from random import Random
 
 _ID_BYTES = 8
+# Set in every directory id, and in none of the numbers that earlier releases published in its place.
+_DIRECTORY_BIT = 1 << 63
+
+
+class DirectoryIdentity(NamedTuple):
+    """What tells a data directory from others with the same member id: see `recognition.py`.
+
+    The default describes a member of an earlier release.
+    """
+
+    id: int = 0  # drawn when the directory is made
+    lineage: int = 0  # changed by a restore and by --force-new-cluster; 0 until then
+    is_established: bool = True  # False until its cluster has accepted it
+
+
+def new_identity(random: Random, lineage: int = 0, *, is_established: bool = False) -> DirectoryIdentity:
+    """Returns the identity of a directory that has none yet."""
+    return DirectoryIdentity(_DIRECTORY_BIT | random.getrandbits(63), lineage, is_established)
+
+
+def forced_identity(directory_id: int, random: Random) -> DirectoryIdentity:
+    """Returns the identity of a directory after --force-new-cluster. `directory_id`: 0 if it is unknown."""
+    return DirectoryIdentity(directory_id or new_identity(random).id, random.getrandbits(64) or 1, True)
+
+
+def directory_id_in(incarnation: int) -> int:
+    """Returns the directory id that a member has published as its `incarnation`, or 0 if it is none."""
+    return incarnation if incarnation & _DIRECTORY_BIT else 0
 
 
 def bootstrap_member_id(peer_urls: Sequence[str], cluster_token: str) -> int:

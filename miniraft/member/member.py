@@ -1,7 +1,7 @@
 """One cluster member: Raft, keyspace and membership as one synchronous object.
 
 Its parts have modules of their own: the `requests` of clients, the application of `committed` entries and
-what each of them does (`apply`), and the member's own proposals (`housekeeping`).
+what each of them does (`apply`), the member's own proposals (`housekeeping`), and the `recognition` of peers.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from miniraft.member.figures import MemberFigures
 from miniraft.member.housekeeping import Housekeeping
 from miniraft.member.membership import RemovalGracePeriod
 from miniraft.member.position import load_position
+from miniraft.member.recognition import Recognition
 from miniraft.member.requests import Requests
 from miniraft.raft.state import InvariantViolation, SnapshotMetadata
 from miniraft.storage.store import StoreDamaged
@@ -105,7 +106,14 @@ class Member:
         )
         self.watches = WatchHub(keyspace)
         self.requests = Requests(config, raft, self._machine, first_request_id, self.figures)
-        self.housekeeping = Housekeeping(config, self.requests.writes)
+        self.housekeeping = Housekeeping(config, self.requests.writes, raft.log.last_index)
+        self.recognition = Recognition(
+            (config.cluster_id, config.member_id),
+            config.name,
+            config.directory,
+            cluster,
+            lambda: (raft.log.last_index, raft.leader != 0),
+        )
         self._applied = CommittedEntries(
             config, raft, self._machine, position, self.figures.applies, self.requests
         )
@@ -135,7 +143,10 @@ class Member:
         self.authorization.tokens.advance(now_ms)
         self.raft.tick()
         self.requests.tick(now_ms)
-        self.housekeeping.tick(self.raft, self.cluster, now_ms)
+        if reason := self.recognition.tick(now_ms):
+            self._stop_because(reason)
+            return
+        self.housekeeping.tick(self.raft, self.cluster, self.keyspace.revision, now_ms)
         if note := self.housekeeping.compact_if_due(self.raft, self.keyspace, now_ms):
             self._effects.notes.append(note)
         self.continue_compaction(self._config.compaction_batch_revisions)

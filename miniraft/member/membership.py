@@ -19,7 +19,7 @@ from miniraft.errors import (
     PeerUrlsExist,
     TooManyLearners,
 )
-from miniraft.member.identity import format_id
+from miniraft.member.identity import directory_id_in, format_id
 from miniraft.raft.state import ConfigChangeKind, ConfigState
 from miniraft.storage.store import Bucket
 
@@ -45,7 +45,18 @@ class MemberInfo(NamedTuple):
     peer_urls: tuple[str, ...]
     client_urls: tuple[str, ...]
     is_learner: bool
-    incarnation: int = 0  # random number drawn when it started without data; 0: unknown. See `PublishMember`
+    incarnation: int = 0  # see `PublishMember`
+    held_index: int = 0  # its log has reached this entry
+
+    @property
+    def directory_id(self) -> int:
+        """The id of its data directory; 0 if it has not published one."""
+        return directory_id_in(self.incarnation)
+
+    @property
+    def has_run(self) -> bool:
+        """Whether it has taken part in the cluster. The initial members have names before that."""
+        return bool(self.client_urls or self.incarnation)
 
 
 class Cluster:
@@ -132,17 +143,18 @@ class Cluster:
             raise ValueError(f"membership change of unknown kind {kind}")
 
     def publish(self, store: Store, published: PublishMember) -> bool:
-        """Records a member's name and client URLs; returns whether anything has changed.
+        """Records what a member has published; returns whether anything has changed.
 
-        Does nothing if the member has been removed in the meantime.
+        Does nothing if the member has been removed in the meantime, or is known with another directory.
         """
         member = self._members.get(published.member_id)
-        if member is None:
+        if member is None or member.directory_id not in (0, published.incarnation):
             return False
         changed = member._replace(
             name=published.name,
             client_urls=tuple(published.client_urls),
             incarnation=published.incarnation or member.incarnation,
+            held_index=max(published.held_index, member.held_index),
         )
         if changed == member:
             return False
@@ -211,8 +223,11 @@ def write_member(store: Store, member: MemberInfo) -> None:
         fields["name"] = member.name
     if member.client_urls:
         fields["clientURLs"] = list(member.client_urls)
+    # Two additions of ours, which etcd ignores
     if member.incarnation:
-        fields["incarnation"] = member.incarnation  # an addition of ours, which etcd ignores
+        fields["incarnation"] = member.incarnation
+    if member.held_index:
+        fields["heldIndex"] = member.held_index
     encoded = json.dumps(fields, separators=(",", ":"), ensure_ascii=False).encode()
     store.put(Bucket.MEMBERS, format_id(member.id).encode(), encoded)
 
@@ -228,6 +243,7 @@ def decode_member(value: bytes) -> MemberInfo:
             tuple(fields.get("clientURLs") or ()),
             bool(fields.get("isLearner", False)),
             int(fields.get("incarnation", 0)),
+            int(fields.get("heldIndex", 0)),
         )
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise ValueError(f"a member in the store cannot be read ({error!r}): {value[:200]!r}") from error

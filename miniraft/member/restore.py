@@ -94,8 +94,7 @@ def _check_owner(config: MemberConfig, recovered: RecoveredLog) -> None:
 
 def check_fit(recovered: RecoveredLog, applied: int) -> None:
     """Raises RestoreError if a store with this applied index is inconsistent with the log."""
-    first = recovered.snapshot.index
-    last = recovered.entries[-1].index if recovered.entries else first
+    first, last = recovered.snapshot.index, recovered.last_index
     if applied < first:
         raise RestoreError(
             f"the keyspace ends at log entry {applied}, but the log begins only after entry {first}:"

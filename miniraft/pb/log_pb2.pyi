@@ -47,16 +47,18 @@ class ConfigChange(_message.Message):
     def __init__(self, kind: _Optional[_Union[ConfigChange.Kind, str]] = ..., member_id: _Optional[int] = ..., request_id: _Optional[int] = ..., name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., client_urls: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class PublishMember(_message.Message):
-    __slots__ = ("member_id", "name", "client_urls", "incarnation")
+    __slots__ = ("member_id", "name", "client_urls", "incarnation", "held_index")
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     CLIENT_URLS_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    HELD_INDEX_FIELD_NUMBER: _ClassVar[int]
     member_id: int
     name: str
     client_urls: _containers.RepeatedScalarFieldContainer[str]
     incarnation: int
-    def __init__(self, member_id: _Optional[int] = ..., name: _Optional[str] = ..., client_urls: _Optional[_Iterable[str]] = ..., incarnation: _Optional[int] = ...) -> None: ...
+    held_index: int
+    def __init__(self, member_id: _Optional[int] = ..., name: _Optional[str] = ..., client_urls: _Optional[_Iterable[str]] = ..., incarnation: _Optional[int] = ..., held_index: _Optional[int] = ...) -> None: ...
 
 class SetClusterVersion(_message.Message):
     __slots__ = ("version",)

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Hello(_message.Message):
-    __slots__ = ("cluster_id", "member_id", "receiver_id", "server_version", "member_name", "peer_urls", "call_key")
+    __slots__ = ("cluster_id", "member_id", "receiver_id", "server_version", "member_name", "peer_urls", "call_key", "introduction")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     RECEIVER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -15,6 +15,7 @@ class Hello(_message.Message):
     MEMBER_NAME_FIELD_NUMBER: _ClassVar[int]
     PEER_URLS_FIELD_NUMBER: _ClassVar[int]
     CALL_KEY_FIELD_NUMBER: _ClassVar[int]
+    INTRODUCTION_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
     member_id: int
     receiver_id: int
@@ -22,7 +23,44 @@ class Hello(_message.Message):
     member_name: str
     peer_urls: _containers.RepeatedScalarFieldContainer[str]
     call_key: bytes
-    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., receiver_id: _Optional[int] = ..., server_version: _Optional[str] = ..., member_name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., call_key: _Optional[bytes] = ...) -> None: ...
+    introduction: Introduction
+    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., receiver_id: _Optional[int] = ..., server_version: _Optional[str] = ..., member_name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., call_key: _Optional[bytes] = ..., introduction: _Optional[_Union[Introduction, _Mapping]] = ...) -> None: ...
+
+class Introduction(_message.Message):
+    __slots__ = ("cluster_id", "member_id", "name", "directory_id", "lineage", "is_established", "last_index", "has_leader", "records", "is_receiver_removed")
+    CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    DIRECTORY_ID_FIELD_NUMBER: _ClassVar[int]
+    LINEAGE_FIELD_NUMBER: _ClassVar[int]
+    IS_ESTABLISHED_FIELD_NUMBER: _ClassVar[int]
+    LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
+    HAS_LEADER_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    IS_RECEIVER_REMOVED_FIELD_NUMBER: _ClassVar[int]
+    cluster_id: int
+    member_id: int
+    name: str
+    directory_id: int
+    lineage: int
+    is_established: bool
+    last_index: int
+    has_leader: bool
+    records: _containers.RepeatedCompositeFieldContainer[MemberRecord]
+    is_receiver_removed: bool
+    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., name: _Optional[str] = ..., directory_id: _Optional[int] = ..., lineage: _Optional[int] = ..., is_established: _Optional[bool] = ..., last_index: _Optional[int] = ..., has_leader: _Optional[bool] = ..., records: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., is_receiver_removed: _Optional[bool] = ...) -> None: ...
+
+class MemberRecord(_message.Message):
+    __slots__ = ("member_id", "has_run", "directory_id", "held_index")
+    MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
+    HAS_RUN_FIELD_NUMBER: _ClassVar[int]
+    DIRECTORY_ID_FIELD_NUMBER: _ClassVar[int]
+    HELD_INDEX_FIELD_NUMBER: _ClassVar[int]
+    member_id: int
+    has_run: bool
+    directory_id: int
+    held_index: int
+    def __init__(self, member_id: _Optional[int] = ..., has_run: _Optional[bool] = ..., directory_id: _Optional[int] = ..., held_index: _Optional[int] = ...) -> None: ...
 
 class MessageStreamReply(_message.Message):
     __slots__ = ("hello", "echo_sent_at_ns")
@@ -77,23 +115,25 @@ class DescribeRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class MemberDescription(_message.Message):
-    __slots__ = ("id", "name", "peer_urls", "client_urls", "is_learner", "incarnation")
+    __slots__ = ("id", "name", "peer_urls", "client_urls", "is_learner", "incarnation", "held_index")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PEER_URLS_FIELD_NUMBER: _ClassVar[int]
     CLIENT_URLS_FIELD_NUMBER: _ClassVar[int]
     IS_LEARNER_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    HELD_INDEX_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     peer_urls: _containers.RepeatedScalarFieldContainer[str]
     client_urls: _containers.RepeatedScalarFieldContainer[str]
     is_learner: bool
     incarnation: int
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., client_urls: _Optional[_Iterable[str]] = ..., is_learner: _Optional[bool] = ..., incarnation: _Optional[int] = ...) -> None: ...
+    held_index: int
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., client_urls: _Optional[_Iterable[str]] = ..., is_learner: _Optional[bool] = ..., incarnation: _Optional[int] = ..., held_index: _Optional[int] = ...) -> None: ...
 
 class DescribeReply(_message.Message):
-    __slots__ = ("bootstrapped", "cluster_id", "member_id", "member_name", "server_version", "cluster_version", "leader_id", "term", "members")
+    __slots__ = ("bootstrapped", "cluster_id", "member_id", "member_name", "server_version", "cluster_version", "leader_id", "term", "members", "introduction")
     BOOTSTRAPPED_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -103,6 +143,7 @@ class DescribeReply(_message.Message):
     LEADER_ID_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    INTRODUCTION_FIELD_NUMBER: _ClassVar[int]
     bootstrapped: bool
     cluster_id: int
     member_id: int
@@ -112,7 +153,8 @@ class DescribeReply(_message.Message):
     leader_id: int
     term: int
     members: _containers.RepeatedCompositeFieldContainer[MemberDescription]
-    def __init__(self, bootstrapped: _Optional[bool] = ..., cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., member_name: _Optional[str] = ..., server_version: _Optional[str] = ..., cluster_version: _Optional[str] = ..., leader_id: _Optional[int] = ..., term: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberDescription, _Mapping]]] = ...) -> None: ...
+    introduction: Introduction
+    def __init__(self, bootstrapped: _Optional[bool] = ..., cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., member_name: _Optional[str] = ..., server_version: _Optional[str] = ..., cluster_version: _Optional[str] = ..., leader_id: _Optional[int] = ..., term: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberDescription, _Mapping]]] = ..., introduction: _Optional[_Union[Introduction, _Mapping]] = ...) -> None: ...
 
 class ConfirmRequest(_message.Message):
     __slots__ = ("call_key",)

@@ -11,6 +11,7 @@ from miniraft.datadir.store_committer import CommitPolicy
 from miniraft.http.http2 import Http2Settings
 from miniraft.member.auth.credentials import CredentialSettings
 from miniraft.member.config import Limits, MemberConfig
+from miniraft.member.identity import DirectoryIdentity
 from miniraft.member.service import ServiceSettings
 from miniraft.raft.state import RaftConfig
 from miniraft.server import log
@@ -30,9 +31,9 @@ _MIN_PING_INTERVAL_SECONDS = 1.0  # as in etcd
 
 
 def member_config(
-    config: ServerConfig, cluster_id: int, member_id: int, incarnation: int = 0
+    config: ServerConfig, cluster_id: int, member_id: int, directory: DirectoryIdentity | None = None
 ) -> MemberConfig:
-    """Returns the member's settings. `incarnation`: see MemberConfig. Raises ValueError if one is invalid."""
+    """Returns the member's settings. Raises ValueError if one is invalid."""
     raft = RaftConfig(
         member_id=member_id,
         election_ticks=config.election_ticks,
@@ -43,7 +44,7 @@ def member_config(
         cluster_id=cluster_id,
         raft=raft,
         name=config.name,
-        incarnation=incarnation,
+        directory=directory or DirectoryIdentity(),
         client_urls=config.advertise_client_urls,
         tick_ms=config.heartbeat_interval_ms,
         snapshot_count=config.snapshot_count,

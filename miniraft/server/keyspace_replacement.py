@@ -20,11 +20,13 @@ from typing import TYPE_CHECKING
 from miniraft.member.bootstrap import BootstrapError
 from miniraft.member.host import SEND_KEYSPACE, PeerUnreachableError
 from miniraft.member.membership import Cluster
+from miniraft.member.recognition import Recognition
 from miniraft.pb import peer_pb2
 from miniraft.server import log
 from miniraft.server.bootstrap import fetch_members, other_urls
 from miniraft.server.peers.handshake import LocalMember, RefusalKind, Refused
 from miniraft.server.peers.transport import PeerEvents, PeerTransport
+from miniraft.storage.memory_store import MemoryStore
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -67,6 +69,15 @@ async def replace_keyspace(
             raise damage
         log.event("warn", "the keyspace is damaged: replacing it with another member's", error=str(damage))
         local = LocalMember(cluster_id, member_id, config.name, tuple(config.initial_advertise_peer_urls))
+        known = Cluster(MemoryStore())
+        known.assume(members)
+        local.recognition = Recognition(
+            (cluster_id, member_id),
+            config.name,
+            folder.read_identity(),
+            known,
+            lambda: (recovered.last_index, False),
+        )
         request = _CopyRequest(recovered.snapshot.index)
         transport = PeerTransport(local, request, tls, server, folder.snapshots)
         try:
@@ -100,7 +111,7 @@ class _CopyRequest(PeerEvents):
         """`first_index`: the copy must not end before it."""
         self._first_index = first_index
         self._received: tuple[SnapshotMetadata, Path] | None = None
-        self._removal = ""  # a peer's message that this member was removed
+        self._refusal = ""  # why a peer does not let this member take part
 
     async def run(
         self, transport: PeerTransport, others: Sequence[MemberInfo]
@@ -112,8 +123,8 @@ class _CopyRequest(PeerEvents):
             answers: dict[str, str] = {}
             for other in others:
                 answers[other.name] = await self._ask(transport, other.id, question)
-                if self._removal:
-                    raise BootstrapError(self._removal)
+                if self._refusal:
+                    raise BootstrapError(self._refusal)
                 if self._received is not None:
                     return self._received
             if time.monotonic() >= log_at:
@@ -140,7 +151,10 @@ class _CopyRequest(PeerEvents):
         return True
 
     def on_removed(self, _member_id: int, text: str) -> None:
-        self._removal = text
+        self._refusal = text
+
+    def on_turned_away(self, text: str) -> None:
+        self._refusal = text
 
     def on_snapshot_received(self, message: InstallSnapshot, path: Path) -> None:
         if self._received is None and message.snapshot.index >= self._first_index:

@@ -269,6 +269,9 @@ class Node(Host, PeerEvents):
         if not self.member.is_leaving:
             self.fail(f"member {self.service.name_of(member_id)} reports: {text}")
 
+    def on_turned_away(self, text: str) -> None:
+        self.fail(text)
+
     # Effects -------------------------------------------------------------------------------
     def _flush(self) -> None:
         self._flush_scheduled = False

@@ -6,52 +6,70 @@ import asyncio
 import time
 from typing import TYPE_CHECKING
 
-from miniraft.member.bootstrap import BootstrapError
+from miniraft.member import remedies
+from miniraft.member.moving import find_move
 from miniraft.raft.quorum import majority
 from miniraft.server import log
-from miniraft.server.bootstrap import check_earlier_incarnation
+from miniraft.server.config.settings import DEFAULT_PEER_URLS
+from miniraft.server.peers.link import MAX_PAUSE_WHILE_DOWN_SECONDS
 
 if TYPE_CHECKING:
-    from miniraft.datadir.directory import DataDirectory
-    from miniraft.server.bootstrap import BootstrapResult
+    from miniraft.member.member import Member
+    from miniraft.member.moving import Move
     from miniraft.server.config.settings import ServerConfig
     from miniraft.server.node import Node
-    from miniraft.server.tls.context import TlsOptions
 
 
+MOVED = "the member list has another peer address for this member, at which the others look for it"
 _POLL_SECONDS = 0.01
 _LOG_INTERVAL_SECONDS = 5.0
-_INITIAL_BACKOFF_SECONDS = 0.05
-_MAX_BACKOFF_SECONDS = 1.0
+# A member alone with a new directory waits this long for the call of a cluster that misses it.
+_ALONE_SECONDS = 2 * MAX_PAUSE_WHILE_DOWN_SECONDS
 _WAIT_FOR_PEERS_SECONDS = 5.0
 
 
 def is_ready(node: Node, config: ServerConfig) -> bool:
     """Whether the member knows a leader, has caught up, and is listed as started in the member list."""
-    own = node.member.cluster.member(node.member.member_id)
+    own, recognition = node.member.cluster.member(node.member.member_id), node.member.recognition
     return bool(
         node.member.raft.leader
         and own is not None
         and own.name == config.name
         and own.client_urls == config.advertise_client_urls
+        and own.directory_id == recognition.directory.id
+        and (recognition.directory.is_established or recognition.may_be_expected)
         and node.member.raft.applied >= min(node.member.raft.committed, node.member.raft.durable)
     )
 
 
-async def wait_until_ready(node: Node, config: ServerConfig) -> bool:
-    """Returns True once the member is ready, False if it stopped before that."""
-    log_at = time.monotonic() + _LOG_INTERVAL_SECONDS
+async def wait_until_ready(node: Node, config: ServerConfig, *, has_known_address: bool = True) -> bool:
+    """Returns True once the member is ready, False if it stopped before that.
+
+    `has_known_address`: False if the peer port was chosen just now, so that no cluster can expect it there.
+    """
+    began = time.monotonic()
+    log_at = began + _LOG_INTERVAL_SECONDS
+    is_expected = has_known_address and node.member.recognition.may_be_expected
+    ready_at = began + _ALONE_SECONDS * is_expected
     while not node.stopped.done():
-        if is_ready(node, config):
+        if is_ready(node, config) and time.monotonic() >= ready_at:
             return True
         if time.monotonic() >= log_at:
             log_at += _LOG_INTERVAL_SECONDS
-            _log_missing(node)
+            _log_missing(node, config)
         await asyncio.sleep(_POLL_SECONDS)
     return False
 
 
-def _log_missing(node: Node) -> None:
+def find_own_move(member: Member, config: ServerConfig) -> Move | None:
+    """Returns how the flags differ from the member list, if they give this member another peer address."""
+    urls = config.initial_advertise_peer_urls
+    if urls == DEFAULT_PEER_URLS and not config.initial_cluster:
+        return None  # a restart needs neither flag
+    return find_move(member.cluster.members(), member.member_id, urls, config.initial_members)
+
+
+def _log_missing(node: Node, config: ServerConfig) -> None:
     voters = node.member.raft.config.voters
     quorum = majority(len(voters))
     connected = [
@@ -63,13 +81,19 @@ def _log_missing(node: Node) -> None:
         if voter != node.member.member_id and node.connected_since_ms(voter) is None
     ]
     reached = len(connected) + (node.member.member_id in voters)
+    advice = {}
     if not voters:
         message = "waiting for the leader to send this new member its data"
     elif reached < quorum:
         message = f"waiting for a majority: {reached} of {len(voters)} members are up, {quorum} are needed"
+        if node.member.recognition.directory.is_established:
+            advice = {"fix": f"start the missing members, or, {remedies.LOST_MAJORITY}"}
     else:
         message = "waiting for a leader, and for this member's client URLs to be registered"
-    log.event("warn", message, connected=connected, missing=missing, leader=f"{node.member.raft.leader:x}")
+    if (move := find_own_move(node.member, config)) is not None and missing:
+        message, advice = MOVED, {"fix": "; ".join(move.commands)}
+    leader = f"{node.member.raft.leader:x}"
+    log.event("warn", message, connected=connected, missing=missing, leader=leader, **advice)
 
 
 async def shorten_first_election(node: Node) -> None:
@@ -83,37 +107,3 @@ async def shorten_first_election(node: Node) -> None:
             node.member.raft.shorten_first_timeout()
             return
         await asyncio.sleep(_POLL_SECONDS)
-
-
-async def verify_peers(node: Node, started: BootstrapResult, folder: DataDirectory, tls: TlsOptions) -> None:
-    """Asks every peer of a new cluster whether it knows this member from before.
-
-    Messages are sent to a peer only after it has answered; see `PeerTransport`. If the member is refused
-    before it has sent any, the data that this start created is removed.
-    """
-    may_have_sent = False
-
-    async def verify(peer_id: int, urls: tuple[str, ...]) -> None:
-        nonlocal may_have_sent
-        backoff_seconds = _INITIAL_BACKOFF_SECONDS
-        while not node.stopped.done():
-            try:
-                is_verified = await check_earlier_incarnation(
-                    started.cluster_id, started.member_id, started.incarnation, urls, tls
-                )
-                if node.stopped.done():
-                    return  # another peer has refused the member meanwhile: nothing more may be sent
-                if is_verified:
-                    folder.set_unverified(False)
-                    may_have_sent = True
-                    node.transport.verified(peer_id)
-                    return
-            except (BootstrapError, OSError) as error:
-                if not may_have_sent and not started.is_restart:
-                    folder.discard()
-                node.fail(str(error))
-                return
-            await asyncio.sleep(backoff_seconds)
-            backoff_seconds = min(2 * backoff_seconds, _MAX_BACKOFF_SECONDS)
-
-    await asyncio.gather(*(verify(peer_id, urls) for peer_id, urls in started.unverified_peers.items()))

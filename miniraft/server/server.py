@@ -34,7 +34,7 @@ from miniraft.member.figures import MemberFigures
 from miniraft.member.restore import RestoreError, restore_member
 from miniraft.pb import peer_pb2
 from miniraft.raft.state import InvariantViolation
-from miniraft.server import assembly, log
+from miniraft.server import assembly, log, narration
 from miniraft.server.bootstrap import bootstrap
 from miniraft.server.bridge import run
 from miniraft.server.client_listeners import ClientListeners
@@ -46,7 +46,7 @@ from miniraft.server.peers.handshake import LocalMember
 from miniraft.server.peers.server import PeerServer
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.process import notify_systemd, process_metrics
-from miniraft.server.readiness import shorten_first_election, verify_peers, wait_until_ready
+from miniraft.server.readiness import MOVED, find_own_move, shorten_first_election, wait_until_ready
 from miniraft.server.remedies import with_remedy
 from miniraft.server.sockets import ListenError
 from miniraft.storage.log.records import WalError
@@ -54,9 +54,10 @@ from miniraft.storage.store import StoreDamaged
 from miniraft.version import SERVER_VERSION
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine, Iterable
+    from collections.abc import Coroutine
     from typing import Any
 
+    from miniraft.member.identity import DirectoryIdentity
     from miniraft.member.member import Member
     from miniraft.server.bootstrap import BootstrapResult
     from miniraft.server.config.settings import ServerConfig
@@ -96,7 +97,8 @@ class RunningServer:
         self._resources = contextlib.AsyncExitStack()
         self._clients: ClientListeners
         self._metrics = Metrics(extensive=config.metrics == "extensive")
-        self._has_node = False
+        self._has_node = self._has_served = False
+        self._has_known_address = not all(map(_is_any_port, config.listen_peer_urls))
 
     @property
     def client_urls(self) -> list[str]:
@@ -118,7 +120,7 @@ class RunningServer:
     async def serve(self) -> bool:
         """Waits until the member is ready, then serves clients; returns False if it stopped before that."""
         node = self.node
-        if not await wait_until_ready(node, self._config):
+        if not await wait_until_ready(node, self._config, has_known_address=self._has_known_address):
             return False
         if self._config.feature("InitialCorruptCheck"):
             try:
@@ -126,6 +128,7 @@ class RunningServer:
             except (CorruptDataError, EtcdError) as error:
                 node.fail(str(error))
                 return False
+        self._has_served = True
         log.event("info", "ready to serve client requests")
         await self._clients.start(node.service, self._metrics, node.delays.request_blocked)
         return True
@@ -151,13 +154,15 @@ class RunningServer:
         metrics.process = partial(process_metrics, time.time())
         started, member = await self._load_member(folder, peer_server)
         folder.keep()
+        if not started.is_restart:
+            self._resources.callback(self._discard_if_turned_away, folder)
         node = Node(member, started.wal, folder, config, metrics.storage)
         self._resources.push_async_callback(node.stop)
-        transport = self._connect(node, peer_server, folder, started.unverified_peers)
+        member.recognition.store_identity = partial(self._store_identity, folder)
+        transport = self._connect(node, peer_server, folder)
         metrics.peers = lambda: transport.statistics
         self.node, self._has_node = node, True
         node.start(transport)
-        self._run_in_background(verify_peers(node, started, folder, self._tls))
         if config.corrupt_check_time_seconds:
             period_ms = int(config.corrupt_check_time_seconds * 1000)
             self._run_in_background(
@@ -171,6 +176,21 @@ class RunningServer:
         if config.initial_election_tick_advance:
             self._run_in_background(shorten_first_election(node))
         await clients.start_monitoring(node.service, metrics)
+
+    def _store_identity(self, folder: DataDirectory, identity: DirectoryIdentity) -> bool:
+        try:
+            folder.set_identity(identity)
+        except OSError as error:
+            reason = narration.disk_failure("directory's identity", error)
+            asyncio.get_running_loop().call_soon(self.node.fail, reason)
+            return False
+        return True
+
+    def _discard_if_turned_away(self, folder: DataDirectory) -> None:
+        """Leaves the directory empty, as the remedies need it, if the member has taken no part."""
+        is_turned_away = self._has_node and self.node.member.recognition.is_turned_away
+        if is_turned_away and not self._has_served and not self.node.transport.local.met:
+            folder.discard()
 
     async def _listen_to_peers(self, config: ServerConfig) -> PeerServer:
         server = PeerServer(self._describe, self._tls)
@@ -205,6 +225,7 @@ class RunningServer:
             cluster_version=member.cluster.version,
             leader_id=member.raft.leader,
             term=member.raft.term,
+            introduction=self.node.transport.local.introduction(0),
         )
         for known in member.cluster.members():
             reply.members.add(
@@ -214,6 +235,7 @@ class RunningServer:
                 client_urls=known.client_urls,
                 is_learner=known.is_learner,
                 incarnation=known.incarnation,
+                held_index=known.held_index,
             )
         return reply
 
@@ -239,7 +261,7 @@ class RunningServer:
         figures = MemberFigures(time.perf_counter, config.warning_apply_duration_seconds)
         try:
             member = restore_member(
-                assembly.member_config(config, started.cluster_id, started.member_id, started.incarnation),
+                assembly.member_config(config, started.cluster_id, started.member_id, started.identity),
                 started.recovered,
                 started.store,
                 SystemRandom(),
@@ -255,14 +277,16 @@ class RunningServer:
             raise
         return member
 
-    def _connect(
-        self, node: Node, server: PeerServer, folder: DataDirectory, unverified: Iterable[int]
-    ) -> PeerTransport:
+    def _connect(self, node: Node, server: PeerServer, folder: DataDirectory) -> PeerTransport:
         member, urls = node.member, tuple(self._config.initial_advertise_peer_urls)
         local = LocalMember(
             member.cluster_id, member.member_id, self._config.name, urls, member.cluster.is_removed
         )
-        return PeerTransport(local, node, self._tls, server, folder.snapshots, unverified)
+        local.recognition = member.recognition
+        if (move := find_own_move(member, self._config)) is not None:
+            local.other_urls = move.other_urls
+            log.event("warn", MOVED, advertised=",".join(urls), fix="; ".join(move.commands))
+        return PeerTransport(local, node, self._tls, server, folder.snapshots)
 
     def _run_in_background(self, work: Coroutine[Any, Any, None] | asyncio.Future[None]) -> None:
         self._resources.callback(asyncio.ensure_future(work).cancel)

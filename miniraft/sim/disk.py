@@ -110,6 +110,13 @@ class SimDisk(Disk):
     def sync_folder(self) -> None:
         del self._folders[:-1]
 
+    def copy(self) -> SimDisk:
+        """Returns a disk with copies of the files, all synced."""
+        copied = SimDisk(self.random)
+        for name, content in self._files.items():
+            copied._files[name] = _Content(bytearray(content.current), bytes(content.current))
+        return copied
+
     def check_space(self) -> None:
         """Raises OSError when the disk is full."""
         if self.is_full:

@@ -7,6 +7,7 @@ from itertools import permutations
 from typing import TYPE_CHECKING
 
 from miniraft.pb.rpc_pb2 import MoveLeaderRequest
+from miniraft.sim.mix_ups import MixUps
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
@@ -32,6 +33,7 @@ class Faults:
         self._servers = world.servers
         self._clients = clients
         self._operators = operators
+        self.mix_ups = MixUps(world, random)
         self._is_healed = False
         self._kept_down: set[SimServer] = set()  # these are started when their fault ends
 
@@ -53,6 +55,8 @@ class Faults:
             (options.transfer_rate, self._transfer),
             (options.disconnect_rate, self._disconnect),
             (options.value_damage_rate, self._damage_value),
+            (options.mix_up_rate, self._mix_up),
+            (options.mix_up_rate / 2, self._back_up),
         ):
             if rate > 0:
                 self._schedule(rate, fault)
@@ -63,6 +67,7 @@ class Faults:
         self._is_healed = True
         self._trace("all faults end: links restored, disks free, servers up")
         self._world.network.heal()
+        self.mix_ups.end_all()
         for server in [*self._servers]:
             disk = server.persistence.disk
             disk.is_full = disk.fails_to_sync = False
@@ -206,6 +211,27 @@ class Faults:
         disk = self._random.choice(self._servers).persistence.disk
         disk.fails_to_sync = True
         self._end_later(partial(setattr, disk, "fails_to_sync", False), (0, 500))
+
+    def _back_up(self) -> None:
+        server = self._random.choice(self._servers)
+        if server.process is not None:
+            server.crash(power_loss=False, reason="for a copy of its directory")
+            self.mix_ups.back_up(server)
+            self._start(server)
+
+    def _mix_up(self) -> None:
+        """Starts one or two members on wrong directories, and later on their own again."""
+
+        def end(server: SimServer) -> None:
+            self.mix_ups.end(server)
+            self._start(server)
+
+        count = min(self._random.choice((1, 1, 2)), len(self._servers))
+        for server in self._random.sample(self._servers, count):
+            if server.process is not None:
+                server.crash(power_loss=False, reason="fault")
+                self.mix_ups.begin(server)
+                self._end_later(partial(end, server))
 
     def _flip_bit(self) -> None:
         """Flips a bit while a server is down. Its member must detect this, unless the data is unused."""

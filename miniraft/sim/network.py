@@ -3,7 +3,7 @@
 A message arrives only if its receiver listens at one of the URLs that it is sent to. As in the real
 transport, a member uses the URLs in its member list and those advertised by connecting peers, which it may
 not know yet. It ignores messages from a removed member, and tells that member of its removal when it
-connects.
+connects. No message passes between members whose introductions differ (`member/recognition.py`).
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.position import load_position
+from miniraft.member.recognition import Difference, compare
 from miniraft.raft.message import InstallSnapshot
 from miniraft.sim.world import Violation
 from miniraft.storage.store import StoreDamaged
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
     from random import Random
 
+    from miniraft.member.recognition import Introduction
     from miniraft.raft.message import Message
     from miniraft.sim.options import Options
     from miniraft.sim.process import Process
@@ -98,23 +100,28 @@ class Network:
         self.is_healed = True
 
     # Messages ---------------------------------------------------------------------------------
-    def send(self, message: Message, urls: Urls, lost: Callable[[], None]) -> None:
+    def send(self, sender: Connections, message: Message, urls: Urls, lost: Callable[[], None]) -> None:
         """Sends a message; `lost` is called if the sender's transport notices that it is lost."""
         if not self.is_healed:
             if self._is_lost():
                 self._notice(lost)
                 return
             if self._random.random() < self._options.duplicate_share:
-                self._scheduler.after(self._delay(), partial(self._deliver, message, urls))
-        self._scheduler.after(self._delay(), partial(self._deliver, message, urls, lost))
+                self._scheduler.after(self._delay(), partial(self._deliver, sender, message, urls))
+        self._scheduler.after(self._delay(), partial(self._deliver, sender, message, urls, lost))
 
     def send_snapshot(
-        self, message: InstallSnapshot, urls: Urls, data: MemoryStore, ended: Callable[..., None]
+        self,
+        sender: Connections,
+        message: InstallSnapshot,
+        urls: Urls,
+        data: MemoryStore,
+        ended: Callable[..., None],
     ) -> None:
         """Sends a snapshot with its data, then calls `ended` with whether it arrived."""
 
         def arrive() -> None:
-            process = None if is_lost else self._receiver(message, urls)
+            process = None if is_lost else self._receiver(sender, message, urls)
             if process is not None:
                 self._servers[message.receiver].persistence.receive(message.snapshot, data)
                 process.handle(partial(process.receive, message))
@@ -124,13 +131,14 @@ class Network:
         self._scheduler.after(self._delay(_SNAPSHOT_FACTOR), arrive)
 
     def ask(
-        self, route: tuple[int, int, Urls], rpc: tuple[str, bytes], answered: Callable[[bytes], None]
+        self, route: tuple[Connections, int, Urls], rpc: tuple[str, bytes], answered: Callable[[bytes], None]
     ) -> None:
         """Sends an RPC (method and request) to a peer. If it fails or is lost, `answered` is not called.
 
         `route`: the sender, the receiver, and the receiver's URLs.
         """
-        sender, receiver, urls = route
+        caller, receiver, urls = route
+        sender = caller.member_id
 
         def answer(result: bytes, error: BaseException | None) -> None:
             if error is None and not self._is_lost() and (receiver, sender) not in self._cut:
@@ -138,24 +146,31 @@ class Network:
 
         def arrive() -> None:
             server = self.reach(sender, receiver, urls)
-            if server is not None and server.process is not None:
+            if (
+                server is not None
+                and server.process is not None
+                and server.process.connections.recognises(caller)
+            ):
                 server.process.run(partial(server.process.answer_peer, rpc, answer))
 
         if not self._is_lost():
             self._scheduler.after(self._delay(), arrive)
 
-    def _deliver(self, message: Message, urls: Urls, lost: Callable[[], None] | None = None) -> None:
-        process = self._receiver(message, urls)
+    def _deliver(
+        self, sender: Connections, message: Message, urls: Urls, lost: Callable[[], None] | None = None
+    ) -> None:
+        process = self._receiver(sender, message, urls)
         if process is not None:
             process.handle(partial(process.receive, message))
         elif lost is not None:
             self._notice(lost)
 
-    def _receiver(self, message: Message, urls: Urls) -> Process | None:
+    def _receiver(self, sender: Connections, message: Message, urls: Urls) -> Process | None:
         receiver = message.receiver
         if (message.sender, receiver) in self._cut or not self._is_listening(receiver, urls):
             return None
-        return self._servers[receiver].process
+        process = self._servers[receiver].process
+        return process if process is not None and process.connections.recognises(sender) else None
 
     def _is_listening(self, receiver: int, urls: Urls) -> bool:
         return receiver in map(self._listening.get, urls)
@@ -192,6 +207,8 @@ class Connections:
     def __init__(self, process: Process, server: SimServer, world: World) -> None:
         self.peers: dict[int, tuple[str, ...]] = {}  # the URLs in the member list, by member id
         self.connected_at_us: dict[int, int] = {}  # only the peers that it considers connected
+        self.member_id = process.member.member_id
+        self._recognised: set[Connections] = set()  # of the processes whose messages it accepts
         self._process = process
         self._member = process.member
         self._server = server
@@ -202,7 +219,8 @@ class Connections:
 
     def membership_changed(self) -> None:
         """Updates the peers from the member list."""
-        own_id = self._member.member_id
+        own_id = self.member_id
+        self._recognised.clear()
         self.peers = {peer.id: peer.peer_urls for peer in self._member.cluster.members() if peer.id != own_id}
 
     def connected_since_ms(self, member_id: int) -> int | None:
@@ -220,6 +238,40 @@ class Connections:
         self._advertised_urls[caller] = (url,)
         return Handshake.ACCEPTED
 
+    def recognises(self, other: Connections) -> bool:
+        """Whether the introductions of the two processes allow messages between them."""
+        if other not in self._recognised:
+            if compare(self._introduce(other), other._introduce(self)) is not None:
+                return False
+            if other._server.is_stand_in != self._server.is_stand_in:
+                true, stand_in = (other, self) if self._server.is_stand_in else (self, other)
+                if stand_in.member_id in true.peers:  # otherwise it was removed, and is refused for that
+                    raise Violation(
+                        f"{self._server.name} and {other._server.name} talk: one has a wrong directory"
+                    )
+                return False
+            self._recognised.add(other)
+        return True
+
+    def _introduce(self, other: Connections) -> Introduction:
+        return self._member.recognition.introduce(other.member_id)
+
+    def _meet(self, other: Connections, *, is_listed: bool) -> bool:
+        """Returns whether this member accepts the other; stops it if the other's word calls for that."""
+        server, peer = self._server, other._introduce(self)
+        is_heard = is_listed or self._member.recognition.may_be_expected
+        verdict = self._member.recognition.meet(peer, is_listed=is_listed)
+        if verdict is not None and verdict.must_stop and verdict.difference is not Difference.REMOVED:
+            is_outweighed = peer.has_leader or not self._member.recognition.directory.is_established
+            if not server.is_stand_in and not (other._server.is_stand_in and is_outweighed):
+                raise Violation(f"{server.name} is turned away by {other._server.name}: {verdict.text}")
+            self._process.later(0, partial(server.crash, power_loss=False, reason=verdict.text))
+        elif server.must_give_way and is_heard and not other._server.is_stand_in:
+            may_wait = verdict is not None and not peer.directory.is_established
+            if peer.record_of(self.member_id) is not None and not may_wait:
+                raise Violation(f"{server.name} goes on with a wrong directory, against {other._server.name}")
+        return verdict is None or verdict.difference is Difference.REMOVED
+
     def accepts_from(self, sender: int) -> bool:
         """Whether messages of this member get through to Raft."""
         return not (self._world.network.rejects_removed and self._member.cluster.is_removed(sender))
@@ -234,6 +286,11 @@ class Connections:
         for member_id in self.peers:
             server = network.reach(own_id, member_id, self._urls_of(member_id))
             answer = None if server is None else server.handshake(own_id, self._server.url)
+            if server is not None and server.process is not None and answer is not Handshake.NO_RESPONSE:
+                other = server.process.connections
+                is_accepted = other._meet(self, is_listed=False)
+                if not (self._meet(other, is_listed=True) and is_accepted):
+                    answer = None
             if answer is Handshake.ACCEPTED:
                 connected.setdefault(member_id, self._world.scheduler.now_us)
             elif answer is not Handshake.NO_RESPONSE:
@@ -255,12 +312,12 @@ class Connections:
                 self._send_snapshot(message)
             else:
                 lost = partial(self._handle, self._member.report_unreachable, message.receiver)
-                self._world.network.send(message, self._urls_of(message.receiver), lost)
+                self._world.network.send(self, message, self._urls_of(message.receiver), lost)
 
     def ask(self, member_id: int, method: str, rpc: bytes, timeout_ms: int) -> Future[bytes]:
         """Sends an RPC to a peer. Fails with PeerUnreachableError after the timeout."""
         future: Future[bytes] = Future()
-        route = (self._member.member_id, member_id, self._urls_of(member_id))
+        route = (self, member_id, self._urls_of(member_id))
         self._world.network.ask(route, (method, rpc), partial(self._handle, future.resolve))
         unreachable = PeerUnreachableError(f"{self._world.names.get(member_id)} does not answer")
         self._process.call_later(timeout_ms, partial(future.fail, unreachable))
@@ -282,7 +339,7 @@ class Connections:
             raise Violation(f"{name} announces a snapshot at {announced}, its store is at {position}")
         self._server.trace(f"sends {self._world.names[receiver]} a snapshot at entry {position.index}")
         message = replace(message, snapshot=position)
-        self._world.network.send_snapshot(message, self._urls_of(receiver), data, ended)
+        self._world.network.send_snapshot(self, message, self._urls_of(receiver), data, ended)
 
     def _handle(self, event: Callable[..., None], *arguments: Any) -> None:
         """Passes an event from the network to the process."""

@@ -34,6 +34,7 @@ class Options:
     max_append_bytes: int = 4_096
     max_inflight_appends: int = 8
     quota_bytes: int = 0  # 0: etcd's default, which no run comes near
+    lineage: int = 0  # not 0: the cluster was restored from a snapshot
     # Clients
     clients: int = 6
     keys: int = 5
@@ -62,6 +63,7 @@ class Options:
     clock_jump_rate: float = 0.1  # the wall clock jumps
     transfer_rate: float = 0.1
     disconnect_rate: float = 0.1
+    mix_up_rate: float = 0.0  # a member is started on a wiped, restored or copied directory
     crash_in_install_share: float = 0.3  # snapshot installations that crash between log and store
     fault_ms: tuple[int, int] = (50, 4_000)  # duration of a fault
 
@@ -145,6 +147,8 @@ def draw_options(seed: int, overrides: Overrides = Overrides()) -> Options:  # n
         transfer_rate=sometimes(0.2),
         disconnect_rate=sometimes(0.5),
         value_damage_rate=sometimes(0.3, 0.5),
+        mix_up_rate=sometimes(0.6, 0.5),
+        lineage=random.choice((0, 0, 1)),
     )
     given = {name: value for name, value in overrides._asdict().items() if value is not None}
     return replace(drawn, **given)

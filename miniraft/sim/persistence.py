@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
     from miniraft.member.bootstrap import FirstState
     from miniraft.member.effects import Effects
+    from miniraft.member.identity import DirectoryIdentity
     from miniraft.raft.state import SnapshotMetadata
     from miniraft.sim.process import Process
     from miniraft.sim.server import SimServer
@@ -48,6 +49,21 @@ class _SnapshotRecord(NamedTuple):
     is_received: bool  # True: it replaces log and store. False: the local store has reached its index
 
 
+class DirectoryCopy(NamedTuple):
+    """A copy of a data directory."""
+
+    identity: DirectoryIdentity
+    disk: SimDisk
+    store: MemoryStore
+    received: dict[SnapshotMetadata, MemoryStore]
+
+    def last_index(self) -> int:
+        """Returns where its log ends."""
+        wal, recovered = open_log(self.disk.copy())
+        wal.close()
+        return recovered.last_index
+
+
 class Persistence:
     """The log and store of one server. Notifies the server's process when writes become durable.
 
@@ -61,7 +77,8 @@ class Persistence:
     _is_writing: bool
     _commit: MemoryCommit | None
 
-    def __init__(self, server: SimServer, world: World, random: Random) -> None:
+    def __init__(self, server: SimServer, world: World, random: Random, identity: DirectoryIdentity) -> None:
+        self.identity = identity
         self.disk = SimDisk(random)
         self.store = MemoryStore(self.disk.check_space)
         self.syncs_return_at_us = 0  # the disk hangs until then
@@ -98,6 +115,21 @@ class Persistence:
         self.store = self.store.crash()
         if power_loss:
             self.disk.lose_power()
+
+    def store_identity(self, identity: DirectoryIdentity) -> bool:
+        """See `Recognition.store_identity`."""
+        self.identity = identity
+        return True
+
+    def copy(self) -> DirectoryCopy:
+        """Returns a copy of the directory, while the process is down."""
+        return DirectoryCopy(self.identity, self.disk.copy(), self.store.copy(), dict(self._received))
+
+    def use(self, directory: DirectoryCopy) -> None:
+        """Replaces the directory, while the process is down."""
+        self.identity, self.disk = directory.identity, directory.disk.copy()
+        self.store = directory.store.copy(self.disk.check_space)
+        self._received = dict(directory.received)
 
     def replace_store(self, metadata: WalMetadata, copies: Iterable[MemoryStore]) -> None:
         """Replaces the damaged store with the first of `copies` that reaches the start of the log.

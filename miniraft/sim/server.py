@@ -14,6 +14,7 @@ from google.protobuf.message import DecodeError
 from miniraft.api.operations import COMMANDS
 from miniraft.member.bootstrap import BootstrapError, find_own_member, new_cluster
 from miniraft.member.config import Limits, MemberConfig
+from miniraft.member.identity import new_identity
 from miniraft.member.position import load_position
 from miniraft.member.restore import RestoreError, restore_member
 from miniraft.raft.state import InvariantViolation, RaftConfig, Role
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
 
     from miniraft.api.context import Context
     from miniraft.member.bootstrap import FirstState
+    from miniraft.member.identity import DirectoryIdentity
     from miniraft.member.member import Member
     from miniraft.member.membership import MemberInfo
     from miniraft.sim.options import Options
@@ -53,6 +55,7 @@ class ServerSetup(NamedTuple):
     cluster_id: int
     member_id: int
     first: FirstState | None  # of a new cluster; None if the member joins an existing one
+    lineage: int = 0
 
 
 class SimServer:
@@ -68,7 +71,11 @@ class SimServer:
         self.random = random
         self.process: Process | None = None
         self.member: Member | None = None
-        self.persistence = Persistence(self, world, random)
+        self.persistence = Persistence(self, world, random, new_identity(random, setup.lineage))
+        self.setup = setup
+        # See `mix_ups.py`
+        self.stand_in: SimServer | None = None  # runs in its place
+        self.is_stand_in = self.must_give_way = False
         self.is_lost = False  # destroyed, including its disk
         self.is_damaged = False  # a bit has flipped on its disk, and its data has not been compared since
         self.is_strict = random.random() < world.options.strict_share  # --strict-reconfig-check
@@ -77,7 +84,6 @@ class SimServer:
         self.clock_drift = random.uniform(-world.options.clock_drift, world.options.clock_drift)
         self.wall_clock_error_seconds = 0.0
         self._world = world
-        self._setup = setup
         self._number = len(world.all_servers)
         self._exits_left = random.randint(1, _MAX_EXITS_AFTER_REMOVAL)
         world.all_servers[self.member_id] = self
@@ -110,6 +116,8 @@ class SimServer:
         It stays down if the disk is full, its URL is in use, or it is new and cannot fetch the member list.
         Raises Violation if the member rejects data that was not damaged.
         """
+        if self.stand_in is not None:
+            return
         if not self._world.network.listen(self):
             self.trace(f"cannot start: {self.url} is in use")
             return
@@ -144,12 +152,12 @@ class SimServer:
             return self._restore(process)
         except StoreDamaged as damage:
             self.trace(f"takes a copy of another member's keyspace: {damage}")
-        metadata = WalMetadata(self._setup.cluster_id, self.member_id)
+        metadata = WalMetadata(self.setup.cluster_id, self.member_id)
         self.persistence.replace_store(metadata, self._fetch_copies())
         return self._restore(process)
 
     def _restore(self, process: Process) -> tuple[RecoveredLog, Member]:
-        setup, persistence = self._setup, self.persistence
+        setup, persistence = self.setup, self.persistence
         peers: Sequence[MemberInfo] = ()
         if setup.first is None and not log_exists(persistence.disk):
             peers = self._fetch_members()
@@ -160,10 +168,11 @@ class SimServer:
         if not load_position(persistence.store).index and not peers:
             peers = self._fetch_members()
         first_request_id = (self.incarnation * _MAX_SERVERS + self._number) * _REQUEST_IDS_PER_PROCESS
-        config = _config(self._world.options, setup)
+        config = _config(self._world.options, setup, persistence.identity)
         member = restore_member(
             config, recovered, persistence.store, self.random, first_request_id, process.now_ms()
         )
+        member.recognition.store_identity = persistence.store_identity
         if peers:
             member.cluster.assume(peers)
         return recovered, member
@@ -203,7 +212,7 @@ class SimServer:
 
     def trace(self, text: str) -> None:
         """Adds a line about this server to the trace."""
-        self._world.trace.add(self.name, text)
+        self._world.trace.add(f"{self.name}?" if self.is_stand_in else self.name, text)
 
     # Stop -------------------------------------------------------------------------------------
     def crash(self, *, power_loss: bool, reason: str) -> None:
@@ -292,7 +301,7 @@ class SimServer:
         )
 
 
-def _config(options: Options, setup: ServerSetup) -> MemberConfig:
+def _config(options: Options, setup: ServerSetup, directory: DirectoryIdentity) -> MemberConfig:
     raft = RaftConfig(
         setup.member_id,
         pre_vote=options.pre_vote,
@@ -304,6 +313,7 @@ def _config(options: Options, setup: ServerSetup) -> MemberConfig:
         cluster_id=setup.cluster_id,
         raft=raft,
         name=setup.name,
+        directory=directory,
         client_urls=(f"http://{setup.name}:2379",),
         tick_ms=TICK_MS,
         snapshot_count=options.snapshot_count,
@@ -352,6 +362,7 @@ class Servers:
         self._world.scheduler.after(delay_us, start)
 
     def _make(self, setup: ServerSetup) -> SimServer:
+        setup = setup._replace(lineage=self._world.options.lineage)
         return SimServer(self._world, setup, Random(f"{self._seed} {setup.name}"))
 
 

@@ -80,6 +80,7 @@ class Simulation:
 
     def end(self) -> None:
         """Ends all processes, which drops their scheduled actions."""
+        self.faults.mix_ups.end_all()
         for server in self.world.servers:
             if server.process is not None:
                 server.process.end()
@@ -166,7 +167,8 @@ def run_one(seed: int, overrides: Overrides, echo: Callable[[str], None] | None 
         f"seed {seed}: {options.nodes} servers, {simulation.scheduler.now_us / 1e6:.1f} virtual seconds,"
         f" {len(simulation.raft.leaders)} leaders, {simulation.raft.last_committed} entries,"
         f" {simulation.answers.counts.total()} answers, {simulation.membership.change_count} membership"
-        f" changes, {simulation.watches.event_count} watch events: no violations"
+        f" changes, {simulation.faults.mix_ups.count} wrong directories,"
+        f" {simulation.watches.event_count} watch events: no violations"
     )
 
 

@@ -88,8 +88,16 @@ def test_a_joining_member_finds_its_entry():
 
 
 def test_the_error_for_a_member_that_lost_its_data_explains_how_to_rejoin():
-    old = MemberInfo(0xDEF, "old", ("http://old:2380",), (), False)
+    old = MemberInfo(0xDEF, "old", ("http://old:2380",), ("http://old:2379",), False)
     with pytest.raises(BootstrapError) as caught:
         find_own_member([old], "old", ["http://old:2380"])
     assert f"etcdctl member remove {format_id(0xDEF)}" in str(caught.value)
     assert "etcdctl member add old --peer-urls=http://old:2380" in str(caught.value)
+    assert "--force-new-cluster" not in str(caught.value)
+    with pytest.raises(BootstrapError, match="--force-new-cluster"):
+        find_own_member([old], "old", ["http://old:2380"], has_leader=False)
+
+
+def test_an_initial_member_that_has_never_run_may_join_as_existing():
+    late = MemberInfo(0xDEF, "late", ("http://late:2380",), (), False)
+    assert find_own_member([late], "late", ["http://late:2380"]) == late

@@ -78,7 +78,8 @@ def test_a_new_cluster_is_formed_while_no_peer_is_up(tmp_path):
         assert (started.cluster_id, started.member_id) == (m1.initial.cluster_id, m1.initial.member_id)
         assert started.recovered.snapshot == m1.initial.snapshot
         assert load_position(started.store) == m1.initial.snapshot
-        assert list(started.unverified_peers.values()) == [(m1.urls["m2"],)]
+        assert started.identity == m1.folder.read_identity()
+        assert (started.identity.lineage, started.identity.is_established) == (0, False)
         m1.close(started)
 
     asyncio.run(scenario())
@@ -114,16 +115,12 @@ def test_an_interrupted_bootstrap_is_repeated(tmp_path):
 def test_a_restart_ignores_the_flags(tmp_path):
     async def scenario():
         m1 = StartingMember(tmp_path)
-        m1.close(await m1.start())
-        unverified = StartingMember(tmp_path)  # with other peer URLs
-        started = await unverified.start()
-        assert list(started.unverified_peers.values()) == [(m1.urls["m2"],)]
-        unverified.folder.set_unverified(False)  # m2 has answered
-        unverified.close(started)
-        changed = StartingMember(tmp_path, initial_cluster_token="another")
+        first = await m1.start()
+        m1.close(first)
+        changed = StartingMember(tmp_path, initial_cluster_token="another")  # with other peer URLs too
         started = await changed.start()
         assert started.cluster_id == m1.initial.cluster_id
-        assert not started.unverified_peers
+        assert started.identity == first.identity
         changed.close(started)
 
     asyncio.run(scenario())

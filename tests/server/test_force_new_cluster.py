@@ -7,12 +7,13 @@ from random import Random
 import pytest
 
 from miniraft.api.operations import COMMANDS
-from miniraft.datadir.directory import DataDirectory
+from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.member.bootstrap import BootstrapError, plan_new_cluster
 from miniraft.member.config import MemberConfig
 from miniraft.member.restore import restore_member
 from miniraft.raft.state import ConfigState, HardState, RaftConfig
 from miniraft.server.bootstrap import bootstrap, write_new_cluster
+from miniraft.server.server import start_server
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.log.write_ahead_log import create_log, open_log
 from tests.member.test_force_new_cluster import THREE, ConfigChange, change, log_of, store_of
@@ -139,11 +140,40 @@ def test_an_empty_folder_is_refused(tmp_path):
     asyncio.run(scenario())
 
 
+def test_the_flag_gives_a_new_lineage_and_mends_a_lost_identity(tmp_path):
+    async def force_again(m1):
+        m1.folder = DataDirectory(tmp_path / "m1")
+        started = await forced(m1)
+        assert m1.folder.read_identity() == started.identity
+        m1.close(started)
+        return started.identity
+
+    async def scenario():
+        m1 = await formed(tmp_path)
+        before = m1.folder.read_identity()
+        m1.folder.release()
+        after = await force_again(m1)
+        assert (after.id, after.is_established) == (before.id, True)
+        assert after.lineage != before.lineage
+        (tmp_path / "m1" / "member" / "identity").unlink()
+        m1.folder = DataDirectory(tmp_path / "m1")
+        with pytest.raises(DataDirectoryError, match=r"identity is missing.*--force-new-cluster"):
+            await m1.start()
+        m1.close()
+        assert (await force_again(m1)).is_established
+
+    asyncio.run(scenario())
+
+
 def test_a_changed_peer_url_is_logged_with_the_fix(tmp_path, logged):
     async def scenario():
         m1 = await formed(tmp_path)
-        m1.config = replace(m1.config, initial_advertise_peer_urls=("http://127.0.0.9:1",))
-        m1.close(await forced(m1))
+        m1.folder.release()
+        moved = ("http://127.0.0.9:1",)
+        server = await start_server(
+            replace(m1.config, initial_advertise_peer_urls=moved, force_new_cluster=True)
+        )
+        await server.stop()
         fixes = [fields.get("fix") for _, _, fields in logged]
         assert f"etcdctl member update {m1.initial.member_id:x} --peer-urls=http://127.0.0.9:1" in fixes
 

@@ -3,9 +3,8 @@
 As with etcdutl, all members are restored from the same snapshot with the same --initial-cluster and token, so
 they compute the same cluster and member ids.
 
-etcdutl starts the restored log at index 1, with the new membership. Here the log starts after the snapshot's
-applied index, in term 1. A member that was started empty by mistake, or restored from an older snapshot,
-therefore has a shorter log: the members with newer data do not vote for it, and it receives their data.
+The restored data gets a lineage of its own, computed from its contents (`member/recognition.py`). So a
+restored member talks neither to one that was left out nor to one that was restored from other data.
 
 A restore is atomic (`datadir.directory.new_directory`), and never overwrites anything.
 """
@@ -16,8 +15,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.datadir.directory import DataDirectory, new_directory
+from miniraft.datadir.identity import restored_identity
 from miniraft.datadir.staging import NotEmptyError
-from miniraft.member.bootstrap import FIRST_INDEX, FIRST_TERM, FirstState, new_cluster, seed_store
+from miniraft.member.bootstrap import RESTORED_INDEX, FirstState, new_cluster, seed_store
 from miniraft.member.position import APPLIED_INDEX_KEY
 from miniraft.migrate.snapshot.contents import (
     BUCKETS,
@@ -126,14 +126,14 @@ def _build(
         revision = imported.revision
         if request.bump_revision:
             revision = _bump_revision(store, revision, request.bump_revision)
-        index = max(FIRST_INDEX, imported.applied_index)
-        first = first._replace(snapshot=first.snapshot._replace(index=index, term=FIRST_TERM))
+        identity = restored_identity(store)
+        first = first._replace(snapshot=first.snapshot._replace(index=RESTORED_INDEX))
         seed_store(store, first)
         store.commit_now()
     finally:
         store.close()
     metadata = WalMetadata(first.cluster_id, first.member_id)
-    directory.create_log(metadata, first.snapshot).close()
+    directory.create_log(metadata, first.snapshot, identity).close()
     return Restored(first, revision, imported.alarm_count, imported.ignored_buckets)
 
 
@@ -141,9 +141,8 @@ class Import:
     """Selects the pairs to import: everything except the old cluster's membership."""
 
     def __init__(self, contents: Contents, progress: Progress) -> None:
-        # These four are final once `runs` has been consumed.
+        # These three are final once `runs` has been consumed.
         self.revision = 0
-        self.applied_index = 0  # 0 if the snapshot does not record it
         self.alarm_count = 0
         self.ignored_buckets: list[str] = []
         self._contents = contents
@@ -182,18 +181,15 @@ class Import:
             )
 
     def _meta(self, meta: dict[bytes, bytes]) -> Run:
-        """Returns the pairs to keep from the bucket `meta`, and records the applied index."""
+        """Returns the pairs to keep from the bucket `meta`."""
         path = self._contents.path
         kept = sorted(_KEPT_META & meta.keys())
         for key in kept:
             if len(meta[key]) != len(revision_key(0)):
                 raise SnapshotError(f"{path}: meta/{key.decode()} is not a revision: {meta[key][:32]!r}")
-        if index := meta.get(APPLIED_INDEX_KEY):
-            self.applied_index = int.from_bytes(index, "big")
-            if len(index) != _INDEX_BYTES or self.applied_index > _MAX_INDEX:
-                raise SnapshotError(
-                    f"{path}: meta/{APPLIED_INDEX_KEY.decode()} is not an index: {index[:32]!r}"
-                )
+        index = meta.get(APPLIED_INDEX_KEY)
+        if index and (len(index) != _INDEX_BYTES or int.from_bytes(index, "big") > _MAX_INDEX):
+            raise SnapshotError(f"{path}: meta/{APPLIED_INDEX_KEY.decode()} is not an index: {index[:32]!r}")
         return kept, [meta[key] for key in kept]
 
 

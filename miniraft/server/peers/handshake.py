@@ -2,7 +2,7 @@
 
 The called member checks the ids of both sides. Members that have each other's address by mistake, or that
 are left over from an earlier cluster, must not exchange any Raft message: votes and entries of one cluster
-are meaningless in another.
+are meaningless in another. Then both compare their introductions (`member/recognition.py`).
 """
 
 from __future__ import annotations
@@ -17,16 +17,20 @@ from typing import TYPE_CHECKING
 
 from miniraft.certs.hosts import CertificateNames, dns_name_matches
 from miniraft.errors import Code
+from miniraft.member.identity import DirectoryIdentity
+from miniraft.member.recognition import Introduction, compare
 from miniraft.pb import peer_pb2
 from miniraft.server.calls import CallError
+from miniraft.server.peers import introductions
 from miniraft.server.sockets import addresses_of
 from miniraft.version import SERVER_VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from miniraft.http.exchange import Caller
+    from miniraft.http.exchange import Caller, Headers
     from miniraft.member.membership import MemberInfo
+    from miniraft.member.recognition import Recognition, Verdict
     from miniraft.server.tls.context import TlsOptions
 
 
@@ -38,6 +42,9 @@ class RefusalKind(StrEnum):
     """The machine-readable reason for a refusal; the error message is for people."""
 
     WRONG_CLUSTER = "wrong-cluster"
+    WRONG_LINEAGE = "wrong-lineage"
+    WRONG_DIRECTORY = "wrong-directory"
+    OLD_COPY = "old-copy"
     WRONG_RECEIVER = "wrong-receiver"
     UNKNOWN_MEMBER = "unknown-member"
     REMOVED_MEMBER = "removed-member"
@@ -54,9 +61,14 @@ TRANSIENT = frozenset({RefusalKind.UNKNOWN_MEMBER, RefusalKind.UNCONFIRMED, Refu
 class Refused(CallError):
     """One of the two members refused the call."""
 
-    def __init__(self, kind: RefusalKind, text: str) -> None:
-        super().__init__(Code.FAILED_PRECONDITION, text, ((REFUSAL_KEY, kind.value.encode()),))
+    def __init__(self, kind: RefusalKind, text: str, metadata: Headers = ()) -> None:
+        super().__init__(Code.FAILED_PRECONDITION, text, ((REFUSAL_KEY, kind.value.encode()), *metadata))
         self.kind = kind
+
+    @classmethod
+    def of(cls, verdict: Verdict) -> Refused:
+        """Returns the refusal for a difference between two members."""
+        return cls(RefusalKind(verdict.difference), verdict.text)
 
     @classmethod
     def read(cls, error: CallError) -> CallError:
@@ -65,11 +77,15 @@ class Refused(CallError):
             kind = RefusalKind(dict(error.metadata).get(REFUSAL_KEY, b"").decode("latin-1"))
         except ValueError:
             return error  # no refusal, or a kind that only newer versions know
-        return cls(kind, error.message)
+        return cls(kind, error.message, error.metadata)
 
 
 def _never_removed(_member_id: int) -> bool:
     return False
+
+
+def _carry_on(_member_id: int, _verdict: Verdict) -> None:
+    pass
 
 
 @dataclass(slots=True)
@@ -83,6 +99,30 @@ class LocalMember:
     is_removed: Callable[[int], bool] = _never_removed  # whether an id belonged to a removed member
     peers: dict[int, MemberInfo] = field(default_factory=dict)
     call_keys: set[bytes] = field(default_factory=set)  # of the calls it is making, for `Confirm`
+    recognition: Recognition | None = None  # None: it presents itself as a member of an earlier release
+    on_turned_away: Callable[[int, Verdict], None] = _carry_on  # by this peer; set by the transport
+    met: dict[int, int] = field(default_factory=dict)  # the directory ids of the peers that it has accepted
+    other_urls: dict[int, tuple[str, ...]] = field(default_factory=dict)  # of peers: `member/moving.py`
+
+    def introduction(self, receiver_id: int) -> peer_pb2.Introduction | None:
+        """Returns this member's introduction for another."""
+        if self.recognition is None:
+            return None
+        return introductions.encode(self.recognition.introduce(receiver_id), receiver_id)
+
+    def meet(self, peer: Introduction, *, is_listed: bool) -> Verdict | None:
+        """See `Recognition.meet`. Calls `on_turned_away` if this member must stop."""
+        if self.recognition is None:
+            return compare(Introduction(self.cluster_id, self.member_id, self.name), peer)
+        verdict = self.recognition.meet(peer, is_listed=is_listed)
+        if verdict is not None and verdict.must_stop:
+            self.on_turned_away(peer.member_id, verdict)
+        return verdict
+
+    @property
+    def directory(self) -> DirectoryIdentity:
+        """The identity of this member's data directory."""
+        return DirectoryIdentity() if self.recognition is None else self.recognition.directory
 
     def hello(self, receiver_id: int, call_key: bytes = b"") -> peer_pb2.Hello:
         """Returns the Hello that opens a call to `receiver_id`, or answers a call from it."""
@@ -94,6 +134,7 @@ class LocalMember:
             member_name=self.name,
             peer_urls=self.peer_urls,
             call_key=call_key,
+            introduction=self.introduction(receiver_id),
         )
 
     @contextmanager
@@ -118,14 +159,9 @@ def check_caller(local: LocalMember, hello: peer_pb2.Hello, *, is_trusted: bool)
     """
     caller = describe_member(hello.member_id, hello.member_name)
     us = describe_member(local.member_id, local.name)
-    if hello.cluster_id != local.cluster_id:
-        raise Refused(
-            RefusalKind.WRONG_CLUSTER,
-            f"cluster ID mismatch: {caller} belongs to cluster {hello.cluster_id:x}, {us} to cluster "
-            f"{local.cluster_id:x}. One of them keeps data of an earlier cluster or was started with "
-            f"another --initial-cluster or --initial-cluster-token: correct its flags, or stop it and "
-            f"remove its data directory if it is the one that should join",
-        )
+    verdict = local.meet(introductions.in_hello(hello), is_listed=False)
+    if verdict is not None and hello.cluster_id != local.cluster_id:
+        raise Refused.of(verdict)
     if hello.member_id == local.member_id:
         raise Refused(
             RefusalKind.SAME_MEMBER,
@@ -146,6 +182,8 @@ def check_caller(local: LocalMember, hello: peer_pb2.Hello, *, is_trusted: bool)
             f"it, remove its data directory, add it again with 'etcdctl member add' and start it with "
             f"--initial-cluster-state=existing",
         )
+    if verdict is not None:
+        raise Refused.of(verdict)
     if hello.member_id not in local.peers and not (is_trusted and hello.peer_urls):
         raise Refused(
             RefusalKind.UNKNOWN_MEMBER,

@@ -25,15 +25,17 @@ from miniraft.member.host import PeerUnreachableError
 from miniraft.pb import peer_pb2
 from miniraft.server import log
 from miniraft.server.calls import Call, CallError
+from miniraft.server.peers import introductions
 from miniraft.server.peers.codec import encode_echo_request
 from miniraft.server.peers.diagnosis import explain_failure
-from miniraft.server.peers.dialing import CONFIRM, MEMBER_MESSAGE_BYTES, MESSAGES, SERVICE, dial
+from miniraft.server.peers.dialing import CONFIRM, DESCRIBE, MEMBER_MESSAGE_BYTES, MESSAGES, SERVICE, dial
 from miniraft.server.peers.handshake import TRANSIENT, RefusalKind, Refused, describe_member
 from miniraft.server.peers.questions import ask
 
 if TYPE_CHECKING:
     from miniraft.api.metrics.figures import PeerStatistics
     from miniraft.member.membership import MemberInfo
+    from miniraft.member.recognition import Introduction, Verdict
     from miniraft.raft.message import Message
     from miniraft.server.calls import ClientConnection
     from miniraft.server.peers.codec import MessageEncoder
@@ -48,6 +50,9 @@ _MAX_CONNECT_TIMEOUT_SECONDS = 10.0
 _MIN_PAUSE_SECONDS = 0.02  # between two attempts, however often the peer seems to call
 _INITIAL_BACKOFF_SECONDS = 0.05  # doubled after each attempt
 _MAX_BACKOFF_SECONDS = 1.0
+# While nothing listens, attempts are cheap. A member that starts without its data waits about this long for
+# a call, before it serves clients as a cluster of its own.
+MAX_PAUSE_WHILE_DOWN_SECONDS = 0.2
 _MAX_EARLY_BYTES = 4 * 1024 * 1024  # buffered while connecting
 _MAX_BUFFERED_BYTES = 64 * 1024 * 1024  # buffered while the peer does not read
 _ECHO_SECONDS = 1.0  # between two measurements of the round trip
@@ -101,7 +106,12 @@ class PeerLink:
     def urls(self) -> tuple[str, ...]:
         """The URLs at which to try the peer, in turn."""
         claimed_urls = self.claimed_urls if self._events.trusts(self.peer.id) else ()
-        return tuple(dict.fromkeys(self.peer.peer_urls + claimed_urls))
+        return tuple(dict.fromkeys(self._listed_urls + claimed_urls))
+
+    @property
+    def _listed_urls(self) -> tuple[str, ...]:
+        """The URLs that the member list or the operator gave."""
+        return self.peer.peer_urls + self._local.other_urls.get(self.peer.id, ())
 
     @property
     def name(self) -> str:
@@ -188,6 +198,8 @@ class PeerLink:
                 self._pieces, self._pieces_bytes = [], 0
                 self._report_lost_messages()
             await self._handle_failure(url, failure, was_connected=was_connected)
+            if isinstance(failure, ConnectionRefusedError):
+                self._backoff_seconds = min(self._backoff_seconds, MAX_PAUSE_WHILE_DOWN_SECONDS)
             await self._pause()
 
     async def _attempt(self, url: str) -> Exception:
@@ -203,6 +215,7 @@ class PeerLink:
                 if reply is None:
                     return ConnectionResetError("the peer ended the stream instead of answering Hello")
                 answer = peer_pb2.MessageStreamReply.FromString(reply)
+                await self._recognise(answer.hello, connection, url)
                 self.statistics.server_version = answer.hello.server_version
                 await self._run_stream(stream, url)
                 stream.check()
@@ -215,6 +228,21 @@ class PeerLink:
         except (OSError, ValueError, DecodeError) as error:
             return error
         return ConnectionResetError("the peer ended the stream")
+
+    async def _recognise(self, hello: peer_pb2.Hello, connection: ClientConnection, url: str) -> None:
+        """Raises Refused if no message may be sent to the peer that has answered."""
+        peer = introductions.in_hello(hello)
+        if not peer.directory.id and not self._local.directory.is_established:
+            # An earlier release does not check whether it knows this member from before, but it can be asked.
+            timeout_ms = int(self._connect_timeout_seconds * 1000)
+            answer = await connection.ask(SERVICE + DESCRIBE, b"", timeout_ms)
+            peer = introductions.in_description(peer_pb2.DescribeReply.FromString(answer))
+        if verdict := self._meet(peer, url):
+            raise Refused.of(verdict)
+        self._local.met[self.peer.id] = peer.directory.id
+
+    def _meet(self, peer: Introduction, url: str) -> Verdict | None:
+        return self._local.meet(peer, is_listed=url in self._listed_urls)
 
     async def _run_stream(self, stream: Call, url: str) -> None:
         """Uses the stream for messages until it ends."""
@@ -270,17 +298,26 @@ class PeerLink:
             self._events.on_unreachable(self.peer.id)
 
     async def _handle_failure(self, url: str, failure: Exception, *, was_connected: bool) -> None:
+        if self._local.recognition is not None:
+            is_starting = isinstance(failure, Refused) and failure.kind is RefusalKind.NOT_READY
+            self._local.recognition.note_starting(self.peer.id, is_starting=is_starting)
         if isinstance(failure, Refused):
             level = "debug" if failure.kind in TRANSIENT else "error"
             self._log(level, "peer refused the connection", url, error=failure.message)
-            # Only a URL from the member list is trusted in this matter.
-            if failure.kind is RefusalKind.REMOVED_MEMBER and url in self.peer.peer_urls:
+            if peer := introductions.in_metadata(failure.metadata):
+                self._meet(peer, url)
+            elif failure.kind is RefusalKind.REMOVED_MEMBER and self._believes_earlier_release(url):
                 self._events.on_removed(self.peer.id, failure.message)
         elif was_connected:
             self._log("warn", "lost connection to peer", url, error=str(failure))
         elif time.monotonic() - self._logged_at >= _LOG_AGAIN_SECONDS:  # the diagnosis is expensive
             explanation = await explain_failure(url, failure, self._tls)
             self._log("warn", "cannot connect to peer, retrying", url, error=explanation)
+
+    def _believes_earlier_release(self, url: str) -> bool:
+        """Whether a peer without an introduction has this member's history: it knows no lineages."""
+        local = self._local
+        return url in self.peer.peer_urls and not local.directory.lineage and not self.peer.directory_id
 
     def _log(self, level: str, message: str, url: str, **fields: str) -> None:
         """Writes a log line, unless the same one was written recently."""

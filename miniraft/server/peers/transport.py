@@ -10,7 +10,9 @@ from miniraft.api.metrics.figures import PeerStatistics
 from miniraft.errors import EtcdError
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.membership import MemberInfo
+from miniraft.member.recognition import Difference
 from miniraft.server import log
+from miniraft.server.peers import introductions
 from miniraft.server.peers.codec import MessageEncoder
 from miniraft.server.peers.commit_notices import CommitNotices
 from miniraft.server.peers.diagnosis import explain_failure
@@ -23,6 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Iterable, Sequence
     from pathlib import Path
 
+    from miniraft.member.recognition import Verdict
     from miniraft.pb import peer_pb2
     from miniraft.raft.message import InstallSnapshot, Message
     from miniraft.server.peers.handshake import LocalMember
@@ -60,6 +63,9 @@ class PeerEvents:
     def on_removed(self, member_id: int, text: str) -> None:
         """Called when a peer reports that this member was removed from the cluster."""
 
+    def on_turned_away(self, text: str) -> None:
+        """Called when a peer shows that this member must not take part with its data directory."""
+
     def on_snapshot_received(self, message: InstallSnapshot, path: Path) -> None:
         """Called when the data of a snapshot is complete and synced in the file `path`."""
 
@@ -86,24 +92,18 @@ class PeerTransport:
         tls: TlsOptions,
         server: PeerServer,
         snapshot_folder: Path,
-        unverified: Iterable[int] = (),
     ) -> None:
-        """`unverified`: for a member that started without data, the peers that may know it from before.
-
-        Nothing is sent to them until `verified` is called: a voter that has lost its data must not vote,
-        because an entry may have been committed with its acknowledgement.
-        """
         self.local = local
         self.events = events
         self.snapshot_folder = snapshot_folder
         self.statistics: dict[int, PeerStatistics] = {}  # of every peer seen so far
         self._tls = tls
         self._server = server
-        self._unverified = set(unverified)
         self._links: dict[int, PeerLink] = {}  # also to peers not in the member list: see `_use_claims`
         self._encoder = MessageEncoder()
         self._notices = CommitNotices(asyncio.get_running_loop(), self._send)
         self._snapshots: dict[int, asyncio.Task[bool]] = {}
+        local.on_turned_away = self._on_turned_away
         server.transport = self
 
     async def close(self) -> None:
@@ -124,6 +124,15 @@ class PeerTransport:
         for member_id in [known for known in links if known not in local.peers]:
             if links[member_id].peer.peer_urls or local.is_removed(member_id):
                 self._drop(member_id)
+        # A peer may have been accepted before this member learned which directory is its own.
+        for member_id, peer in local.peers.items():
+            if (
+                member_id in links
+                and peer.directory_id
+                and local.met.get(member_id) not in (None, peer.directory_id)
+            ):
+                self._drop(member_id)
+                self._server.end_calls_except(links)
         for member_id, peer in local.peers.items():
             if member_id in links:
                 links[member_id].peer = peer
@@ -131,9 +140,11 @@ class PeerTransport:
                 self._open(peer)
         self._server.end_calls_except(links)
 
-    def verified(self, member_id: int) -> None:
-        """Allows messages to this peer."""
-        self._unverified.discard(member_id)
+    def _on_turned_away(self, member_id: int, verdict: Verdict) -> None:
+        if verdict.difference is Difference.REMOVED:
+            self.events.on_removed(member_id, verdict.text)
+        else:
+            self.events.on_turned_away(verdict.text)
 
     def connected_since_ms(self, member_id: int) -> int | None:
         """Returns how long this member's stream to the peer has been open, or None if it is not."""
@@ -153,6 +164,7 @@ class PeerTransport:
 
     def _drop(self, member_id: int) -> None:
         self._links.pop(member_id).close()
+        self.local.met.pop(member_id, None)
         transfer = self._snapshots.get(member_id)
         if transfer is not None:
             transfer.cancel()
@@ -160,8 +172,6 @@ class PeerTransport:
     # Messages -------------------------------------------------------------------------------
     def send(self, messages: list[Message]) -> None:
         """Sends messages immediately, or buffers them if the network is slow. Never raises."""
-        if self._unverified:
-            messages = [message for message in messages if message.receiver not in self._unverified]
         self._notices.send(messages)
 
     def _send(self, messages: Sequence[Message]) -> None:
@@ -194,7 +204,12 @@ class PeerTransport:
         known address and over the existing connection, whether it made the call.
         """
         is_trusted = self.events.trusts(hello.member_id)
-        check_caller(self.local, hello, is_trusted=is_trusted)
+        try:
+            check_caller(self.local, hello, is_trusted=is_trusted)
+        except Refused as refusal:
+            if (own := self.local.introduction(hello.member_id)) is not None:
+                refusal.metadata = (*refusal.metadata, introductions.as_metadata(own))
+            raise
         if is_trusted:
             self._use_claims(hello)
         link = self._links.get(hello.member_id)
@@ -204,6 +219,7 @@ class PeerTransport:
             link.retry_now()
             try:
                 if await link.confirm(hello.call_key):
+                    self.local.met[hello.member_id] = hello.introduction.directory_id
                     return
                 reason = "that member did not make the call"
             except PeerUnreachableError as error:

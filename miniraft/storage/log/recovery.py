@@ -129,6 +129,11 @@ class RecoveredLog:
     entries: list[Entry]
     repairs: list[str] = field(default_factory=list)  # descriptions of the repairs, to be logged
 
+    @property
+    def last_index(self) -> int:
+        """Where the log ends."""
+        return self.entries[-1].index if self.entries else self.snapshot.index
+
 
 @dataclass(slots=True)
 class LogContents:

@@ -10,6 +10,7 @@ import pytest
 
 from miniraft.datadir.directory import DataDirectory
 from miniraft.datadir.disk import FolderLock, RealDisk
+from miniraft.datadir.identity import read_identity
 from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.member.commands import RequestKind
 from miniraft.member.position import load_position
@@ -20,11 +21,12 @@ from miniraft.migrate.snapshot.status import snapshot_status
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import AlarmRequest, AlarmType
 from miniraft.server.config.checks import ConfigError
+from miniraft.server.server import RunningServer
 from miniraft.storage.keyspace.encoding import revision_key
 from miniraft.storage.log.write_ahead_log import open_log
 from miniraft.storage.store import Bucket
 from tests.migrate.bolt.bolt_file import bolt_file
-from tests.migrate.snapshot.own_store import APPLIED_INDEX, exported_snapshot, filled_store
+from tests.migrate.snapshot.own_store import exported_snapshot, filled_store
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, as_asyncio, get, put
 from tests.support.waiting import eventually
@@ -43,13 +45,13 @@ def write_bolt_file(path, buckets):
     return path
 
 
-def test_log_and_store_start_at_the_applied_index_of_the_snapshot(tmp_path):
+def test_log_and_store_start_after_those_of_an_empty_member(tmp_path):
     restored = restore(exported_snapshot(tmp_path), tmp_path / "data")
     wal, recovered = open_log(RealDisk(tmp_path / "data" / "member" / "wal"))
     wal.close()
     store = LmdbStore(tmp_path / "data" / "member" / "snap" / "db")
     assert load_position(store) == recovered.snapshot
-    assert recovered.snapshot.index == APPLIED_INDEX
+    assert recovered.snapshot.index == 2
     assert recovered.snapshot.term == 1
     assert recovered.snapshot.config.voters == (restored.first.member_id,)
     assert recovered.metadata == (restored.first.cluster_id, restored.first.member_id)
@@ -191,7 +193,7 @@ def test_a_copied_miniraft_store_can_be_restored(tmp_path):
     with pytest.raises(SnapshotError, match="missing hash"):
         restore(tmp_path / "copied.db", tmp_path / "data")
     restored = restore(tmp_path / "copied.db", tmp_path / "data", skip_hash_check=True)
-    assert restored.first.snapshot.index == APPLIED_INDEX
+    assert restored.first.snapshot.index == 2
 
 
 def test_a_concurrent_restore_is_refused(tmp_path):
@@ -265,18 +267,38 @@ def test_a_member_started_empty_by_mistake_gets_the_data(tmp_path):
     check_cluster_of(tmp_path, ("m1", "m2"))
 
 
-def test_members_restored_from_different_snapshots_converge_on_the_newest(tmp_path):
-    newer = exported_snapshot(tmp_path / "newer", value=b"newer", applied_index=9000)
+def test_the_lineage_depends_on_the_data_alone(tmp_path):
+    def identity(name, **changes):
+        bump = changes.pop("bump_revision", 0)
+        restore(exported_snapshot(tmp_path / name, **changes), tmp_path / name / "data", bump_revision=bump)
+        return read_identity(tmp_path / name / "data")
+
+    one, same = identity("one"), identity("same", applied_index=9000)
+    assert one.id != same.id
+    assert not one.is_established
+    # Members may be restored by different releases.
+    assert one.lineage == same.lineage == 7598900623
+    others = identity("value", value=b"other"), identity("bumped", bump_revision=5)
+    assert len({one.lineage, *(other.lineage for other in others)}) == 3
+
+
+def test_a_member_restored_from_another_snapshot_takes_no_part(tmp_path, caplog):
     older = exported_snapshot(tmp_path / "older", value=b"older", applied_index=8000)
+    newer = exported_snapshot(tmp_path / "newer", value=b"newer", applied_index=9000)
 
     async def scenario():
         cluster = TestCluster(tmp_path / "cluster")
-        restore_members(cluster, newer, ("m1", "m2"))
-        restore_members(cluster, older, ("m3",))
-        async with cluster:
-            await cluster.wait_for_leader()
-            await eventually(lambda: get(cluster.servers["m3"], "key00001") == "newer")
-            assert get(cluster.servers["m1"], "key00001") == "newer"
+        restore_members(cluster, older, ("m1", "m2"))
+        restore_members(cluster, newer, ("m3",))
+        odd = RunningServer(cluster.config("m3"))
+        await odd.prepare()
+        try:
+            await asyncio.gather(cluster.start("m1"), cluster.start("m2"))
+            await eventually(lambda: "from different snapshots" in caplog.text)
+            assert get(cluster.servers["m1"], "key00001") == "older"
+            assert (odd.node.member.raft.leader, odd.node.member.raft.log.last_index) == (0, 2)
+        finally:
+            await asyncio.gather(odd.stop(), *(cluster.stop(name) for name in list(cluster.servers)))
 
     asyncio.run(scenario())
 

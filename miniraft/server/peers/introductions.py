@@ -1,0 +1,100 @@
+"""The introductions of `member/recognition.py` as the peer API carries them."""
+
+from __future__ import annotations
+
+import base64
+from typing import TYPE_CHECKING
+
+from google.protobuf.message import DecodeError
+
+from miniraft.member.identity import DirectoryIdentity
+from miniraft.member.membership import MemberInfo
+from miniraft.member.recognition import Introduction, Record, records_of
+from miniraft.pb import peer_pb2
+
+if TYPE_CHECKING:
+    from miniraft.http.exchange import Headers
+
+_METADATA_KEY = b"miniraft-introduction-bin"
+_MAX_RECORDS = 32  # so that a refusal fits into the limit on headers
+_MAX_NAME_LENGTH = 100
+
+
+def encode(introduction: Introduction, receiver_id: int) -> peer_pb2.Introduction:
+    """Returns the message for a member."""
+    records = sorted(introduction.records, key=lambda record: record.member_id != receiver_id)
+    directory = introduction.directory
+    return peer_pb2.Introduction(
+        cluster_id=introduction.cluster_id,
+        member_id=introduction.member_id,
+        name=introduction.name[:_MAX_NAME_LENGTH],
+        directory_id=directory.id,
+        lineage=directory.lineage,
+        is_established=directory.is_established,
+        last_index=introduction.last_index,
+        has_leader=introduction.has_leader,
+        records=[peer_pb2.MemberRecord(**record._asdict()) for record in records[:_MAX_RECORDS]],
+        is_receiver_removed=introduction.is_receiver_removed,
+    )
+
+
+def _decode(message: peer_pb2.Introduction) -> Introduction:
+    return Introduction(
+        message.cluster_id,
+        message.member_id,
+        message.name[:_MAX_NAME_LENGTH],
+        DirectoryIdentity(message.directory_id, message.lineage, message.is_established),
+        message.last_index,
+        message.has_leader,
+        tuple(
+            Record(record.member_id, record.has_run, record.directory_id, record.held_index)
+            for record in message.records[:_MAX_RECORDS]
+        ),
+        message.is_receiver_removed,
+    )
+
+
+def in_hello(hello: peer_pb2.Hello) -> Introduction:
+    """Returns the introduction of a Hello's sender, who may run an earlier release."""
+    if not hello.HasField("introduction"):
+        return Introduction(hello.cluster_id, hello.member_id, hello.member_name)
+    return _decode(hello.introduction)._replace(cluster_id=hello.cluster_id, member_id=hello.member_id)
+
+
+def in_description(description: peer_pb2.DescribeReply) -> Introduction:
+    """Returns the introduction of a member that has described itself. It lists all members."""
+    introduction = Introduction(description.cluster_id, description.member_id, description.member_name)
+    if description.HasField("introduction"):
+        introduction = _decode(description.introduction)
+    return introduction._replace(
+        has_leader=description.leader_id != 0, records=records_of(members_in(description))
+    )
+
+
+def members_in(description: peer_pb2.DescribeReply) -> tuple[MemberInfo, ...]:
+    """Returns the member list in a description."""
+    return tuple(
+        MemberInfo(
+            one.id,
+            one.name,
+            tuple(one.peer_urls),
+            tuple(one.client_urls),
+            one.is_learner,
+            one.incarnation,
+            one.held_index,
+        )
+        for one in description.members
+    )
+
+
+def as_metadata(message: peer_pb2.Introduction) -> tuple[bytes, bytes]:
+    """Returns the trailing metadata of a refusal."""
+    return _METADATA_KEY, base64.b64encode(message.SerializeToString())
+
+
+def in_metadata(metadata: Headers) -> Introduction | None:
+    """Returns the introduction that came with a refusal, if any."""
+    try:
+        return _decode(peer_pb2.Introduction.FromString(base64.b64decode(dict(metadata)[_METADATA_KEY])))
+    except (KeyError, ValueError, DecodeError):
+        return None

@@ -1,0 +1,137 @@
+"""Operators' mistakes with data directories: a member is started on one that is not its current own.
+
+For a while a stand-in runs at the member's address, on a directory that was wiped, restored or copied. It is
+a real member too, but no client or checker sees it. Then the operator puts the right directory back.
+
+`network.py` checks that no message passes between a stand-in and a true member, that a stand-in stops when it
+is contradicted, and that an established true member stops only for a whole other cluster with a leader.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.member.bootstrap import FIRST_INDEX, FIRST_TERM, FirstState
+from miniraft.member.membership import Cluster, MemberInfo, config_of
+from miniraft.raft.state import SnapshotMetadata
+from miniraft.sim.server import SimServer
+from miniraft.sim.world import World
+from miniraft.storage.store import StoreDamaged
+
+if TYPE_CHECKING:
+    from random import Random
+
+    from miniraft.sim.persistence import DirectoryCopy
+
+
+class Mistake(Enum):
+    """The directory of a stand-in, and whether the word of a single true member must stop it."""
+
+    WIPED = ("an empty directory", True)  # in a restored cluster: the same snapshot, restored again
+    WIPED_ALONE = ("an empty directory, as the only member of a cluster with the same id", True)
+    STRANGER = ("an empty directory, as the only member of another cluster", True)
+    OTHER_SNAPSHOT = ("a directory restored from another snapshot", False)
+    NOT_RESTORED = ("a directory that was left out of a restore", False)
+    OLD_COPY = ("an old copy of its directory", True)
+
+
+class _Backup(NamedTuple):
+    directory: DirectoryCopy
+    last_index: int
+
+
+class MixUps:
+    """Copies directories, and starts and ends stand-ins."""
+
+    def __init__(self, world: World, random: Random) -> None:
+        self.count = 0
+        self._world = world
+        self._random = random
+        self._backups: dict[SimServer, _Backup] = {}
+        self._running: dict[SimServer, Mistake] = {}
+
+    def back_up(self, server: SimServer) -> None:
+        """Copies the directory of a server that is down."""
+        if self._may_copy(server):
+            directory = server.persistence.copy()
+            self._backups[server] = _Backup(directory, directory.last_index())
+            server.trace("its directory is copied")
+
+    def begin(self, server: SimServer) -> None:
+        """Starts a stand-in for a server that is down, with a mistake that its peers can know to be one."""
+        possible = [mistake for mistake in Mistake if self._is_possible(server, mistake)]
+        if not possible or server.stand_in is not None or Mistake.OLD_COPY in self._running.values():
+            return
+        mistake = Mistake.OLD_COPY if Mistake.OLD_COPY in possible else self._random.choice(possible)
+        server.trace(f"is started on {mistake.value[0]}")
+        self.count += 1
+        self._running[server] = mistake
+        server.stand_in = self._stand_in(server, mistake)
+        server.stand_in.start()
+
+    def end(self, server: SimServer) -> None:
+        """Ends the server's stand-in, if it has one."""
+        if server.stand_in is not None:
+            server.stand_in.crash(power_loss=False, reason="the right directory is put back")
+            server.stand_in = None
+            del self._running[server]
+
+    def end_all(self) -> None:
+        """Ends all stand-ins."""
+        for server in [*self._running]:
+            self.end(server)
+
+    def _stand_in(self, server: SimServer, mistake: Mistake) -> SimServer:
+        world = self._world
+        apart = World(world.scheduler, world.network, world.trace, world.options)
+        apart.names, apart.servers = dict(world.names), [*world.servers]
+        setup = server.setup._replace(url=server.url)
+        if mistake in (Mistake.WIPED_ALONE, Mistake.STRANGER):
+            alone = (MemberInfo(server.member_id, server.name, (server.url,), (), is_learner=False),)
+            cluster_id = setup.cluster_id ^ (mistake is Mistake.STRANGER)
+            start = SnapshotMetadata(FIRST_INDEX, FIRST_TERM, config_of(alone))
+            first = FirstState(cluster_id, server.member_id, alone, start)
+            setup = setup._replace(cluster_id=cluster_id, first=first, lineage=0)
+        elif mistake is Mistake.OTHER_SNAPSHOT:
+            setup = setup._replace(lineage=setup.lineage + 1)
+        stand_in = SimServer(apart, setup, self._random)
+        stand_in.is_stand_in, stand_in.must_give_way = True, mistake.value[1]
+        if mistake is Mistake.OLD_COPY:
+            stand_in.persistence.use(self._backups[server].directory)
+        elif mistake is Mistake.NOT_RESTORED:
+            directory = server.persistence.copy()
+            earlier = directory.identity._replace(lineage=setup.lineage + 2, is_established=True)
+            stand_in.persistence.use(directory._replace(identity=earlier))
+        return stand_in
+
+    def _may_copy(self, server: SimServer) -> bool:
+        """With membership changes, a copy could be a majority by itself."""
+        is_intact = not server.is_damaged and not server.persistence.store.holds_damage
+        return is_intact and not self._world.options.operators and server.incarnation > 0
+
+    def _is_possible(self, server: SimServer, mistake: Mistake) -> bool:
+        if len(self._world.servers) == 1:
+            return False
+        if mistake is Mistake.OTHER_SNAPSHOT:
+            return server.setup.first is not None
+        if mistake is Mistake.NOT_RESTORED:
+            return self._may_copy(server)
+        if mistake is Mistake.OLD_COPY:
+            backup = self._backups.get(server)
+            return backup is not None and not self._running and self._all_know(server, backup.last_index + 1)
+        return self._all_know(server, 0)
+
+    def _all_know(self, server: SimServer, held_index: int) -> bool:
+        """Whether all other servers have stored the id of this one's directory, and this much of its log."""
+        for other in self._world.all_servers.values():
+            is_gone = other.is_lost or (other.incarnation and other not in self._world.servers)
+            if other is server or is_gone:
+                continue
+            try:
+                known = Cluster(other.persistence.store.copy()).member(server.member_id)
+            except StoreDamaged:
+                return False
+            if known is None or not known.directory_id or known.held_index < held_index:
+                return False
+        return True

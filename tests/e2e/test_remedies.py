@@ -1,0 +1,260 @@
+"""Operators' mistakes on real processes. The commands that a member prints are run, to a healthy cluster."""
+
+import asyncio
+import json
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from miniraft.pb.rpc_pb2 import PutRequest, PutResponse
+from miniraft.server.peers.questions import describe_peer
+from miniraft.server.tls.context import TlsOptions
+from tests.support.free_ports import free_port
+from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import retry_until, until
+
+
+class Operator:
+    """Runs a cluster, and remembers what it has acknowledged."""
+
+    def __init__(self, processes):
+        self.folder = processes.folder
+        self.members = [processes.new(f"n{number}") for number in (1, 2, 3)]
+        self.written = set()
+
+    def start(self, *members):
+        for member in members or self.members:
+            member.start(initial_cluster(*self.members))
+
+    def write(self, member):
+        key = b"key%d" % len(self.written)
+        retry_until(lambda: member.call("KV/Put", PutRequest(key=key), PutResponse), "a write")
+        self.written.add(key)
+
+    def check_health(self):
+        for member in self.members:
+            self.write(member)
+        for member in self.members:
+            assert retry_until(member.keys, "a read").keys() == self.written
+            listed = {one.name: list(one.peerURLs) for one in member.members()}
+            assert listed == {one.name: [one.peer_url] for one in self.members}
+            assert "Traceback" not in member.log()
+
+    def stop(self, *members):
+        for member in members or self.members:
+            member.process.terminate()
+        for member in members or self.members:
+            member.process.wait(PATIENCE_SECONDS)
+            member.kill()
+
+    def etcdctl(self, contact, *words):
+        """Repeats a command until it works: a change of members is refused just after another."""
+        command = [sys.executable, "-m", "etcdctl_py", f"--endpoints={contact.client}", *words]
+        done = []
+
+        def works():
+            done.append(subprocess.run(command, capture_output=True, text=True, cwd=self.folder))
+            return done[-1].returncode == 0
+
+        until(works, lambda: f"{words}: {done[-1].stderr}")
+        return done[-1].stdout
+
+    def restore(self, *members):
+        for member in members:
+            shutil.rmtree(member.data)
+            flags = [f"--name={member.name}", f"--data-dir={member.data}"]
+            flags += [f"--initial-cluster={initial_cluster(*self.members)}"]
+            flags += [f"--initial-advertise-peer-urls={member.peer_url}"]
+            command = [
+                sys.executable,
+                "-m",
+                "miniraft.migrate.etcdutl",
+                "snapshot",
+                "restore",
+                "s.db",
+                *flags,
+            ]
+            subprocess.run(command, check=True, capture_output=True, cwd=self.folder)
+
+    def replace(self, member, advice, contact):
+        """Runs the printed `member remove` and `member add`, and starts the member as the latter says."""
+        for command in re.findall(r"'etcdctl (member (?:remove|add) [^']+)'", advice):
+            printed = self.etcdctl(contact, *shlex.split(command))
+        assert "an empty data directory" in advice
+        shutil.rmtree(member.data)
+        member.start(re.search(r'ETCD_INITIAL_CLUSTER="(.*)"', printed)[1], "existing")
+
+
+def last_words(member):
+    """Waits until a member has given up; returns its reason."""
+    assert member.process.wait(PATIENCE_SECONDS) == 1, member.log()[-2000:]
+    member.kill()
+    return json.loads(member.log().splitlines()[-1])["error"]
+
+
+def fix_in_log(member, text):
+    def find():
+        lines = member.log().splitlines(keepends=True)
+        return next((json.loads(line) for line in lines if text in line and line.endswith("\n")), None)
+
+    return until(find, text)["fix"]
+
+
+def held_index(member, witness):
+    """Returns how far the witness knows a member's log to have reached."""
+    known = asyncio.run(describe_peer(witness.peer_url, TlsOptions(), PATIENCE_SECONDS * 1000)).members
+    return next(one.held_index for one in known if one.name == member.name)
+
+
+@pytest.fixture
+def operator(tmp_path):
+    with Processes(tmp_path) as processes:
+        yield Operator(processes)
+
+
+@pytest.fixture
+def running(operator):
+    operator.start()
+    operator.check_health()
+    return operator
+
+
+@pytest.mark.parametrize("state", ["new", "existing"])
+def test_a_wiped_member_is_replaced(running, state):
+    first, _, lost = running.members
+    lost.kill()
+    shutil.rmtree(lost.data)
+    lost.start(initial_cluster(*running.members), state)
+    running.replace(lost, last_words(lost), first)
+    running.check_health()
+
+
+def test_an_old_copy_is_recognised_by_a_peer_that_has_restarted(running):
+    witness, leaving, copied = running.members
+    running.stop(copied)
+    shutil.copytree(copied.data, running.folder / "copy")
+    running.write(witness)
+    beyond_the_copy = witness.status().raftIndex
+    running.start(copied)
+    until(lambda: held_index(copied, witness) >= beyond_the_copy, "the member reports its log")
+    running.stop(witness)
+    running.write(copied)  # only two members have this one
+    running.stop(leaving, copied)
+    shutil.rmtree(copied.data)
+    shutil.copytree(running.folder / "copy", copied.data)
+    running.start(witness, copied)
+    advice = last_words(copied)
+    assert "old copy" in advice
+    running.start(leaving)
+    running.replace(copied, advice, witness)
+    running.check_health()
+
+
+def test_a_removed_member_is_added_again(running):
+    first, _, removed = running.members
+    member_id = removed.status().header.member_id
+    running.stop(removed)
+    running.etcdctl(first, "member", "remove", f"{member_id:x}")
+    running.start(removed)
+    running.replace(removed, last_words(removed), first)
+    running.check_health()
+
+
+def test_the_wiped_first_member_does_not_become_a_second_cluster(operator):
+    first, *added = operator.members
+    first.start(initial_cluster(first))
+    for member in added:
+        advice = f"'etcdctl member add {member.name} --peer-urls={member.peer_url}', an empty data directory"
+        member.data.mkdir()
+        operator.write(first)
+        operator.replace(member, advice, first)
+    operator.check_health()
+    first.kill()
+    shutil.rmtree(first.data)
+    first.start(initial_cluster(first))
+    operator.replace(first, last_words(first), added[0])
+    operator.check_health()
+
+
+def test_two_lost_directories_lead_to_a_forced_new_cluster(running):
+    survivor, *lost = running.members
+    running.stop()
+    for member in lost:
+        shutil.rmtree(member.data)
+    running.start(survivor)
+    assert "--force-new-cluster" in fix_in_log(survivor, "waiting for a majority")
+    running.start(*lost)
+    for member in lost:
+        assert "stop all members, start the one with the newest data once with --force" in last_words(member)
+    running.stop(survivor)
+    survivor.start(initial_cluster(*running.members), "new", "--force-new-cluster")
+    for member in lost:
+        printed = running.etcdctl(survivor, "member", "add", member.name, f"--peer-urls={member.peer_url}")
+        member.start(re.search(r'ETCD_INITIAL_CLUSTER="(.*)"', printed)[1], "existing")
+        running.write(member)
+    running.check_health()
+
+
+def test_a_restore_one_member_at_a_time_and_then_one_member_again(running):
+    first, second, forgotten = running.members
+    running.etcdctl(first, "snapshot", "save", "s.db")
+    for member in (first, second):
+        running.stop(member)
+        running.restore(member)
+        running.start(member)
+    running.write(first)
+    assert "move this data directory away and restore the same snapshot" in last_words(forgotten)
+    running.restore(forgotten)
+    running.start(forgotten)
+    running.check_health()
+
+    running.stop(second)
+    running.restore(second)
+    running.start(second)
+    running.replace(second, last_words(second), first)
+    running.check_health()
+
+
+def test_a_stranger_at_an_unused_address_gives_way_and_then_joins(operator):
+    *two, stranger = operator.members
+    operator.start(*two)
+    operator.write(two[0])
+    stranger.start(initial_cluster(stranger))
+    assert "empty data directory, --initial-cluster-state=existing and all members" in last_words(stranger)
+    shutil.rmtree(stranger.data)
+    stranger.start(initial_cluster(*operator.members), "existing")
+    operator.check_health()
+
+
+def test_a_late_member_follows_a_leader_that_has_moved(operator):
+    moved, other, late = operator.members
+    old_flags = initial_cluster(*operator.members)
+    operator.start(moved, other)
+    operator.write(moved)
+    moved_id, url = moved.status().header.member_id, f"http://127.0.0.1:{free_port()}"
+    operator.etcdctl(other, "member", "update", f"{moved_id:x}", f"--peer-urls={url}")
+    operator.stop(moved)
+    moved.peer_url = url
+    operator.start(moved)
+    operator.etcdctl(wait_for_leader([moved, other]), "move-leader", f"{moved_id:x}")
+    late.start(old_flags)
+    operator.check_health()
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_members_with_new_addresses_print_the_updates(running, count):
+    moved = running.members[-count:]
+    running.stop(*moved)
+    for member in moved:
+        member.peer_url = f"http://127.0.0.1:{free_port()}"
+    running.start(*moved)
+    commands = fix_in_log(moved[0], "another peer address").split("; ")
+    assert len(commands) == count
+    for command in commands:
+        running.etcdctl(running.members[0], *shlex.split(command)[1:])
+    running.check_health()
