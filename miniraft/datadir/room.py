@@ -43,7 +43,7 @@ def require_disk(folder: Path, needed_bytes: int, purpose: str) -> None:
     """Raises NoRoomError unless that much is free, so that work that must fail does not fill the disk."""
     free_bytes = free_disk_bytes(folder)
     if free_bytes < needed_bytes:
-        reason = f"{purpose} needs {_mebibytes(needed_bytes)}, and {_mebibytes(free_bytes)} are free"
+        reason = f"{purpose} needs {_shown(needed_bytes)}, and {_shown(free_bytes)} are free"
         raise NoRoomError(errno.ENOSPC, f"{os.strerror(errno.ENOSPC)}: {reason}", str(folder))
 
 
@@ -65,11 +65,11 @@ def no_address_space(path: Path, needed_bytes: int) -> NoRoomError:
     """Returns the error for a keyspace that cannot be mapped."""
     return NoRoomError(
         errno.ENOMEM,
-        f"no address space is left for a keyspace of {_mebibytes(needed_bytes)}: raise the limit (ulimit -v, "
+        f"no address space is left for a keyspace of {_shown(needed_bytes)}: raise the limit (ulimit -v, "
         "or LimitAS in a systemd unit) and start the member again",
         str(path),
     )
 
 
-def _mebibytes(size_bytes: int) -> str:
-    return f"{size_bytes / (1 << 20):.1f} MiB"
+def _shown(size_bytes: int) -> str:
+    return f"{size_bytes / (1 << 20):.1f} MiB" if size_bytes >= 1 << 20 else f"{size_bytes >> 10} KiB"
