@@ -1,26 +1,26 @@
 """A member's data directory: locked, checked before anything is changed, and the one owner of its keyspace.
 
-Only this module creates or replaces the keyspace file (`layout.py` lists all names). Each step is durable
-before the next, so a crash leaves one of these states:
+Only this module, with `staging.py` and `upgrade.py` which it calls, creates or replaces the keyspace file
+(`layout.py` lists all names). Each step is durable before the next, so a crash leaves one of these states:
 
-| state      | on disk                         | reached from | by                 | after a crash     |
-|------------|---------------------------------|--------------|--------------------|-------------------|
-| empty      | no log, no keyspace             |              |                    | empty             |
-| begun      | a keyspace, no log              | empty        | `open_keyspace`    | begins again      |
-| whole      | the log continues the keyspace  | begun        | `create_log`       | whole             |
-|            |                                 | copying      | `put_in_place`     |                   |
-|            |                                 | recorded     | `put_in_place`     |                   |
-|            |                                 | built        | `Staging.finish`   |                   |
-| copying    | and db.defragmented.tmp         | whole        | `write_defragmented` | copy removed    |
-| damaged    | the keyspace is missing, broken | whole        | the disk, or an    | damaged           |
-|            | or ends before the log begins   |              | operator           |                   |
-| receiving  | and incoming-*                  | whole,       | a transfer from    | file removed      |
-|            |                                 | damaged      | another member     |                   |
-| received   | and received-*                  | receiving    | `keep_received`    | file removed      |
-| recorded   | the log begins after received-* | received     | a snapshot record  | file put in place |
-| building   | restoring.tmp/                  | empty, etcd's | `new_directory`   | folder removed    |
-| built      | restored.tmp/                   | building     | `Staging.decide`   | put in place      |
-| upgrading  | upgrading.tmp/                  | an earlier format | `upgrade.py`  | step runs again   |
+| state     | on disk                         | reached from  | by                   | after a crash     |
+|-----------|---------------------------------|---------------|----------------------|-------------------|
+| empty     | no log, no keyspace             |               |                      | empty             |
+| begun     | a keyspace, no log              | empty         | `open_keyspace`      | begins again      |
+| whole     | the log continues the keyspace  | begun         | `create_log`         | whole             |
+|           |                                 | copying       | `put_in_place`       |                   |
+|           |                                 | recorded      | `put_in_place`       |                   |
+|           |                                 | built         | `Staging.finish`     |                   |
+| copying   | and db.defragmented.tmp         | whole         | `write_defragmented` | copy removed      |
+| damaged   | the keyspace is missing, broken | whole         | the disk, or an      | damaged           |
+|           | or ends before the log begins   |               | operator             |                   |
+| receiving | and incoming-*                  | whole,        | a transfer from      | file removed      |
+|           |                                 | damaged       | another member       |                   |
+| received  | and received-*                  | receiving     | `keep_received`      | file removed      |
+| recorded  | the log begins after received-* | received      | a snapshot record    | file put in place |
+| building  | restoring.tmp/                  | empty, etcd's | `new_directory`      | folder removed    |
+| built     | restored.tmp/                   | building      | `Staging.decide`     | put in place      |
+| upgrading | upgrading.tmp/                  | older format  | `upgrade.py`         | step runs again   |
 
 A store is only ever open under the keyspace's own name, so what it writes is what the next start reads.
 """
