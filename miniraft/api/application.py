@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from miniraft.api.memory import ResponseMemory
     from miniraft.api.metrics.figures import Metrics
     from miniraft.api.operation import Operation
-    from miniraft.http.exchange import Exchange, Headers, RequestHead
+    from miniraft.http.exchange import Caller, Exchange, Headers, RequestHead
     from miniraft.http.http2 import Http2Connection, Http2Stream
     from miniraft.member.service import Service
 
@@ -56,6 +56,7 @@ class ApiOptions:
     host_whitelist: frozenset[str] = frozenset((ANY,))
     set_log_level: Callable[[str], None] | None = None  # what PUT /config/local/log calls; None: 404
     process_variables: Callable[[], Mapping[str, Any]] = field(default=dict)  # shown at /debug/vars
+    may_stay: Callable[[Caller], bool] | None = None  # see Context
 
 
 class ClientApi:
@@ -74,6 +75,7 @@ class ClientApi:
         self.context = Context(
             service, operations, options.watch_progress_interval_ms, options.slow_call_ms, memory
         )
+        self.context.may_stay = options.may_stay
         self.max_message_bytes = self.context.max_message_bytes
         metrics.add_api(self.context)
         self._endpoints = self.context.endpoints if options.serve_grpc else {}

@@ -226,7 +226,7 @@ class Call(Holder):
     def admit(self) -> None:
         """Counts the call and checks, in etcd's order, whether it may start.
 
-        Raises LearnerUnsupported, InvalidClientApiVersion, NoLeader, ServerStopped;
+        Raises LearnerUnsupported, InvalidClientApiVersion, NoLeader, ServerStopped, TooManyConnections;
         INVALID_ARGUMENT for a malformed timeout.
         """
         route = self.route
@@ -243,8 +243,8 @@ class Call(Holder):
         route.version_counts[not endpoint.is_unary] += 1
         if route.needs_leader and not context.service.member.raft.leader:
             raise NoLeader
-        if context.is_stopping and endpoint.operation.is_long:
-            raise ServerStopped
+        if endpoint.operation.is_long:
+            context.admit_long(self)
 
     def end(self, reason: EtcdError) -> None:
         """Ends a call with an error: now if it is waiting, else as soon as it has to wait."""

@@ -8,14 +8,15 @@ from typing import TYPE_CHECKING, Final
 from miniraft.api.memory import ResponseMemory
 from miniraft.api.renewals import SharedRenewals
 from miniraft.api.responses import HeaderWriter, WatchResponses
-from miniraft.errors import Code, DeadlineExceeded, NoLeader, ServerStopped
+from miniraft.errors import Code, DeadlineExceeded, KnownError, NoLeader, ServerStopped
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
-    from miniraft.api.call import Call
+    from miniraft.api.call import Call, StreamCall
     from miniraft.api.operation import Operation
     from miniraft.histogram import Histogram
+    from miniraft.http.exchange import Caller
     from miniraft.member.host import Host
     from miniraft.member.service import Service
 
@@ -23,6 +24,13 @@ _OTHER_VERSIONS = b"other"
 _SLOW_CALL_QUIET_MS = 1000
 _GRPC_OVERHEAD_BYTES = 512 * 1024  # allowed in a gRPC message on top of the largest request, as in etcd
 _MAX_VERSIONS = 32  # counted separately; bounds the memory that clients can use by sending new versions
+
+
+class TooManyConnections(KnownError):
+    """Refuses a call without an end on a connection that cannot stay."""
+
+    code = Code.UNAVAILABLE
+    message = "too many client connections: use another member, close some, or raise its limit on open files"
 
 
 class Endpoint:
@@ -128,12 +136,24 @@ class Context:
         self._slow_calls = 0
         self._quiet_until_ms = 0  # no slow call is logged before this time
         self.is_stopping = False
+        # Whether a connection may begin a call that keeps it open for as long as the client likes
+        self.may_stay: Callable[[Caller], bool] | None = None
+        self.backups: dict[StreamCall, int] = {}  # being sent, with the time (ms) of their latest response
         self.seconds = service.member.figures.clock
         # Sizes of serialized messages without framing, as in etcd
         self.received_bytes = 0
         self.sent_bytes = 0
         self._calls: dict[bytes | None, list[int]] = {None: [0, 0]}
         service.when_leaderless.append(self._leader_lost)
+
+    def admit_long(self, call: Call) -> None:
+        """Checks whether a long-running call may start. Raises ServerStopped, TooManyConnections."""
+        if self.is_stopping:
+            raise ServerStopped
+        if not (
+            call.route.endpoint.operation.is_finite or self.may_stay is None or self.may_stay(call.client)
+        ):
+            raise TooManyConnections
 
     def stopped_waiting(self, call: Call) -> None:
         """Unregisters a call that was waiting. Logs it if it was slow, at most once per second."""

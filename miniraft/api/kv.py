@@ -311,7 +311,7 @@ class _FiltersUnsupported(KnownError):
     message = "RangeStream does not support revision filters"
 
 
-@stream(_KV + "RangeStream")
+@stream(_KV + "RangeStream", is_finite=True)
 async def range_stream(call: StreamCall) -> None:
     """Reads keys in key order at a single revision, and sends them in parts.
 

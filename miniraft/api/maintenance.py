@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from miniraft.api.memory import STALL_MS
 from miniraft.api.operation import replicated, stream, unary
-from miniraft.errors import NoLeader, NoOlderVersion, UnknownMethod
+from miniraft.errors import Code, KnownError, NoLeader, NoOlderVersion, UnknownMethod
 from miniraft.member.commands import RequestKind
 from miniraft.member.comparison import hash_keyspace
 from miniraft.member.effects import AlarmChanged
@@ -22,6 +23,15 @@ if TYPE_CHECKING:
 
 _MAINTENANCE = "/etcdserverpb.Maintenance/"
 _BLOB = b"\x1a"  # the tag of a SnapshotResponse's blob
+MAX_BACKUPS = (
+    4  # at a time for each listener; each takes a process, descriptors, and a copy of the data on disk
+)
+_BACKUP_POLL_MS = 100
+
+
+class _BackupNotRead(KnownError):
+    code = Code.UNAVAILABLE
+    message = "the snapshot was not read while other snapshots waited: read it without a pause"
 
 
 @unary(_MAINTENANCE + "Status", json="maintenance/status", on_learner=True)
@@ -114,20 +124,38 @@ async def defragment(call: Call, _request: rpc.DefragmentRequest) -> rpc.Defragm
     return rpc.DefragmentResponse()
 
 
-@stream(_MAINTENANCE + "Snapshot", json="maintenance/snapshot", on_learner=True)
+@stream(_MAINTENANCE + "Snapshot", json="maintenance/snapshot", on_learner=True, is_finite=True)
 async def snapshot(call: StreamCall) -> None:
     """Sends all data in etcd's file format, in pieces. As in etcd, the responses have no header."""
     await call.receive(rpc.SnapshotRequest)
     await call.require_root()
-    file = call.service.host.open_snapshot()
+    await _wait_for_other_backups(call)
+    host, backups = call.service.host, call.context.backups
+    file = host.open_snapshot()
+    backups[call] = host.now_ms()
     try:
         while (piece := await file.next()) is not None:
+            backups[call] = host.now_ms()
             blob, remaining_bytes = piece
             others = rpc.SnapshotResponse(remaining_bytes=remaining_bytes, version=STORAGE_VERSION)
             # Appending the blob to the serialized message copies it only once.
             await call.send(b"".join((others.SerializeToString(), _BLOB, varint(len(blob)), blob)))
     finally:
+        del backups[call]
         file.close()
+
+
+async def _wait_for_other_backups(call: StreamCall) -> None:
+    """Waits until fewer than MAX_BACKUPS are being sent. Ends one whose client has stopped reading."""
+    host, backups = call.service.host, call.context.backups
+    while len(backups) >= MAX_BACKUPS:
+        stalled_since_ms = host.now_ms() - STALL_MS
+        stalled = [
+            other for other in backups if backups[other] <= stalled_since_ms and other.waits_for_client
+        ]
+        if stalled:
+            stalled[0].cut_off(_BackupNotRead())
+        await host.sleep(_BACKUP_POLL_MS)
 
 
 # Leadership and versions ------------------------------------------------------------------------

@@ -60,6 +60,7 @@ class Operation:
     many_responses: bool = False
     on_learner: bool = False  # also served by learners
     is_long: bool = False  # may take arbitrarily long: a server that stops does not wait for it
+    is_finite: bool = False  # although long, it ends by itself: it needs no connection that may stay
     command: Command | None = None  # applied by every member, if the operation is replicated
     quick: Quick | None = None  # tried before `serve`
 
@@ -108,10 +109,12 @@ def unary(
 
 
 def stream(
-    path: str, *, json: str | tuple[str, ...] = (), on_learner: bool = False
+    path: str, *, json: str | tuple[str, ...] = (), on_learner: bool = False, is_finite: bool = False
 ) -> Callable[[ServeStream], Operation]:
     """Declares an RPC that streams its responses, and possibly its requests."""
-    return lambda serve: _declared(path, serve, json, on_learner=on_learner, is_long=True)
+    return lambda serve: _declared(
+        path, serve, json, on_learner=on_learner, is_long=True, is_finite=is_finite
+    )
 
 
 def replicated(

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from miniraft.api.application import ClientApi, MonitoringApi
 from miniraft.api.memory import ResponseMemory
 from miniraft.server import assembly, log
+from miniraft.server.descriptors import ClientSlots
 from miniraft.server.listener import Listener
 
 if TYPE_CHECKING:
@@ -24,6 +26,7 @@ class ClientListeners:
     def __init__(self, config: ServerConfig) -> None:
         """Raises ListenError for invalid URLs or certificates."""
         self._config = config
+        self._slots = ClientSlots()
         self._grpc = self._listener(config.listen_client_urls, "--listen-client-urls")
         self._http = self._listener(config.listen_client_http_urls, "--listen-client-http-urls")
         self._monitoring = self._listener(config.listen_metrics_urls, "--listen-metrics-urls")
@@ -32,7 +35,7 @@ class ClientListeners:
     def _listener(self, urls: Sequence[str], flag: str) -> Listener:
         config = self._config
         tls = assembly.client_tls(config) if config.cert_file else None
-        return Listener(None, urls, tls, assembly.listener_options(config, flag))
+        return Listener(None, urls, tls, replace(assembly.listener_options(config, flag), slots=self._slots))
 
     def bind(self) -> None:
         """Binds all listeners. Raises ListenError."""
@@ -61,7 +64,7 @@ class ClientListeners:
             serves[self._http] = {"serve_grpc": False}
         memory = ResponseMemory(service.host, self._config.max_response_memory_bytes)
         for listener, what in serves.items():
-            options = assembly.api_options(self._config, **what)
+            options = replace(assembly.api_options(self._config, **what), may_stay=self._slots.may_stay)
             listener.application = ClientApi(service, metrics, options, memory=memory)
             listener.on_blocking_request = on_blocking_request
             await listener.start()

@@ -20,6 +20,7 @@ import click
 
 from miniraft.gotext import parse_duration
 from miniraft.server import log
+from miniraft.server.descriptors import raise_descriptor_limit
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.discovery.srv import Target, look_up
 from miniraft.server.process import notify_systemd
@@ -242,6 +243,7 @@ def start(
     log.configure("auto", "info", ("stderr",))
     listed = tuple(part.strip() for part in endpoints.split(",") if part.strip())
     discovery = Discovery(discovery_srv, discovery_srv_name, insecure_discovery, trusted_ca_file)
+    raise_descriptor_limit()
     uvloop.run(_run(listed[:_MAX_ENDPOINTS], listen_addr, retry_delay, discovery))
     return 0
 

@@ -21,6 +21,7 @@ from miniraft.http.http2 import Http2Settings
 from miniraft.http.http2.frames import PREFACE
 from miniraft.http.http2.server import IDLE_DRAIN_PING_TIMEOUT_MS, Http2Server
 from miniraft.server.connections import SocketConnection
+from miniraft.server.descriptors import HANDSHAKE_DESCRIPTORS
 from miniraft.server.sockets import ListenError, SocketOptions, bound_url, listen, share_a_socket
 from miniraft.server.tls.context import TlsError
 from miniraft.server.tls.handshake import describe_tls_error
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
 
     from miniraft.http.exchange import Exchange, RequestHead
     from miniraft.http.http2 import Http2Connection, Http2Stream
+    from miniraft.server.descriptors import ClientSlots, Slot
     from miniraft.server.tls.context import TlsOptions
     from miniraft.urls import Url
 
@@ -39,6 +41,7 @@ _log = logging.getLogger("miniraft.listener")
 
 HANDSHAKE_SECONDS = 20.0
 _PAUSE_WITHOUT_DESCRIPTORS_SECONDS = 0.2
+_PAUSE_WITHOUT_SLOTS_SECONDS = 0.02
 _WARNINGS_A_SECOND = 5
 _TLS_RECORD = 22  # the first byte of a handshake (RFC 8446, 5.1)
 
@@ -69,6 +72,7 @@ class ListenerOptions:
     kind: str = "client"  # what connects here, for the log
     # Limits handshakes and connections without `session`; a new one replaces the oldest. 0: no limit
     max_unidentified_connections: int = 0
+    slots: ClientSlots | None = None  # limits all connections, together with those of other listeners
 
 
 class Listener:
@@ -188,42 +192,58 @@ class Listener:
 
     def _accept(self, address: Url, listener: socket.socket) -> None:
         """Called when a connection is waiting to be accepted."""
-        loop = asyncio.get_running_loop()
+        slots = self.options.slots
+        if slots is not None and not slots.make_room():
+            self._pause(address, listener, _PAUSE_WITHOUT_SLOTS_SECONDS)
+            return
         try:
             accepted, caller = listener.accept()
         except (BlockingIOError, ConnectionError):
             return  # the client has disconnected already
         except OSError as error:
             _log.error("cannot accept a connection: %s", error)
-            loop.remove_reader(listener)
-            loop.call_later(_PAUSE_WITHOUT_DESCRIPTORS_SECONDS, self._listen, address, listener)
+            self._pause(address, listener, _PAUSE_WITHOUT_DESCRIPTORS_SECONDS)
             return
         accepted.setblocking(False)
-        arrival = loop.create_task(self._set_up(accepted, caller, address))
+        slot = None if slots is None else slots.take(1 if self._tls is None else HANDSHAKE_DESCRIPTORS)
+        arrival = asyncio.get_running_loop().create_task(self._set_up(accepted, caller, address, slot))
+        if slot is not None:
+            slot.arrival = arrival
         self._arrivals[arrival] = None
-        arrival.add_done_callback(partial(self._arrived, accepted))
+        arrival.add_done_callback(partial(self._arrived, accepted, slot))
         if 0 < self.options.max_unidentified_connections < len(self._arrivals):
             oldest = next(iter(self._arrivals))
             del self._arrivals[oldest]
             oldest.cancel()
 
-    def _arrived(self, accepted: socket.socket, arrival: asyncio.Task[None]) -> None:
+    def _pause(self, address: Url, listener: socket.socket, seconds: float) -> None:
+        """Leaves new connections in the kernel's queue for a while."""
+        loop = asyncio.get_running_loop()
+        loop.remove_reader(listener)
+        loop.call_later(seconds, self._listen, address, listener)
+
+    def _shrink(self, slot: Slot | None, descriptors: int) -> None:
+        if slot is not None and self.options.slots is not None:
+            self.options.slots.shrink(slot, descriptors)
+
+    def _arrived(self, accepted: socket.socket, slot: Slot | None, arrival: asyncio.Task[None]) -> None:
+        self._shrink(slot, 0 if slot is None or slot.connection is None else 1)
         self._arrivals.pop(arrival, None)
         if arrival.cancelled():  # possibly before its coroutine started
             accepted.close()
 
-    async def _set_up(self, accepted: socket.socket, caller: Any, address: Url) -> None:
+    async def _set_up(self, accepted: socket.socket, caller: Any, address: Url, slot: Slot | None) -> None:
         """Creates the connection for an accepted socket, after the TLS handshake if there is one."""
         loop = asyncio.get_running_loop()
         try:
             if self._tls is None or not await self._uses_tls(accepted, address):
-                await loop.connect_accepted_socket(lambda: AcceptedConnection(self), accepted)
+                await loop.connect_accepted_socket(lambda: AcceptedConnection(self, slot), accepted)
                 return
             await self._await_turn(accepted)
             with accepted.dup() as duplicate:  # the event loop closes the other one before the alert is sent
                 try:
                     await loop.connect_accepted_socket(
-                        lambda: AcceptedConnection(self),
+                        lambda: AcceptedConnection(self, slot),
                         accepted,
                         ssl=self._tls.context,
                         ssl_handshake_timeout=HANDSHAKE_SECONDS,
@@ -278,6 +298,7 @@ class Listener:
     def closed(self, connection: AcceptedConnection) -> None:
         """Called by a connection that was closed."""
         self._connections.pop(connection, None)
+        self._shrink(connection.slot, 0)
         if not self._connections:
             self._all_closed.set()
 
@@ -295,15 +316,23 @@ async def _until_readable(accepted: socket.socket) -> None:
 class AcceptedConnection(SocketConnection):
     """An accepted connection. The first bytes determine the HTTP version."""
 
-    def __init__(self, listener: Listener) -> None:
+    def __init__(self, listener: Listener, slot: Slot | None = None) -> None:
         super().__init__()
+        self.slot = slot
         self._listener = listener
         self._early = b""  # not enough bytes yet to determine the version
-        self._is_draining = False
+        self.is_draining = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
+        if self.slot is not None:
+            self.slot.connection = self
         self._listener.opened(self)
+
+    @property
+    def latest_path(self) -> str:
+        """The path of the latest request, if there was one."""
+        return "" if self.http is None else self.http.latest_path
 
     @property
     def is_unidentified(self) -> bool:
@@ -330,7 +359,7 @@ class AcceptedConnection(SocketConnection):
             self.http = Http1Connection(self.remote, application.open_exchange, self.schedule_write)
             if data[0] == _TLS_RECORD:  # on a port without TLS: complete the "request", so it is rejected now
                 data += b"\r\n\r\n"
-        if self._is_draining:
+        if self.is_draining:
             self.http.drain()
         return data
 
@@ -341,7 +370,9 @@ class AcceptedConnection(SocketConnection):
 
     def drain(self) -> None:
         """Accepts no further requests, and closes the connection once the pending ones are answered."""
-        self._is_draining = True
+        self.is_draining = True
+        if self.transport.is_closing():
+            return
         if self.http is None:
             self.transport.close()
         else:
@@ -353,3 +384,4 @@ class AcceptedConnection(SocketConnection):
     def connection_lost(self, error: Exception | None) -> None:
         super().connection_lost(error)
         self._listener.closed(self)
+        self.slot = None  # breaks the reference cycle

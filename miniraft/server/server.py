@@ -38,6 +38,7 @@ from miniraft.server import assembly, log, narration
 from miniraft.server.bootstrap import bootstrap
 from miniraft.server.bridge import run
 from miniraft.server.client_listeners import ClientListeners
+from miniraft.server.descriptors import Shares, descriptor_limit, raise_descriptor_limit
 from miniraft.server.keyspace_replacement import replace_keyspace
 from miniraft.server.listener import Listener, ListenerOptions
 from miniraft.server.node import Node
@@ -65,7 +66,6 @@ if TYPE_CHECKING:
 
 _MAX_REPLACEMENTS = 3  # of the keyspace in one start, in case the disk damages every copy
 _DRAIN_ELECTION_TIMEOUTS = 2  # the time for pending requests when the member stops, in election timeouts
-_MAX_UNIDENTIFIED_CONNECTIONS = 64  # to the peer port, before a member has identified itself
 _GC_THRESHOLDS = (50_000, 20, 100)
 _START_ERRORS = (
     BootstrapError,
@@ -200,7 +200,7 @@ class RunningServer:
             PEER_HTTP2,
             flag="--listen-peer-urls",
             kind="peer",
-            max_unidentified_connections=_MAX_UNIDENTIFIED_CONNECTIONS,
+            max_unidentified_connections=Shares.of(descriptor_limit()).strangers,
         )
         listener = Listener(server, config.listen_peer_urls, tls, options)
         await listener.start()
@@ -341,6 +341,7 @@ async def run_server(config: ServerConfig) -> int:
 
     If the keyspace turns out to be damaged, starts the member again with a copy of another member's.
     """
+    raise_descriptor_limit()
     loop = asyncio.get_running_loop()
     stop_requested = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):

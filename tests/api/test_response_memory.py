@@ -17,6 +17,7 @@ from google.protobuf.json_format import MessageToJson
 
 from miniraft.api import memory as memory_module
 from miniraft.api.application import ClientApi
+from miniraft.api.maintenance import MAX_BACKUPS
 from miniraft.api.memory import STALL_MS, ResponseMemory, ResponseNotRead
 from miniraft.api.metrics.figures import Metrics
 from miniraft.errors import Code
@@ -425,6 +426,22 @@ def test_a_real_client_is_told_why_its_stream_was_cut_off(api, monkeypatch):
     metrics = api.get("/metrics").text
     assert "miniraft_response_memory_cut_off_total 1" in metrics
     assert "miniraft_response_memory_limit_bytes 1\n" in metrics
+
+
+def test_backups_take_turns_and_one_that_is_not_read_gives_way(member):
+    stalled = [
+        Grpc(member, reads=False).send("Maintenance/Snapshot", rpc.SnapshotRequest())
+        for _ in range(MAX_BACKUPS)
+    ]
+    client = Grpc(member).send("Maintenance/Snapshot", rpc.SnapshotRequest())
+    member.run(STALL_MS - 1000)
+    assert not client.messages()
+    member.run(2000)
+    assert (client.status(), len(client.messages())) == (Code.OK, 3)
+    for one in stalled:
+        one.read()
+    member.run()
+    assert [one.status() for one in stalled] == [Code.UNAVAILABLE] + [Code.OK] * (MAX_BACKUPS - 1)
 
 
 # While a call waits ---------------------------------------------------------------------------
