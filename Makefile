@@ -2,13 +2,14 @@
 #                  NODES=5 starts five; ARGS=--help lists all options
 # make check       check formatting and types, test the packages that do no I/O: half a minute
 # make test        run all checks and tests
+# make test-lowest run the quick start with the lowest declared versions of the dependencies
 # make docs        build the documentation as a searchable site, in build/site
 # make playground  serve a whole cluster that runs in a browser tab, on http://127.0.0.1:2377/
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 
-.PHONY: cluster check test lint proto docs playground bench image clean
+.PHONY: cluster check test test-lowest lint proto docs playground bench image clean
 
 # More workers than processors, because most tests wait for other processes.
 WORKERS ?= 6
@@ -47,6 +48,18 @@ test: $(VENV)/installed-dev
 check: WORKERS = auto
 check: $(VENV)/installed-dev
 	$(call pytest_and_lint,$(QUICK))
+
+# An environment of its own, with each `name>=version` of the dependencies as `name==version`.
+LOWEST := build/lowest
+$(LOWEST)/installed: pyproject.toml
+	$(PYTHON) -m venv --clear $(LOWEST)
+	sed -n '/^dependencies/,/^]/s/^ *"\([A-Za-z0-9_-]*\)>=\([0-9.]*\).*/\1==\2/p' $< >$(LOWEST)/versions.txt
+	$(LOWEST)/bin/pip install --quiet --disable-pip-version-check --no-compile \
+		--constraint $(LOWEST)/versions.txt --editable . hypothesis pytest pytest-timeout
+	touch $@
+
+test-lowest: $(LOWEST)/installed
+	$(LOWEST)/bin/pytest tests/test_dependencies.py 'tests/documentation/test_commands.py::test_a_whole_page[README.md]'
 
 lint: $(VENV)/installed-dev
 	$(BIN)/ruff check .

@@ -14,3 +14,5 @@ Modules:
     failure      errors of commands, and advice for errors of the server
     mistakes     advice for command lines that were damaged by copying, or written for API version 2
 """
+
+import miniraft  # noqa: F401 (first, because it takes the working directory off the search path of `python -m`)

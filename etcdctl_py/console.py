@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from etcdctl_py.failure import CommandError
 from miniraft.gotext import quote_text
+from miniraft.system import IS_WINDOWS, calling_after
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -28,6 +29,11 @@ def to_bytes(text: str) -> bytes:
 def to_text(value: bytes) -> str:
     """Decodes UTF-8. `to_bytes` restores the original, even if it was not valid UTF-8."""
     return value.decode("utf-8", "surrogateescape")
+
+
+def _for_system(value: bytes) -> str:
+    """Returns the text that another program receives as these bytes. Windows passes only text."""
+    return value.decode("utf-8", "replace") if IS_WINDOWS else os.fsdecode(value)
 
 
 class Console:
@@ -85,22 +91,18 @@ class Console:
         if not (self.uses_process_streams and self.stderr.isatty()):
             yield
             return
-        import signal  # instead of a thread, which would take longer to start than most requests
-
         shown = []
 
-        def show(*_: object) -> None:
+        def show() -> None:
             shown.append(sys.stderr.write(text))
             sys.stderr.flush()
 
-        signal.signal(signal.SIGALRM, show)
-        signal.setitimer(signal.ITIMER_REAL, _NOTICE_AFTER_SECONDS)
         try:
-            yield
+            with calling_after(_NOTICE_AFTER_SECONDS, show):
+                yield
         finally:
-            signal.setitimer(signal.ITIMER_REAL, 0)
             if shown:
-                sys.stderr.write("\r\x1b[K")
+                sys.stderr.write(f"\r{' ' * len(text)}\r" if IS_WINDOWS else "\r\x1b[K")
                 sys.stderr.flush()
 
     def read_password(self, prompt: str) -> str:
@@ -112,7 +114,7 @@ class Console:
         self.write(to_bytes(prompt))
         answer = self.read_line()
         self.write(b"\n")
-        return to_text(answer.rstrip(b"\n"))
+        return to_text(answer.removesuffix(b"\n").removesuffix(b"\r"))
 
     def run(self, words: list[str], variables: dict[str, bytes]) -> int:
         """Runs another program on the same streams, with additional variables; returns its exit code.
@@ -122,12 +124,14 @@ class Console:
         import subprocess
 
         self.flush()
-        environment = {os.fsencode(name): os.fsencode(value) for name, value in self.environment.items()}
-        environment |= {name.encode(): value for name, value in variables.items()}
+        environment = self.environment | {name: _for_system(value) for name, value in variables.items()}
         captured = not self.uses_process_streams
         try:
             done = subprocess.run(
-                list(map(to_bytes, words)), env=environment, check=False, capture_output=captured
+                [_for_system(to_bytes(word)) for word in words],
+                env=environment,
+                check=False,
+                capture_output=captured,
             )
         except FileNotFoundError:
             raise CommandError(f"exec: {quote_text(words[0])}: executable file not found in $PATH") from None

@@ -11,6 +11,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from miniraft.program import report_output_error
+from miniraft.system import exit_on_windows
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -23,6 +24,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
     0: success, 1: failure, 2: wrong usage, 130: interrupted before a member or cluster was running.
     """
+    exit_on_windows("miniraft")
     words = list(sys.argv[1:] if arguments is None else arguments)
     try:
         return _run(words)

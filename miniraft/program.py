@@ -1,4 +1,4 @@
-"""Exit codes and error messages of the command-line programs."""
+"""Exit codes and error messages of the command-line programs, and how they start one another."""
 
 from __future__ import annotations
 
@@ -43,3 +43,32 @@ def report_output_error(name: str, error: OSError) -> int:
         file = f"{error.filename}: " if error.filename else ""
         sys.stderr.write(f"{name}: {file}{error.strerror or error}\n")
     return 1
+
+
+def module_command(module: str, *arguments: str) -> list[str]:
+    """Returns the command that runs one of our modules as a program. See `python_command`."""
+    return python_command(f"import runpy; runpy.run_module({module!r}, None, '__main__', True)", *arguments)
+
+
+def python_command(statement: str, *arguments: str) -> list[str]:
+    """Returns the command that runs a statement in a new Python, with the same miniraft as this one.
+
+    Its search path has no folder of the user's, where a `queue.py` would replace Python's: neither the
+    working directory nor what a script or pytest has added. Folders of installed packages are passed on.
+    """
+    folder = os.path.dirname(os.path.dirname(__file__))  # noqa: PTH120 (pathlib is slow to import)
+    installed = [entry for entry in sys.path if _has_installed_packages(entry)]
+    start = (
+        f"import sys; sys.path.insert(0, {folder!a}); import miniraft, etcdctl_py; del sys.path[0]; "
+        f"sys.path += [entry for entry in {installed!a} if entry not in sys.path]; "
+    )
+    inherited = ["-E"] * bool(sys.flags.ignore_environment) + ["-s"] * bool(sys.flags.no_user_site)
+    return [sys.executable, "-P", *inherited, "-c", start + statement, *arguments]
+
+
+def _has_installed_packages(folder: str) -> bool:
+    try:
+        with os.scandir(folder) as entries:
+            return any(entry.name.endswith(".dist-info") for entry in entries)
+    except OSError:
+        return False

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import sys
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
@@ -13,8 +12,10 @@ from etcdctl_py.command import Group
 from etcdctl_py.console import Progress
 from etcdctl_py.failure import CommandError, ExitCode, SilentExit
 from etcdctl_py.flags import string, switch, unsigned
+from miniraft import system
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
+from miniraft.program import module_command
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -78,7 +79,7 @@ def save(call: Invocation) -> None:
     try:
         with file, Progress(call.console, "Saving") as progress:
             _save(answers, file, progress)
-            os.fsync(file.fileno())
+            system.sync(file.fileno())
         partial.replace(target)
     except OSError as error:
         raise _failed(
@@ -192,19 +193,9 @@ def _text_of(value: object) -> str:
 def run_etcdutl(call: Invocation, path: str, flags: list[str]) -> None:
     """Runs a command of etcdutl-py as a child process, and exits with its exit code."""
     call.console.error_line(f"Deprecated: Use `etcdutl {path}` or `etcdutl-py {path}` instead.\n")
-    # Use the search path of this process: `-m` alone would put the working directory first.
-    search_path = os.pathsep.join(entry or os.curdir for entry in sys.path)
-    command = [
-        sys.executable,
-        "-P",
-        "-m",
-        "miniraft.migrate.etcdutl",
-        *path.split(),
-        *flags,
-        "--",
-        *call.arguments,
-    ]
-    code = call.console.run(command, {"PYTHONPATH": os.fsencode(search_path)})
+    code = call.console.run(
+        module_command("miniraft.migrate.etcdutl", *path.split(), *flags, "--", *call.arguments), {}
+    )
     if code < 0:
         raise CommandError(f"etcdutl-py was ended by signal {-code}")
     if code:

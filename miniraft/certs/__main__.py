@@ -15,6 +15,7 @@ from miniraft.certs.explain import explain
 from miniraft.certs.folder import Folder, Owner
 from miniraft.certs.make import Member, Request, client_files, make, parse_member
 from miniraft.program import run_command
+from miniraft.system import exit_on_windows
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -130,6 +131,7 @@ def show(file: str) -> None:
 
 def main() -> int:
     """Runs the command and returns its exit code, see `run_command`."""
+    exit_on_windows("miniraft-certs")
     os.umask(0o077)
     return run_command(command, "miniraft-certs", sys.argv[1:], CertificateError)
 

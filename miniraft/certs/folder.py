@@ -7,7 +7,6 @@ written before its certificate, so an interrupted run leaves at most a key, whic
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import secrets
 from typing import TYPE_CHECKING, NamedTuple
@@ -22,6 +21,7 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 
+from miniraft import system
 from miniraft.certs import CertificateError
 
 if TYPE_CHECKING:
@@ -61,6 +61,8 @@ class Folder:
                 f"cannot use the folder {self.path}: {error.strerror}; choose another with --out"
             ) from None
         try:
+            import fcntl  # Windows has none, and is to get an explanation instead of an ImportError
+
             fcntl.flock(handle, fcntl.LOCK_EX)
             yield
         finally:
@@ -137,7 +139,7 @@ class Folder:
                     os.fchmod(handle, mode)  # regardless of the umask
                     file.write(content)
                     file.flush()
-                    os.fsync(handle)
+                    system.sync(handle)
                 if replace:
                     temporary.replace(final)
                 else:
@@ -151,6 +153,6 @@ class Folder:
     def _sync(self) -> None:
         handle = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            os.fsync(handle)
+            system.sync(handle)
         finally:
             os.close(handle)

@@ -8,6 +8,8 @@ from __future__ import annotations
 import socket
 from typing import TYPE_CHECKING, Any
 
+from miniraft.system import connect_unix
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
@@ -86,15 +88,7 @@ def connect(endpoint: str, timeout: float) -> socket.socket:
     a container without IPv6, localhost still has the address ::1, which is unreachable.
     """
     if endpoint.startswith("unix"):
-        connection = socket.socket(socket.AF_UNIX)
-        try:
-            connection.settimeout(timeout)
-            path = endpoint.partition("://")[2]
-            connection.connect("\0" + path[1:] if path.startswith("@") else path)  # @: an abstract socket
-        except BaseException:
-            connection.close()
-            raise
-        return connection
+        return connect_unix(endpoint.partition("://")[2], timeout)
     host, port = host_and_port(endpoint)
     host = _LOOPBACK.get(host, host)
     # A str would be encoded as an internationalized name, with a codec that is slow to import.

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import math
 import os
-import select
 import socket
 import threading
 from collections import deque
@@ -33,6 +32,7 @@ from miniraft.http.grpc import GrpcClientCall
 from miniraft.http.http2.client import Http2Client
 from miniraft.http.http2.connection import Http2Settings
 from miniraft.http.http2.frames import DEFAULT_WINDOW_BYTES, MAX_WINDOW_BYTES, ErrorCode
+from miniraft.system import wait_for_socket
 
 if TYPE_CHECKING:
     import ssl
@@ -357,9 +357,9 @@ class _Link:
         """Waits until the socket is ready, or until it is time to check for an unresponsive member."""
         if getattr(self._socket, "pending", int)():  # already decrypted: poll() does not report it
             return
-        ready = select.poll()
-        ready.register(self._socket, select.POLLIN | (select.POLLOUT if self._unwritten else 0))
-        ready.poll(min(timeout * 1000, self._longest_wait_ms))
+        wait_for_socket(
+            self._socket, min(timeout, self._longest_wait_ms / 1000), or_writable=bool(self._unwritten)
+        )
 
     def _read(self) -> None:
         if self._closed:  # by another thread, during the wait

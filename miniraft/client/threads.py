@@ -4,18 +4,12 @@ from __future__ import annotations
 
 import os
 import threading
-import time
 from typing import TYPE_CHECKING, Any
+
+from miniraft.system import clock as clock  # noqa: PLC0414 (others import it from here)
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
-
-
-def clock() -> float:
-    """A monotonic clock that includes the time the machine is suspended, since leases expire then too."""
-    if hasattr(time, "CLOCK_BOOTTIME"):
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
-    return time.monotonic()
 
 
 class Threads:
@@ -52,7 +46,8 @@ class Threads:
 
 class _Event(threading.Event):
     async def wait(self, timeout: float | None = None) -> bool:  # type: ignore[override]
-        return super().wait(timeout)
+        # On Windows the limit is 49 days.
+        return super().wait(None if timeout is None else min(timeout, threading.TIMEOUT_MAX))
 
 
 class _Lock:

@@ -7,7 +7,6 @@ and exits, so that no member survives the process that started the cluster.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import gc
 import importlib
 import json
@@ -18,13 +17,15 @@ import subprocess
 import sys
 import threading
 import traceback
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from miniraft import system
 from miniraft.cluster.layout import ClusterError
+from miniraft.program import python_command
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+    from pathlib import Path
 
 # Imported before forking. Members would otherwise import the first three only on first use.
 _MEMBER_NEEDS = (
@@ -56,7 +57,7 @@ class ForkServer:
         os.set_blocking(self.ended, False)
         main = f"from {__name__} import main; main({program!r}, {notify})"
         self._process = subprocess.Popen(
-            [sys.executable, "-c", main, " " * _MAX_TITLE_BYTES],
+            python_command(main, " " * _MAX_TITLE_BYTES),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             env=environment | {"PYTHONUNBUFFERED": "1"},
@@ -160,9 +161,8 @@ def _become_member(parent: int, program: str, flags: Sequence[str], log: int) ->
         signal.set_wakeup_fd(-1)
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _FOR_MEMBERS)
-        if sys.platform == "linux":
-            _die_with_parent(parent)
-        _set_title(("miniraft", *flags))
+        system.die_with_parent(parent)
+        system.set_title(("miniraft", *flags))
         nothing = os.open(os.devnull, os.O_RDONLY)
         for number, file in enumerate((nothing, log, log)):
             os.dup2(file, number)
@@ -178,31 +178,10 @@ def _become_member(parent: int, program: str, flags: Sequence[str], log: int) ->
         os._exit(code if isinstance(code, int) else 1)
 
 
-def _die_with_parent(parent: int) -> None:
-    """Lets Linux kill this process when the parent dies. Other systems have no equivalent."""
-    kill_with_parent = 1  # PR_SET_PDEATHSIG
-    ctypes.CDLL(None).prctl(kill_with_parent, signal.SIGKILL, 0, 0, 0)
-    if os.getppid() != parent:  # it died before the call
-        os._exit(1)
-
-
-def _set_title(words: Sequence[str]) -> None:
-    """Sets the command line that `ps` shows for this process on Linux.
-
-    It overwrites the memory of the original arguments. If the last byte there is not zero, Linux reads the
-    command line up to the first zero byte.
-    """
-    if sys.platform != "linux":
-        return
-    begin, end = map(int, Path("/proc/self/stat").read_text().rpartition(")")[2].split()[45:47])
-    command = os.fsencode(" ".join(words))[: end - begin - 2]
-    ctypes.memmove(begin, command.ljust(end - begin - 1, b"\0") + b".", end - begin)
-
-
 def main(program: str, notify: int) -> None:
     """Serves requests until standard input is closed. Writes a byte to `notify` whenever a child exits."""
     signal.pthread_sigmask(signal.SIG_BLOCK, _FOR_MEMBERS)
-    _set_title(("miniraft: fork server",))
+    system.set_title(("miniraft: fork server",))
     os.set_blocking(notify, False)
     signal.signal(signal.SIGCHLD, lambda *_: None)  # without a handler, nothing is written to `notify`
     signal.set_wakeup_fd(notify, warn_on_full_buffer=False)

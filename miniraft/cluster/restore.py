@@ -5,12 +5,12 @@ from __future__ import annotations
 import shlex
 import shutil
 import subprocess
-import sys
 from typing import TYPE_CHECKING
 
 from miniraft.cluster.control import ask, is_running, wait_until_ready
 from miniraft.cluster.layout import ClusterError, as_typed
 from miniraft.cluster.run import locked
+from miniraft.program import module_command
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -62,7 +62,7 @@ def _create_data(
         f"--initial-advertise-peer-urls={layout.peer_url(member)}",
     ]
     log(shlex.join(["etcdutl-py", *words]))
-    program = [sys.executable, "-m", "miniraft.migrate.etcdutl", *words]
+    program = module_command("miniraft.migrate.etcdutl", *words)
     result = subprocess.run(program, capture_output=True, text=True, check=False)
     if result.returncode != 0:
         raise ClusterError(f"nothing was changed: {result.stderr.strip()}")

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import lmdb
 from google_crc32c import extend
 
+from miniraft import system
 from miniraft.datadir.disk import FILE_MODE, sync_folder
 from miniraft.datadir.lmdb_file import CHECKSUM_BYTES, as_os_error, checked_runs
 from miniraft.member.position import APPLIED_INDEX_KEY, TERM_KEY
@@ -91,7 +92,7 @@ class CommittedState:
         try:
             self._environment.copyfd(descriptor, compact=True, txn=self._transaction)
             if sync:
-                os.fsync(descriptor)
+                system.sync(descriptor)
                 sync_folder(path.parent)
         except BaseException as error:
             # Converted first: once the file is gone, the disk no longer looks full.

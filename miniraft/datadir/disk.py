@@ -8,6 +8,7 @@ import fcntl
 import os
 from typing import TYPE_CHECKING
 
+from miniraft import system
 from miniraft.storage.log.disk import AppendFile, Disk
 
 if TYPE_CHECKING:
@@ -54,10 +55,10 @@ class RealAppendFile(AppendFile):
         if self._unsafe_no_fsync:
             return
         if self._needs_full_sync:
-            os.fsync(self._descriptor)
+            system.sync(self._descriptor)
             self._needs_full_sync = False
         else:
-            os.fdatasync(self._descriptor)
+            system.sync_data(self._descriptor)
 
     def truncate(self, length: int) -> None:
         """See `AppendFile.truncate`. The space after `length` is preallocated again."""
@@ -141,7 +142,7 @@ def replace_file(path: Path, text: str) -> None:
         unfinished.chmod(FILE_MODE)
         file.write(text)
         file.flush()
-        os.fsync(file.fileno())
+        system.sync(file.fileno())
     unfinished.replace(path)
     sync_folder(path.parent)
 
@@ -150,7 +151,7 @@ def sync_folder(folder: Path) -> None:
     """Makes creations, renames and removals in `folder` durable. Raises OSError."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        os.fsync(descriptor)
+        system.sync(descriptor)
     finally:
         os.close(descriptor)
 

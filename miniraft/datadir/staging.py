@@ -8,11 +8,11 @@ data is a leftover, after it `finish` does the rest, in this process or at the n
 from __future__ import annotations
 
 import errno
-import os
 from contextlib import suppress
 from shutil import rmtree
 from typing import TYPE_CHECKING
 
+from miniraft import system
 from miniraft.datadir.disk import LOCK_FILE_NAME, make_folder, sync_folder
 from miniraft.datadir.layout import BUILDING_NAME, BUILT_NAME
 
@@ -133,5 +133,5 @@ def _sync_tree(folder: Path) -> None:
             _sync_tree(path)
         else:
             with path.open("rb") as file:
-                os.fsync(file.fileno())
+                system.sync(file.fileno())
     sync_folder(folder)

@@ -23,6 +23,8 @@ from queue import SimpleQueue
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
+from miniraft import system
+
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
@@ -106,7 +108,7 @@ class Syncs:
 
         if not by_kernel or self._kernel is None or not self._kernel.start(descriptor, partial(ended, None)):
             by_kernel = False
-            self._worker.do(partial(os.fdatasync, descriptor), ended)
+            self._worker.do(partial(system.sync_data, descriptor), ended)
 
     def close(self) -> None:
         """Releases the resources. No sync may be running."""
@@ -119,7 +121,7 @@ class KernelSync:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         """Raises OSError where the system does not support AIO or denies its use."""
-        numbers = _NUMBERS.get(platform.machine()) if platform.system() == "Linux" else None
+        numbers = _NUMBERS.get(platform.machine()) if system.IS_LINUX and hasattr(os, "eventfd") else None
         if numbers is None:
             raise OSError(errno.ENOSYS, "no asynchronous syncs on this system")
         # PyDLL keeps the GIL during a call: each call returns immediately.

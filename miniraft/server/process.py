@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from miniraft import system
 from miniraft.api.metrics.families import counter, gauge
 
 if TYPE_CHECKING:
@@ -56,7 +57,7 @@ def process_variables() -> dict[str, Any]:
     return {
         "cmdline": sys.argv,
         "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
-        "memstats": {"MaxResidentBytes": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024},
+        "memstats": {"MaxResidentBytes": system.max_resident_bytes()},
     }
 
 

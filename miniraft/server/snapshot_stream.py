@@ -20,15 +20,15 @@ import hashlib
 import marshal
 import os
 import socket
-import sys
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from miniraft.datadir.room import NoRoomError, free_disk_bytes
 from miniraft.datadir.store_committer import MAX_READERS
+from miniraft.program import module_command
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable
+    from pathlib import Path
 
     from miniraft.datadir.committed_state import CommittedState
     from miniraft.datadir.store_committer import StoreCommitter
@@ -128,16 +128,12 @@ async def _from_socket(
 
 
 async def _start(store: str, export: Path | int) -> Any:
-    paths = [str(Path(__file__).parents[2]), *sys.path]
     return await asyncio.create_subprocess_exec(
-        sys.executable,
-        # -S: PYTHONPATH has all paths, so the slow `site` module is not needed.
-        *("-P", "-S", "-m", "miniraft.migrate.snapshot.export", store, str(export)),
+        *module_command("miniraft.migrate.snapshot.export", store, str(export)),
         pass_fds=(export,) if isinstance(export, int) else (),
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
-        env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, paths))},
     )
 
 

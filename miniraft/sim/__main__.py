@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import argparse
+import os
 import sys
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from multiprocessing import get_context
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from miniraft.sim.options import Overrides, draw_options
@@ -41,8 +43,16 @@ def main(arguments: list[str] | None = None) -> int:
     seeds = range(parsed.seed, parsed.seed + parsed.runs)
     if parsed.trace or 1 in (parsed.runs, parsed.processes):
         return _report(seeds, (run_one(seed, overrides, _print if parsed.trace else None) for seed in seeds))
+    _prepare_workers()
     with ProcessPoolExecutor(parsed.processes, get_context("spawn")) as processes:
         return _report(seeds, processes.map(partial(run_one, overrides=overrides), seeds))
+
+
+def _prepare_workers() -> None:
+    """Lets new processes import this copy of miniraft, and nothing else from the working directory first."""
+    os.environ["PYTHONSAFEPATH"] = "1"
+    packages = [index for index, entry in enumerate(sys.path) if entry.endswith("-packages")]
+    sys.path.insert(min(packages, default=len(sys.path)), str(Path(__file__).parents[2]))
 
 
 def _report(seeds: range, results: Iterable[tuple[bool, str]]) -> int:

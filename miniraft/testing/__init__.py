@@ -11,9 +11,12 @@ virtual time.
 
 from typing import TYPE_CHECKING
 
-from miniraft.testing.cluster import EtcdCluster
-from miniraft.testing.etcd import Etcd
+from miniraft.system import IS_WINDOWS, NOT_ON_WINDOWS
 from miniraft.testing.resources import ServerError
+
+if not IS_WINDOWS:  # pytest imports this package in every run, on Windows too
+    from miniraft.testing.cluster import EtcdCluster
+    from miniraft.testing.etcd import Etcd
 
 if TYPE_CHECKING:
     from miniraft.sim.programs import SimulatedCluster, SimulatedEtcd, simulate
@@ -26,6 +29,8 @@ if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> object:
         """Imports the simulator on first use."""
+        if name in ("Etcd", "EtcdCluster"):
+            raise ServerError(f"miniraft.testing.{name} {NOT_ON_WINDOWS}")
         if name in __all__:
             from miniraft.sim import programs
 

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 @pytest.fixture
 def etcd() -> Iterator[Etcd]:
     """A single-member etcd in this process, empty at the start of each test."""
-    from miniraft.testing.etcd import Etcd
+    from miniraft.testing import Etcd
 
     with Etcd() as server:
         yield server
@@ -24,7 +24,7 @@ def etcd() -> Iterator[Etcd]:
 
 @pytest.fixture(scope="session")
 def _shared_etcd_cluster() -> Iterator[EtcdCluster]:
-    from miniraft.testing.cluster import EtcdCluster
+    from miniraft.testing import EtcdCluster
 
     with EtcdCluster() as cluster:
         yield cluster

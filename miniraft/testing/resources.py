@@ -5,10 +5,11 @@ from __future__ import annotations
 import contextlib
 import socket
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 from random import SystemRandom
+
+from miniraft.system import IS_LINUX
 
 # Waits for a line or for the parent's exit. Retries, because exiting servers may still be writing.
 _REMOVE_AFTERWARDS = 'read -r _; for _ in 1 2 3 4 5 6 7 8 9; do rm -rf "$0" && break; sleep 0.2; done'
@@ -72,4 +73,4 @@ def _bind(ports: range) -> contextlib.ExitStack:
             one.bind(("127.0.0.1", port))
             # Only after bind: with this option, a port that is already reserved would appear free.
             one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        return sockets.pop_all() if sys.platform == "linux" else contextlib.ExitStack()
+        return sockets.pop_all() if IS_LINUX else contextlib.ExitStack()

@@ -43,7 +43,9 @@ def each_snapshot(server, tmp_path_factory):
 @pytest.fixture
 def etcdutl_in_process(monkeypatch):
     """Runs etcdutl-py, which does the work, in this process: a subprocess takes ten times as long."""
-    monkeypatch.setattr(Console, "run", lambda console, words, _: etcdutl.run(words[4:], console))
+    monkeypatch.setattr(
+        Console, "run", lambda console, words, _: etcdutl.run(words[words.index("snapshot") :], console)
+    )
 
 
 # --- status ---

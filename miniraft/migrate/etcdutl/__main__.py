@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from etcdctl_py.__main__ import main as run_process
 from miniraft.migrate.etcdutl.commands import run
+from miniraft.system import exit_on_windows
 
 if TYPE_CHECKING:
     from typing import NoReturn
@@ -13,6 +14,7 @@ if TYPE_CHECKING:
 
 def main() -> NoReturn:
     """Runs the command line of this process and exits."""
+    exit_on_windows("etcdutl-py")
     run_process(run)
 
 

@@ -24,6 +24,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from miniraft import system
 from miniraft.migrate.bolt.pages import PAGE_BYTES, BoltError
 from miniraft.migrate.bolt.writer import write_database
 from miniraft.migrate.snapshot.changed_store import ChangedStoreContents
@@ -75,7 +76,7 @@ def write_snapshot(
                 file.write(digest.digest())
             file.flush()
             if not for_sending:
-                os.fsync(file.fileno())
+                system.sync(file.fileno())
             progress(size_bytes, size_bytes)
     except BaseException:
         if not isinstance(target, int):

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
+from miniraft import system
 from miniraft.datadir.layout import next_incoming_file
 from miniraft.errors import Code, EtcdError
 from miniraft.pb import peer_pb2
@@ -163,7 +164,7 @@ class _SnapshotWriter:
         if self._hash.digest() != self._announced_hash:
             raise _damaged("SHA-256 mismatch: the snapshot was damaged in transit")
         began = time.perf_counter()
-        os.fsync(self._descriptor)
+        system.sync(self._descriptor)
         self._sync_seconds.observe(time.perf_counter() - began)
         os.close(self._descriptor)
         self._descriptor = -1

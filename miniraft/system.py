@@ -1,0 +1,159 @@
+"""What differs between Linux, macOS and Windows.
+
+On Windows only the client, etcdctl-py and the simulator run. Every command imports this module, so anything
+but `os`, `sys` and `time` is imported where it is needed.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Callable, Iterator, Sequence
+
+_SYSTEM: str = sys.platform
+IS_LINUX, IS_MACOS, IS_WINDOWS = (name == _SYSTEM for name in ("linux", "darwin", "win32"))
+NOT_ON_WINDOWS = (
+    "does not run on Windows. Run it in WSL (wsl --install), or start a cluster with Docker: "
+    "docker compose up -d --wait. etcdctl-py and miniraft.client do run here, and can connect to either"
+)
+
+
+def exit_on_windows(program: str) -> None:
+    """Ends a program that needs the calls of Linux or macOS, and says where to run it."""
+    if IS_WINDOWS:
+        sys.exit(f"{program} {NOT_ON_WINDOWS}.")
+
+
+# Files -------------------------------------------------------------------------------------
+def sync(descriptor: int) -> None:
+    """Makes a file or folder durable. Raises OSError.
+
+    On macOS, fsync leaves the data in the drive's cache; only F_FULLFSYNC flushes that.
+    """
+    if IS_MACOS:
+        import errno
+        import fcntl
+
+        try:
+            fcntl.fcntl(descriptor, getattr(fcntl, "F_FULLFSYNC"))  # noqa: B009 (Linux has no such name)
+        except OSError as error:
+            # Network file systems lack it. After any other error, a second sync could hide lost data.
+            if error.errno not in (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY):
+                raise
+        else:
+            return
+    os.fsync(descriptor)
+
+
+def sync_data(descriptor: int) -> None:
+    """Like `sync`, but without a file's times where the system can leave them out."""
+    if hasattr(os, "fdatasync") and not IS_MACOS:
+        os.fdatasync(descriptor)
+    else:
+        sync(descriptor)
+
+
+# Time --------------------------------------------------------------------------------------
+def clock() -> float:
+    """A monotonic clock that includes the time the machine is suspended, since leases expire then too."""
+    if IS_LINUX:
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
+    if IS_MACOS:  # time.monotonic() stops there while the machine sleeps
+        return time.clock_gettime(time.CLOCK_MONOTONIC)
+    return time.monotonic()
+
+
+@contextmanager
+def calling_after(seconds: float, function: Callable[[], object]) -> Iterator[None]:
+    """Calls a function if the body takes longer than `seconds`. For the main thread only."""
+    if IS_WINDOWS:
+        from threading import Timer
+
+        timer = Timer(seconds, function)
+        timer.start()
+        try:
+            yield
+        finally:
+            timer.cancel()
+            timer.join()
+        return
+    import signal  # instead of a thread, which would take longer to start than most requests
+
+    signal.signal(signal.SIGALRM, lambda *_: function())
+    signal.setitimer(signal.ITIMER_REAL, seconds)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+
+
+# Sockets -----------------------------------------------------------------------------------
+def wait_for_socket(connection: socket.socket, seconds: float, *, or_writable: bool) -> None:
+    """Waits until a socket is readable, at most `seconds`."""
+    import select
+
+    if IS_WINDOWS:  # it has no poll; elsewhere, select fails for descriptors above 1023
+        select.select([connection], [connection] if or_writable else [], [], seconds)
+        return
+    ready = select.poll()
+    ready.register(connection, select.POLLIN | (select.POLLOUT if or_writable else 0))
+    ready.poll(seconds * 1000)
+
+
+def connect_unix(path: str, timeout: float) -> socket.socket:
+    """Connects to a Unix socket; `@name` is one in Linux's abstract namespace. Raises OSError."""
+    import socket
+
+    if IS_WINDOWS:
+        raise OSError("Python has no Unix sockets on Windows")
+    connection = socket.socket(socket.AF_UNIX)
+    try:
+        connection.settimeout(timeout)
+        connection.connect("\0" + path[1:] if IS_LINUX and path.startswith("@") else path)
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+# Processes ---------------------------------------------------------------------------------
+def max_resident_bytes() -> int:
+    """Returns the most memory that this process has had."""
+    import resource
+
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if IS_MACOS else 1024)
+
+
+def die_with_parent(parent: int) -> None:
+    """Lets Linux kill this process when the parent dies. Other systems have no equivalent."""
+    if not IS_LINUX:
+        return
+    import ctypes
+    import signal
+
+    kill_with_parent = 1  # PR_SET_PDEATHSIG
+    ctypes.CDLL(None).prctl(kill_with_parent, signal.SIGKILL, 0, 0, 0)
+    if os.getppid() != parent:  # it died before the call
+        os._exit(1)
+
+
+def set_title(words: Sequence[str]) -> None:
+    """Sets the command line that `ps` shows for this process on Linux.
+
+    It overwrites the memory of the original arguments. If the last byte there is not zero, Linux reads the
+    command line up to the first zero byte.
+    """
+    if not IS_LINUX:
+        return
+    import ctypes
+    from pathlib import Path
+
+    begin, end = map(int, Path("/proc/self/stat").read_text().rpartition(")")[2].split()[45:47])
+    command = os.fsencode(" ".join(words))[: end - begin - 2]
+    ctypes.memmove(begin, command.ljust(end - begin - 1, b"\0") + b".", end - begin)
