@@ -94,11 +94,6 @@ class Cluster:
 
 def connect(options: Options, console: Console, prompt: str = "Password: ") -> Cluster:
     """Makes the client for the endpoints; sends nothing yet. Raises CommandError for invalid flags."""
-    if options["discovery-srv"]:
-        raise CommandError(
-            "--discovery-srv is not supported",
-            notes=("Look up the records (dig SRV _etcd-client._tcp.<domain>) and give them as --endpoints.",),
-        )
     _check_tls_flags(options)
     urls = urls_of(options, console)
     user, password = "", ""
@@ -165,7 +160,8 @@ def tls_files(options: Options) -> TlsFiles[ssl.SSLContext]:
 
     files = (options["cacert"], options["cert"], options["key"])
     try:
-        return TlsFiles(files, partial(make_context, verify=not options["insecure-skip-tls-verify"]))
+        verify = not options["insecure-skip-tls-verify"]
+        return TlsFiles(files, partial(make_context, verify=verify, server_name=options.server_name))
     except ValueError as error:
         raise bad_arguments(
             str(error), "The files must be in PEM format, and the key must belong to the certificate."
@@ -210,6 +206,7 @@ def _diagnose(urls: dict[str, str], options: Options, *, timed_out: bool) -> Unr
         files=(options["cacert"], options["cert"], options["key"]),
         verify=not options["insecure-skip-tls-verify"],
         timed_out=timed_out,
+        server_name=options.server_name,
     )
     causes = dict(zip(urls, in_parallel(probe, urls.values()), strict=True))
     if timed_out:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from etcdctl_py.failure import CommandError
@@ -34,7 +35,9 @@ GLOBAL_FLAGS = (
     number("max-request-bytes", "accepted for compatibility; only the server's limit applies"),
     number("max-recv-bytes", "accepted for compatibility; responses have no size limit"),
     switch("insecure-transport", "use no TLS for endpoints that are given without a scheme", default=True),
-    switch("insecure-discovery", "accept insecure SRV records", default=True),
+    switch(
+        "insecure-discovery", "=false: only https records, with certificates for the domain", default=True
+    ),
     switch("insecure-skip-tls-verify", "accept any server certificate (for tests only)"),
     string("cert", "client certificate file"),
     string("key", "key file of the client certificate"),
@@ -42,8 +45,8 @@ GLOBAL_FLAGS = (
     string("user", "name[:password]; prompts for the password if it is missing"),
     string("password", "password; --user is then the name only"),
     string("auth-jwt-token", "token to send instead of logging in"),
-    Flag("discovery-srv", TEXT, "", "domain with SRV records of the endpoints (not supported)", "d"),
-    string("discovery-srv-name", "service name in those SRV records (not supported)"),
+    Flag("discovery-srv", TEXT, "", "domain with SRV records of the endpoints", "d"),
+    string("discovery-srv-name", "suffix of the service name in those SRV records"),
 )
 _OTHER_VARIABLES = frozenset({"ETCDCTL_API", "ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"})
 
@@ -70,10 +73,21 @@ class Options:
     def __getitem__(self, name: str) -> Any:
         return self._values[name]
 
-    @property
+    @cached_property
     def endpoints(self) -> list[str]:
-        """The endpoints as they were written."""
-        return [endpoint.strip() for endpoint in self._values["endpoints"]]
+        """The endpoints as they were written, or those of --discovery-srv. Raises CommandError."""
+        if self["discovery-srv"]:
+            return _discover(self["discovery-srv"], self["discovery-srv-name"], self["insecure-discovery"])
+        return [endpoint.strip() for endpoint in self["endpoints"]]
+
+    @property
+    def server_name(self) -> str:
+        """The name that servers must prove if not that of their endpoint, because the DNS is not trusted."""
+        return (
+            self["discovery-srv"].rstrip(".")
+            if self["discovery-srv"] and not self["insecure-discovery"]
+            else ""
+        )
 
     @property
     def start_timeout_seconds(self) -> float:
@@ -128,6 +142,22 @@ def gather(given: Mapping[str, Any], console: Console) -> Options:
     if options["debug"]:
         _show_settings(options, console)
     return options
+
+
+def _discover(domain: str, suffix: str, is_insecure: bool) -> list[str]:
+    import asyncio
+
+    from miniraft.client.srv import DiscoveryError, look_up
+
+    try:
+        targets = asyncio.run(look_up("etcd-client", suffix, domain))
+    except DiscoveryError as error:
+        raise CommandError(str(error)) from None
+    urls = [target.url for target in targets if is_insecure or target.scheme == "https"]
+    if not urls:
+        advice = "Add records for _etcd-client-ssl, or leave out --insecure-discovery=false."
+        raise CommandError(f"the SRV records of {domain} have only endpoints without TLS", notes=(advice,))
+    return urls
 
 
 def _former(name: str) -> str:

@@ -121,7 +121,7 @@ def test_the_command_line_client_does_not_import_the_server():
         for module, line, *_ in read(path).imports:
             parts = module.split(".")
             known = {"client", "pb", *SHARED_MODULES}
-            assert parts[0] != "miniraft" or parts[1] in known, f"{path}:{line} {module}"
+            assert parts[0] != "miniraft" or set(parts[1:2]) <= known, f"{path}:{line} {module}"
 
 
 def test_there_are_no_import_cycles():

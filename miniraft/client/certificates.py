@@ -65,10 +65,11 @@ class TlsFiles(Generic[Credentials]):
 
 
 def make_context(
-    cacert: File | None, cert: File | None, key: File | None, *, verify: bool = True
+    cacert: File | None, cert: File | None, key: File | None, *, verify: bool = True, server_name: str = ""
 ) -> ssl.SSLContext:
     """Makes an SSL context for gRPC. Without `cacert` it trusts the system's authorities.
 
+    `server_name` is the name that certificates must have, if not that of the endpoint.
     Raises OSError for files that cannot be read, ValueError for files that are not certificates.
     """
     import ssl
@@ -89,6 +90,7 @@ def make_context(
     if bool(cert) != bool(key):
         raise ValueError("a client certificate needs both cert= and key=")
     context = EtcdContext(ssl.PROTOCOL_TLS_CLIENT, set_up)
+    context.server_name = server_name
     try:
         if verify or cacert:  # loading the system's authorities takes 30 ms
             context.trust(cacert)
@@ -118,7 +120,9 @@ def secure(
     with connection:  # a handshake takes the descriptor from it
         connection.settimeout(timeout)
         try:
-            return context.wrap_socket(connection, server_hostname=host)
+            return context.wrap_socket(
+                connection, server_hostname=getattr(context, "server_name", "") or host
+            )
         except ssl.SSLCertVerificationError:
             if was_examined or not isinstance(context, EtcdContext):
                 raise

@@ -56,6 +56,7 @@ class _Endpoint(NamedTuple):
     timeout: float
     files: Files
     verifies_servers: bool
+    server_name: str
 
     @property
     def peer_port_hint(self) -> str:
@@ -66,7 +67,13 @@ class _Endpoint(NamedTuple):
 
 
 def find_cause(
-    url: str, files: Files, *, verify: bool = True, timed_out: bool = False, timeout: float = math.inf
+    url: str,
+    files: Files,
+    *,
+    verify: bool = True,
+    timed_out: bool = False,
+    timeout: float = math.inf,
+    server_name: str = "",
 ) -> Cause:
     """Probes an endpoint and returns why a request to it failed.
 
@@ -74,7 +81,7 @@ def find_cause(
     """
     is_socket = url.startswith("unix")
     where = ("localhost", 0, url.partition("://")[2]) if is_socket else (*host_and_port(url), "")
-    endpoint = _Endpoint(url, *where, timeout, files, verify)
+    endpoint = _Endpoint(url, *where, timeout, files, verify, server_name)
     try:
         connection = _connect(endpoint)
     except OSError as error:
@@ -179,7 +186,9 @@ def _probe_plain(endpoint: _Endpoint, connection: socket.socket, *, timed_out: b
 
 
 def _probe_tls(endpoint: _Endpoint, connection: socket.socket) -> Cause:
-    context = make_context(*endpoint.files, verify=endpoint.verifies_servers)
+    context = make_context(
+        *endpoint.files, verify=endpoint.verifies_servers, server_name=endpoint.server_name
+    )
     context.set_alpn_protocols(["http/1.1"])
     try:
         secured = secure(connection, endpoint.url, context, min(_ANSWER_TIMEOUT_SECONDS, endpoint.timeout))
@@ -273,8 +282,10 @@ def _certificate_cause(endpoint: _Endpoint, error: ssl.SSLCertVerificationError)
     if code in NAME_MISMATCH:
         names = ", ".join(_certificate_names(endpoint)) or "no name at all"
         return Cause(
-            f"the server's certificate is not for {endpoint.host}: it is for {names}",
-            "Use one of these in --endpoints, or make a certificate whose SAN covers the address.",
+            f"the server's certificate is not for {endpoint.server_name or endpoint.host}: it is for {names}",
+            "With secure discovery, its SAN must cover the domain itself."
+            if endpoint.server_name
+            else "Use one of these in --endpoints, or make a certificate whose SAN covers the address.",
             is_permanent=True,
         )
     if code in OUT_OF_DATE:

@@ -192,12 +192,6 @@ def test_debug_shows_settings_but_no_secret(server):
     assert "hunter2" not in ours.error_text
 
 
-def test_discovery_is_explained():
-    ours = run_ours("get", "k", "--discovery-srv", "example.org")
-    assert ours.code == 1
-    assert "SRV" in ours.error_text
-
-
 # --- completion ---
 
 

@@ -9,6 +9,7 @@ from etcdctl_py.flags import DURATION
 from etcdctl_py.options import GLOBAL_FLAGS
 from miniraft.client.endpoints import address, connect
 from tests.support import server_under_test
+from tests.support.dns_server import dns_records
 from tests.support.etcdctl import run_ours, run_process, run_real
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
@@ -22,7 +23,7 @@ PATIENT = f"--command-timeout={PATIENCE_SECONDS}s"
 def listeners(tmp_path_factory, authority):
     """A real etcd with two ports and three sockets; yields the values for the spellings below."""
     folder = tmp_path_factory.mktemp("listeners")
-    issued = authority.issue("listeners", ("localhost", "127.0.0.1"))
+    issued = authority.issue("listeners", ("localhost", "127.0.0.1", "proven.test"))
     tls_port, plain_port = free_port(), free_port()
     urls = f"http://127.0.0.1:{plain_port},https://127.0.0.1:{tls_port},unix://{folder}/s,unix://{folder}/n:1"
     tls = Tls(issued.cert_file, issued.key_file).flags()
@@ -131,6 +132,27 @@ def test_an_abstract_socket():
         listener.listen()
         with connect(address(f"unix:@{name}", tls=False), PATIENCE_SECONDS) as connection:
             assert connection.getpeername() == listener.getsockname()
+
+
+def test_endpoints_from_the_dns(listeners, authority, monkeypatch):
+    plain, secure = ([(0, 0, listeners[port], "localhost.")] for port in ("port", "tls"))
+    records = {"_etcd-client._tcp.plain.test": plain, "_etcd-client-b._tcp.plain.test": secure}
+    for domain in ("proven.test", "other.test"):
+        records |= {f"_etcd-client-ssl._tcp.{domain}": secure, f"_etcd-client._tcp.{domain}": plain}
+
+    def run(*flags):
+        return run_ours(*flags, "--cacert", authority.cert_file, PATIENT, "endpoint", "health")
+
+    with dns_records(monkeypatch, records):
+        assert run("-d", "plain.test").out.startswith(b"http://localhost:%d is healthy" % listeners["port"])
+        assert "expects https" in run("-d", "plain.test", "--discovery-srv-name=b").error_text
+        assert run("-d", "other.test").out.count(b"is healthy") == 2
+        assert "_etcd-client-ssl._tcp.none.test" in run("-d", "none.test").last_error
+        strict = "--insecure-discovery=false"
+        (line,) = run("-d", "proven.test", strict).out.splitlines()
+        assert line.startswith(b"https://localhost:%d is healthy" % listeners["tls"])
+        assert "certificate is not for other.test" in run("-d", "other.test", strict).error_text
+        assert "only endpoints without TLS" in run("-d", "plain.test", strict).last_error
 
 
 # --- durations ---

@@ -133,7 +133,7 @@ def test_cancelling_kills_the_export_process(tmp_path, monkeypatch):
     program = tmp_path / "program"
     program.write_text(f"#!/bin/sh\necho $$ > {tmp_path}/started\nexec sleep 60\n")
     program.chmod(0o700)
-    monkeypatch.setattr("miniraft.server.snapshot_stream.sys.executable", str(program))
+    monkeypatch.setattr("sys.executable", str(program))
     started = tmp_path / "started"
 
     async def cancel(committer, export):

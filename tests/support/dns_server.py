@@ -10,7 +10,7 @@ import dns.message
 import dns.rcode
 import dns.rrset
 
-from miniraft.server.discovery import srv
+from miniraft.client import srv
 from tests.support.patience import PATIENCE_SECONDS
 
 

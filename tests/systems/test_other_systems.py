@@ -44,7 +44,7 @@ with EtcdCluster(1, "--unsafe-no-fsync=false") as cluster:
     with cluster.client.lease(60):
         for number in range(100):
             cluster.client.put("k", str(number))
-    url = cluster.endpoint("n1")
+    url = "http://" + cluster.endpoint("n1")
     assert b"process_cpu_seconds_total" in urllib.request.urlopen(url + "/metrics").read()
     run("etcdctl_py", "--endpoints", url, "--command-timeout=10m", "defrag")
     run("etcdctl_py", "--endpoints", url, "snapshot", "save", "backup.db")

@@ -1,5 +1,5 @@
 """Finds the members of a new cluster, in the DNS or through another etcd."""
 
+from miniraft.client.srv import DiscoveryError
 
-class DiscoveryError(Exception):
-    """Discovery failed. The message says why, and what to do."""
+__all__ = ["DiscoveryError"]

@@ -1,0 +1,87 @@
+"""Looks up the peer or client URLs of a cluster in the SRV records of a domain.
+
+_etcd-server-ssl._tcp.<domain>     members with https peer URLs
+_etcd-server._tcp.<domain>         members with http peer URLs
+_etcd-client-ssl._tcp.<domain>     client endpoints with https
+_etcd-client._tcp.<domain>         client endpoints with http
+
+If the cluster has a name, it follows the service: _etcd-server-ssl-<name>._tcp.<domain>.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    import dns.asyncresolver
+
+_SCHEMES = ("https", "http")
+_MAX_RECORDS = 1000
+
+
+class DiscoveryError(Exception):
+    """Discovery failed. The message says why, and what to do."""
+
+
+class Target(NamedTuple):
+    """One SRV record."""
+
+    scheme: str  # that of the service
+    host: str  # without the trailing dot
+    port: int
+    priority: int
+    weight: int
+
+    @property
+    def address(self) -> str:
+        """Host and port, as in a URL."""
+        return f"{f'[{self.host}]' if ':' in self.host else self.host}:{self.port}"
+
+    @property
+    def url(self) -> str:
+        """The URL of the target."""
+        return f"{self.scheme}://{self.address}"
+
+
+def make_resolver() -> dns.asyncresolver.Resolver:
+    """Returns a resolver with the system's settings. Raises DiscoveryError."""
+    import dns.asyncresolver  # slow to import, and a gateway with --endpoints needs only `Target`
+    import dns.exception
+
+    try:
+        return dns.asyncresolver.Resolver()
+    except dns.exception.DNSException as error:
+        raise DiscoveryError(f"no DNS server is configured in /etc/resolv.conf: {error}") from error
+
+
+async def look_up(service: str, suffix: str, domain: str) -> list[Target]:
+    """Returns the records of a service (`etcd-server` or `etcd-client`), with and without TLS.
+
+    Raises DiscoveryError if there are none.
+    """
+    import dns.exception
+
+    resolver = make_resolver()
+    found: list[Target] = []
+    problems: list[str] = []
+    for scheme in _SCHEMES:
+        name = f"_{service_name(service, suffix, scheme)}._tcp.{domain}"
+        try:
+            answer = await resolver.resolve(name, "SRV")
+        except (dns.exception.DNSException, OSError, ValueError) as error:
+            problems.append(f"lookup {name}: {error}")
+            continue
+        for record in answer:
+            host = record.target.to_text(omit_final_dot=True)
+            found.append(Target(scheme, host, record.port, record.priority, record.weight))
+    if not found:
+        raise DiscoveryError(
+            f"dns lookup errors: {' and '.join(problems)}; set the SRV records, or correct the domain"
+        )
+    return found[:_MAX_RECORDS]
+
+
+def service_name(service: str, suffix: str, scheme: str) -> str:
+    """Returns the DNS name of a service, without the leading underscore."""
+    secure = f"{service}-ssl" if scheme == "https" else service
+    return f"{secure}-{suffix}" if suffix else secure
