@@ -362,3 +362,9 @@ def test_a_stopping_listener_leaves_no_handshake_behind(api):
             connection.sendall(HELLO)
         api.thread.run(api.listener.stop())
         until(lambda: all(map(is_closed, silent)))
+
+
+def test_only_clients_with_an_allowed_common_name_are_served(authority):
+    with served_to_clients_of(authority, allowed_common_names=("api",)) as api:
+        assert is_accepted(api, authority, authority.issue("api"))
+        assert not is_accepted(api, authority, authority.issue("other"))
