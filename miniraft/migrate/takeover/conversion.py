@@ -8,6 +8,10 @@ its index and term. It adds none, and an election settles the end of the log.
 The keyspace is taken as it is, with the index that etcd stored in it. The member applies the later entries
 when it starts, as etcd would. That includes those whose effects etcd 3.4 has stored without the index, such
 as lease grants and compactions; the second time, they fail and change nothing.
+
+A directory fresh from `etcdutl snapshot restore` has no history to keep, and its position says nothing about
+its data. It becomes what etcdutl-py would have made: members restored from one snapshot by either tool form
+a cluster, and one restored from another snapshot is told apart by its lineage.
 """
 
 from __future__ import annotations
@@ -15,7 +19,7 @@ from __future__ import annotations
 from itertools import takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.member.bootstrap import FIRST_TERM, NOTHING
+from miniraft.member.bootstrap import FIRST_TERM, NOTHING, RESTORED_INDEX
 from miniraft.member.membership import config_of
 from miniraft.migrate.takeover import UnusableError, membership
 from miniraft.migrate.takeover.entries import translate, writes_v2_key
@@ -74,6 +78,11 @@ def convert(etcd: EtcdMember, settings: ApplySettings) -> Conversion:
     config = config_of(members.members)
     if not config.voters:
         raise UnusableError(f"the cluster has no members as of entry {applied}")
+    if log.snapshot.term == FIRST_TERM and not log.entries:  # a leader's term is 2 or more
+        start = SnapshotMetadata(RESTORED_INDEX, FIRST_TERM, config)
+        empty = RecoveredLog(log.metadata, HardState(FIRST_TERM, NO_MEMBER, RESTORED_INDEX), start, [])
+        return Conversion(empty, start, members, is_restored=True, has_v2_keys=False)
+
     first = _first_kept(log, applied)
     entries = [translate(entry, settings) for entry in log.between(first, log.last_index)]
     snapshot = SnapshotMetadata(first, log.term_at(first), config)
@@ -84,7 +93,7 @@ def convert(etcd: EtcdMember, settings: ApplySettings) -> Conversion:
         RecoveredLog(log.metadata, HardState(term, vote, commit), snapshot, entries, repairs),
         SnapshotMetadata(applied, log.term_at(applied), config),
         members,
-        is_restored=log.snapshot.term == FIRST_TERM and not log.entries,  # a leader's term is 2 or more
+        is_restored=False,
         has_v2_keys=bool(etcd.snap_file and etcd.snap_file.has_v2_keys)
         or any(map(writes_v2_key, log.entries)),
     )

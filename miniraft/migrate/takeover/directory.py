@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.datadir import layout
 from miniraft.datadir.directory import DataDirectoryError, new_directory
+from miniraft.datadir.identity import restored_identity
 from miniraft.member.position import store_config, store_position
 from miniraft.migrate.bolt.pages import BoltError
 from miniraft.migrate.snapshot.contents import SnapshotError, no_progress
@@ -92,14 +93,17 @@ def _unused_name(*folders: Path) -> str:
 
 def _write(directory: DataDirectory, conversion: Conversion, keyspace: Contents, progress: Progress) -> None:
     log, position = conversion.log, conversion.position
+    identity = None  # that of an established member: etcd has run on the directory
     with closing(directory.open_keyspace()) as store:
         if position.index:
             store.load(Import(keyspace, progress).runs())
+            if conversion.is_restored:
+                identity = restored_identity(store)
             conversion.membership.write(store)
             store_config(store, position.config)
             store_position(store, position.index, position.term)
             store.commit_now()
-    with closing(directory.create_log(log.metadata, log.snapshot)) as wal:
+    with closing(directory.create_log(log.metadata, log.snapshot, identity)) as wal:
         for start in range(0, len(log.entries), _ENTRIES_IN_A_WRITE):
             wal.append(None, log.entries[start : start + _ENTRIES_IN_A_WRITE])
         wal.append(log.hard_state, ())

@@ -5,9 +5,11 @@ import shutil
 import pytest
 
 from miniraft.pb import rpc_pb2 as pb
-from tests.migrate.takeover.etcds import Session, start_etcd, start_miniraft, stop
+from tests.migrate.snapshot.conftest import etcdutl_py
+from tests.migrate.takeover.etcds import Session, real, start_etcd, start_miniraft, stop
 from tests.migrate.takeover.rounds import run_round
 from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
+from tests.support.waiting import until
 
 
 @pytest.mark.parametrize("seed", [0, 7])
@@ -97,3 +99,37 @@ def test_a_promoted_learner_and_a_member_that_was_installing_a_snapshot(processe
     start_miniraft(added, cluster, state="existing")
     assert [Session(member).served() for member in (first, added)] == before
     assert not added.status().isLearner
+
+
+@pytest.mark.parametrize("flags", [(), ("--bump-revision=1000", "--mark-compacted")])
+def test_either_tool_restores_a_member_of_the_same_cluster(processes, tmp_path, flags):
+    """A member that is restored from another snapshot stands at the same index, and must not get in."""
+    source = processes.new("source")
+    start_miniraft(source, initial_cluster(source))
+    for name in ("older", "newer"):
+        Session(source).put(name.encode())
+        real("etcdctl", "--endpoints", source.client, "snapshot", "save", tmp_path / name)
+    source.kill()
+    theirs, ours, odd = members = [processes.new(name) for name in ("theirs", "ours", "odd")]
+    cluster = initial_cluster(*members)
+
+    def restore(member, snapshot):
+        return (
+            *("snapshot", "restore", tmp_path / snapshot, "--data-dir", member.data, "--name", member.name),
+            *("--initial-cluster", cluster, "--initial-advertise-peer-urls", member.peer_url, *flags),
+        )
+
+    real("etcdutl", *restore(theirs, "newer"))
+    assert etcdutl_py(*restore(ours, "newer")).returncode == 0
+    real("etcdutl", *restore(odd, "older"))
+    for member in members:
+        start_miniraft(member, cluster)
+    assert keys_everywhere([theirs, ours]) == {b"older", b"newer"}
+    until(lambda: "different snapshots" in odd.log(), odd.log)
+    assert "ready to serve" not in odd.log()
+
+    odd.kill()
+    shutil.rmtree(odd.data)
+    real("etcdutl", *restore(odd, "newer"))
+    start_miniraft(odd, cluster)
+    assert keys_everywhere(members) == {b"older", b"newer"}
