@@ -42,7 +42,13 @@ def test_members_that_were_killed_under_writes_are_upgraded_together(old, tmp_pa
                 member.kill()
         assert len(list((members[0].data / "member" / "wal").glob("*.wal"))) > 1
 
-        for member in members:
+        for member in members[1:]:
+            member.start(initial_cluster(*members))
+        members[0].launcher = (sys.executable,)
+        members[0].start(initial_cluster(*members))
+        until(lambda: "keep its data, and upgrade it too" in members[0].log(), members[0].log)
+        for member in members[1:]:
+            member.kill()
             member.launcher = (sys.executable,)
             member.start(initial_cluster(*members))
         wait_for_leader(members)

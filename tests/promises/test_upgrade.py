@@ -9,6 +9,7 @@ import pytest
 
 from miniraft.datadir import upgrade_from_1
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
+from miniraft.datadir.identity import read_identity
 from miniraft.datadir.layout import FORMAT
 from miniraft.datadir.lmdb_file import create_file
 from miniraft.datadir.upgrade import STEPS
@@ -79,6 +80,19 @@ def test_the_test_data_has_a_log_beyond_its_keyspace_and_members_keep_their_inca
     (member,) = map(json.loads, buckets[Bucket.MEMBERS].values())
     assert member["incarnation"]
     assert "life" not in member
+
+
+@pytest.mark.parametrize("is_verified", [True, False])
+def test_a_kill_does_not_change_whether_a_member_was_verified(is_verified, tmp_path):
+    folder = with_log_elsewhere(2, "killed", tmp_path)
+    if not is_verified:
+        (folder / "data" / "member" / "unverified").touch()
+    for number, state in enumerate(states_of_upgrade(folder)):
+        root = tmp_path / str(number) / "data"
+        write_files(state, root.parent)
+        DataDirectory(root, root.parent / "wal").release()
+        assert read_identity(root).is_established == is_verified
+        assert sorted(path.name for path in (root / "member").iterdir()) == ["format", "identity", "snap"]
 
 
 def test_a_directory_without_a_log_or_data_is_upgraded(tmp_path):

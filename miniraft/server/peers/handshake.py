@@ -157,6 +157,12 @@ def check_caller(local: LocalMember, hello: peer_pb2.Hello, *, is_trusted: bool)
     A trusted caller that is missing from the member list is accepted if it states its peer URLs: it may have
     been added while this member was down, and may now be the leader.
     """
+    if not hello.cluster_id:  # the first release frames its Hello differently, so that it arrives empty
+        raise Refused(
+            RefusalKind.WRONG_CLUSTER,
+            "the caller named no cluster. If it is a member that still runs the first release of miniraft, "
+            "which cannot talk to later ones: keep its data, and upgrade it too",
+        )
     caller = describe_member(hello.member_id, hello.member_name)
     us = describe_member(local.member_id, local.name)
     verdict = local.meet(introductions.in_hello(hello), is_listed=False)
