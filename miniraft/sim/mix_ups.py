@@ -113,6 +113,8 @@ class MixUps:
     def _is_possible(self, server: SimServer, mistake: Mistake) -> bool:
         if len(self._world.servers) == 1:
             return False
+        if not all(other.persistence.identity.is_established for other in self._world.servers):
+            return False  # a member that is still empty may rightly side with restored ones
         if mistake is Mistake.OTHER_SNAPSHOT:
             return server.setup.first is not None
         if mistake is Mistake.NOT_RESTORED:

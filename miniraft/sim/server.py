@@ -71,7 +71,8 @@ class SimServer:
         self.random = random
         self.process: Process | None = None
         self.member: Member | None = None
-        self.persistence = Persistence(self, world, random, new_identity(random, setup.lineage))
+        identity = new_identity(Random(f"{setup.member_id} {world.scheduler.now_us}"), setup.lineage)
+        self.persistence = Persistence(self, world, random, identity)
         self.setup = setup
         # See `mix_ups.py`
         self.stand_in: SimServer | None = None  # runs in its place
