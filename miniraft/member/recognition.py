@@ -289,8 +289,10 @@ class Recognition:
             return compare(own, peer)
         # Once the restored members have a leader, empty ones cannot elect one among themselves.
         if is_listed and peer.has_leader and _may_adopt(own, peer):
-            self._change(self.directory._replace(lineage=peer.directory.lineage))
-            own = self.introduce(peer.member_id)
+            adopted = self.directory._replace(lineage=peer.directory.lineage)
+            if self.store_identity(adopted):
+                self.directory = adopted
+                own = self.introduce(peer.member_id)
         verdict = judge(own, self._own_urls(), peer)
         if is_listed:
             self._heard.add(peer.member_id)
@@ -347,12 +349,9 @@ class Recognition:
                 + remedies.replace_member(own.id, self._name, own.peer_urls, has_leader=True)
             )
         if not self.directory.is_established and now_ms >= self._first_tick_ms + self._wait_ms():
-            self._change(self.directory._replace(is_established=True))
+            self.directory = self.directory._replace(is_established=True)
+            self.store_identity(self.directory)  # if the disk is full, the next start decides again
         return ""
-
-    def _change(self, directory: DirectoryIdentity) -> None:
-        if self.store_identity(directory):
-            self.directory = directory
 
     def _wait_ms(self) -> int:
         if self.may_be_expected:

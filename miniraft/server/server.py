@@ -34,7 +34,7 @@ from miniraft.member.figures import MemberFigures
 from miniraft.member.restore import RestoreError, restore_member
 from miniraft.pb import peer_pb2
 from miniraft.raft.state import InvariantViolation
-from miniraft.server import assembly, log, narration
+from miniraft.server import assembly, log
 from miniraft.server.bootstrap import bootstrap
 from miniraft.server.bridge import run
 from miniraft.server.client_listeners import ClientListeners
@@ -181,8 +181,7 @@ class RunningServer:
         try:
             folder.set_identity(identity)
         except OSError as error:
-            reason = narration.disk_failure("directory's identity", error)
-            asyncio.get_running_loop().call_soon(self.node.fail, reason)
+            log.event("warn", "cannot update the identity of the data directory", error=str(error))
             return False
         return True
 

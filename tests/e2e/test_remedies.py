@@ -81,13 +81,22 @@ class Operator:
             ]
             subprocess.run(command, check=True, capture_output=True, cwd=self.folder)
 
+    def add(self, member, contact):
+        """Adds a member, and starts it on an empty directory."""
+        self._join(
+            member, self.etcdctl(contact, "member", "add", member.name, f"--peer-urls={member.peer_url}")
+        )
+
+    def _join(self, member, printed):
+        shutil.rmtree(member.data, ignore_errors=True)
+        member.start(re.search(r'ETCD_INITIAL_CLUSTER="(.*)"', printed)[1], "existing")
+
     def replace(self, member, advice, contact):
         """Runs the printed `member remove` and `member add`, and starts the member as the latter says."""
         for command in re.findall(r"'etcdctl (member (?:remove|add) [^']+)'", advice):
             printed = self.etcdctl(contact, *shlex.split(command))
         assert "an empty data directory" in advice
-        shutil.rmtree(member.data)
-        member.start(re.search(r'ETCD_INITIAL_CLUSTER="(.*)"', printed)[1], "existing")
+        self._join(member, printed)
 
 
 def last_words(member):
@@ -155,6 +164,37 @@ def test_an_old_copy_is_recognised_by_a_peer_that_has_restarted(running):
     running.check_health()
 
 
+def damage_log(member):
+    first = min(member.data.glob("member/wal/*.wal"))
+    with first.open("r+b") as file:
+        file.seek(20)
+        file.write(b"damage")
+
+
+def lose_log(member):
+    shutil.rmtree(member.data / "member" / "wal")
+
+
+def lose_identity(member):
+    (member.data / "member" / "identity").unlink()
+
+
+def test_a_member_with_an_unusable_directory_is_replaced(running):
+    first, _, broken = running.members
+    for mishap in (damage_log, lose_log, lose_identity):
+        member_id = broken.status().header.member_id
+        running.stop(broken)
+        mishap(broken)
+        running.start(broken)
+        advice = last_words(broken)
+        # These messages leave the id, the name and the URL to the operator.
+        assert re.search("member remove.*member add", advice)
+        assert "an empty data directory" in advice
+        running.etcdctl(first, "member", "remove", f"{member_id:x}")
+        running.add(broken, first)
+        running.check_health()
+
+
 def test_a_removed_member_is_added_again(running):
     first, _, removed = running.members
     member_id = removed.status().header.member_id
@@ -169,10 +209,8 @@ def test_the_wiped_first_member_does_not_become_a_second_cluster(operator):
     first, *added = operator.members
     first.start(initial_cluster(first))
     for member in added:
-        advice = f"'etcdctl member add {member.name} --peer-urls={member.peer_url}', an empty data directory"
-        member.data.mkdir()
         operator.write(first)
-        operator.replace(member, advice, first)
+        operator.add(member, first)
     operator.check_health()
     first.kill()
     shutil.rmtree(first.data)
@@ -194,8 +232,7 @@ def test_two_lost_directories_lead_to_a_forced_new_cluster(running):
     running.stop(survivor)
     survivor.start(initial_cluster(*running.members), "new", "--force-new-cluster")
     for member in lost:
-        printed = running.etcdctl(survivor, "member", "add", member.name, f"--peer-urls={member.peer_url}")
-        member.start(re.search(r'ETCD_INITIAL_CLUSTER="(.*)"', printed)[1], "existing")
+        running.add(member, survivor)
         running.write(member)
     running.check_health()
 

@@ -187,6 +187,14 @@ def test_a_directory_is_established_once_it_is_recorded_and_the_peers_had_their_
     assert not established_at(ABSENT_PEER_WAIT_MS, RUNNING, [2], starting=[3])
 
 
+def test_a_full_disk_delays_a_new_lineage_but_not_the_establishment():
+    empty, recorded = new(1), new(1, RUNNING, id=IDS[1])
+    empty.rule.store_identity = recorded.rule.store_identity = lambda _: False
+    assert empty.meet(One(2, (listed(1, 0), *RUNNING[1:]), lineage=7)) == (Difference.LINEAGE, False)
+    assert recorded.rule.tick(0) == recorded.rule.tick(ABSENT_PEER_WAIT_MS) == ""
+    assert recorded.rule.directory.is_established
+
+
 def test_the_first_directory_that_is_published_counts_and_another_stops():
     member = new(1)
     for directory_id, held_index in ((IDS[1], 5), (OTHER_ID, 9), (IDS[1], 3)):
