@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from miniraft.api.memory import NoRoomError
 from miniraft.api.operation import replicated, stream, unary
 from miniraft.api.pieces import enclosed
-from miniraft.api.reservations import reserve_for_sorting, reserve_for_write, reserving
+from miniraft.api.reservations import reserve_for_encoding, reserve_for_sorting, reserve_for_write, reserving
 from miniraft.api.responses import (
     delete_range_response,
     long_range_response,
@@ -237,6 +237,7 @@ async def _serve_txn(call: Call, request: rpc.TxnRequest) -> Answer:
         return await _propose_txn(call)
     call.is_read = True
     result = await _read_txn(call, request)
+    reserve_for_encoding(call, result)
     return await call.service.in_turns(txn_response(call.header_field(result.revision), result, Pace()))
 
 

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from miniraft.errors import EtcdError
 from miniraft.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
-from miniraft.storage.steps import PAUSE, SMALL_RESPONSE_BYTES, STEP_BYTES, Pace
+from miniraft.storage.keyspace.results import RangeResult
+from miniraft.storage.steps import PAUSE, SMALL_RESPONSE_BYTES, STEP_BYTES, STEP_KEYS, Pace
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from miniraft.member.auth.authorization import Authorization
     from miniraft.member.auth.users import Caller
     from miniraft.storage.keyspace.keyspace import Keyspace
+    from miniraft.storage.keyspace.results import TxnResult
     from miniraft.storage.steps import Steps
 
 Result = TypeVar("Result")
@@ -50,6 +52,15 @@ def reserving(call: Call, read: Steps[Result], *, keeps_pairs: bool = False) -> 
         except StopIteration as end:
             result: Result = end.value
             return result
+
+
+def reserve_for_encoding(call: Call, result: TxnResult) -> None:
+    """Reserves memory for the response to a read-only transaction. Raises NoRoomError."""
+    pairs = [one.kvs for one in result.responses if isinstance(one, RangeResult)]
+    if sum(map(len, pairs)) <= STEP_KEYS:  # more were read in steps, and have their memory
+        size_bytes = sum(len(pair) for kvs in pairs for pair in kvs)
+        if size_bytes > SMALL_RESPONSE_BYTES:
+            call.reserve(size_bytes + call.memory_for(size_bytes))
 
 
 async def reserve_for_sorting(call: Call, request: RangeRequest | TxnRequest) -> None:

@@ -16,6 +16,7 @@ import pytest
 from google.protobuf.json_format import MessageToJson
 
 from miniraft.api import memory as memory_module
+from miniraft.api import reservations
 from miniraft.api.application import ClientApi
 from miniraft.api.maintenance import MAX_BACKUPS
 from miniraft.api.memory import STALL_MS, ResponseMemory, ResponseNotRead
@@ -258,6 +259,22 @@ def test_single_large_values_wait_too(kind, name, request_):
     member.run()
     assert [client.values() for client in clients] == [1] * len(clients)
     member.assert_idle()
+
+
+def test_a_burst_of_transactions_that_each_get_one_large_value(member):
+    client = Grpc(member, reads=False)
+    with at_most(2 * LIMIT_BYTES):
+        for _ in range(300):
+            client.send("KV/Txn", rpc.TxnRequest(success=GETS[:1]))
+        member.run(0)
+
+
+def test_reads_that_arrive_together_do_not_all_start_at_once(member, monkeypatch):
+    monkeypatch.setattr(reservations, "_BUSY_BYTES", 8 * VALUE_BYTES)
+    client, before = Grpc(member), member.keyspace.counters.ranges
+    for _ in range(30):
+        client.send("KV/Range", LIST)
+    assert member.keyspace.counters.ranges - before < 10
 
 
 def test_the_keys_of_a_lease_wait(member):
