@@ -356,10 +356,7 @@ class UnaryCall(Call):
             size_bytes = len(response) if isinstance(response, bytes) else sum(map(len, response))
             is_counted = size_bytes > SMALL_RESPONSE_BYTES or self.claim is not None
             if is_counted:
-                if self.is_read:
-                    self.reserve(self.memory_for(size_bytes))
-                if self.claim is not None:
-                    self.meter()
+                self.context.memory.admit_response(self, size_bytes)
             if self.task is not None:
                 self._stopped_waiting()
             if isinstance(response, bytes):

@@ -209,6 +209,15 @@ class ResponseMemory:
             return main
         return None
 
+    def admit_response(self, call: Call, size_bytes: int) -> None:
+        """Call this before a unary response is written, and `written` after it. Raises NoRoomError."""
+        main, size_bytes = self._main, call.memory_for(size_bytes)
+        fits = not main.line and main.used_bytes + size_bytes <= main.limit_bytes
+        if call.is_read and not fits:
+            call.reserve(size_bytes)
+        if call.is_read or call.claim is not None:
+            call.meter()
+
     def wait(self, call: Call, size_bytes: int) -> Future[None]:
         """Puts a call that was refused `size_bytes` in line; resolves once at least as much is reserved."""
         self.settle(call)
@@ -238,8 +247,9 @@ class ResponseMemory:
 
     def written(self, call: Call) -> None:
         """Like `settle`, after a response was written to the call's connection."""
-        self._claim(call).written(self._host.now_ms())
-        self.settle(call)
+        if call.claim is not None or call.held_bytes:  # most responses leave at once
+            self._claim(call).written(self._host.now_ms())
+            self.settle(call)
 
     def ended(self, call: Call) -> None:
         """Like `settle`, for a call that may be waiting. What it has written counts until it is sent."""

@@ -358,6 +358,21 @@ class Ends:
                 self.client.receive(answered)
 
 
+def test_a_call_that_is_aborted_inside_its_message_ends_with_the_reason():
+    class Aborted(GrpcServerCall):
+        def message_received(self, _message):
+            self.respond(bytes(4 * LIMIT + (1 << 20)))
+            self.abort_call(Code.UNAVAILABLE, "the reason")
+
+    ends = Ends(Aborted)
+    call = Call(ends.client, "/t/unary")
+    call.send_message(b"x")
+    call.end_requests()
+    ends.exchange()
+    assert (call.messages, call.ended_with[:2]) == ([], (Code.UNAVAILABLE, "the reason"))
+    assert (ends.server.connection.streams, ends.server.connection.response_bytes) == ({}, 0)
+
+
 def test_calls_between_both_ends():
     ends = Ends()
     for size in SIZES:
