@@ -65,8 +65,8 @@ def no_address_space(path: Path, needed_bytes: int) -> NoRoomError:
     """Returns the error for a keyspace that cannot be mapped."""
     return NoRoomError(
         errno.ENOMEM,
-        f"no address space is left for a keyspace of {_shown(needed_bytes)}: raise the limit (ulimit -v, "
-        "or LimitAS in a systemd unit) and start the member again",
+        f"no address space is left to map {_shown(needed_bytes)} for the keyspace: raise the limit "
+        "(ulimit -v, or LimitAS in a systemd unit) and start the member again",
         str(path),
     )
 

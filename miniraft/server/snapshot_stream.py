@@ -20,6 +20,7 @@ import hashlib
 import marshal
 import os
 import socket
+from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 from miniraft.datadir.room import NoRoomError, free_disk_bytes
@@ -27,11 +28,13 @@ from miniraft.datadir.store_committer import MAX_READERS
 from miniraft.program import module_command
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Callable
+    from collections.abc import AsyncGenerator, Callable, Iterator
     from pathlib import Path
 
     from miniraft.datadir.committed_state import CommittedState
     from miniraft.datadir.store_committer import StoreCommitter
+
+    Part = tuple[bytes, dict[bytes, bytes | None]]  # the name of a bucket, and changes to it
 
 BLOB_BYTES = 256 << 10  # etcd uses 32 KiB; clients accept at least 4 MiB
 STALL_SECONDS = 30.0  # for a client that the export has to wait for
@@ -127,6 +130,20 @@ async def _from_socket(
             stall.cancel()
 
 
+def _in_small_parts(changes: list[Part]) -> Iterator[Part]:
+    """Serializing a part copies it, and memory may be what the member lacks."""
+    for bucket, values in changes:
+        some: dict[bytes, bytes | None] = {}
+        some_bytes = 0
+        for key, value in values.items():
+            some[key] = value
+            some_bytes += len(key) + len(value or b"")
+            if some_bytes >= BLOB_BYTES:
+                yield bucket, some
+                some, some_bytes = {}, 0
+        yield bucket, some
+
+
 async def _start(store: str, export: Path | int) -> Any:
     return await asyncio.create_subprocess_exec(
         *module_command("miniraft.migrate.snapshot.export", store, str(export)),
@@ -149,14 +166,17 @@ class _Export:
         self._following = asyncio.create_task(self._follow())
         self._following.add_done_callback(lambda _: on_end())
 
-    async def begin(self, state: CommittedState, changes: list[Any]) -> None:
+    async def begin(self, state: CommittedState, changes: list[Part]) -> None:
         """Tells the process to start reading the store's file; releases the state when it has finished."""
         self._following.add_done_callback(lambda _: state.abandon())
-        self._process.stdin.write(b"%d\n" % len(changes))
+        stdin = self._process.stdin
+        stdin.write(b"\n")
         with contextlib.suppress(ConnectionError):  # it has failed; `wait_for` raises its error
-            while changes and not self._process.stdin.is_closing():
-                self._process.stdin.write(marshal.dumps(changes.pop(0)))
-                await self._process.stdin.drain()
+            for part in chain(_in_small_parts(changes), [None]):
+                if stdin.is_closing():
+                    return
+                stdin.write(marshal.dumps(part))
+                await stdin.drain()
 
     async def _follow(self) -> None:
         try:

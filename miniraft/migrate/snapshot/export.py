@@ -3,7 +3,7 @@
     python -m miniraft.migrate.snapshot.export STORE NEW_FILE|DESCRIPTOR
 
 is the subprocess that a running member uses (server/snapshot_stream.py). It prints `-1 0` when it is ready
-and waits for a line on stdin, with the number of parts of uncommitted changes that follow it. It then
+and waits for a line on stdin, followed by uncommitted changes in marshalled parts, and None. It then
 periodically prints the bytes written and the total.
 
 Buckets are copied unchanged, because the store uses etcd's names and encodings (`storage/store.py`). No
@@ -100,13 +100,13 @@ def main(arguments: Sequence[str]) -> int:
     target = int(arguments[1]) if arguments[1].isdigit() else Path(arguments[1])
     gc.disable()  # the export creates no reference cycles
     _print_progress(-1, 0)  # ready: all imports are done
-    if not (line := sys.stdin.buffer.readline()):
+    if not sys.stdin.buffer.readline():
         return 1  # the member has closed the pipe
     try:
-        parts = [marshal.load(sys.stdin.buffer) for _ in range(int(line))]  # noqa: S302 (from the member)
+        parts = list(iter(lambda: marshal.load(sys.stdin.buffer), None))  # noqa: S302 (from the member)
         with closing(ChangedStoreContents(source, parts) if parts else StoreContents(source)) as contents:
             write_snapshot(contents, target, _print_progress, for_sending=True)
-    except (OSError, SnapshotError, BoltError, ValueError) as error:
+    except (EOFError, OSError, SnapshotError, BoltError, ValueError) as error:
         sys.stderr.write(f"{error}\n")
         return 1
     return 0
