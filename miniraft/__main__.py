@@ -53,9 +53,11 @@ def _run(words: list[str]) -> int:
 
 def _run_member(words: list[str]) -> int:
     gc.disable()  # until the member has started: startup creates hardly any garbage
+    from miniraft.server import log
     from miniraft.server.config.checks import ConfigError, InvalidValue, UsageError
     from miniraft.server.config.load import load
 
+    log.configure()  # until the flags are known: checking them may wait for DNS
     try:
         loaded = load(words, os.environ)
     except UsageError as error:
@@ -91,7 +93,6 @@ def _report(message: str, fix: str) -> None:
         return
     from miniraft.server import log
 
-    log.configure()
     fields = {"fix": fix} if fix else {}
     log.event("fatal", "failed to verify flags", error=message, **fields)
 

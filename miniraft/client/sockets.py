@@ -82,7 +82,11 @@ class SocketGrpc:
     ) -> bytes:
         """Sends one request and returns the response. Raises RpcFailure."""
         deadline = clock() + timeout
-        stream = _Stream(self, self._acquire(endpoint, timeout), path, metadata, timeout)
+        link = self._acquire(endpoint, timeout)
+        if timeout > 0 and clock() >= deadline:  # the next call can use the connection
+            self.release(link)
+            raise ConnectionFailure(Code.DEADLINE_EXCEEDED, f"no connection within {timeout:g} s", sent=False)
+        stream = _Stream(self, link, path, metadata, timeout)
         try:
             stream.send_request(request)
             answer = await stream.receive(deadline - clock())
@@ -116,12 +120,14 @@ class SocketGrpc:
         idle = self._idle.setdefault((os.getpid(), endpoint, context), [])
         share = 1 if endpoint in self._slow else self._first_attempt_share
         limit = min(timeout, self._connect_timeout * share)
-        deadline = clock() + limit
+        latest = clock() + timeout
         connection = None
         try:
             link = _usable(idle)
             if link is None:
                 connection = connect(endpoint, limit)
+                # The limit is not for the name lookup: with a slow one, no attempt would ever succeed.
+                deadline = min(clock() + limit, max(latest, clock() + _MIN_STEP_TIMEOUT_SECONDS))
                 link = _Link(connection, endpoint, context, deadline, idle, self._settings)
         except TimeoutError:
             self._slow.add(endpoint)

@@ -49,9 +49,13 @@ def make_resolver() -> dns.asyncresolver.Resolver:
     import dns.exception
 
     try:
-        return dns.asyncresolver.Resolver()
+        resolver = dns.asyncresolver.Resolver()
     except dns.exception.DNSException as error:
         raise DiscoveryError(f"no DNS server is configured in /etc/resolv.conf: {error}") from error
+    # dnspython discards an answer that takes more than 2 s; the system's resolver and Go's wait 5 s.
+    resolver.timeout = max(resolver.timeout, 5.0)
+    resolver.lifetime = 2 * resolver.timeout
+    return resolver
 
 
 async def look_up(service: str, suffix: str, domain: str) -> list[Target]:

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from dataclasses import dataclass, replace
 from random import SystemRandom
 from typing import TYPE_CHECKING
@@ -41,13 +42,14 @@ from miniraft.raft.quorum import majority
 from miniraft.raft.state import NO_MEMBER, HardState
 from miniraft.server import log
 from miniraft.server.discovery import DiscoveryError
+from miniraft.server.names import await_match, describe_unresolved, find_match
 from miniraft.server.peers import introductions
 from miniraft.server.peers.questions import describe_peer
 from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Awaitable, Callable, Sequence
 
     from miniraft.datadir.directory import DataDirectory
     from miniraft.datadir.lmdb_store import LmdbStore
@@ -61,7 +63,8 @@ if TYPE_CHECKING:
 
 
 _DESCRIBE_TIMEOUT_MS = 1000
-_JOIN_ATTEMPTS = 60
+_MAX_DESCRIBE_TIMEOUT_MS = 10_000  # as in etcd; reached by doubling, so that a silent member delays little
+_JOIN_SECONDS = 30.0
 _JOIN_PAUSE_SECONDS = 0.5
 
 
@@ -173,11 +176,22 @@ async def _form_cluster(
 async def _join_cluster(
     config: ServerConfig, folder: DataDirectory, store: LmdbStore, tls: TlsOptions
 ) -> BootstrapResult:
-    urls = config.initial_advertise_peer_urls
-    description = await _find_cluster(
-        config, tls, lambda answer: any(set(urls) == set(one.peer_urls) for one in answer.members)
-    )
+    urls = config.initial_members.get(config.name, config.initial_advertise_peer_urls)
+
+    async def lists_this_member(answer: peer_pb2.DescribeReply) -> bool:
+        return (await find_match(urls, [one.peer_urls for one in answer.members])).position is not None
+
+    description = await _find_cluster(config, tls, lists_this_member)
     members, peer = introductions.members_in(description), introductions.in_description(description)
+    match = await await_match(urls, [member.peer_urls for member in members])
+    if match.unresolved:
+        raise BootstrapError(
+            f"cannot tell which member of the running cluster has the peer URLs {','.join(urls)}: "
+            f"{describe_unresolved(match)}. Add the name to DNS, or write the URLs in --initial-cluster as "
+            "'etcdctl member list' shows them; if this member is not listed, add it with 'etcdctl member add'"
+        )
+    if match.position is not None:
+        urls = members[match.position].peer_urls
     own = find_own_member(members, config.name, urls, has_leader=peer.has_leader)
     identity = new_identity(SystemRandom(), peer.directory.lineage)
     metadata = WalMetadata(description.cluster_id, own.id)
@@ -218,7 +232,7 @@ async def _describe(urls: Sequence[str], tls: TlsOptions) -> peer_pb2.DescribeRe
 
 
 async def _find_cluster(
-    config: ServerConfig, tls: TlsOptions, is_wanted: Callable[[peer_pb2.DescribeReply], bool]
+    config: ServerConfig, tls: TlsOptions, is_wanted: Callable[[peer_pb2.DescribeReply], Awaitable[bool]]
 ) -> peer_pb2.DescribeReply:
     """Asks the other members of --initial-cluster until one knows its cluster.
 
@@ -232,24 +246,26 @@ async def _find_cluster(
         )
     answers: dict[str, str] = {}
     known: peer_pb2.DescribeReply | None = None
-    for attempt in range(_JOIN_ATTEMPTS):
+    timeout_ms, deadline = _DESCRIBE_TIMEOUT_MS, time.monotonic() + _JOIN_SECONDS
+    while time.monotonic() < deadline:
         for url in urls:
             try:
-                description = await describe_peer(url, tls, _DESCRIBE_TIMEOUT_MS)
+                description = await describe_peer(url, tls, timeout_ms)
             except PeerUnreachableError as error:
                 answers[url] = str(error)
                 continue
             if description.bootstrapped:
-                if is_wanted(description):
+                if await is_wanted(description):
                     return description
                 known = description
             answers[url] = f"{url} is still starting and does not know its cluster yet"
         if known is not None:
             return known
-        if attempt == 0:
+        if timeout_ms == _DESCRIBE_TIMEOUT_MS:
             log.event(
                 "warn", "no member of the cluster answers yet, retrying", answers=list(answers.values())
             )
+        timeout_ms = min(2 * timeout_ms, _MAX_DESCRIBE_TIMEOUT_MS)
         await asyncio.sleep(_JOIN_PAUSE_SECONDS)
     raise BootstrapError(
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given "
@@ -259,7 +275,11 @@ async def _find_cluster(
 
 async def fetch_members(config: ServerConfig, tls: TlsOptions, cluster_id: int) -> tuple[MemberInfo, ...]:
     """Fetches the member list from one of the other members. Raises BootstrapError."""
-    description = await _find_cluster(config, tls, lambda answer: answer.cluster_id == cluster_id)
+
+    async def is_own_cluster(answer: peer_pb2.DescribeReply) -> bool:
+        return answer.cluster_id == cluster_id
+
+    description = await _find_cluster(config, tls, is_own_cluster)
     if description.cluster_id != cluster_id:
         raise BootstrapError(
             f"cluster ID mismatch: the data directory belongs to cluster {format_id(cluster_id)}, "

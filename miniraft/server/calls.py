@@ -12,6 +12,7 @@ from miniraft.http.grpc import GrpcClientCall, GrpcServerCall, GrpcStatus, GrpcS
 from miniraft.http.http2.client import Http2Client
 from miniraft.http.http2.frames import ErrorCode
 from miniraft.server.connections import SocketConnection
+from miniraft.server.names import look_up, open_socket
 
 if TYPE_CHECKING:
     import ssl
@@ -175,8 +176,9 @@ async def connect(
             new_connection, socket_path, ssl=tls, server_hostname=name
         )
     else:
+        opened = await open_socket(await look_up(host), port)
         transport, connection = await loop.create_connection(
-            new_connection, host, port, ssl=tls, server_hostname=name
+            new_connection, sock=opened, ssl=tls, server_hostname=name
         )
     if tls is not None and transport.get_extra_info("ssl_object").selected_alpn_protocol() != "h2":
         transport.abort()

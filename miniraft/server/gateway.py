@@ -19,12 +19,12 @@ from urllib.parse import urlsplit
 import click
 
 from miniraft.gotext import parse_duration
-from miniraft.server import log
+from miniraft.server import log, names
 from miniraft.server.descriptors import raise_descriptor_limit
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.discovery.srv import Target, look_up
 from miniraft.server.process import notify_systemd
-from miniraft.server.sockets import addresses_of, is_wildcard
+from miniraft.server.sockets import is_wildcard
 from miniraft.server.tls.context import TlsError, TlsOptions, client_context
 
 if TYPE_CHECKING:
@@ -65,8 +65,9 @@ class Gateway:
         """Connects to an endpoint and records whether it is available."""
         target = endpoint.target
         try:
+            addresses = await names.look_up(target.host)
             async with asyncio.timeout(_CONNECT_SECONDS):
-                opened = await asyncio.open_connection(target.host, target.port)
+                opened = await asyncio.open_connection(sock=await names.open_socket(addresses, target.port))
         except OSError as error:
             if error.errno in (errno.EMFILE, errno.ENFILE):
                 log.event("error", "cannot connect to an endpoint", error=error.strerror)
@@ -177,10 +178,10 @@ async def _problem(target: Target, context: ssl.SSLContext, domain: str) -> str:
     if target.scheme != "https":
         return f'"{target.url}" is insecure'
     try:
+        addresses = await names.look_up(target.host)
         async with asyncio.timeout(_CHECK_SECONDS):
-            _, writer = await asyncio.open_connection(
-                target.host, target.port, ssl=context, server_hostname=domain
-            )
+            connection = await names.open_socket(addresses, target.port)
+            _, writer = await asyncio.open_connection(sock=connection, ssl=context, server_hostname=domain)
     except OSError as error:
         return str(error) or f"no answer within {_CHECK_SECONDS:g} s"
     writer.transport.abort()
@@ -259,9 +260,9 @@ async def _run(
     targets = await discover(discovery) or [parse_endpoint(text) for text in endpoints]
     if not targets:
         raise DiscoveryError("no endpoints found: write --endpoints=10.0.0.1:2379,10.0.0.2:2379")
-    own = set(await addresses_of(host or "localhost", port))
+    own = set(await names.addresses_of(host or "localhost", port))
     for target in targets:
-        found = await addresses_of(target.host, target.port)
+        found = await names.addresses_of(target.host, target.port)
         if not found:
             raise DiscoveryError(f"failed to resolve endpoint host: {target.host}: correct --endpoints")
         if own.intersection(found):

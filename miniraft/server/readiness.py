@@ -11,6 +11,7 @@ from miniraft.member.moving import find_move
 from miniraft.raft.quorum import majority
 from miniraft.server import log
 from miniraft.server.config.settings import DEFAULT_PEER_URLS
+from miniraft.server.names import find_match
 from miniraft.server.peers.link import MAX_PAUSE_WHILE_DOWN_SECONDS
 
 if TYPE_CHECKING:
@@ -56,7 +57,7 @@ async def wait_until_ready(node: Node, config: ServerConfig, *, has_known_addres
             return True
         if time.monotonic() >= log_at:
             log_at += _LOG_INTERVAL_SECONDS
-            _log_missing(node, config)
+            await _log_missing(node, config)
         await asyncio.sleep(_POLL_SECONDS)
     return False
 
@@ -69,7 +70,22 @@ def find_own_move(member: Member, config: ServerConfig) -> Move | None:
     return find_move(member.cluster.members(), member.member_id, urls, config.initial_members)
 
 
-def _log_missing(node: Node, config: ServerConfig) -> None:
+async def warn_of_move(member: Member, config: ServerConfig) -> None:
+    """Logs how to correct the member list if this member has moved."""
+    if fix := await _remedy_for_move(member, config):
+        log.event("warn", MOVED, advertised=",".join(config.initial_advertise_peer_urls), fix=fix)
+
+
+async def _remedy_for_move(member: Member, config: ServerConfig) -> str:
+    """Returns an empty string also if the member list only has another name for the advertised address."""
+    move, own = find_own_move(member, config), member.cluster.member(member.member_id)
+    if move is None or own is None:
+        return ""
+    match = await find_match(config.initial_advertise_peer_urls, [own.peer_urls])
+    return "; ".join(move.commands) if match.position is None else ""
+
+
+async def _log_missing(node: Node, config: ServerConfig) -> None:
     voters = node.member.raft.config.voters
     quorum = majority(len(voters))
     connected = [
@@ -90,8 +106,8 @@ def _log_missing(node: Node, config: ServerConfig) -> None:
             advice = {"fix": f"start the missing members, or, {remedies.LOST_MAJORITY}"}
     else:
         message = "waiting for a leader, and for this member's client URLs to be registered"
-    if (move := find_own_move(node.member, config)) is not None and missing:
-        message, advice = MOVED, {"fix": "; ".join(move.commands)}
+    if missing and (fix := await _remedy_for_move(node.member, config)):
+        message, advice = MOVED, {"fix": fix}
     leader = f"{node.member.raft.leader:x}"
     log.event("warn", message, connected=connected, missing=missing, leader=leader, **advice)
 

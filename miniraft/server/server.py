@@ -47,7 +47,7 @@ from miniraft.server.peers.handshake import LocalMember
 from miniraft.server.peers.server import PeerServer
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.process import notify_systemd, process_metrics
-from miniraft.server.readiness import MOVED, find_own_move, shorten_first_election, wait_until_ready
+from miniraft.server.readiness import find_own_move, shorten_first_election, wait_until_ready, warn_of_move
 from miniraft.server.remedies import with_remedy
 from miniraft.server.sockets import ListenError
 from miniraft.storage.log.records import WalError
@@ -284,7 +284,7 @@ class RunningServer:
         local.recognition = member.recognition
         if (move := find_own_move(member, self._config)) is not None:
             local.other_urls = move.other_urls
-            log.event("warn", MOVED, advertised=",".join(urls), fix="; ".join(move.commands))
+            self._run_in_background(warn_of_move(member, self._config))
         return PeerTransport(local, node, self._tls, server, folder.snapshots)
 
     def _run_in_background(self, work: Coroutine[Any, Any, None] | asyncio.Future[None]) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import socket
 import stat
 from dataclasses import dataclass
@@ -161,12 +160,3 @@ def _remove_leftover(path: Path, address: Url, flag: str) -> None:
         f"cannot listen on {address.text}: another program is listening there; "
         f"stop it, or choose another path with {flag}"
     )
-
-
-async def addresses_of(host: str, port: int = 0) -> list[tuple[str, int]]:
-    """Returns the addresses of a host, with the port; an empty list if it cannot be resolved."""
-    try:
-        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):  # the latter for a name with an empty or overlong label
-        return []
-    return [(str(entry[4][0]), int(entry[4][1])) for entry in found]

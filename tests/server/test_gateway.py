@@ -199,9 +199,9 @@ def test_buffering_is_bounded_and_lossless_while_the_endpoint_connects(monkeypat
     async def scenario():
         connect, is_full, finished = asyncio.open_connection, asyncio.Event(), asyncio.Event()
 
-        async def connect_late(*address):
+        async def connect_late(**address):
             await is_full.wait()
-            return await connect(*address)
+            return await connect(**address)
 
         async def endpoint(reader, writer):
             found.append(await reader.read())

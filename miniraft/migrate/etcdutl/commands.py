@@ -224,6 +224,7 @@ def _entries_not_applied(folder: Path, contents: Contents) -> int:
 def restore(call: Invocation) -> None:
     """Restore a snapshot into the data directory of a member of a new cluster."""
     from miniraft.migrate.snapshot.restore import RestoreRequest, restore_snapshot
+    from miniraft.server import log
 
     snapshot, flags = call.take_file(), call.flags
     if bool(flags["bump-revision"]) != flags["mark-compacted"]:
@@ -242,6 +243,7 @@ def restore(call: Invocation) -> None:
         skip_hash_check=flags["skip-hash-check"],
         bump_revision=flags["bump-revision"],
     )
+    log.configure(level="warn")  # shows a wait for DNS
     with (
         Progress(call.console, "checking the hash") as verifying,
         Progress(call.console, "restoring") as importing,

@@ -9,7 +9,6 @@ import errno
 import ipaddress
 import json
 import os
-import socket
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
@@ -18,6 +17,7 @@ from miniraft.server.config.settings import FLAGS
 from miniraft.server.config.tokens import read_token_options
 from miniraft.server.config.values import is_socket
 from miniraft.server.log import LEVELS, Event
+from miniraft.server.names import describe_unresolved, wait_for_match
 from miniraft.server.remedies import remedy
 from miniraft.server.tls.context import check_limits
 from miniraft.urls import Url, parse_url
@@ -389,8 +389,17 @@ def check_own_entry(config: ServerConfig) -> dict[str, tuple[str, ...]]:
             f"or add {config.name}=PEER-URL to --initial-cluster",
         )
     written, advertised = set(members[config.name]), set(config.initial_advertise_peer_urls)
-    if written == advertised or _resolved(written) == _resolved(advertised):
+    if config.initial_cluster_state == "existing":
+        return members  # as in etcd: the running cluster has the URLs already
+    match = wait_for_match(written, [advertised])
+    if match.position is not None:
         return members
+    if match.unresolved:
+        raise ConfigError(
+            f"failed to resolve --initial-advertise-peer-urls={','.join(sorted(advertised))} to match "
+            f"--initial-cluster={config.name}={','.join(sorted(written))}: {describe_unresolved(match)}",
+            "add the name to DNS, or write the same URLs in both flags",
+        )
     missing = sorted(written - advertised)
     listed = ",".join(sorted(advertised))
     if missing:
@@ -405,20 +414,6 @@ def check_own_entry(config: ServerConfig) -> dict[str, tuple[str, ...]]:
         f"--initial-cluster={config.name}={','.join(sorted(written))}",
         f"write {','.join(f'{config.name}={url}' for url in sorted(advertised))} in --initial-cluster",
     )
-
-
-def _resolved(listed: Iterable[str]) -> set[tuple[str, frozenset[str], int | str | None]]:
-    """Resolves the hosts of URLs, so that different spellings of an address compare equal."""
-    found = set()
-    for url in listed:
-        parts = urlsplit(url)
-        host = parts.hostname or ""
-        try:
-            addresses = frozenset(str(answer[4][0]) for answer in socket.getaddrinfo(host, None))
-        except (OSError, UnicodeError):
-            addresses = frozenset({host})
-        found.add((parts.scheme, addresses, parts.netloc + parts.path if is_socket(url) else parts.port))
-    return found
 
 
 def _check_reachable(config: ServerConfig, members: dict[str, tuple[str, ...]], warnings: Warnings) -> None:

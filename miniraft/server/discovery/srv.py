@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 from miniraft.client.srv import Target, look_up, make_resolver, service_name
 from miniraft.server.discovery import DiscoveryError
-from miniraft.server.sockets import addresses_of
+from miniraft.server.names import addresses_of
 from miniraft.urls import parse_url
 
 if TYPE_CHECKING:

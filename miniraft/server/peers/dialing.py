@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.http.http2 import Http2Settings
 from miniraft.server.calls import connect
+from miniraft.server.names import look_up
 from miniraft.server.tls.context import client_context
 from miniraft.urls import parse_url
 
@@ -35,6 +36,16 @@ PEER_HTTP2 = Http2Settings(
 # The largest message from a caller that has not identified itself as a member, and from a member.
 UNIDENTIFIED_MESSAGE_BYTES = 16 * 1024
 MEMBER_MESSAGE_BYTES = 255 * 1024 * 1024
+
+
+async def prepare(url: str) -> None:
+    """Looks up the host of a peer URL, so that a timeout around `dial` need not allow for a slow lookup.
+
+    Raises OSError, and ValueError for an invalid URL.
+    """
+    address = parse_url(url.rstrip("/"))
+    if not address.path:
+        await look_up(address.host)
 
 
 async def dial(url: str, tls: TlsOptions) -> ClientConnection:

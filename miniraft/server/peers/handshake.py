@@ -9,20 +9,19 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-import socket
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
-from miniraft.certs.hosts import CertificateNames, dns_name_matches
+from miniraft.certs.hosts import CertificateNames
 from miniraft.errors import Code
 from miniraft.member.identity import DirectoryIdentity
 from miniraft.member.recognition import Introduction, compare
 from miniraft.pb import peer_pb2
 from miniraft.server.calls import CallError
+from miniraft.server.names import addresses_of, name_of
 from miniraft.server.peers import introductions
-from miniraft.server.sockets import addresses_of
 from miniraft.version import SERVER_VERSION
 
 if TYPE_CHECKING:
@@ -225,16 +224,21 @@ async def check_certificate(tls: TlsOptions, caller: Caller) -> None:
 async def _covers_source(names: CertificateNames, source: str) -> bool:
     if not (names.dns_names or names.ip_addresses) or names.covers(source):
         return True
-    for name in names.dns_names:
-        if not name.startswith("*.") and source in dict(await addresses_of(name)):
-            return True
-    host = await _name_of(source) if names.dns_names else ""
-    return bool(host) and any(dns_name_matches(name, host) for name in names.dns_names)
 
+    async def by_address(name: str) -> bool:
+        return source in dict(await addresses_of(name))
 
-async def _name_of(address: str) -> str:
+    async def by_name() -> bool:
+        return names.covers(await name_of(source))
+
+    # All at once, and the first match decides: each lookup may take seconds.
+    checks = [asyncio.create_task(by_address(name)) for name in names.dns_names if not name.startswith("*.")]
+    checks += [asyncio.create_task(by_name())] if names.dns_names else []
     try:
-        name, _ = await asyncio.get_running_loop().getnameinfo((address, 0), socket.NI_NAMEREQD)
-    except OSError:
-        return ""
-    return name
+        for check in asyncio.as_completed(checks):
+            if await check:
+                return True
+        return False
+    finally:
+        for unfinished in checks:
+            unfinished.cancel()

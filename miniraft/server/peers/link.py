@@ -28,7 +28,15 @@ from miniraft.server.calls import Call, CallError
 from miniraft.server.peers import introductions
 from miniraft.server.peers.codec import encode_echo_request
 from miniraft.server.peers.diagnosis import explain_failure
-from miniraft.server.peers.dialing import CONFIRM, DESCRIBE, MEMBER_MESSAGE_BYTES, MESSAGES, SERVICE, dial
+from miniraft.server.peers.dialing import (
+    CONFIRM,
+    DESCRIBE,
+    MEMBER_MESSAGE_BYTES,
+    MESSAGES,
+    SERVICE,
+    dial,
+    prepare,
+)
 from miniraft.server.peers.handshake import TRANSIENT, RefusalKind, Refused, describe_member
 from miniraft.server.peers.questions import ask
 
@@ -46,7 +54,7 @@ if TYPE_CHECKING:
 # The timeout for TCP, TLS and Hello together, including the Confirm call that the peer makes meanwhile.
 # Doubled after each timeout: on a busy machine, healthy members could otherwise never connect.
 CONNECT_TIMEOUT_SECONDS = 2.0
-_MAX_CONNECT_TIMEOUT_SECONDS = 10.0
+MAX_CONNECT_TIMEOUT_SECONDS = 10.0
 _MIN_PAUSE_SECONDS = 0.02  # between two attempts, however often the peer seems to call
 _INITIAL_BACKOFF_SECONDS = 0.05  # doubled after each attempt
 _MAX_BACKOFF_SECONDS = 1.0
@@ -172,7 +180,7 @@ class PeerLink:
         return peer_pb2.ConfirmReply.FromString(answer).is_own
 
     def _extend_connect_timeout(self) -> None:
-        self._connect_timeout_seconds = min(2 * self._connect_timeout_seconds, _MAX_CONNECT_TIMEOUT_SECONDS)
+        self._connect_timeout_seconds = min(2 * self._connect_timeout_seconds, MAX_CONNECT_TIMEOUT_SECONDS)
 
     # The connection -------------------------------------------------------------------------
     async def _run(self) -> None:
@@ -205,6 +213,7 @@ class PeerLink:
     async def _attempt(self, url: str) -> Exception:
         """Connects, and sends until the stream breaks; returns what broke it."""
         try:
+            await prepare(url)
             with self._local.calling(self.peer.id) as hello:
                 async with asyncio.timeout(self._connect_timeout_seconds):
                     self._connection = connection = await dial(url, self._tls)

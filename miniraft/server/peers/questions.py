@@ -11,7 +11,7 @@ from miniraft.errors import EtcdError
 from miniraft.member.host import PeerUnreachableError
 from miniraft.pb import peer_pb2
 from miniraft.server.peers.diagnosis import explain_failure
-from miniraft.server.peers.dialing import DESCRIBE, SERVICE, dial
+from miniraft.server.peers.dialing import DESCRIBE, SERVICE, dial, prepare
 
 if TYPE_CHECKING:
     from miniraft.server.calls import ClientConnection
@@ -35,6 +35,7 @@ async def describe_peer(url: str, tls: TlsOptions, timeout_ms: int) -> peer_pb2.
     """Calls Describe on the member at `url`. Raises PeerUnreachableError."""
     connection: ClientConnection | None = None
     try:
+        await prepare(url)
         async with asyncio.timeout(timeout_ms / 1000):
             connection = await dial(url, tls)
             answer = await connection.ask(SERVICE + DESCRIBE, b"", timeout_ms)

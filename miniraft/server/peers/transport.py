@@ -16,9 +16,9 @@ from miniraft.server.peers import introductions
 from miniraft.server.peers.codec import MessageEncoder
 from miniraft.server.peers.commit_notices import CommitNotices
 from miniraft.server.peers.diagnosis import explain_failure
-from miniraft.server.peers.dialing import dial
+from miniraft.server.peers.dialing import dial, prepare
 from miniraft.server.peers.handshake import RefusalKind, Refused, check_caller, describe_member
-from miniraft.server.peers.link import CONNECT_TIMEOUT_SECONDS, PeerLink
+from miniraft.server.peers.link import MAX_CONNECT_TIMEOUT_SECONDS, PeerLink
 from miniraft.server.peers.snapshots import send_snapshot_file
 
 if TYPE_CHECKING:
@@ -290,7 +290,8 @@ class PeerTransport:
             log.event("info", "sending snapshot to peer", **fields)
             connection = None
             try:
-                async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS):
+                await prepare(url)
+                async with asyncio.timeout(MAX_CONNECT_TIMEOUT_SECONDS):
                     connection = await dial(url, self._tls)
                 with self.local.calling(message.receiver) as hello:
                     await send_snapshot_file(connection, hello, message, path)

@@ -4,6 +4,7 @@ import pytest
 
 from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import load
+from tests.support.resolver import Resolver
 
 THREE = "n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380"
 
@@ -160,10 +161,7 @@ def test_refusals_say_what_to_type():
 
 
 def test_a_host_name_equals_the_address_it_resolves_to(monkeypatch):
-    addresses = {"n1.example": "10.0.0.1", "n2.example": "10.0.0.2"}
-    monkeypatch.setattr(
-        "socket.getaddrinfo", lambda host, _: [(None, None, None, "", (addresses.get(host, host), 0))]
-    )
+    Resolver(monkeypatch).hosts |= {"n1.example": ["10.0.0.1"], "n2.example": ["10.0.0.2"]}
     words = ["--initial-cluster=default=http://10.0.0.1:2380"]
     assert load([*words, "--initial-advertise-peer-urls=http://n1.example:2380"], {}).config
     assert "missing from" in refused(*words, "--initial-advertise-peer-urls=http://n2.example:2380").message
