@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from miniraft.datadir.layout import FORMAT
-from miniraft.pb.rpc_pb2 import MoveLeaderRequest, MoveLeaderResponse
+from miniraft.pb.rpc_pb2 import HashRequest, HashResponse, MoveLeaderRequest, MoveLeaderResponse
 from tests.promises.releases import assert_local_cluster_continues, export, launcher
 from tests.support.member_processes import Processes, Writer, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
@@ -47,7 +47,10 @@ def test_members_are_upgraded_one_at_a_time_under_writes(old, tmp_path):
             member.process.terminate()
             member.process.wait(PATIENCE_SECONDS)
             writer.members = [other for other in members if other is not member]
-            wait_for_writes(60)
+            for _ in range(2):
+                wait_for_writes(30)
+                for other in writer.members:  # makes it commit its keyspace, which lets it cut its log
+                    other.call("Maintenance/Hash", HashRequest(), HashResponse)
             installations = member.log().count(INSTALLED)
             start(member, release)
             until(lambda: member.log().count(INSTALLED) > installations, member.log)
