@@ -99,7 +99,7 @@ def main() -> int:
         "--etcd-readers",
         type=int,
         default=25,
-        help="readers of etcd, whose memory grows by up to 125 MB with each (default 25; 0: without etcd)",
+        help="readers of etcd, whose memory grows by up to 140 MB with each (default 25; 0: without etcd)",
     )
     options = parser.parse_args()
     interrupt_on_signals()
