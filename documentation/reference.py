@@ -34,6 +34,7 @@ VARIABLES = {
     "NO_COLOR": "If set, turns off colours in the log and in the live view of `miniraft cluster`.",
     "TERM": "`dumb` turns off colours in the log.",
     "NOTIFY_SOCKET": "Set by systemd for `Type=notify`: the member reports there when it is ready.",
+    "SSLKEYLOGFILE": "A file to which clients append their TLS secrets, for a packet analyser.",
     "PYTHONPATH": "Passed to the process that creates snapshots.",
 }
 _ASKED = re.compile(r'environ(?:\.get\(|\[)"([A-Z_]+)"|"([A-Z_]+)" (?:not )?in os\.environ')

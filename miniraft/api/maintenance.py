@@ -23,9 +23,7 @@ if TYPE_CHECKING:
 
 _MAINTENANCE = "/etcdserverpb.Maintenance/"
 _BLOB = b"\x1a"  # the tag of a SnapshotResponse's blob
-MAX_BACKUPS = (
-    4  # at a time for each listener; each takes a process, descriptors, and a copy of the data on disk
-)
+MAX_BACKUPS = 4  # being sent, for each listener; each takes descriptors and a copy of the data on disk
 _BACKUP_POLL_MS = 100
 
 
