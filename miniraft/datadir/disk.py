@@ -221,7 +221,9 @@ def _end_of_data(descriptor: int) -> int:
         try:
             end = os.lseek(descriptor, os.lseek(descriptor, end, os.SEEK_DATA), os.SEEK_HOLE)
         except OSError as error:
-            if error.errno != errno.ENXIO:  # there is no more data
+            if error.errno in (*_NOT_SUPPORTED, errno.ENOTTY):  # on macOS, file systems without holes
+                end = os.fstat(descriptor).st_size
+            elif error.errno != errno.ENXIO:  # there is no more data
                 raise
             os.lseek(descriptor, 0, os.SEEK_SET)
             return end

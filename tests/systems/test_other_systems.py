@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from miniraft import system
+from miniraft.datadir.disk import RealDisk
 from tests.support.certificates import Authority
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
@@ -79,6 +80,17 @@ def test_only_a_missing_full_sync_is_replaced_by_fsync(monkeypatch, number, fall
         with pytest.raises(OSError, match="Input/output error"):
             system.sync_data(-7)
     assert (-7 in synced) == falls_back
+
+
+def test_a_log_is_read_on_a_file_system_that_cannot_find_holes(tmp_path, monkeypatch):
+    def seek(descriptor, offset, how, seek=os.lseek):
+        if how in (os.SEEK_DATA, os.SEEK_HOLE):
+            raise OSError(errno.ENOTTY, os.strerror(errno.ENOTTY))
+        return seek(descriptor, offset, how)
+
+    (tmp_path / "0.wal").write_bytes(b"records")
+    monkeypatch.setattr(os, "lseek", seek)
+    assert RealDisk(tmp_path).read("0.wal") == b"records"
 
 
 def test_macos_counts_memory_in_bytes(monkeypatch):
