@@ -35,7 +35,7 @@ VARIABLES = {
     "TERM": "`dumb` turns off colours in the log.",
     "NOTIFY_SOCKET": "Set by systemd for `Type=notify`: the member reports there when it is ready.",
     "SSLKEYLOGFILE": "A file to which clients append their TLS secrets, for a packet analyser.",
-    "PYTHONPATH": "Passed to the process that creates snapshots.",
+    "PYTHONSAFEPATH": "Set for the simulator's workers, so that they import no file of the user's.",
 }
 _ASKED = re.compile(r'environ(?:\.get\(|\[)"([A-Z_]+)"|"([A-Z_]+)" (?:not )?in os\.environ')
 _SOURCES = ("miniraft", "etcdctl_py")
