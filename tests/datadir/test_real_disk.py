@@ -136,7 +136,7 @@ def syncs(folder, mode):
     require(shutil.which("strace") is not None, "strace", "install the package strace")
     calls = "trace=fsync,fdatasync,pwrite64,rename,ftruncate"
     finished = subprocess.run(
-        ["strace", "-y", "-s", "0", "-e", calls, sys.executable, "-c", SYNCING, str(folder), mode],
+        ["strace", "-y", "-s", "0", "-e", calls, sys.executable, "-Bc", SYNCING, str(folder), mode],
         capture_output=True,
         text=True,
         timeout=PATIENCE_SECONDS,
