@@ -117,6 +117,8 @@ def test_a_callers_names_are_looked_up_at_once_and_the_first_match_decides(resol
 
     assert covers("*.test")
     assert not covers("b.test", "*.other")
+    resolver.hosts = {"10.0.0.1": ["127.0.0.1"], **resolver.hosts}
+    assert not covers("10.0.0.1", "b.test"), "a reverse lookup gives a name, not an address"
     is_over, found = threading.Event(), names._forward("a.test")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(names, "LOOKUP_TIMEOUT_SECONDS", None)

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
-from miniraft.certs.hosts import CertificateNames
+from miniraft.certs.hosts import CertificateNames, dns_name_matches
 from miniraft.errors import Code
 from miniraft.member.identity import DirectoryIdentity
 from miniraft.member.recognition import Introduction, compare
@@ -229,7 +229,8 @@ async def _covers_source(names: CertificateNames, source: str) -> bool:
         return source in dict(await addresses_of(name))
 
     async def by_name() -> bool:
-        return names.covers(await name_of(source))
+        host = await name_of(source)
+        return any(dns_name_matches(name, host) for name in names.dns_names)
 
     # All at once, and the first match decides: each lookup may take seconds.
     checks = [asyncio.create_task(by_address(name)) for name in names.dns_names if not name.startswith("*.")]
