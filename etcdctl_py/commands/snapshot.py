@@ -36,7 +36,7 @@ RESTORE_FLAGS = (
         "peer URLs of this member, as in --initial-cluster",
         "http://localhost:2380",
     ),
-    switch("skip-hash-check", "accept a file without a hash, such as one copied from a data directory"),
+    switch("skip-hash-check", "accept a file without a hash; a member's own file may lack its last writes"),
     unsigned("bump-revision", "increase the revision by this, beyond all revisions that clients have seen"),
     switch("mark-compacted", "mark the bumped revision as compacted (goes with --bump-revision)"),
     unsigned("initial-memory-map-size", "accepted for compatibility, without effect"),

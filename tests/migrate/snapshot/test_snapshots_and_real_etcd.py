@@ -151,6 +151,15 @@ def test_a_snapshot_names_no_version_that_an_etcd_would_refuse(tmp_path):
             assert value_of(snapshot, b"meta", b"term") is not None  # by which 3.6 recognises 3.5's format
 
 
+def test_exporting_a_snapshot_removes_its_cluster_version(recorded, tmp_path):
+    assert etcdutl_py("snapshot", "export", recorded.path, tmp_path / "new.db").returncode == 0
+    with open_contents(recorded.path) as old, open_contents(tmp_path / "new.db") as new:
+        assert [value_of(one, b"cluster", b"clusterVersion") for one in (old, new)] == [b"3.5.0", None]
+    assert (
+        etcdutl("snapshot", "restore", tmp_path / "new.db", "--data-dir", tmp_path / "data").returncode == 0
+    )
+
+
 def test_an_exported_snapshot_ends_with_its_hash(exported):
     data = exported.read_bytes()
     assert data[-32:] == hashlib.sha256(data[:-32]).digest()
