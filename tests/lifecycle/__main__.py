@@ -83,7 +83,8 @@ def _run_seed(seed, options):
     place = f"seed {seed} ({seed - options.seed + 1} of {options.runs})"
     if outcome["failure"]:
         switches = " --etcd" * options.etcd + " --no-tmpfs" * options.no_tmpfs
-        again = f"python -m tests.lifecycle --seed {seed} --actions {max(outcome['action'], 1)}{switches}"
+        count = min(max(outcome["action"], 1), options.actions)
+        again = f"python -m tests.lifecycle --seed {seed} --actions {count}{switches}"
         heading = f"{place} FAILED in the last of these actions (times in UTC):"
         _say("\n".join([heading, *lines, outcome["failure"], f"Logs and data: {folder}", f"Repeat: {again}"]))
         return outcome

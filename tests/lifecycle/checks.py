@@ -1,5 +1,6 @@
 """What must hold after every action. Each check raises Fault."""
 
+import os
 import re
 import zlib
 
@@ -11,6 +12,7 @@ from tests.lifecycle.model import KeyState, Record
 _PROBE = b"~probe"  # sorts after the keys of the traffic
 # Nothing here damages a file. A member that finds damage repairs it from its peers, which would hide a loss.
 _ALARMING = re.compile(r"Traceback|Exception ignored|never awaited|damaged|^panic:|^fatal error:|\"panic\"")
+_TEMPORARY = re.compile(r"\.tmp$|^received-")
 
 
 def check_cluster(cluster, model):
@@ -24,6 +26,9 @@ def check_cluster(cluster, model):
         _check_leases_and_users(cluster, model, member)
         _check_member_list(cluster, member)
     _check_hashes(cluster, model, voters, revision)
+    if not cluster.programs.is_etcd:  # it keeps its next log file, and what a kill left, under such names
+        for member in members:
+            _check_leftovers(cluster, member)
 
 
 class LogCheck:
@@ -130,3 +135,13 @@ def _check_hashes(cluster, model, voters, revision):
     cluster.until(are_comparable, lambda: f"one compaction on all, at {model.compacted} or later: {shown()}")
     if len({answer.hash for answer in answers.values()}) > 1:
         raise Fault(f"the hashes at revision {revision} differ: {shown()}")
+
+
+def _check_leftovers(cluster, member):
+    """Waits, because a snapshot for a member that has gone may still be on its way."""
+
+    def leftovers():
+        names = (name for _, folders, files in os.walk(member.data) for name in (*folders, *files))
+        return [name for name in names if _TEMPORARY.search(name)]
+
+    cluster.until(lambda: not leftovers(), lambda: f"{member.name} to remove {leftovers()}")

@@ -1,5 +1,9 @@
-"""Turns a seed into flags and a sequence of actions. More actions continue the same sequence."""
+"""Turns a seed into flags and a sequence of actions. More actions continue the same sequence.
 
+Every sequence ends with one more action, which kills and starts all members.
+"""
+
+import signal
 from random import Random
 from typing import NamedTuple
 
@@ -9,7 +13,7 @@ from tests.lifecycle.actions.base import Action, Interruption, Shape
 ACTIONS = (
     *(membership.Add, membership.Promote, membership.Remove, membership.Replace),
     *(membership.MoveLeader, membership.MovePeerUrl),
-    *(maintenance.Defragment, maintenance.Compact, maintenance.FillLogSegment),
+    *(maintenance.Defragment, maintenance.DefragmentOffline, maintenance.Compact, maintenance.FillLogSegment),
     *(recovery.BackUp, recovery.Restore, recovery.ForceNewCluster),
     *(outages.Kill, outages.StopAll, outages.RollingRestart, outages.FillDisk),
 )
@@ -43,6 +47,8 @@ def make_plan(seed, count, is_etcd=False):
         is_interrupted = action.steps and random.random() < _INTERRUPTED_SHARE
         interruption = _interruption(random, action) if is_interrupted else None
         plan.sequence.append(Planned(action, interruption, is_etcd and bool(action.fault_of_etcd)))
+    # What the last actions have left on the disks shows only at a start.
+    plan.sequence.append(Planned(outages.StopAll(signal.SIGKILL, shape.members), None, is_skipped=False))
     return plan
 
 
@@ -66,5 +72,6 @@ def _interruption(random, action):
     """Short delays are as likely as long ones, because steps take from a millisecond to a second."""
     step = random.choice(action.steps)
     longest_ms = 500 if step.endswith("start") or step == "backup" else 30
-    victims = "etcdutl" if step == "restore" else random.choice(("that member", "the leader", "all"))
+    is_offline = step in ("restore", "offline defragmentation")
+    victims = "etcdutl" if is_offline else random.choice(("that member", "the leader", "all"))
     return Interruption(step, victims, round(longest_ms / 100 ** random.random(), 1))

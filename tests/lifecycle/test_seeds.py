@@ -51,7 +51,7 @@ def test_the_real_etcd_passes_too():
 
 
 def test_a_longer_plan_begins_with_the_shorter_one():
-    assert list(map(str, make_plan(7, 25).sequence))[:9] == list(map(str, make_plan(7, 9).sequence))
+    assert list(map(str, make_plan(7, 25).sequence))[:9] == list(map(str, make_plan(7, 9).sequence))[:9]
 
 
 def test_a_loss_is_reported_with_the_sequence_the_logs_and_the_command_to_repeat_it(tmp_path):

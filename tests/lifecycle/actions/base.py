@@ -1,6 +1,7 @@
 """What actions are made of: the cluster's shape while they are planned, an operator while they run."""
 
 import contextlib
+import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -10,6 +11,8 @@ import grpc
 
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
+from tests.lifecycle.cluster import Fault
+from tests.support.patience import PATIENCE_SECONDS
 
 _WRITES_AROUND_A_STEP = 20
 
@@ -52,7 +55,7 @@ class Action:
 
 class Interruption(NamedTuple):
     step: str
-    victims: str  # "that member", "the leader" or "all"
+    victims: str  # "that member", "the leader", "all" or "etcdutl"
     delay_ms: float
 
     def __str__(self):
@@ -79,7 +82,7 @@ class Operator:
         An attempt sends requests and does not wait for a condition: the first may run in another thread.
         """
         self.traffic.hurry(_WRITES_AROUND_A_STEP)
-        if interruption := self.take_interruption(step):
+        if interruption := self._take_interruption(step):
             victims = self._victims(interruption, member)
             with ThreadPoolExecutor(1) as thread:
                 first = thread.submit(attempt)
@@ -92,7 +95,7 @@ class Operator:
     def start(self, member, step="start"):
         """Starts a member, and does not wait for it."""
         self.traffic.hurry(_WRITES_AROUND_A_STEP)
-        interruption = self.take_interruption(step)
+        interruption = self._take_interruption(step)
         victims = self._victims(interruption, member) if interruption else []
         member.start()
         if interruption:
@@ -101,7 +104,26 @@ class Operator:
             self.cluster.until(lambda: not member.process or member.process.output(), f"{member.name} to log")
             self._strike(interruption, victims)
 
-    def take_interruption(self, step):
+    def etcdutl(self, *arguments):
+        """Returns the output of a command that must succeed."""
+        process = self.cluster.etcdutl(*arguments)
+        if code := process.wait():
+            raise Fault(f"etcdutl exited with status {code}: {process.output()[-1500:]}")
+        return process.output()
+
+    def kill_etcdutl(self, step, arguments, has_begun):
+        """If this step is to be interrupted, starts the command and kills it; returns whether it did."""
+        if interruption := self._take_interruption(step):
+            process = self.cluster.etcdutl(*arguments)
+            end = time.monotonic() + PATIENCE_SECONDS
+            while not has_begun() and process.exit_code() is None and time.monotonic() < end:
+                time.sleep(0.002)  # `until` backs off, and would miss the moment
+            time.sleep(interruption.delay_ms / 1000)
+            process.send(signal.SIGKILL)
+            process.wait()
+        return bool(interruption)
+
+    def _take_interruption(self, step):
         if self.interruption is None or self.interruption.step != step:
             return None
         interruption, self.interruption = self.interruption, None

@@ -1,5 +1,6 @@
 """Defragmentation, compaction, and enough writes for the log to begin a new file."""
 
+import signal
 from dataclasses import dataclass
 
 import grpc
@@ -34,6 +35,33 @@ class Defragment(Action):
                 member,
                 lambda one=member: one.call(rpcs.DEFRAGMENT, pb.DefragmentRequest()),
             )
+
+
+@dataclass
+class DefragmentOffline(Action):
+    name: str
+    number: signal.Signals
+    steps = ("offline defragmentation", "start")
+
+    @staticmethod
+    def weight(shape):
+        return 2
+
+    @classmethod
+    def plan(cls, random, shape):
+        return cls(random.choice(shape.members), random.choice((signal.SIGKILL, signal.SIGTERM)))
+
+    def __str__(self):
+        return f"send {self.number.name} to {self.name}, defragment its directory, start it"
+
+    def run(self, operator):
+        member = operator.cluster.members[self.name]
+        command, folder = ("defrag", f"--data-dir={member.data}"), member.data / "member" / "snap"
+        operator.cluster.stop([member], self.number)
+        files = set(folder.iterdir())
+        if not operator.kill_etcdutl(self.steps[0], command, has_begun=lambda: set(folder.iterdir()) - files):
+            operator.etcdutl(*command)
+        operator.start(member)
 
 
 @dataclass

@@ -2,13 +2,12 @@
 
 import json
 import signal
-import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
 from tests.lifecycle.actions.base import Action
-from tests.lifecycle.cluster import Fault, initial_cluster
+from tests.lifecycle.cluster import initial_cluster
 from tests.lifecycle.model import Copy
 
 _BUMP = ("--bump-revision=1000000", "--mark-compacted")
@@ -18,12 +17,6 @@ class Backup(NamedTuple):
     file: Path
     contents: Copy
     revision: int
-
-
-def _finished(process):
-    if code := process.wait():
-        raise Fault(f"etcdutl exited with status {code}: {process.output()[-1500:]}")
-    return process.output()
 
 
 def _applied_by(operator, member):
@@ -40,14 +33,12 @@ def restore(operator, backup, member, options=()):
         *(f"--initial-advertise-peer-urls={member.peer_url}", *member.flags, *options),
     )
     member.wipe()
-    if interruption := operator.take_interruption("restore"):
-        process = operator.cluster.etcdutl(*command)
-        operator.cluster.until(lambda: any(member.disk.path.iterdir()), "the restore to begin")
-        time.sleep(interruption.delay_ms / 1000)
-        process.send(signal.SIGKILL)
-        process.wait()
-        member.wipe()
-    _finished(operator.cluster.etcdutl(*command))
+    if operator.kill_etcdutl("restore", command, has_begun=member.data.exists):
+        if operator.cluster.programs.is_etcd:
+            member.wipe()  # it may have left half a directory
+        elif operator.cluster.etcdutl(*command).wait() == 0 or (member.data / "member").exists():
+            return  # either attempt has succeeded: a directory that exists must be whole
+    operator.etcdutl(*command)
 
 
 @dataclass
@@ -76,7 +67,7 @@ class BackUp(Action):
         mark = _applied_by(operator, member)
         file.write_bytes(operator.request("backup", member, member.snapshot))
         contents = operator.model.copy(mark)
-        status = _finished(operator.cluster.etcdutl("snapshot", "status", file, "--write-out=json"))
+        status = operator.etcdutl("snapshot", "status", file, "--write-out=json")
         operator.backups.append(Backup(file, contents, json.loads(status.splitlines()[-1])["revision"]))
 
 
