@@ -7,7 +7,7 @@ import signal
 from random import Random
 from typing import NamedTuple
 
-from tests.lifecycle.actions import maintenance, membership, outages, recovery
+from tests.lifecycle.actions import maintenance, membership, mistakes, outages, recovery
 from tests.lifecycle.actions.base import Action, Interruption, Shape
 
 ACTIONS = (
@@ -16,6 +16,7 @@ ACTIONS = (
     *(maintenance.Defragment, maintenance.DefragmentOffline, maintenance.Compact, maintenance.FillLogSegment),
     *(recovery.BackUp, recovery.Restore, recovery.ForceNewCluster),
     *(outages.Kill, outages.StopAll, outages.RollingRestart, outages.FillDisk),
+    *(mistakes.Wipe, mistakes.StartOldCopy, mistakes.RestoreOne),
 )
 _INTERRUPTED_SHARE = 0.4
 

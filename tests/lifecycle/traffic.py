@@ -32,7 +32,7 @@ class Traffic:
         self._changed = threading.Condition()
         self._hurry_until = self._in_flight = 0
         self._is_paused, self._is_closed = True, False
-        self._error = None
+        self._error = self._avoided = None
         self._threads = [threading.Thread(target=self._run, daemon=True) for _ in range(_CLIENTS)]
         for thread in self._threads:
             thread.start()
@@ -60,6 +60,13 @@ class Traffic:
             raise self._error
         yield
         self.resume()
+
+    @contextlib.contextmanager
+    def avoiding(self, member):
+        with self.paused():
+            self._avoided = member
+        yield
+        self._avoided = None
 
     def close(self):
         with self._changed:
@@ -90,7 +97,7 @@ class Traffic:
 
     def _write(self):
         """Sends one write; returns whether it was acknowledged."""
-        members = self._cluster.running_voters()
+        members = [one for one in self._cluster.running_voters() if one is not self._avoided]
         if not members:
             return False
         with self._model.lock:

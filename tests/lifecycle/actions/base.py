@@ -50,7 +50,7 @@ class Action:
     """
 
     steps = ()
-    fault_of_etcd = None  # what etcd 3.5.30 does wrong in this action, which is therefore skipped on it
+    fault_of_etcd = None  # why etcd 3.5.30 would fail in this action, which is therefore skipped on it
 
 
 class Interruption(NamedTuple):

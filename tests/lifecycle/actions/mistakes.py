@@ -1,0 +1,152 @@
+"""Operators' mistakes with one member's data directory, each followed by its remedy.
+
+The other members must go on serving, and the traffic goes to the mistaken member too. etcd promises none of
+this, so these actions leave the cluster's shape as it was, and are skipped on it.
+"""
+
+import re
+import shutil
+import signal
+from dataclasses import dataclass
+
+from tests.lifecycle.actions.base import Action
+from tests.lifecycle.actions.membership import add, remove
+from tests.lifecycle.actions.recovery import restore
+from tests.lifecycle.cluster import Fault, initial_cluster
+
+_REPLACE = re.compile(r"'etcdctl member remove (\w+)' and 'etcdctl member add (\S+) --peer-urls=([^']+)'")
+
+
+class _Mistake(Action):
+    fault_of_etcd = "it does not tell one data directory from another"
+
+    @staticmethod
+    def weight(shape):
+        return 2 if len(shape.voters) >= 3 else 0
+
+
+def _start_wrongly(operator, member, *, must_stop):
+    """Starts a member with a wrong directory, under writes. Returns its log once it has stopped."""
+    member.excuse = '"level":"(fatal|error)"'
+    member.start()
+    process = member.process
+    if must_stop:
+        operator.traffic.hurry(30)
+        operator.cluster.until(lambda: not member.process, f"{member.name} to stop by itself")
+    else:
+        operator.cluster.until(lambda: re.search("peer traffic", process.output()), f"{member.name} to start")
+        operator.write(60)
+        operator.cluster.stop([member], signal.SIGTERM)
+    member.excuse = None
+    return process.output()
+
+
+def _replace(operator, member, log=None):
+    """Removes and adds the member; with the commands in its log, if that is given."""
+    if log is not None:
+        printed = _REPLACE.search(log)
+        if not printed or printed.groups() != (f"{member.id:x}", member.name, member.peer_url):
+            raise Fault(f"{member.name} ({member.id:x}) does not say how to replace it: {log[-1500:]}")
+    remove(operator, member)
+    add(operator, member, member.is_learner)
+
+
+def _exchange(member, folder):
+    """Puts another folder in the place of the member's data directory."""
+    member.wipe()
+    folder.rename(member.data)
+
+
+@dataclass
+class Wipe(_Mistake):
+    name: str
+    steps = ("removal", "start")
+
+    @classmethod
+    def plan(cls, random, shape):
+        return cls(random.choice(shape.members))
+
+    def __str__(self):
+        return f"wipe {self.name}, start it with its old flags, follow its advice"
+
+    def run(self, operator):
+        cluster, member = operator.cluster, operator.cluster.members[self.name]
+        cluster.stop([member])
+        member.wipe()
+        listed = set(re.findall(r"http://[\d.:]+", " ".join(member.flags))) - {member.peer_url}
+        # Flags that name only former members give it nobody to ask.
+        must_stop = not listed or any(other.peer_url in listed for other in cluster.running())
+        if listed:
+            log = _start_wrongly(operator, member, must_stop=must_stop)
+        else:  # a member that founded the cluster alone serves clients until the others have called it
+            with operator.traffic.avoiding(member):
+                log = _start_wrongly(operator, member, must_stop=True)
+        _replace(operator, member, log if must_stop else None)
+
+
+@dataclass
+class StartOldCopy(_Mistake):
+    name: str
+    is_current_lost: bool
+    steps = ("start",)
+
+    @classmethod
+    def plan(cls, random, shape):
+        return cls(random.choice(shape.members), random.random() < 0.5)
+
+    def __str__(self):
+        remedy = "follow its advice" if self.is_current_lost else "put back the current one"
+        return f"start {self.name} on an old copy of its directory, {remedy}"
+
+    def run(self, operator):
+        cluster, member = operator.cluster, operator.cluster.members[self.name]
+        copy, current = member.disk.path / "copy", member.disk.path / "current"
+        cluster.stop([member])
+        shutil.copytree(member.data, copy)
+        for _ in range(2):  # at each start, a member tells the cluster how far its log has reached
+            member.start()
+            operator.wait_until_serving(member)
+            operator.write(20)
+            cluster.stop([member], signal.SIGTERM)
+        member.data.rename(current)
+        _exchange(member, copy)
+        log = _start_wrongly(operator, member, must_stop=True)
+        if self.is_current_lost:
+            shutil.rmtree(current)
+            _replace(operator, member, log)
+        else:
+            _exchange(member, current)
+            operator.start(member)
+
+
+@dataclass
+class RestoreOne(_Mistake):
+    """The member need not stop, because the others might be restored next."""
+
+    name: str
+    number: int
+    steps = ("restore", "start")
+
+    @staticmethod
+    def weight(shape):
+        return _Mistake.weight(shape) if shape.backups else 0
+
+    @classmethod
+    def plan(cls, random, shape):
+        return cls(random.choice(shape.voters), shape.backups)
+
+    def __str__(self):
+        return f"restore backup {self.number} on {self.name} alone, start it, put back its directory"
+
+    def run(self, operator):
+        cluster, member = operator.cluster, operator.cluster.members[self.name]
+        current, usual_flags = member.disk.path / "current", member.flags
+        token = [flag for flag in usual_flags if flag.startswith("--initial-cluster-token")]
+        member.flags = (f"--initial-cluster={initial_cluster(cluster.running_voters())}", *token)
+        cluster.stop([member], signal.SIGTERM)
+        member.data.rename(current)
+        restore(operator, operator.backups[self.number - 1], member)
+        _start_wrongly(operator, member, must_stop=False)
+        _exchange(member, current)
+        member.flags = usual_flags
+        operator.start(member)
