@@ -8,8 +8,8 @@ from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from tests.lifecycle.cluster import NO_SPACE, Fault
 from tests.lifecycle.model import KeyState, Record
+from tests.lifecycle.traffic import PROBE
 
-_PROBE = b"~probe"  # sorts after the keys of the traffic
 # Nothing here damages a file. A member that finds damage repairs it from its peers, which would hide a loss.
 _ALARMING = re.compile(r"Traceback|Exception ignored|never awaited|damaged|^panic:|^fatal error:|\"panic\"")
 _TEMPORARY = re.compile(r"\.tmp$|^received-")
@@ -70,7 +70,7 @@ def _report(member, faults):
 
 
 def _check_writable(cluster, model, member):
-    revision = _ask(cluster, member, rpcs.PUT, pb.PutRequest(key=_PROBE)).header.revision
+    revision = _ask(cluster, member, rpcs.PUT, pb.PutRequest(key=PROBE)).header.revision
     if revision <= model.revision:
         raise Fault(f"{member.name} wrote revision {revision} after {model.revision} was acknowledged")
     model.revision = revision
@@ -81,7 +81,7 @@ def _check_keys(cluster, model, member):
     if member.is_learner:
         revision = cluster.until(cluster.running_voters()[0].catch_up, "a read")
         cluster.until(lambda: member.status().header.revision >= revision, f"{member.name} to catch up")
-    request = pb.RangeRequest(key=b"\0", range_end=_PROBE, serializable=member.is_learner)
+    request = pb.RangeRequest(key=b"\0", range_end=PROBE, serializable=member.is_learner)
     pairs = {Record("key", one.key.decode()): one for one in _ask(cluster, member, rpcs.RANGE, request).kvs}
     found = {key: KeyState(zlib.crc32(pair.value), pair.version, pair.lease) for key, pair in pairs.items()}
     _report(member, model.observe("key", found, {key: pair.mod_revision for key, pair in pairs.items()}))

@@ -23,7 +23,7 @@ _CHANNEL_OPTIONS = (
     ("grpc.enable_retries", 0),
 )
 _NEEDS_LEADER = (("hasleader", "true"),)  # a member without one refuses at once
-NO_SPACE = "(?i)no space left|disk is full|file too large"
+NO_SPACE = "(?i)no space left|out of space|disk is full|file too large"
 
 
 class Fault(AssertionError):
@@ -101,8 +101,6 @@ class Member:
         )
         self.process = Process(self._cluster.forks, command, self.log_file)
         self.disk.apply_to(self.process.pid)
-        if self.excuse == NO_SPACE and not self.disk.is_full:
-            self.excuse = None
 
     def check_exit(self, expected=()):
         """Raises Fault if the process has exited without a reason."""

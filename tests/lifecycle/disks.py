@@ -33,12 +33,10 @@ class Tmpfs:
     def __init__(self, path):
         path.mkdir()
         self.path = path
-        self.is_full = False
         self._mount(0, _SIZE_BYTES)
 
     def fill(self, free_bytes):
         """Shrinks the disk first, so that a small file fills it."""
-        self.is_full = True
         self._mount(_MS_REMOUNT, shutil.disk_usage(self.path).used + _MARGIN_BYTES)
         with (self.path / "filler").open("wb", buffering=0) as filler:
             filler.write(bytes(max(0, shutil.disk_usage(self.path).free - free_bytes)))
@@ -46,7 +44,6 @@ class Tmpfs:
     def free(self):
         self._mount(_MS_REMOUNT, _SIZE_BYTES)
         (self.path / "filler").unlink()
-        self.is_full = False
 
     def apply_to(self, pid):
         """Nothing to do: the disk is the same for every process."""
@@ -63,16 +60,13 @@ class LimitedFolder:
     def __init__(self, path):
         path.mkdir()
         self.path = path
-        self.is_full = False
         self._limit_bytes = resource.RLIM_INFINITY
 
     def fill(self, free_bytes):
-        self.is_full = True
         self._limit_bytes = (self.path / "data/member/snap/db").stat().st_blocks * 512 + free_bytes
 
     def free(self):
         self._limit_bytes = resource.RLIM_INFINITY
-        self.is_full = False
 
     def apply_to(self, pid):
         """Only Linux can change the limit of another process."""

@@ -13,6 +13,7 @@ from miniraft.client import rpcs
 from tests.lifecycle.model import ABSENT, KeyState, Record
 
 ROLE = "reader"
+PROBE = b"~probe"  # a key that the model does not know; it sorts after all others
 _CLIENTS = 2
 _TIMEOUT_SECONDS = 2
 _PAUSE_SECONDS = 0.2  # between the writes of a client that is not in a hurry, or has just failed

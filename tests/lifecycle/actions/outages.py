@@ -10,9 +10,12 @@ import grpc
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from tests.lifecycle.actions.base import Action
+from tests.lifecycle.actions.recovery import BackUp, keep_backup, take_snapshot
 from tests.lifecycle.cluster import NO_SPACE
+from tests.lifecycle.traffic import PROBE
 
-_MAX_FULL_SECONDS = 3
+_MAX_FULL_SECONDS = 2
+_COMMIT_SECONDS = 0.2  # members commit their keyspace every 0.1 s
 
 
 @dataclass
@@ -101,7 +104,8 @@ class FillDisk(Action):
     name: str
     free_bytes: int
     meanwhile: str
-    steps = ("start",)
+    stop_signal: signal.Signals | None  # None: the member has to recover by itself
+    backup: int
 
     @staticmethod
     def weight(shape):
@@ -109,35 +113,55 @@ class FillDisk(Action):
 
     @classmethod
     def plan(cls, random, shape):
-        meanwhile = random.choice(("write", "defragment", "back up", "kill and start it"))
-        return cls(random.choice(shape.voters), random.choice((0, 0, 20_000, 300_000)), meanwhile)
+        meanwhile = random.choice(("defragment", "back up", "kill and start it"))
+        shape.backups += meanwhile == "back up"
+        free_bytes = random.choice((0, 0, 20_000, 300_000))
+        stop_signal = random.choice((None, None, signal.SIGKILL, signal.SIGTERM))
+        return cls(random.choice(shape.voters), free_bytes, meanwhile, stop_signal, shape.backups)
 
     def __str__(self):
-        return f"fill the disk of {self.name} but for {self.free_bytes} bytes, {self.meanwhile}, free it"
+        meanwhile = f"save backup {self.backup}" if self.meanwhile == "back up" else self.meanwhile
+        stop = f", send {self.stop_signal.name}" if self.stop_signal else ""
+        return f"fill the disk of {self.name} but for {self.free_bytes} bytes, {meanwhile}{stop}, free it"
 
     def run(self, operator):
         cluster, member = operator.cluster, operator.cluster.members[self.name]
         member.excuse = NO_SPACE
         member.disk.fill(self.free_bytes)
         member.disk.apply_to(member.process.pid)
+        self._write_much(operator, member)
         with contextlib.suppress(grpc.RpcError):
             if self.meanwhile == "defragment":
                 member.call(rpcs.DEFRAGMENT, pb.DefragmentRequest())
             elif self.meanwhile == "back up":
-                member.snapshot()
-            elif self.meanwhile == "kill and start it":
+                keep_backup(operator, *take_snapshot(operator, member))
+            else:
                 cluster.stop([member])
                 member.start()
-        operator.traffic.min_value_bytes = 20_000
-        are_written, end = operator.traffic.hurry(40), time.monotonic() + _MAX_FULL_SECONDS
-        cluster.until(lambda: not member.process or are_written() or time.monotonic() > end, "a full disk")
-        operator.traffic.min_value_bytes = 0
-        if member.process:  # its next commit of the keyspace has these writes
-            time.sleep(0.3)
+        self._write_much(operator, member)
+        if self.stop_signal or cluster.programs.is_etcd:  # etcd may be about to exit
+            cluster.stop([member], self.stop_signal or signal.SIGTERM)
         member.disk.free()
-        # It may be about to exit, so it is restarted in any case.
-        cluster.stop([member], signal.SIGTERM)
-        operator.start(member)
+        if member.process:
+            member.disk.apply_to(member.process.pid)
+        probe = pb.PutRequest(key=PROBE)
+        cluster.until(lambda: not member.process or member.call(rpcs.PUT, probe), f"{self.name} to recover")
+        member.excuse = None
+        if not member.process:
+            member.start()
+        if len(operator.backups) < self.backup:
+            BackUp(self.name, self.backup).run(operator)
+
+    @staticmethod
+    def _write_much(operator, member):
+        """Writes for a limited time, because the cluster may not accept anything."""
+        operator.traffic.min_value_bytes = 20_000
+        are_written, end = operator.traffic.hurry(20), time.monotonic() + _MAX_FULL_SECONDS
+        operator.cluster.until(
+            lambda: not member.process or are_written() or time.monotonic() > end, "writes"
+        )
+        operator.traffic.min_value_bytes = 0
+        time.sleep(_COMMIT_SECONDS)
 
 
 def _stop_under_writes(operator, members, number):

@@ -19,11 +19,18 @@ class Backup(NamedTuple):
     revision: int
 
 
-def _applied_by(operator, member):
-    """Returns a mark of the model that the member has reached."""
+def take_snapshot(operator, member):
+    """Returns a snapshot and what it may hold. Raises grpc.RpcError."""
     mark = operator.model.mark()
-    operator.cluster.until(member.catch_up, f"{member.name} to serve")
-    return mark
+    member.catch_up()
+    return member.snapshot(), operator.model.copy(mark)
+
+
+def keep_backup(operator, snapshot, contents):
+    file = operator.cluster.folder / f"backup-{len(operator.backups) + 1}.db"
+    file.write_bytes(snapshot)
+    status = operator.etcdutl("snapshot", "status", file, "--write-out=json")
+    operator.backups.append(Backup(file, contents, json.loads(status.splitlines()[-1])["revision"]))
 
 
 def restore(operator, backup, member, options=()):
@@ -60,15 +67,8 @@ class BackUp(Action):
         return f"save backup {self.number} from {self.name}"
 
     def run(self, operator):
-        member, file = (
-            operator.cluster.members[self.name],
-            operator.cluster.folder / f"backup-{self.number}.db",
-        )
-        mark = _applied_by(operator, member)
-        file.write_bytes(operator.request("backup", member, member.snapshot))
-        contents = operator.model.copy(mark)
-        status = operator.etcdutl("snapshot", "status", file, "--write-out=json")
-        operator.backups.append(Backup(file, contents, json.loads(status.splitlines()[-1])["revision"]))
+        member = operator.cluster.members[self.name]
+        keep_backup(operator, *operator.request("backup", member, lambda: take_snapshot(operator, member)))
 
 
 @dataclass
@@ -152,7 +152,8 @@ class ForceNewCluster(Action):
     def run(self, operator):
         cluster, member = operator.cluster, operator.cluster.members[self.name]
         operator.traffic.hurry(20)
-        mark = _applied_by(operator, member)
+        mark = operator.model.mark()
+        cluster.until(member.catch_up, f"{self.name} to serve")
         cluster.stop(cluster.running())
         for lost in cluster.members.values():
             if lost is not member:
