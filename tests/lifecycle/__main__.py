@@ -10,6 +10,7 @@ import argparse
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -79,6 +80,9 @@ def _run_seed(seed, options):
                 lines.append(f"{_clock()} {number:3}. {plan.sequence[number - 1]}")
                 if options.runs == 1:
                     _say(lines[-1])
+    if process.returncode == -signal.SIGINT:
+        shutil.rmtree(folder, ignore_errors=True)
+        raise KeyboardInterrupt
     (folder / "sequence.txt").write_text("\n".join([*lines, outcome["failure"] or "passed", ""]))
     place = f"seed {seed} ({seed - options.seed + 1} of {options.runs})"
     if outcome["failure"]:

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import signal
 import subprocess
 import sys
 import traceback
@@ -81,4 +82,5 @@ def main(seed, actions, folder, etcd_folder, has_tmpfs):
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # the members end with this process
     main(**json.loads(sys.argv[1]))

@@ -12,7 +12,7 @@ from tests.lifecycle.actions.base import Action, Interruption, Shape
 
 ACTIONS = (
     *(membership.Add, membership.Promote, membership.Remove, membership.Replace),
-    *(membership.MoveLeader, membership.MovePeerUrl),
+    *(membership.MoveLeader, membership.MovePeerUrl, membership.MoveAll),
     *(maintenance.Defragment, maintenance.DefragmentOffline, maintenance.Compact, maintenance.FillLogSegment),
     *(recovery.BackUp, recovery.Restore, recovery.ForceNewCluster),
     *(outages.Kill, outages.StopAll, outages.RollingRestart, outages.FillDisk),

@@ -104,6 +104,21 @@ class Operator:
             self.cluster.until(lambda: not member.process or member.process.output(), f"{member.name} to log")
             self._strike(interruption, victims)
 
+    def start_wrongly(self, member, *, must_stop):
+        """Starts a miniraft on a wrong directory, under writes. Returns its log once it has stopped."""
+        member.excuse = '"level":"(fatal|error)"'
+        member.start()
+        process = member.process
+        if must_stop:
+            self.traffic.hurry(_WRITES_AROUND_A_STEP)
+            self.cluster.until(lambda: not member.process, f"{member.name} to stop by itself")
+        else:
+            self.cluster.until(lambda: "peer traffic" in process.output(), f"{member.name} to start")
+            self.write(3 * _WRITES_AROUND_A_STEP)
+            self.cluster.stop([member], signal.SIGTERM)
+        member.excuse = None
+        return process.output()
+
     def etcdutl(self, *arguments):
         """Returns the output of a command that must succeed."""
         process = self.cluster.etcdutl(*arguments)

@@ -45,19 +45,22 @@ def add(operator, member, as_learner):
     operator.wait_until_serving(member)
 
 
-def remove(operator, member):
-    """Removes a member, which must stop by itself if it is running, and wipes its disk."""
+def remove(operator, member, returns=False):
+    """Removes a member and wipes its disk. If it is running or `returns`, it must stop by itself."""
 
     def is_gone(listed):
         return all(member.id != one.ID for one in listed)
 
     cluster, member.excuse = operator.cluster, _REMOVED
     _change(operator, "removal", member, is_gone, rpcs.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=member.id))
+    for other in cluster.running_voters():
+        if other is not member:
+            cluster.until(other.catch_up, f"{other.name} to apply the removal")
+    if returns:
+        member.start()
     cluster.until(lambda: not member.process, f"{member.name} to stop after its removal")
     del cluster.members[member.name]
     member.wipe()
-    for other in cluster.running_voters():
-        cluster.until(other.catch_up, f"{other.name} to apply the removal")
 
 
 @dataclass
@@ -121,7 +124,7 @@ class Promote(Action):
 @dataclass
 class Remove(Action):
     name: str
-    state: str  # "running", "leading" or "dead"
+    state: str  # "running", "leading", "dead" or "down for a while"
     steps = ("removal",)
 
     @staticmethod
@@ -140,7 +143,11 @@ class Remove(Action):
     @staticmethod
     def _choose(random, shape):
         name = random.choice(shape.members) if len(shape.voters) > 1 else shape.learner
-        states = ["running"] + ["leading"] * (name in shape.voters) + ["dead"] * shape.can_spare(name)
+        states = (
+            ["running"]
+            + ["leading"] * (name in shape.voters)
+            + ["dead", "down for a while"] * shape.can_spare(name)
+        )
         return name, random.choice(states)
 
     def __str__(self):
@@ -150,9 +157,9 @@ class Remove(Action):
         member = operator.cluster.members[self.name]
         if self.state == "leading":
             operator.make_leader(member)
-        elif self.state == "dead":
+        elif self.state != "running":
             operator.cluster.stop([member])
-        remove(operator, member)
+        remove(operator, member, returns=self.state == "down for a while")
 
 
 class Replace(Remove):
@@ -197,10 +204,18 @@ class MoveLeader(Action):
         operator.make_leader(operator.cluster.members[self.name])
 
 
+def _update(operator, member, url):
+    def has_moved(listed):
+        return any(url in one.peerURLs for one in listed)
+
+    request = pb.MemberUpdateRequest(ID=member.id, peerURLs=[url])
+    _change(operator, "update", member, has_moved, rpcs.MEMBER_UPDATE, request)
+
+
 @dataclass
 class MovePeerUrl(Action):
     name: str
-    stops_first: bool
+    when: str  # the cluster is told: "before its stop", "before its start" or "after its start"
     fault_of_etcd: str | None = None
     steps = ("update", "start")
 
@@ -211,25 +226,53 @@ class MovePeerUrl(Action):
     @classmethod
     def plan(cls, random, shape):
         name = random.choice(shape.members)
+        times = ["before its stop"] + ["before its start", "after its start"] * shape.can_spare(name)
         fault = "it lists an updated learner as a voter (etcd issue 21694)" if name == shape.learner else None
-        return cls(name, shape.can_spare(name) and random.random() < 0.5, fault)
+        return cls(name, random.choice(times), fault)
 
     def __str__(self):
-        return (
-            f"move {self.name} to a new peer URL while it is {'stopped' if self.stops_first else 'running'}"
-        )
+        return f"move {self.name} to a new peer URL, update the member list {self.when}"
 
     def run(self, operator):
         member, url = operator.cluster.members[self.name], new_url()
-
-        def has_moved(listed):
-            return any(url in one.peerURLs for one in listed)
-
-        if self.stops_first:
-            operator.cluster.stop([member], signal.SIGTERM)
-        request = pb.MemberUpdateRequest(ID=member.id, peerURLs=[url])
-        _change(operator, "update", member, has_moved, rpcs.MEMBER_UPDATE, request)
+        if self.when == "before its stop":
+            _update(operator, member, url)
         operator.cluster.stop([member], signal.SIGTERM)
+        if self.when == "before its start":
+            _update(operator, member, url)
         member.flags = tuple(flag.replace(member.peer_url, url) for flag in member.flags)
         member.peer_url = url
         operator.start(member)
+        if self.when == "after its start":
+            _update(operator, member, url)
+
+
+@dataclass
+class MoveAll(Action):
+    """The members find each other through --initial-cluster."""
+
+    steps = ("update", "start")
+    fault_of_etcd = "its members would not find each other"
+
+    @staticmethod
+    def weight(shape):
+        return 1
+
+    @classmethod
+    def plan(cls, random, shape):
+        return cls()
+
+    def __str__(self):
+        return "stop all, start them at new peer URLs, update the member list"
+
+    def run(self, operator):
+        members = operator.cluster.running()
+        operator.cluster.stop(members, signal.SIGTERM)
+        for member in members:
+            member.peer_url = new_url()
+        for member in members:
+            others = [flag for flag in member.flags if not flag.startswith("--initial-cluster=")]
+            member.flags = (f"--initial-cluster={initial_cluster(members)}", *others)
+            operator.start(member)
+        for member in members:
+            _update(operator, member, member.peer_url)

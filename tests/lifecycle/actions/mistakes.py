@@ -25,22 +25,6 @@ class _Mistake(Action):
         return 2 if len(shape.voters) >= 3 else 0
 
 
-def _start_wrongly(operator, member, *, must_stop):
-    """Starts a member with a wrong directory, under writes. Returns its log once it has stopped."""
-    member.excuse = '"level":"(fatal|error)"'
-    member.start()
-    process = member.process
-    if must_stop:
-        operator.traffic.hurry(30)
-        operator.cluster.until(lambda: not member.process, f"{member.name} to stop by itself")
-    else:
-        operator.cluster.until(lambda: re.search("peer traffic", process.output()), f"{member.name} to start")
-        operator.write(60)
-        operator.cluster.stop([member], signal.SIGTERM)
-    member.excuse = None
-    return process.output()
-
-
 def _replace(operator, member, log=None):
     """Removes and adds the member; with the commands in its log, if that is given."""
     if log is not None:
@@ -77,10 +61,10 @@ class Wipe(_Mistake):
         # Flags that name only former members give it nobody to ask.
         must_stop = not listed or any(other.peer_url in listed for other in cluster.running())
         if listed:
-            log = _start_wrongly(operator, member, must_stop=must_stop)
+            log = operator.start_wrongly(member, must_stop=must_stop)
         else:  # a member that founded the cluster alone serves clients until the others have called it
             with operator.traffic.avoiding(member):
-                log = _start_wrongly(operator, member, must_stop=True)
+                log = operator.start_wrongly(member, must_stop=True)
         _replace(operator, member, log if must_stop else None)
 
 
@@ -110,7 +94,7 @@ class StartOldCopy(_Mistake):
             cluster.stop([member], signal.SIGTERM)
         member.data.rename(current)
         _exchange(member, copy)
-        log = _start_wrongly(operator, member, must_stop=True)
+        log = operator.start_wrongly(member, must_stop=True)
         if self.is_current_lost:
             shutil.rmtree(current)
             _replace(operator, member, log)
@@ -146,7 +130,7 @@ class RestoreOne(_Mistake):
         cluster.stop([member], signal.SIGTERM)
         member.data.rename(current)
         restore(operator, operator.backups[self.number - 1], member)
-        _start_wrongly(operator, member, must_stop=False)
+        operator.start_wrongly(member, must_stop=False)
         _exchange(member, current)
         member.flags = usual_flags
         operator.start(member)

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.lifecycle.actions.base import Action
-from tests.lifecycle.cluster import initial_cluster
+from tests.lifecycle.cluster import Fault, initial_cluster
 from tests.lifecycle.model import Copy
 
 _BUMP = ("--bump-revision=1000000", "--mark-compacted")
@@ -79,7 +79,7 @@ class Restore(Action):
     names: list
     token: str
     is_bumped: bool
-    last_is_late: bool
+    last: str  # the last member is "on time", "late", or "forgotten" at first (on etcd: late)
     steps = ("restore", "start")
 
     @staticmethod
@@ -88,30 +88,41 @@ class Restore(Action):
 
     @classmethod
     def plan(cls, random, shape):
+        fates = ["on time", "late", "forgotten"]
         if random.random() < 0.3:
+            fates.remove("forgotten")
             shape.voters = [shape.new_name() for _ in range(random.choice((1, 3)))]
         shape.learner = None
         number = random.choice((shape.backups, random.randint(1, shape.backups)))
         token = random.choice(("etcd-cluster", f"token-{random.randrange(1000)}"))
-        last_is_late = len(shape.voters) >= 3 and random.random() < 0.4
-        return cls(number, [*shape.voters], token, random.random() < 0.3, last_is_late)
+        last = random.choice(fates) if len(shape.voters) >= 3 else "on time"
+        return cls(number, [*shape.voters], token, random.random() < 0.3, last)
 
     def __str__(self):
-        options = ", bumping the revision" * self.is_bumped + f", {self.names[-1]} late" * self.last_is_late
+        options = ", bumping the revision" * self.is_bumped + f", {self.names[-1]} {self.last}" * (
+            self.last != "on time"
+        )
         return f"restore backup {self.number} on {', '.join(self.names)} with the token {self.token}{options}"
 
     def run(self, operator):
-        members = self.prepare(operator)
-        for member in members:
-            restore(operator, operator.backups[self.number - 1], member, _BUMP * self.is_bumped)
-        for member in members:
-            if self.last_is_late and member is members[-1]:
-                operator.write(60)
+        backup, members = operator.backups[self.number - 1], self._prepare(operator)
+        first = members if self.last == "on time" else members[:-1]
+        for member in first:
+            restore(operator, backup, member, _BUMP * self.is_bumped)
+        for member in first:
+            operator.start(member)
+        for member in members[len(first) :]:
+            operator.write(60)
+            if self.last == "forgotten" and not operator.cluster.programs.is_etcd:
+                log = operator.start_wrongly(member, must_stop=True)
+                if "snapshot restore" not in log:
+                    raise Fault(f"{member.name} does not advise a restore: {log[-1500:]}")
+            restore(operator, backup, member, _BUMP * self.is_bumped)
             operator.start(member)
         for member in members:
             operator.wait_until_serving(member)
 
-    def prepare(self, operator):
+    def _prepare(self, operator):
         """Kills the old cluster; returns the members of the new one, with their flags."""
         cluster, backup = operator.cluster, operator.backups[self.number - 1]
         cluster.stop(cluster.running())
