@@ -185,6 +185,10 @@ class _Link(asyncio.Protocol):
             await self._loop.create_connection(
                 lambda: self, sock=connection, ssl=self.context, server_hostname=host
             )
+        except BaseException:
+            self.connection_lost(None)  # uvloop does not call it if it was cancelled after `connection_made`
+            raise
+        try:
             await self.is_greeted.wait()
         except BaseException:
             self.close()

@@ -166,20 +166,15 @@ async def connect(
     Raises OSError, for instance for a refused connection, an unknown host or an invalid certificate.
     """
     authority = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-    def new_connection() -> ClientConnection:
-        return ClientConnection(authority, settings, max_message_bytes)
-
+    connection = ClientConnection(authority, settings, max_message_bytes)
     loop, name = asyncio.get_running_loop(), None if tls is None else host
-    if socket_path:
-        transport, connection = await loop.create_unix_connection(
-            new_connection, socket_path, ssl=tls, server_hostname=name
-        )
-    else:
-        opened = await open_socket(await look_up(host), port)
-        transport, connection = await loop.create_connection(
-            new_connection, sock=opened, ssl=tls, server_hostname=name
-        )
+    with connection.opening():
+        if socket_path:
+            await loop.create_unix_connection(lambda: connection, socket_path, ssl=tls, server_hostname=name)
+        else:
+            opened = await open_socket(await look_up(host), port)
+            await loop.create_connection(lambda: connection, sock=opened, ssl=tls, server_hostname=name)
+    transport = connection.transport
     if tls is not None and transport.get_extra_info("ssl_object").selected_alpn_protocol() != "h2":
         transport.abort()
         raise ConnectionAbortedError("the server does not support HTTP/2 over TLS")

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import contextmanager
 from time import perf_counter
 from typing import TYPE_CHECKING, cast
 
 from miniraft.http.exchange import Caller
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from miniraft.http.exchange import ServerConnection
 
 _CHECK_INTERVAL_SECONDS = 1.0
@@ -31,12 +34,26 @@ class SocketConnection(asyncio.Protocol):
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._is_reading = True
+        self._is_lost = False
         self._waiting_since_ms = int(self._loop.time() * 1000)
         self._timer: asyncio.TimerHandle | None = None
 
     def begin(self, data: bytes) -> bytes:
         """Sets `http` if the first bytes determine the version; returns the bytes to pass to it."""
         raise NotImplementedError
+
+    @contextmanager
+    def opening(self) -> Iterator[None]:
+        """Wraps the event loop's call that gives this connection its socket.
+
+        If that call is cancelled just after `connection_made`, uvloop closes the socket and does not say so.
+        """
+        try:
+            yield
+        except asyncio.CancelledError:
+            if self._timer is not None:
+                self.connection_lost(None)  # other event loops call it again
+            raise
 
     # Called by asyncio ------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -80,6 +97,7 @@ class SocketConnection(asyncio.Protocol):
             self.write_output()
 
     def connection_lost(self, _error: Exception | None) -> None:
+        self._is_lost = True
         if self._timer is not None:
             self._timer.cancel()
         if self.http is not None:
@@ -94,7 +112,7 @@ class SocketConnection(asyncio.Protocol):
     def write_output(self) -> None:
         """Writes pending output; closes the socket if the HTTP connection has ended."""
         http = self.http
-        if http is None or self.transport.is_closing():  # uvloop raises an error for a closed socket
+        if http is None or self._is_lost or self.transport.is_closing():  # uvloop would raise an error
             return
         output = http.take_output()
         if output:

@@ -237,13 +237,17 @@ class Listener:
         loop = asyncio.get_running_loop()
         try:
             if self._tls is None or not await self._uses_tls(accepted, address):
-                await loop.connect_accepted_socket(lambda: AcceptedConnection(self, slot), accepted)
+                connection = AcceptedConnection(self, slot)
+                with connection.opening():
+                    await loop.connect_accepted_socket(lambda: connection, accepted)
                 return
             await self._await_turn(accepted)
-            with accepted.dup() as duplicate:  # the event loop closes the other one before the alert is sent
+            connection = AcceptedConnection(self, slot)
+            # The event loop closes the other socket before the alert is sent.
+            with accepted.dup() as duplicate, connection.opening():
                 try:
                     await loop.connect_accepted_socket(
-                        lambda: AcceptedConnection(self, slot),
+                        lambda: connection,
                         accepted,
                         ssl=self._tls.context,
                         ssl_handshake_timeout=HANDSHAKE_SECONDS,
