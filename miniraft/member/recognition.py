@@ -109,7 +109,8 @@ def compare(one: Introduction, other: Introduction) -> Verdict | None:
             f"cluster ID mismatch: {one} belongs to cluster {format_id(one.cluster_id)}, {other} to cluster "
             f"{format_id(other.cluster_id)}. One of them keeps data of an earlier cluster or was started "
             "with another --initial-cluster or --initial-cluster-token: correct its flags, or stop it and "
-            "remove its data directory if it is the one that should join",
+            "remove its data directory if it is the one that should join. If the others were restored from a "
+            f"snapshot, move its data directory away and {remedies.RESTORE_ALIKE}",
         )
     if one.directory.lineage != other.directory.lineage:
         return Verdict(
