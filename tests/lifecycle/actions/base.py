@@ -1,6 +1,7 @@
 """What actions are made of: the cluster's shape while they are planned, an operator while they run."""
 
 import contextlib
+import re
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -15,6 +16,7 @@ from tests.lifecycle.cluster import Fault
 from tests.support.patience import PATIENCE_SECONDS
 
 _WRITES_AROUND_A_STEP = 20
+_REFUSAL = re.compile(r'refused (the connection|a peer)|"level":"fatal"')
 
 
 @dataclass
@@ -113,7 +115,7 @@ class Operator:
             self.traffic.hurry(_WRITES_AROUND_A_STEP)
             self.cluster.until(lambda: not member.process, f"{member.name} to stop by itself")
         else:
-            self.cluster.until(lambda: "peer traffic" in process.output(), f"{member.name} to start")
+            self.cluster.until(lambda: _REFUSAL.search(process.output()), f"{member.name} to be refused")
             self.write(3 * _WRITES_AROUND_A_STEP)
             self.cluster.stop([member], signal.SIGTERM)
         member.excuse = None
