@@ -178,7 +178,9 @@ def test_claims_that_etcd_does_not_read_may_be_anything():
 
 
 @pytest.mark.filterwarnings("error")
-@pytest.mark.parametrize("secret", [pem(RSA_KEY), b"ssh-rsa AAAA", b'{"kty": "oct"}', b"x"], ids=len)
+@pytest.mark.parametrize(
+    "secret", [pem(RSA_KEY), b"ssh-rsa AAAA", b'{"kty": "oct"}', b"x"], ids=["pem", "ssh", "jwk", "short"]
+)
 def test_any_file_is_a_secret(secret):
     tokens = JwtTokens(JwtOptions("HS256", 60.0, private_key=secret))
     token = tokens.sign(ANN, NOW)
