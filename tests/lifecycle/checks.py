@@ -49,13 +49,12 @@ class LogCheck:
 
 
 def alarming_line(log, is_etcd):
-    """Returns the first line that no log may have. A panic is etcd's way to stop on a full disk."""
-    lines = log.splitlines()
-    for number, line in enumerate(lines):
+    """Returns the first line of one action that no log may have. On a full disk, etcd stops with a panic."""
+    for line in log.splitlines():
+        if is_etcd and re.search(NO_SPACE, line):
+            break
         if _ALARMING.search(line):
-            recent = "\n".join(lines[max(0, number - 5) : number + 1])
-            if not (is_etcd and re.search(NO_SPACE, recent)):
-                return line
+            return line
     return None
 
 

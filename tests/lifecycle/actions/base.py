@@ -16,7 +16,7 @@ from tests.lifecycle.cluster import Fault
 from tests.support.patience import PATIENCE_SECONDS
 
 _WRITES_AROUND_A_STEP = 20
-_REFUSAL = re.compile(r'refused (the connection|a peer)|"level":"fatal"')
+_REFUSAL = re.compile(r'refused (the connection|a peer)|no member of the cluster answers|"level":"fatal"')
 
 
 @dataclass
