@@ -73,6 +73,7 @@ class Introduction(NamedTuple):
     has_leader: bool = False
     records: tuple[Record, ...] = ()
     is_receiver_removed: bool = False
+    called_id: int = 0  # of the member that a caller expects at the address that it has called
 
     def record_of(self, member_id: int) -> Record | None:
         """Returns what the sender's member list says about a member."""
@@ -160,6 +161,8 @@ def judge(own: Introduction, own_urls: Sequence[str], peer: Introduction) -> Ver
     """Like `compare`, for a peer whose word counts: decides whether that word alone stops this member."""
     verdict = compare(own, peer)
     record = peer.record_of(own.member_id)
+    if record is None and own.cluster_id != peer.cluster_id:  # after a move, the flags give other ids
+        record = peer.record_of(peer.called_id)
     replace = remedies.replace_member(own.member_id, own.name, own_urls, has_leader=peer.has_leader)
     cluster = format_id(own.cluster_id)
     if peer.is_receiver_removed and _may_report_removal(own, peer, verdict):

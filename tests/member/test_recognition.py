@@ -169,6 +169,15 @@ def test_a_member_alone_believes_callers_until_it_is_established(cluster_id):
     assert (len(early.stored), len(late.stored)) == (0, 1)
 
 
+def test_a_wiped_first_member_that_has_moved_stops_although_its_flags_give_other_ids():
+    moved = new(1, (listed(1, OTHER_ID),), cluster_id=0xC2, has_leader=True, end=5)
+    caller = One(2, RUNNING[1:]).rule.introduce(3)
+    assert not moved.rule.meet(caller, is_listed=False).must_stop
+    verdict = moved.rule.meet(caller._replace(called_id=3), is_listed=False)
+    assert verdict.must_stop
+    assert "'etcdctl member remove 3'" in verdict.text
+
+
 def test_a_directory_is_established_once_it_is_recorded_and_the_peers_had_their_say():
     def established_at(now_ms, members, heard, starting=()):
         member = new(1, members, id=IDS[1])

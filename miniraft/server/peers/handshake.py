@@ -164,7 +164,7 @@ def check_caller(local: LocalMember, hello: peer_pb2.Hello, *, is_trusted: bool)
         )
     caller = describe_member(hello.member_id, hello.member_name)
     us = describe_member(local.member_id, local.name)
-    verdict = local.meet(introductions.in_hello(hello), is_listed=False)
+    verdict = local.meet(introductions.in_hello(hello)._replace(called_id=hello.receiver_id), is_listed=False)
     if verdict is not None and hello.cluster_id != local.cluster_id:
         raise Refused.of(verdict)
     if hello.member_id == local.member_id:
