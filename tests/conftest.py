@@ -7,7 +7,7 @@ import os
 import signal
 from pathlib import Path
 
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture.providers import AVAILABLE_PROVIDERS
 
 # The README sets these in the user's terminal. Tests must not talk to that cluster.
@@ -30,7 +30,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 # How long an example takes says more about the machine than about the code.
-settings.register_profile("miniraft", deadline=None)
+settings.register_profile("miniraft", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("miniraft")
 # Hypothesis derives most examples from the previous one by a small change, so long sequences mostly repeat
 # each other: of 1,872 requests, 334 were distinct. Under another name, its backend draws each one anew.
