@@ -73,11 +73,18 @@ class Introduction(NamedTuple):
     has_leader: bool = False
     records: tuple[Record, ...] = ()
     is_receiver_removed: bool = False
-    called_id: int = 0  # of the member that a caller expects at the address that it has called
+    expected_id: int = 0  # of the member that the sender expects at the receiver's address
 
     def record_of(self, member_id: int) -> Record | None:
         """Returns what the sender's member list says about a member."""
         return next((record for record in self.records if record.member_id == member_id), None)
+
+    def record_for(self, receiver: Introduction) -> Record | None:
+        """Like `record_of`. In a cluster with other ids, the member at the receiver's address counts."""
+        record = self.record_of(receiver.member_id)
+        if record is None and self.cluster_id != receiver.cluster_id:
+            return self.record_of(self.expected_id)
+        return record
 
     def __str__(self) -> str:
         shown = format_id(self.member_id)
@@ -160,9 +167,7 @@ def _is_old_copy(subject: Introduction, record: Record | None) -> bool:
 def judge(own: Introduction, own_urls: Sequence[str], peer: Introduction) -> Verdict | None:
     """Like `compare`, for a peer whose word counts: decides whether that word alone stops this member."""
     verdict = compare(own, peer)
-    record = peer.record_of(own.member_id)
-    if record is None and own.cluster_id != peer.cluster_id:  # after a move, the flags give other ids
-        record = peer.record_of(peer.called_id)
+    record = peer.record_for(own)
     replace = remedies.replace_member(own.member_id, own.name, own_urls, has_leader=peer.has_leader)
     cluster = format_id(own.cluster_id)
     if peer.is_receiver_removed and _may_report_removal(own, peer, verdict):
@@ -283,10 +288,11 @@ class Recognition:
             self._cluster.is_removed(receiver_id),
         )
 
-    def meet(self, peer: Introduction, *, is_listed: bool) -> Verdict | None:
+    def meet(self, peer: Introduction, *, is_listed: bool, listed_id: int = 0) -> Verdict | None:
         """Returns why this member must not talk to a peer, or None.
 
-        `is_listed`: the peer has answered at an address that the member list has for it.
+        `is_listed`: the peer has answered at an address in the member list. `listed_id`: the member that is
+        listed there, if the peer may have another id.
         """
         own = self.introduce(peer.member_id)
         if not is_listed and not self.may_be_expected:
@@ -299,9 +305,9 @@ class Recognition:
                 own = self.introduce(peer.member_id)
         verdict = judge(own, self._own_urls(), peer)
         if is_listed:
-            self._heard.add(peer.member_id)
+            self._heard.add(listed_id or peer.member_id)
         if is_listed and not (verdict and verdict.must_stop):
-            verdict = self._count(own, peer, verdict)
+            verdict = self._count(own, peer, verdict, listed_id or peer.member_id)
         self.is_turned_away |= bool(verdict and verdict.must_stop)
         return verdict
 
@@ -309,14 +315,18 @@ class Recognition:
         """Notes whether the last attempt to meet a peer failed because it is still starting."""
         (self._starting.add if is_starting else self._starting.discard)(member_id)
 
-    def _count(self, own: Introduction, peer: Introduction, verdict: Verdict | None) -> Verdict | None:
+    def _count(
+        self, own: Introduction, peer: Introduction, verdict: Verdict | None, listed_id: int
+    ) -> Verdict | None:
         """Notes whether a peer is in another history; stops a member that is left without a majority."""
-        self._elsewhere.pop(peer.member_id, None)
-        if verdict is None or verdict.difference not in (Difference.LINEAGE, Difference.DIRECTORY):
+        self._elsewhere.pop(listed_id, None)
+        if verdict is None or verdict.difference is Difference.OLD_COPY:
             return verdict
-        if peer.record_of(own.member_id) is None or not peer.directory.is_established:
-            return verdict  # a stranger, or one that may still give way
-        self._elsewhere[peer.member_id] = peer.has_leader
+        was_restored = peer.directory.lineage not in (0, own.directory.lineage)  # which may change all ids
+        is_stranger = peer.record_for(own) is None or (own.cluster_id != peer.cluster_id and not was_restored)
+        if is_stranger or not peer.directory.is_established:  # a new one may still give way
+            return verdict
+        self._elsewhere[listed_id] = peer.has_leader
         voters = [voter.id for voter in voters_of(self._cluster.members())]
         gone = [self._elsewhere[voter] for voter in voters if voter in self._elsewhere]
         if not own.directory.is_established or not any(gone):
@@ -326,11 +336,11 @@ class Recognition:
         return Verdict(verdict.difference, self._outnumbered(own, peer), must_stop=True)
 
     def _outnumbered(self, own: Introduction, peer: Introduction) -> str:
-        record = peer.record_of(own.member_id)
-        if record is not None and not record.has_run and peer.directory.lineage:
+        record = peer.record_for(own) or Record(own.member_id)
+        if not record.has_run and peer.directory.lineage:
             join = f"move this data directory away and {remedies.RESTORE_ALIKE}"
         else:
-            join = remedies.replace_member(own.member_id, own.name, self._own_urls(), has_leader=True)
+            join = remedies.replace_member(record.member_id, own.name, self._own_urls(), has_leader=True)
         return (
             f"{own} has data that its cluster no longer continues: a majority of the members was restored or "
             f"started with other data directories, and has a leader (reported by {peer.name}). Nothing was "

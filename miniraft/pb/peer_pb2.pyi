@@ -27,7 +27,7 @@ class Hello(_message.Message):
     def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., receiver_id: _Optional[int] = ..., server_version: _Optional[str] = ..., member_name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., call_key: _Optional[bytes] = ..., introduction: _Optional[_Union[Introduction, _Mapping]] = ...) -> None: ...
 
 class Introduction(_message.Message):
-    __slots__ = ("cluster_id", "member_id", "name", "directory_id", "lineage", "is_established", "last_index", "has_leader", "records", "is_receiver_removed")
+    __slots__ = ("cluster_id", "member_id", "name", "directory_id", "lineage", "is_established", "last_index", "has_leader", "records", "is_receiver_removed", "expected_id")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -38,6 +38,7 @@ class Introduction(_message.Message):
     HAS_LEADER_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     IS_RECEIVER_REMOVED_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_ID_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
     member_id: int
     name: str
@@ -48,7 +49,8 @@ class Introduction(_message.Message):
     has_leader: bool
     records: _containers.RepeatedCompositeFieldContainer[MemberRecord]
     is_receiver_removed: bool
-    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., name: _Optional[str] = ..., directory_id: _Optional[int] = ..., lineage: _Optional[int] = ..., is_established: _Optional[bool] = ..., last_index: _Optional[int] = ..., has_leader: _Optional[bool] = ..., records: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., is_receiver_removed: _Optional[bool] = ...) -> None: ...
+    expected_id: int
+    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., name: _Optional[str] = ..., directory_id: _Optional[int] = ..., lineage: _Optional[int] = ..., is_established: _Optional[bool] = ..., last_index: _Optional[int] = ..., has_leader: _Optional[bool] = ..., records: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., is_receiver_removed: _Optional[bool] = ..., expected_id: _Optional[int] = ...) -> None: ...
 
 class MemberRecord(_message.Message):
     __slots__ = ("member_id", "has_run", "directory_id", "held_index")

@@ -115,6 +115,23 @@ def test_a_member_left_out_of_a_restore_stops_once_the_restored_majority_has_a_l
     assert One(1).meet(restored(3)) == (Difference.LINEAGE, False), "one is no majority"
 
 
+def test_a_restore_with_another_token_stops_the_forgotten_member_too():
+    others = tuple(MemberInfo(10 + number, "", (), (), False) for number in IDS)
+
+    def told(lineage, expected_id):
+        old = One(1, has_leader=False)
+        for number in (2, 3):
+            peer = One(number, others, cluster_id=5, lineage=lineage).rule.introduce(1)
+            peer = peer._replace(member_id=10 + number, expected_id=expected_id)
+            verdict = old.rule.meet(peer, is_listed=True, listed_id=number)
+        return verdict
+
+    assert told(7, 11).must_stop
+    assert "move this data directory away and restore" in told(7, 11).text
+    assert not told(7, 0).must_stop, "that cluster has no place for it"
+    assert not told(0, 11).must_stop, "it was not restored"
+
+
 def test_the_first_member_to_be_restored_waits_for_the_others():
     first = new(1, lineage=7)
     assert first.meet(One(2)) == first.meet(One(3)) == (Difference.LINEAGE, False)
@@ -173,7 +190,7 @@ def test_a_wiped_first_member_that_has_moved_stops_although_its_flags_give_other
     moved = new(1, (listed(1, OTHER_ID),), cluster_id=0xC2, has_leader=True, end=5)
     caller = One(2, RUNNING[1:]).rule.introduce(3)
     assert not moved.rule.meet(caller, is_listed=False).must_stop
-    verdict = moved.rule.meet(caller._replace(called_id=3), is_listed=False)
+    verdict = moved.rule.meet(caller._replace(expected_id=3), is_listed=False)
     assert verdict.must_stop
     assert "'etcdctl member remove 3'" in verdict.text
 

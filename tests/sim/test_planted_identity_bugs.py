@@ -31,7 +31,7 @@ def test_a_lineage_that_is_not_compared(monkeypatch):
 
 
 def test_a_majority_that_stops_for_the_member_that_differs(monkeypatch):
-    def stop(_self, _own, _peer, verdict):
+    def stop(_self, _own, _peer, verdict, _listed_id):
         return verdict and verdict._replace(must_stop=True)
 
     monkeypatch.setattr(recognition.Recognition, "_count", stop)

@@ -25,7 +25,7 @@ from miniraft.server.peers import introductions
 from miniraft.version import SERVER_VERSION
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from miniraft.http.exchange import Caller, Headers
     from miniraft.member.membership import MemberInfo
@@ -103,17 +103,20 @@ class LocalMember:
     met: dict[int, int] = field(default_factory=dict)  # the directory ids of the peers that it has accepted
     other_urls: dict[int, tuple[str, ...]] = field(default_factory=dict)  # of peers: `member/moving.py`
 
-    def introduction(self, receiver_id: int) -> peer_pb2.Introduction | None:
-        """Returns this member's introduction for another."""
+    def introduction(self, receiver_id: int, peer_urls: Iterable[str] = ()) -> peer_pb2.Introduction | None:
+        """Returns this member's introduction for another, which advertises these URLs."""
         if self.recognition is None:
             return None
-        return introductions.encode(self.recognition.introduce(receiver_id), receiver_id)
+        urls = set(peer_urls)
+        there = next((peer.id for peer in self.peers.values() if not urls.isdisjoint(peer.peer_urls)), 0)
+        own = self.recognition.introduce(receiver_id)._replace(expected_id=there)
+        return introductions.encode(own, receiver_id)
 
-    def meet(self, peer: Introduction, *, is_listed: bool) -> Verdict | None:
+    def meet(self, peer: Introduction, *, is_listed: bool, listed_id: int = 0) -> Verdict | None:
         """See `Recognition.meet`. Calls `on_turned_away` if this member must stop."""
         if self.recognition is None:
             return compare(Introduction(self.cluster_id, self.member_id, self.name), peer)
-        verdict = self.recognition.meet(peer, is_listed=is_listed)
+        verdict = self.recognition.meet(peer, is_listed=is_listed, listed_id=listed_id)
         if verdict is not None and verdict.must_stop:
             self.on_turned_away(peer.member_id, verdict)
         return verdict
@@ -164,7 +167,9 @@ def check_caller(local: LocalMember, hello: peer_pb2.Hello, *, is_trusted: bool)
         )
     caller = describe_member(hello.member_id, hello.member_name)
     us = describe_member(local.member_id, local.name)
-    verdict = local.meet(introductions.in_hello(hello)._replace(called_id=hello.receiver_id), is_listed=False)
+    verdict = local.meet(
+        introductions.in_hello(hello)._replace(expected_id=hello.receiver_id), is_listed=False
+    )
     if verdict is not None and hello.cluster_id != local.cluster_id:
         raise Refused.of(verdict)
     if hello.member_id == local.member_id:

@@ -35,6 +35,7 @@ def encode(introduction: Introduction, receiver_id: int) -> peer_pb2.Introductio
         has_leader=introduction.has_leader,
         records=[peer_pb2.MemberRecord(**record._asdict()) for record in records[:_MAX_RECORDS]],
         is_receiver_removed=introduction.is_receiver_removed,
+        expected_id=introduction.expected_id,
     )
 
 
@@ -51,6 +52,7 @@ def _decode(message: peer_pb2.Introduction) -> Introduction:
             for record in message.records[:_MAX_RECORDS]
         ),
         message.is_receiver_removed,
+        message.expected_id,
     )
 
 

@@ -251,7 +251,7 @@ class PeerLink:
         self._local.met[self.peer.id] = peer.directory.id
 
     def _meet(self, peer: Introduction, url: str) -> Verdict | None:
-        return self._local.meet(peer, is_listed=url in self._listed_urls)
+        return self._local.meet(peer, is_listed=url in self._listed_urls, listed_id=self.peer.id)
 
     async def _run_stream(self, stream: Call, url: str) -> None:
         """Uses the stream for messages until it ends."""

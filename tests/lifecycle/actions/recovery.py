@@ -105,7 +105,6 @@ class Restore(Action):
         return f"restore backup {self.number} on {', '.join(self.names)} with the token {self.token}{options}"
 
     def run(self, operator):
-        old_id = operator.cluster.until(operator.any_voter().status, "a status").header.cluster_id
         backup, members = operator.backups[self.number - 1], self._prepare(operator)
         first = members if self.last == "on time" else members[:-1]
         for member in first:
@@ -115,9 +114,7 @@ class Restore(Action):
         for member in members[len(first) :]:
             operator.write(60)
             if self.last == "forgotten" and not operator.cluster.programs.is_etcd:
-                # A cluster with another id is a stranger to it, and strangers stop nobody.
-                new_id = operator.cluster.until(first[0].status, "a status").header.cluster_id
-                log = operator.start_wrongly(member, must_stop=new_id == old_id)
+                log = operator.start_wrongly(member, must_stop=True)
                 if "snapshot restore" not in log:
                     raise Fault(f"{member.name} does not advise a restore: {log[-1500:]}")
             restore(operator, backup, member, _BUMP * self.is_bumped)
