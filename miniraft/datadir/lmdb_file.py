@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import tempfile
+import time
 from contextlib import contextmanager, suppress
 from itertools import chain, islice, pairwise
 from operator import lt
@@ -33,6 +34,7 @@ _LOCKS_BYTES = 8192  # LMDB's table of 126 readers
 _LIBRARY_MAJOR_VERSION = 3  # of py-lmdb, as in pyproject.toml
 _RUN_PAIRS = 128
 _RUN_PAIRS_OF_LARGE = 4  # in a table with values larger than a page: each may take a megabyte or more
+_OPEN_ATTEMPTS, _OPEN_PAUSE_SECONDS = 200, 0.01
 _UNFINISHED_SUFFIX = ".tmp"
 _LOCKS_SUFFIX = "-lock"
 _DAMAGE = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError)
@@ -112,8 +114,8 @@ def open_file(path: Path, map_bytes: int, *, unsafe_no_fsync: bool) -> tuple[Any
     for tried_bytes in (small_bytes,) if is_address_space_limited() else (map_bytes, small_bytes):
         try:
             with _name_with_locks(path) as name:
-                environment = lmdb.open(
-                    str(name),
+                environment = _open_environment(
+                    name,
                     map_size=tried_bytes,
                     subdir=False,
                     sync=not unsafe_no_fsync,
@@ -133,6 +135,22 @@ def open_file(path: Path, map_bytes: int, *, unsafe_no_fsync: bool) -> tuple[Any
             ) from error
         return environment, int(environment.info()["map_size"])
     raise no_address_space(path, small_bytes)
+
+
+def _open_environment(path: Path, **options: Any) -> Any:
+    """Raises lmdb.Error, and OSError if the file is open already.
+
+    py-lmdb knows open files by their inodes, and forgets one only after closing it. If another thread is
+    just doing that, a new file can get the same inode and be mistaken for it.
+    """
+    for _ in range(_OPEN_ATTEMPTS):
+        try:
+            return lmdb.open(str(path), **options)
+        except lmdb.Error as error:
+            if "already open" not in str(error):
+                raise
+        time.sleep(_OPEN_PAUSE_SECONDS)
+    raise OSError(errno.EBUSY, "the keyspace is open already in this process", str(path))
 
 
 @contextmanager

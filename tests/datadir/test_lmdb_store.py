@@ -14,7 +14,7 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from miniraft.datadir import lmdb_commit, lmdb_store
+from miniraft.datadir import lmdb_commit, lmdb_file, lmdb_store
 from miniraft.datadir.lmdb_file import SMALLEST_MAP_BYTES, verify_store
 from miniraft.datadir.lmdb_store import MAX_LAYER_OPERATIONS, LmdbStore
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
@@ -426,3 +426,13 @@ def test_an_lmdb_that_may_not_do_what_the_store_needs_is_refused(tmp_path, monke
     with pytest.raises(OSError, match=f"lmdb is {found}.*pip install"):
         LmdbStore(tmp_path / "db")
     assert not list(tmp_path.iterdir())
+
+
+def test_a_file_that_counts_as_open_is_waited_for_and_never_called_damaged(tmp_path, monkeypatch):
+    first, pauses = LmdbStore(tmp_path / "db"), []
+    monkeypatch.setattr(lmdb_file.time, "sleep", pauses.append)
+    with pytest.raises(OSError, match="open already") as refused:
+        LmdbStore(tmp_path / "db")
+    assert not isinstance(refused.value, StoreDamaged)
+    monkeypatch.setattr(lmdb_file.time, "sleep", lambda _: first.close())  # as another thread would
+    LmdbStore(tmp_path / "db").close()
