@@ -63,6 +63,8 @@ class Pairs:
                 for place, pair in batch:
                     if _LEASE_TAG in pair[-_MAX_LEASE_BYTES:]:
                         decoded = KeyValue.FromString(pair)
+                        if not decoded.key:
+                            raise self.store.damaged(f"revision {main_of(place)} has no key")
                         attached[decoded.key] = place, decoded.lease
             self.largest_bytes = max(self.largest_bytes, *map(len, pairs))
             last = places[-1]

@@ -104,3 +104,14 @@ def test_a_crash_loses_all_uncommitted_changes():
     restarted = Keyspace(store.crash())
     assert (restarted.revision, restarted.compact_revision) == (4, 3)
     assert [get(restarted, b"k", revision).value for revision in (3, 4)] == [b"2", b"3"]
+
+
+def test_a_leased_pair_that_has_lost_its_key_counts_as_damage():
+    store = DictStore()
+    keyspace = Keyspace(store)
+    keyspace.leases.grant(7, 60)
+    put(keyspace, b"k", lease=7)
+    pair = store.get(Bucket.KEY, revision_key(2))
+    store.put(Bucket.KEY, revision_key(2), b"\x4a" + pair[1:])  # one bit: the key becomes an unknown field
+    with pytest.raises(StoreDamaged, match="revision 2 has no key"):
+        Keyspace(store)
