@@ -99,6 +99,7 @@ _ADVICE = {
     errors.LearnerUnsupported.message: ("This endpoint is a learner. Add a voting member to --endpoints.",),
     errors.UnhealthyCluster.message: (
         "After this change, the members that are up would no longer be a majority.",
+        "A member counts as up five seconds after it has connected: if one has just started, try again.",
         "Restore the other members first. See their state with: etcdctl-py endpoint health --cluster",
     ),
     errors.NotEnoughStarted.message: (

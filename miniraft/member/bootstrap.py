@@ -83,6 +83,21 @@ def new_cluster(initial_cluster: Mapping[str, Sequence[str]], name: str, cluster
     )
 
 
+def was_added_again(first: FirstState, peers: Sequence[tuple[Introduction, Sequence[MemberInfo]]]) -> bool:
+    """Whether the cluster that the flags define runs, and awaits a new member at this member's address.
+
+    That is so after `member remove` and `member add`. The member then joins although its flags still say
+    `new`, because those of a Compose file or of `miniraft cluster` are the same at every start.
+    """
+    (own_urls,) = (member.peer_urls for member in first.members if member.id == first.member_id)
+    return any(
+        member.id != first.member_id and not member.has_run and set(member.peer_urls) == set(own_urls)
+        for peer, members in peers
+        if peer.cluster_id == first.cluster_id
+        for member in members
+    )
+
+
 def check_objections(
     first: FirstState,
     name: str,

@@ -20,7 +20,7 @@ from miniraft.member.membership import RemovalGracePeriod
 from miniraft.member.position import load_position
 from miniraft.member.recognition import Recognition
 from miniraft.member.requests import Requests
-from miniraft.raft.state import InvariantViolation, SnapshotMetadata
+from miniraft.raft.state import EntriesLost, InvariantViolation, SnapshotMetadata
 from miniraft.storage.store import StoreDamaged
 from miniraft.storage.watch.hub import WatchHub
 
@@ -161,6 +161,8 @@ class Member:
         try:
             for message in messages:
                 step(message)
+        except EntriesLost as lost:
+            self._stop_because(self.recognition.explain_lost_entries(str(lost)))
         except InvariantViolation as violation:
             self._stop_because(f"a Raft invariant was violated: {violation}")
 

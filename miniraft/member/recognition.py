@@ -10,9 +10,10 @@ Which of the two stops:
 
 | this member                 | stops if                                                                  |
 |-----------------------------|---------------------------------------------------------------------------|
-| is new (not established)    | a peer knows its member id with another directory; or an established peer |
-|                             | of another cluster or lineage lists it, unless this one was restored: the |
-|                             | others may be restored next                                               |
+| is new (not established)    | a peer knows its member id with another directory, or an established peer |
+|                             | of another cluster or lineage lists it                                    |
+| is new, and was restored    | a peer of its lineage knows it with another directory, and has a leader;  |
+|                             | otherwise it waits, because the others may be restored next               |
 | is established              | so many of its voters now belong to another history, and have a leader,   |
 |                             | that the rest is no majority                                              |
 | is either                   | a peer of its own history knows that it was removed, or that its log was  |
@@ -47,6 +48,11 @@ ALONE_WAIT_MS = 300_000
 ABSENT_PEER_WAIT_MS = 2_000  # members that are started together come up within this time
 _STARTING_PEER_WAIT_MS = 60_000  # for one that is loading its data
 
+_OLD_COPY = (
+    "its data directory is an old copy. Starting it could lose acknowledged writes. If the current data is "
+    "elsewhere, put it back or point --data-dir at it. If it is lost,"
+)
+
 
 class Record(NamedTuple):
     """What a member list says about a member's directory."""
@@ -80,11 +86,8 @@ class Introduction(NamedTuple):
         return next((record for record in self.records if record.member_id == member_id), None)
 
     def record_for(self, receiver: Introduction) -> Record | None:
-        """Like `record_of`. In a cluster with other ids, the member at the receiver's address counts."""
-        record = self.record_of(receiver.member_id)
-        if record is None and self.cluster_id != receiver.cluster_id:
-            return self.record_of(self.expected_id)
-        return record
+        """Like `record_of`, for a receiver that may have another id there: its address counts then."""
+        return self.record_of(receiver.member_id) or self.record_of(self.expected_id)
 
     def __str__(self) -> str:
         shown = format_id(self.member_id)
@@ -132,7 +135,8 @@ def compare(one: Introduction, other: Introduction) -> Verdict | None:
             return Verdict(
                 Difference.DIRECTORY,
                 f"{subject} has another data directory than the one that {witness} knows: it was wiped, "
-                "restored again or exchanged. Put back its own directory, or remove it and add it again",
+                "restored again or exchanged. Put back its own directory, or remove it and add it again. If "
+                "you are restoring the whole cluster, go on with the other members",
             )
         if _is_old_copy(subject, witness.record_of(subject.member_id)):
             return Verdict(
@@ -167,7 +171,8 @@ def _is_old_copy(subject: Introduction, record: Record | None) -> bool:
 def judge(own: Introduction, own_urls: Sequence[str], peer: Introduction) -> Verdict | None:
     """Like `compare`, for a peer whose word counts: decides whether that word alone stops this member."""
     verdict = compare(own, peer)
-    record = peer.record_for(own)
+    has_other_origin = verdict is not None and verdict.difference in _OTHER_ORIGIN
+    record = peer.record_for(own) if has_other_origin else peer.record_of(own.member_id)
     replace = remedies.replace_member(own.member_id, own.name, own_urls, has_leader=peer.has_leader)
     cluster = format_id(own.cluster_id)
     if peer.is_receiver_removed and _may_report_removal(own, peer, verdict):
@@ -180,12 +185,12 @@ def judge(own: Introduction, own_urls: Sequence[str], peer: Introduction) -> Ver
     if verdict is None or record is None:
         return verdict
     is_new = not own.directory.is_established
-    may_be_restored_next = own.directory.lineage and verdict.difference in _OTHER_ORIGIN
+    # The peer may be the one that was left out of a restore, even of a second one from the same snapshot.
+    may_be_restored_next = own.directory.lineage and (has_other_origin or not peer.has_leader)
     if verdict.difference is Difference.OLD_COPY and _is_old_copy(own, record):
         text = (
             f"{own} had log entry {record.held_index} (reported by {peer.name}), but its log ends at "
-            f"{own.last_index}: its data directory is an old copy. Starting it could lose acknowledged "
-            f"writes. If the current data is elsewhere, point --data-dir at it. If it is lost, {replace}"
+            f"{own.last_index}: {_OLD_COPY} {replace}"
         )
     elif not is_new or may_be_restored_next or _may_adopt(own, peer):
         return verdict
@@ -194,9 +199,9 @@ def judge(own: Introduction, own_urls: Sequence[str], peer: Introduction) -> Ver
             f"{own} has already been bootstrapped: it took part in cluster {cluster} with another data "
             f"directory (reported by {peer.name}). This one was made or restored since, and starting on it "
             f"could lose acknowledged writes. If the data is elsewhere, point --data-dir at it. To start or "
-            f"restore the whole cluster anew, stop all its members first. Otherwise, {replace}"
+            f"restore the whole cluster anew, stop all its members and do so for each. Otherwise, {replace}"
         )
-    elif verdict.difference in _OTHER_ORIGIN and peer.directory.is_established:
+    elif has_other_origin and peer.directory.is_established:
         text = _left_out(own, peer, record, own_urls)
     else:
         return verdict
@@ -219,10 +224,10 @@ def _may_report_removal(own: Introduction, peer: Introduction, verdict: Verdict 
 
     A peer with the directory that this member knows is one, even after --force-new-cluster.
     """
-    if verdict is None:
-        return True
     known = own.record_of(peer.member_id)
     is_known = known is not None and 0 != known.directory_id == peer.directory.id
+    if verdict is None:  # two restores of one snapshot have the same lineage
+        return is_known or peer.has_leader or not own.directory.lineage
     return verdict.difference is Difference.LINEAGE and is_known
 
 
@@ -237,9 +242,9 @@ def _left_out(own: Introduction, peer: Introduction, record: Record, own_urls: S
             "too ('etcdutl-py snapshot restore')"
         )
     return (
-        f"{peer} belongs to cluster {format_id(peer.cluster_id)}, which is already running and has a member "
-        f"at this address, but this member's flags and its new data directory would form a new cluster. If "
-        f"that is what you want, stop the members of the running one first. To join it, {join}"
+        f"with its flags and its new data directory, {own.name} would form a new cluster, but cluster "
+        f"{format_id(peer.cluster_id)} is already running and has a member at this address (reported by "
+        f"{peer.name}). If you want a new one, stop the members of that one first. To join it, {join}"
     )
 
 
@@ -374,6 +379,11 @@ class Recognition:
         if unheard & self._starting:
             return _STARTING_PEER_WAIT_MS
         return ABSENT_PEER_WAIT_MS if unheard else 0
+
+    def explain_lost_entries(self, cause: str) -> str:
+        """Returns the reason to stop for a member whose leader knows it to have had more entries."""
+        replace = remedies.replace_member(self._member_id, self._name, self._own_urls(), has_leader=True)
+        return f"{cause}: {_OLD_COPY} {replace}"
 
     def _own_urls(self) -> Sequence[str]:
         own = self._cluster.member(self._member_id)

@@ -25,7 +25,8 @@ def add_member(name: str, peer_urls: Sequence[str]) -> str:
     """Returns how to add a member that is not in the member list."""
     return (
         f"'etcdctl member add {quote(name)} --peer-urls={','.join(peer_urls)}', then start it with an empty "
-        "data directory, --initial-cluster-state=existing and the --initial-cluster that this prints"
+        "data directory, --initial-cluster-state=existing and the --initial-cluster that this prints (under "
+        "'miniraft cluster' or Compose, an empty data directory is enough)"
     )
 
 

@@ -15,7 +15,7 @@ from miniraft.raft.election import follow, learn_commit
 from miniraft.raft.log import RaftLog
 from miniraft.raft.message import AppendEntries, AppendEntriesRejection, HeartbeatReply, RejectReason
 from miniraft.raft.observation import LogTruncated
-from miniraft.raft.state import NO_MEMBER, InvariantViolation
+from miniraft.raft.state import NO_MEMBER, EntriesLost, InvariantViolation
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -118,16 +118,15 @@ def _store(raft: Raft, previous: int, entries: Sequence[Entry]) -> None:
 def handle_heartbeat(raft: Raft, message: Heartbeat) -> None:
     """Replies immediately, so that a member with a slow disk is not considered dead.
 
-    Raises InvariantViolation if entries that this member acknowledged are missing from its log.
+    Raises EntriesLost if entries that this member acknowledged are missing from its log.
     """
     follow(raft, message.sender)
     log = raft.log
     if message.commit > log.committed and raft.installing is None:
         if message.commit > log.last_index:
-            raise InvariantViolation(
-                f"leader {message.sender} knows entries up to {message.commit} to be on this member's disk, "
-                f"but its log ends at {log.last_index}: acknowledged entries are lost (a damaged or replaced "
-                "data directory); remove this member and add it again with an empty data directory"
+            raise EntriesLost(
+                f"leader {message.sender:x} knows entries up to {message.commit} to be on this member's "
+                f"disk, but its log ends at {log.last_index}, so acknowledged entries are lost"
             )
         log.commit_to(message.commit)
     raft.messages.append(HeartbeatReply(raft.member_id, message.sender, raft.term, message.read_round))

@@ -118,3 +118,7 @@ class InvariantViolation(Exception):
     Either a durable log was lost or modified outside Raft, or there is a bug. The text names the violated
     rule and the values involved. The member must stop.
     """
+
+
+class EntriesLost(InvariantViolation):
+    """The log lacks entries that this member has acknowledged."""

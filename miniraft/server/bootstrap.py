@@ -8,7 +8,8 @@
 |             |                         | keyspace is replaced by a copy of another member's     |
 |             |                         | (`keyspace_replacement`)                               |
 | empty       | new                     | forms a new cluster, unless a peer objects: then the   |
-|             |                         | start fails with instructions                          |
+|             |                         | start fails with instructions. A member that was       |
+|             |                         | removed and added again joins                          |
 | empty       | existing                | asks the others for this member's id, starts empty     |
 |             |                         | and waits for the leader                               |
 
@@ -34,6 +35,7 @@ from miniraft.member.bootstrap import (
     new_cluster,
     plan_new_cluster,
     seed_store,
+    was_added_again,
 )
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity import DirectoryIdentity, forced_identity, format_id, new_identity
@@ -154,8 +156,11 @@ async def _form_cluster(
     first = new_cluster(config.initial_members, config.name, config.initial_cluster_token)
     if config.discovery_srv:  # SRV records have no member names, and all members must start with equal data
         first = first._replace(members=tuple(member._replace(name="") for member in first.members))
+    peers = await _running_peers(first, tls)
+    if was_added_again(first, peers):
+        return await _join_cluster(config, folder, store, tls)
     identity = new_identity(SystemRandom())
-    check_objections(first, config.name, identity, await _running_peers(first, tls))
+    check_objections(first, config.name, identity, peers)
     seed_store(store, first)
     await asyncio.to_thread(store.commit_now)
     metadata = WalMetadata(first.cluster_id, first.member_id)

@@ -267,7 +267,9 @@ class Connections:
                 raise Violation(f"{server.name} is turned away by {other._server.name}: {verdict.text}")
             self._process.later(0, partial(server.crash, power_loss=False, reason=verdict.text))
         elif server.must_give_way and is_heard and not other._server.is_stand_in:
-            may_wait = verdict is not None and not peer.directory.is_established
+            is_restored = self._member.recognition.directory.lineage != 0
+            is_open = not peer.directory.is_established or (is_restored and not peer.has_leader)
+            may_wait = verdict is not None and is_open
             if peer.record_of(self.member_id) is not None and not may_wait:
                 raise Violation(f"{server.name} goes on with a wrong directory, against {other._server.name}")
         return verdict is None or verdict.difference is Difference.REMOVED

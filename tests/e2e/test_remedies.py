@@ -257,6 +257,32 @@ def test_a_restore_one_member_at_a_time_and_then_one_member_again(running):
     running.check_health()
 
 
+def test_a_second_restore_of_one_snapshot_goes_on_without_a_forgotten_member_that_was_replaced(running):
+    first, second, forgotten = running.members
+    running.etcdctl(first, "snapshot", "save", "s.db")
+    saved = set(running.written)
+    running.stop()
+    running.restore(*running.members)
+    running.start()
+    running.check_health()
+    running.stop(forgotten)
+    shutil.rmtree(forgotten.data)
+    running.start(forgotten)
+    for command in re.findall(r"'etcdctl (member (?:remove|add) [^']+)'", last_words(forgotten)):
+        running.etcdctl(first, *shlex.split(command))
+    running.start(forgotten)  # with the same flags, as under Compose
+    running.check_health()
+
+    running.stop()
+    running.restore(first, second)
+    running.written = saved
+    running.start()
+    assert "move this data directory away and restore the same snapshot" in last_words(forgotten)
+    running.restore(forgotten)
+    running.start(forgotten)
+    running.check_health()
+
+
 def test_a_stranger_at_an_unused_address_gives_way_and_then_joins(operator):
     *two, stranger = operator.members
     operator.start(*two)

@@ -423,7 +423,9 @@ def test_a_member_of_another_cluster_is_refused(tmp_path):
             name = (await cluster.wait_for_leader()) and cluster.followers()[0]
             await cluster.stop(name)
             shutil.rmtree(tmp_path / name)
-            with pytest.raises(StartError, match=r"belongs to cluster .* would form a new cluster"):
+            with pytest.raises(
+                StartError, match=r"would form a new cluster, but cluster .* is already running"
+            ):
                 await cluster.start(name, initial_cluster_token="another")
 
     asyncio.run(scenario())

@@ -30,7 +30,8 @@ async def explain_failure(url: str, failure: Exception, tls: TlsOptions) -> str:
     if isinstance(failure, EtcdError) and failure.code is Code.UNIMPLEMENTED:
         return (
             f"{url} is not the peer URL of a miniraft member: correct it if it is a client URL. A member of "
-            f"etcd cannot join a miniraft cluster: migrate its data with a snapshot ({failure.message})"
+            "etcd cannot talk to miniraft: stop it, and start miniraft on its data directory "
+            f"({failure.message})"
         )
     if isinstance(failure, EtcdError):
         return f"{url} answered with an error: {failure.message or failure.code.name}"

@@ -170,7 +170,8 @@ def check_caller(local: LocalMember, hello: peer_pb2.Hello, *, is_trusted: bool)
     verdict = local.meet(
         introductions.in_hello(hello)._replace(expected_id=hello.receiver_id), is_listed=False
     )
-    if verdict is not None and hello.cluster_id != local.cluster_id:
+    # An earlier release learns of its removal only from the kind of the refusal.
+    if verdict is not None and (hello.HasField("introduction") or hello.cluster_id != local.cluster_id):
         raise Refused.of(verdict)
     if hello.member_id == local.member_id:
         raise Refused(
