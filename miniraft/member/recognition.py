@@ -327,7 +327,7 @@ class Recognition:
         self._elsewhere.pop(listed_id, None)
         if verdict is None or verdict.difference is Difference.OLD_COPY:
             return verdict
-        was_restored = peer.directory.lineage not in (0, own.directory.lineage)  # which may change all ids
+        was_restored = peer.directory.lineage != 0  # which may change all ids
         is_stranger = peer.record_for(own) is None or (own.cluster_id != peer.cluster_id and not was_restored)
         if is_stranger or not peer.directory.is_established:  # a new one may still give way
             return verdict

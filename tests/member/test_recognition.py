@@ -125,8 +125,8 @@ def test_a_member_left_out_of_a_restore_stops_once_the_restored_majority_has_a_l
 def test_a_restore_with_another_token_stops_the_forgotten_member_too():
     others = tuple(MemberInfo(10 + number, "", (), (), False) for number in IDS)
 
-    def told(lineage, expected_id):
-        old = One(1, has_leader=False)
+    def told(lineage, expected_id, own_lineage=0):
+        old = One(1, has_leader=False, lineage=own_lineage)
         for number in (2, 3):
             peer = One(number, others, cluster_id=5, lineage=lineage).rule.introduce(1)
             peer = peer._replace(member_id=10 + number, expected_id=expected_id)
@@ -134,6 +134,7 @@ def test_a_restore_with_another_token_stops_the_forgotten_member_too():
         return verdict
 
     assert told(7, 11).must_stop
+    assert told(7, 11, own_lineage=7).must_stop, "it was restored from the same snapshot before"
     assert "move this data directory away and restore" in told(7, 11).text
     assert not told(7, 0).must_stop, "that cluster has no place for it"
     assert not told(0, 11).must_stop, "it was not restored"
