@@ -132,7 +132,6 @@ class Member:
     def start(self, now_ms: int) -> None:
         """Starts the member. A sole voter campaigns at once: no other member can be the leader."""
         self.requests.now_ms = now_ms
-        self.authorization.tokens.advance(now_ms)
         self._start_grace_period_if_removed(led=True)
         if self._applied.config.voters == (self.member_id,):
             self.raft.campaign()

@@ -129,6 +129,8 @@ class RunningServer:
                 node.fail(str(error))
                 return False
         self._has_served = True
+        # Before the first tick, tokens have no time: right for replayed ones, which expire, but not for new.
+        node.member.authorization.tokens.advance(node.now_ms())
         log.event("info", "ready to serve client requests")
         await self._clients.start(node.service, self._metrics, node.delays.request_blocked)
         return True

@@ -177,11 +177,3 @@ def test_entries_of_a_stopped_member_stay_unapplied():
     node.member.raft.propose([b"x"])
     cluster.pump()
     assert load_position(node.store) == before
-
-
-def test_a_token_from_before_the_first_tick_outlives_it():
-    member, now_ms = MemoryCluster(1).nodes[0].member, 10**9  # the machine has been up for days
-    member.start(now_ms)
-    token = member.authorization.tokens.create("letters", 1, "ada")
-    member.tick(now_ms + 100)
-    assert member.authorization.tokens.use(token) == "ada"
