@@ -19,6 +19,8 @@ for module, names in {
 }.items():
     for name in names.split():
         vars(module).pop(name, None)
+if hasattr(os, "process_cpu_count"):  # Python 3.13 has chosen the one for Linux already
+    os.process_cpu_count = os.cpu_count
 
 _fsync, _fcntl, fcntl.F_FULLFSYNC = os.fsync, fcntl.fcntl, 51
 
