@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 ROOT = Path(__file__).parents[1]
 PORT = 2377
-_PAGE = ROOT / "miniraft" / "cluster" / "web" / "page"
+_PAGE = ROOT / "miniraft" / "view" / "page"
 _CHANGES = ROOT / "miniraft" / "playground" / "page"
 _RUNTIME = ("pyodide.mjs", "pyodide.asm.js", "pyodide.asm.wasm", "pyodide-lock.json", "python_stdlib.zip")
 # Only the pure Python files of each package; protobuf and google-crc32c work without the others.

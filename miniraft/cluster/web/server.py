@@ -50,7 +50,7 @@ MAX_WAITING_REQUESTS = 32
 MAX_REMEMBERED_POSTS = 64
 SEND_SECONDS = 0.05  # collects changes for this long before they are sent
 SHUTDOWN_SECONDS = 1.0
-_FILES = Path(__file__).with_name("page")
+_FILES = Path(__file__).parents[2] / "view" / "page"
 _TYPES = {
     ".css": "text/css",
     ".html": "text/html",
