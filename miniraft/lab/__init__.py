@@ -1,0 +1,1 @@
+"""A Kubernetes control plane on a local cluster, and drills."""
