@@ -59,13 +59,17 @@ def make_leaf(
     key: ec.EllipticCurvePrivateKey,
     issuer: Issuer | None,
     days: int,
+    *,
+    organization: str = "",
 ) -> x509.Certificate:
     """Returns a certificate for a member or a client that expires no later than its issuer.
 
     Without an issuer it is self-signed. Its subject is then an organization, as in etcd, because a common
-    name would be treated as a user name.
+    name would be treated as a user name. Kubernetes takes `organization` as the user's group.
     """
     name = _name(common_name)
+    if organization:
+        name = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, organization), *name])
     if issuer is None:
         name = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, common_name)])
         builder = _builder(name, name, key.public_key(), days)

@@ -1,0 +1,104 @@
+"""Writes a node's certificates and kubeconfigs, under the names that kubeadm uses in /etc/kubernetes.
+
+The authorities and the key for service accounts are kept. Everything else is issued anew each time, so that
+nothing expires and the addresses are the current ones.
+"""
+
+from __future__ import annotations
+
+import base64
+from typing import TYPE_CHECKING
+
+import yaml
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from miniraft.certs.folder import CERTIFICATE_MODE, KEY_MODE, Folder
+from miniraft.certs.issue import CLIENT_USAGES, Issuer, make_authority, make_leaf, new_key
+from miniraft.cluster.layout import HOST
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+ADMIN = "kubernetes-admin"
+SERVICE_RANGE = "10.96.0.0/12"
+_DAYS = 365
+_AUTHORITY_DAYS = 3650
+_AUTHORITIES = {"ca": "kubernetes", "front-proxy-ca": "front-proxy-ca"}  # file: common name
+_SHARED_FILES = ("ca.key", "ca.crt", "front-proxy-ca.key", "front-proxy-ca.crt", "sa.key")
+_API_SERVER_HOSTS = (
+    *(HOST, "localhost", "10.96.0.1", "kubernetes", "kubernetes.default"),
+    *("kubernetes.default.svc", "kubernetes.default.svc.cluster.local"),
+)
+# file, common name, group, hosts, authority
+_LEAVES = (
+    ("apiserver", "kube-apiserver", "", _API_SERVER_HOSTS, "ca"),
+    ("apiserver-kubelet-client", "kube-apiserver-kubelet-client", "system:masters", (), "ca"),
+    ("front-proxy-client", "front-proxy-client", "", (), "front-proxy-ca"),
+)
+
+
+def write_certificates(path: Path, first: Path | None = None) -> None:
+    """Fills the folder `pki` of a node. `first` is that of the first node, whose authorities all share.
+
+    Raises CertificateError.
+    """
+    folder = Folder(path)
+    with folder.locked():
+        if first is None:
+            _create_shared_files(folder)
+        else:
+            for name in _SHARED_FILES:
+                mode = KEY_MODE if name.endswith(".key") else CERTIFICATE_MODE
+                folder.write(name, (first / name).read_bytes(), mode, replace=True)
+        public = folder.key("sa.key").public_key()
+        content = public.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
+        folder.write("sa.pub", content, CERTIFICATE_MODE, replace=True)
+        for file, name, group, hosts, authority in _LEAVES:
+            key = new_key()
+            usages = (ExtendedKeyUsageOID.SERVER_AUTH,) if hosts else CLIENT_USAGES
+            leaf = make_leaf(name, hosts, usages, key, _issuer(folder, authority), _DAYS, organization=group)
+            folder.write_key(f"{file}.key", key, replace=True)
+            folder.write_certificate(f"{file}.crt", leaf, replace=True)
+
+
+def write_kubeconfig(file: Path, pki: Path, server: str, user: str, group: str = "") -> None:
+    """Writes a kubeconfig that contains a new certificate for the user. Raises CertificateError."""
+    issuer, key = _issuer(Folder(pki), "ca"), new_key()
+    certificate = make_leaf(user, (), CLIENT_USAGES, key, issuer, _DAYS, organization=group)
+    authority = _text(issuer.certificate.public_bytes(Encoding.PEM))
+    credentials = {
+        "client-certificate-data": _text(certificate.public_bytes(Encoding.PEM)),
+        "client-key-data": _text(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())),
+    }
+    context = f"{user}@miniraft"
+    document = {
+        "apiVersion": "v1",
+        "kind": "Config",
+        "clusters": [
+            {"name": "miniraft", "cluster": {"server": server, "certificate-authority-data": authority}}
+        ],
+        "users": [{"name": user, "user": credentials}],
+        "contexts": [{"name": context, "context": {"cluster": "miniraft", "user": user}}],
+        "current-context": context,
+    }
+    Folder(file.parent).write(file.name, yaml.safe_dump(document).encode(), KEY_MODE, replace=True)
+
+
+def _create_shared_files(folder: Folder) -> None:
+    for name in (*_AUTHORITIES, "sa"):
+        if not folder.exists(f"{name}.key"):
+            (folder.path / f"{name}.crt").unlink(missing_ok=True)  # it belongs to the lost key
+            folder.write_key(f"{name}.key", new_key())
+    for name, common_name in _AUTHORITIES.items():
+        if not folder.exists(f"{name}.crt"):
+            authority = make_authority(common_name, folder.key(f"{name}.key"), _AUTHORITY_DAYS)
+            folder.write_certificate(f"{name}.crt", authority)
+
+
+def _issuer(folder: Folder, name: str) -> Issuer:
+    return Issuer(folder.certificate(f"{name}.crt"), folder.key(f"{name}.key"))
+
+
+def _text(content: bytes) -> str:
+    return base64.b64encode(content).decode()
