@@ -66,6 +66,7 @@ lint: $(VENV)/installed-dev
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/python proto/generate.py --check
+	$(BIN)/python -m tests.check_javascript
 
 proto: $(VENV)/installed-dev
 	$(BIN)/python proto/generate.py

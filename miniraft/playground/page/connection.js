@@ -2,6 +2,7 @@
 
 export const LOST = "reload the page";
 export const ENDED = "the cluster in this tab has stopped";
+export const now = () => Date.now();
 
 const worker = new Worker(new URL("worker.js", import.meta.url), { type: "module" });
 const waiting = new Map(); // the resolve function of each pending request, by number

@@ -3,6 +3,7 @@
 import { etcdctlLine } from "./words.js";
 
 export const NOTE = "What the button does:";
+export const scenarios = [];
 
 const MEANINGS = {
   kill: "the process ends immediately, without a clean shutdown",

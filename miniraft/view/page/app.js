@@ -11,12 +11,14 @@ import { EventList } from "./events.js";
 import { Timeline } from "./timeline.js";
 import { byId, setClass, setText } from "./dom.js";
 import { clock, leaderWords, quorumWords } from "./words.js";
-import { ENDED, LOST, connect, post } from "./connection.js";
+import { ENDED, LOST, connect, now as sourceNow, post } from "./connection.js";
+import { mountModules } from "./modules.js";
 
 const TICK_MS = 500; // redraws the timeline while live
 const LONGEST_FRAME_MS = 1000; // busy browsers and hidden tabs may not call requestAnimationFrame for long
 
 let views = null; // created by the first `hello`, which has the members
+let panels = []; // of the source's modules
 let connected = false;
 let isScheduled = false;
 
@@ -38,7 +40,7 @@ function draw() {
 
 function drawMoment() {
   const { history } = views;
-  const now = Date.now();
+  const now = sourceNow();
   const present = history.at(Infinity);
   const moment = playback.live ? present : history.at(playback.time);
   const usable = playback.live && connected;
@@ -50,6 +52,7 @@ function drawMoment() {
   views.logs.update(moment);
   views.ask.updateTargets(present);
   views.guide.update(present, history, usable);
+  for (const panel of panels) panel.update(moment, history);
 }
 
 function drawHeader(moment) {
@@ -90,6 +93,13 @@ function initialize(message) {
   playback.history = history;
   document.title = `miniraft cluster: ${message.folder}`;
   const ask = views?.ask ?? new Ask(cluster);
+  if (!views && message.modules?.length) {
+    mountModules(message.modules, byId("modules"), { post, act, now: sourceNow, usable: () => playback.live && connected }).then((mounted) => {
+      panels = mounted.panels;
+      views.guide.offer(mounted.scenarios);
+      draw();
+    });
+  }
   views = {
     same,
     history,

@@ -6,6 +6,10 @@ const RETRY_MS = 1000;
 const LONGEST_CONNECT_MS = 5000;
 const POST_DELAYS_MS = [0, 100, 300, 1000]; // before each attempt
 let token = "";
+let aheadMs = 0; // of the source's clock, which may be that of a container or another machine
+
+// Returns the time on the source's clock.
+export const now = () => Date.now() + aheadMs;
 
 // Calls `hello` with the whole state after each connect, `news` with each change, and `lost` when the connection
 // is lost or cannot be made.
@@ -17,6 +21,7 @@ export function connect({ hello, news, lost }) {
     const message = JSON.parse(event.data);
     if (message.type === "hello") {
       token = message.token;
+      aheadMs = message.nowMs ? message.nowMs - Date.now() : 0;
       hello(message);
     } else news(message);
   });

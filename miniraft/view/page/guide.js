@@ -1,8 +1,9 @@
 // Guides through a scenario: the next step, the equivalent shell commands, and whether the expected result has
 // been observed.
 
-import { actionLine } from "./shell.js";
+import { actionLine, scenarios as ofSource } from "./shell.js";
 import { html, setText } from "./dom.js";
+import { now, post } from "./connection.js";
 import { scenarios } from "./scenarios.js";
 
 export class Guide {
@@ -21,7 +22,14 @@ export class Guide {
       bringIntoView(chooser);
     } }, "restart scenario");
     place.replaceChildren(this.about, this.repair, this.list, html("div", { class: "buttons" }, again));
-    const fitting = scenarios.filter((scenario) => cluster.members.size >= scenario.needs);
+    this.chooser = chooser;
+    this.offer([]);
+  }
+
+  // Offers the page's scenarios, after those of modules.
+  offer(ofModules) {
+    const { chooser, cluster } = this;
+    const fitting = [...ofModules, ...scenarios, ...ofSource].filter((scenario) => cluster.members.size >= scenario.needs);
     chooser.replaceChildren(...fitting.map((scenario, index) => html("option", { value: index }, scenario.title)));
     chooser.onchange = () => this.#choose(fitting[chooser.value]);
     this.#choose(fitting[0]);
@@ -49,7 +57,7 @@ export class Guide {
     }
     const written = history.requests.filter(({ writer, ok, time }) => writer && ok && time > this.known?.doneAt).length;
     const known = {
-      ...(this.known ?? this.#assignRoles()), now: present, writer: this.ask.writer, written, events: history.events,
+      ...(this.known ?? this.#assignRoles()), now: present, writer: this.ask.writer, written, events: history.events, history,
     };
     const next = this.steps.findIndex((step) => step.state === "to do" || step.state === "running");
     this.steps.forEach((step, index) => step.update(known, this.cluster, index === next, usable));
@@ -61,7 +69,7 @@ export class Guide {
     const all = members.map((member) => member.name);
     const others = all.filter((name) => name !== leader.name);
     const victims = others.slice(0, all.length - quorum + 1);
-    return { leader: leader.name, term, all, others, victims, begun: Date.now() };
+    return { leader: leader.name, term, all, others, victims, begun: now() };
   }
 
   async #run(index) {
@@ -69,14 +77,15 @@ export class Guide {
     const { known, steps } = this;
     const step = steps[index];
     known.answer = undefined;
-    known.doneAt = Date.now();
+    known.doneAt = now();
     const actions = step.step.run({ ...known, now: this.present, writer: this.ask.writer });
-    known.acted ||= actions.some((what) => what.command);
+    known.acted ||= actions.some((what) => what.command || what.post);
     step.state = "running";
     this.update(this.present, this.history, this.usable);
     for (const what of actions) {
       if (what.command) await this.act(what.command, what.member);
       else if (what.operation) known.answer = await this.ask.send(what);
+      else if (what.post) known.answer = await post(what.post, what.body);
       else await this.ask.write(what.write);
     }
     step.state = "done";
@@ -133,7 +142,7 @@ class StepView {
   }
 
   #drawLines(actions, known, cluster) {
-    const lines = actions.map((what) => actionLine(what, known.now, cluster)).filter(Boolean);
+    const lines = actions.map((what) => what.line ?? actionLine(what, known.now, cluster)).filter(Boolean);
     if (this.lines.textContent === lines.join("")) return;
     this.lines.replaceChildren(...lines.map((line) => html("code", {}, line)));
   }

@@ -90,6 +90,7 @@ export class History {
     this.version = 0;
     this.bandsVersion = 0; // increases when a band of the timeline may have changed
     this.begin = Infinity;
+    this.others = new Map(); // the records of every other kind, by kind
     this.tracks = new Map(names.map((name) => [name, new MemberTracks()]));
   }
 
@@ -105,10 +106,19 @@ export class History {
     else if (record.kind === "request") {
       insert(this.requests, record);
       if (!record.writer) insert(this.events, record);
-    } else if (tracks) {
+    } else if (tracks?.[record.kind]) {
       insert(tracks[record.kind], record);
       this.bandsVersion += 1;
+    } else {
+      if (!this.others.has(record.kind)) this.others.set(record.kind, []);
+      insert(this.others.get(record.kind), record);
     }
+  }
+
+  // Returns the last record of a kind at or before a time, or null.
+  latest(kind, time = Infinity) {
+    const track = this.others.get(kind) ?? [];
+    return track[lastAt(track, time)] ?? null;
   }
 
   // Returns the state of the whole cluster at a time.

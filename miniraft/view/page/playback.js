@@ -1,5 +1,7 @@
 // Controls which moment is shown: the present, or an earlier one that the user has selected.
 
+import { now } from "./connection.js";
+
 export const PACES = { slow: 2000, normal: 900, fast: 250 }; // milliseconds per event
 
 export class Playback {
@@ -46,7 +48,7 @@ export class Playback {
   }
 
   hold() {
-    if (this.live) this.goTo(Date.now());
+    if (this.live) this.goTo(now());
     else {
       this.#stop();
       this.changed();
@@ -65,7 +67,7 @@ export class Playback {
   }
 
   play() {
-    if (this.live) this.#show(this.window(Date.now()).from);
+    if (this.live) this.#show(this.window(now()).from);
     this.#stop();
     this.#timer = setInterval(() => this.#playOn(), PACES[this.pace]);
     this.changed();
@@ -90,10 +92,10 @@ export class Playback {
 
   #show(time) {
     this.time = Math.max(time, this.history?.begin ?? time);
-    this.end ??= Date.now();
+    this.end ??= now();
     const { from, until } = this.window(this.end);
     // The window is fixed while the selected time is inside it, and moves when it is not.
-    if (this.time < from || this.time > until) this.end = Math.min(Date.now(), this.time + this.span / 2);
+    if (this.time < from || this.time > until) this.end = Math.min(now(), this.time + this.span / 2);
     this.changed();
   }
 

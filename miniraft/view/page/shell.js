@@ -3,6 +3,7 @@
 import { etcdctlLine } from "./words.js";
 
 export const NOTE = "The equivalent commands for a terminal:";
+export const scenarios = []; // those that only this source has
 
 const SIGNALS = { kill: "-9", stop: "-TERM", pause: "-STOP", resume: "-CONT" };
 
@@ -23,6 +24,7 @@ function clusterLine(command, name, cluster) {
 // Returns the shell command for an action of a scenario.
 export function actionLine(what, moment, cluster) {
   if (what.operation) return etcdctlLine(what, cluster);
+  if (what.post) return "";
   if (!what.command) {
     return what.write ? "while sleep 1; do etcdctl-py put counter $((n+=1)); done" : "Ctrl-C";
   }

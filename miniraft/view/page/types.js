@@ -1,0 +1,149 @@
+// The types of what a source sends, which miniraft/view/records.py defines, and of what the page makes of it.
+// Times are milliseconds since the epoch on the source's clock. Members are names.
+
+/** @typedef {{name: string, id: string, url: string, learner: boolean, started: boolean}} Listed */
+/** @typedef {{member: string, granted: boolean, reason: string}} Vote */
+/** @typedef {{term: number, preVote: boolean, needed: number, votes: Vote[]}} Round */
+/** @typedef {{index: number, term: number, operation: string, key: string, origin: string}} Entry */
+/** @typedef {{members: string[], voters: number, total: number, needs: number}} Side */
+/** @typedef {{time: number, links: [string, string][], sides: Side[]}} Cuts */
+/** @typedef {{time: number, member: string, commit: number, applied: number, last: number, entries: Entry[]}} Log */
+/** @typedef {{term: number, revision: number, applied: number, committed: number, bytes: number}} Report */
+
+/**
+ * @typedef {object} Pulse
+ * @property {number} time
+ * @property {string} member
+ * @property {{remainingMs: number, lengthMs: number} | null} timer
+ * @property {Record<string, number>} silenceMs since the last message of each peer
+ * @property {Record<string, number>} match the last index that each follower has confirmed to this leader
+ */
+
+/**
+ * A message between members. Only the playground reports these.
+ * @typedef {object} Message
+ * @property {number | string} id
+ * @property {number} time
+ * @property {number} arrives
+ * @property {string} from
+ * @property {string} to
+ * @property {string} type
+ * @property {number} term
+ * @property {"sent" | "dropped" | "delayed"} fate
+ * @property {Record<string, unknown>} fields
+ */
+
+/**
+ * @typedef {object} ClusterEvent
+ * @property {"event"} kind
+ * @property {number} time
+ * @property {string} member
+ * @property {string} other
+ * @property {string} text
+ * @property {string} category
+ * @property {string} action
+ * @property {string} step
+ * @property {number} term
+ */
+
+/**
+ * A member at one time.
+ * @typedef {object} Member
+ * @property {string} name
+ * @property {"running" | "paused" | "down" | "unknown"} status
+ * @property {string} state the source's word for the status, such as "killed" or "unreachable"
+ * @property {string} role
+ * @property {number} term
+ * @property {string} leader
+ * @property {boolean} votes whether it counts for the quorum
+ * @property {boolean} [answers]
+ * @property {number | null} [pid]
+ * @property {Report | null} [report]
+ * @property {number} [votedAt]
+ * @property {Round} [cast]
+ * @property {Round} [received]
+ * @property {Pulse} [pulse]
+ * @property {Log} [log]
+ */
+
+/**
+ * The cluster at one time.
+ * @typedef {object} Moment
+ * @property {number} time
+ * @property {Member[]} members
+ * @property {Member | null} leader
+ * @property {number} term
+ * @property {number} alive
+ * @property {number} total
+ * @property {number} quorum
+ * @property {number} canLose
+ * @property {Cuts} cuts
+ */
+
+/**
+ * What `hello` says of the source.
+ * @typedef {object} Cluster
+ * @property {Map<string, {name: string, url: string, start?: string}>} members
+ * @property {string} source
+ * @property {string[]} can
+ * @property {Record<string, string>} commands
+ * @property {"full" | "status"} detail
+ * @property {string} arguments
+ * @property {string} etcdctl
+ */
+
+/** @typedef {{ok: boolean, message?: string, text?: string, detail?: string, member?: string}} Answer */
+
+/**
+ * One of: a command for a member, a put or get, the writer's switch, or any POST. `line` is the shell line to show.
+ * @typedef {object} Action
+ * @property {string} [command]
+ * @property {string} [member]
+ * @property {string} [operation]
+ * @property {string} [key]
+ * @property {string} [value]
+ * @property {boolean} [serializable]
+ * @property {boolean} [write]
+ * @property {string} [post]
+ * @property {Record<string, any>} [body]
+ * @property {string} [line]
+ */
+
+/**
+ * What the steps of a scenario know.
+ * @typedef {object} Known
+ * @property {string} leader at the start
+ * @property {number} term at the start
+ * @property {string[]} all
+ * @property {string[]} others
+ * @property {string[]} victims as many of the others as it takes to lose the quorum
+ * @property {number} begun
+ * @property {Moment} now
+ * @property {Answer} [answer] to the step's last put, get or POST
+ * @property {ClusterEvent[]} events
+ * @property {import("./history.js").History} history
+ */
+
+/**
+ * @typedef {object} Step
+ * @property {(known: Known) => string} say
+ * @property {(known: Known) => Action[]} run
+ * @property {string | ((known: Known) => string)} expect
+ * @property {boolean} [again] whether it may be repeated until its result is seen
+ * @property {string} [why]
+ * @property {(moment: Moment, known: Known) => string | false | null | undefined} [seen] a text, once it has happened
+ */
+
+/**
+ * @typedef {object} Scenario
+ * @property {string} title
+ * @property {string} about
+ * @property {number} needs the least number of members
+ * @property {number} [size] the exact number of members; the page adds or removes some first
+ * @property {string[]} [uses] what the source must be able to do, as in `Cluster.can`
+ * @property {(moment: Moment, history: import("./history.js").History) => string} [ready] why it cannot start yet, or ""
+ * @property {Action[]} [repair] what makes it ready
+ * @property {Step[]} steps
+ */
+
+export {};
