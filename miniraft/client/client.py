@@ -11,6 +11,7 @@ from miniraft.client.endpoints import Endpoints, address, uses_tls
 from miniraft.client.keyspace import Keys, Text, to_keys
 from miniraft.client.rpcs import COMPACT
 from miniraft.client.sync_or_async import Async, Handle, Mode, OperationMethod, Sync, sync_or_async
+from miniraft.client.waiting import CleanUps, Flag
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -73,8 +74,9 @@ class AnyClient(Handle[Mode]):
                 runtime=runtime,
                 # A random member, to spread many clients over the cluster.
                 endpoints=Endpoints(addresses, int(runtime.random() * len(addresses))),
-                login=Login(user, password, runtime, token or None) if user or token else None,
-                closed=runtime.event(),
+                login=Login(user, password, token or None) if user or token else None,
+                closed=Flag(runtime),
+                clean_ups=CleanUps(runtime),
                 timeout=timeout,
             )
         )
@@ -216,7 +218,10 @@ class AnyClient(Handle[Mode]):
 
     async def _close(self) -> None:
         self._connection.closed.set()
-        await self._connection.transport.close()
+        try:
+            await self._connection.clean_ups.close()
+        finally:
+            await self._connection.transport.close()
 
     def _with(self: _Self, **changes: Any) -> _Self:
         other = object.__new__(type(self))

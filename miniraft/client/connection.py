@@ -2,26 +2,30 @@
 
 from __future__ import annotations
 
+import math
+import os
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from miniraft import errors
 from miniraft.client import messages as pb
-from miniraft.client.errors import ClosedError, RefusedError, from_status
+from miniraft.client.errors import RefusedError, UnavailableError, client_closed, from_status
 from miniraft.client.retry import Retry, Verdict
 from miniraft.client.rpcs import AUTHENTICATE
 from miniraft.client.sync_or_async import Feed, Item, Mode
 from miniraft.client.transport import RpcFailure
+from miniraft.client.waiting import Flag
 from miniraft.errors import Code
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Coroutine
 
     from google.protobuf.message import Message
 
     from miniraft.client.endpoints import Endpoints
     from miniraft.client.keyspace import Operation
     from miniraft.client.rpcs import Rpc
-    from miniraft.client.transport import Event, Metadata, Runtime, Stream, Transport
+    from miniraft.client.transport import Metadata, Runtime, Stream, Transport
+    from miniraft.client.waiting import CleanUps
 
 Answer = TypeVar("Answer", bound="Message")
 Result = TypeVar("Result")
@@ -30,11 +34,13 @@ Result = TypeVar("Result")
 class Login:
     """A user's name and password, and the token that the cluster gave for them."""
 
-    def __init__(self, user: str, password: str, runtime: Runtime, token: str | None = None) -> None:
+    def __init__(self, user: str, password: str, token: str | None = None) -> None:
         self.user = user
         self.password = password
         self.token = token  # None: not requested yet; "": authentication is off
-        self.lock = runtime.lock()  # one login at a time, as each costs the server a slow hash
+        # One login at a time, as each costs the server a slow hash. By process: a child cannot wait for a
+        # thread of its parent.
+        self.in_progress: dict[int, Flag] = {}
 
 
 class Connection(NamedTuple):
@@ -44,11 +50,48 @@ class Connection(NamedTuple):
     runtime: Runtime
     endpoints: Endpoints
     login: Login | None
-    closed: Event
+    closed: Flag
+    clean_ups: CleanUps
     timeout: float  # seconds, for all attempts together
     idempotent: bool = False  # whether the caller has declared that repeats are safe
     wait_for_ready: bool = True  # whether to wait for a member that can be reached
     in_background: bool = False  # whether to wait even for somebody to fix a certificate
+    deadline: float = math.inf  # on the runtime's clock, for all requests together
+
+    @property
+    def left(self) -> float:
+        """The seconds until the deadline."""
+        return max(self.deadline - self.runtime.now(), 0.0)
+
+    def limited(self, seconds: float | None) -> Connection:
+        """Returns a copy whose requests, logins and delays all end within `seconds` from now."""
+        return self if seconds is None else self._until(self.runtime.now() + seconds)
+
+    def _until(self, deadline: float) -> Connection:
+        return self._replace(deadline=deadline) if deadline < self.deadline else self
+
+    def flag(self) -> Flag:
+        """Makes a flag. Waiting for it raises ClosedError when the client is closed."""
+        return Flag(self.runtime, self.closed)
+
+    async def sleep(self, seconds: float) -> None:
+        """Waits, but not beyond the deadline. Raises ClosedError."""
+        await self.flag().wait(min(seconds, self.left))
+
+    async def finish(self, work: Callable[[Connection], Coroutine[Any, Any, Result]]) -> Result:
+        """Runs clean-up that is safe to repeat. If it is interrupted, it runs again in the background."""
+        try:
+            return await work(self)
+        except (Exception, GeneratorExit):
+            raise
+        except BaseException:  # cancellation, KeyboardInterrupt, SystemExit, gevent's Timeout
+            self.finish_later(work)
+            raise
+
+    def finish_later(self, work: Callable[[Connection], Coroutine[Any, Any, object]]) -> None:
+        """Starts clean-up in the background. Closing the client waits for it, for a short time."""
+        if not self.clean_ups.abandoned.is_set():
+            self.clean_ups.start(work(self._replace(closed=self.clean_ups.abandoned, deadline=math.inf)))
 
     async def call(self, rpc: Rpc[Answer], request: Message, *, repeatable: bool | None = None) -> Answer:
         """Sends one request and returns the answer. Raises EtcdError.
@@ -61,11 +104,13 @@ class Connection(NamedTuple):
         # These options let the member answer from its own state, without a leader.
         is_local = getattr(request, "serializable", False) or not getattr(request, "linearizable", True)
         needs_leader = rpc.needs_leader and not is_local
-        retry = self.retry(self.timeout, repeatable=repeatable or self.idempotent)
+        retry = self.retry(min(self.timeout, self.left), repeatable=repeatable or self.idempotent)
         while True:
             self.check_open()
+            token = (
+                await self._until(retry.deadline).token() if self.login and rpc is not AUTHENTICATE else ""
+            )
             endpoint = self.endpoints.current
-            token = await self.token() if rpc is not AUTHENTICATE else ""
             try:
                 answer = await self.transport.call(
                     endpoint,
@@ -92,7 +137,7 @@ class Connection(NamedTuple):
     def check_open(self) -> None:
         """Raises ClosedError."""
         if self.closed.is_set():
-            raise ClosedError(Code.CANCELLED, "the client was closed")
+            raise client_closed()
 
     def retry(self, timeout: float, *, repeatable: bool) -> Retry:
         """Returns the retry state for a new request."""
@@ -112,14 +157,15 @@ class Connection(NamedTuple):
         self.check_open()
         verdict, delay = retry.failed(failure, endpoint, self.runtime.now())
         if verdict is Verdict.LOG_IN:
-            await self._log_in(token)
+            await self._until(retry.deadline)._log_in(token)
         elif delay:
-            await self.closed.wait(delay)
+            await self.sleep(delay)
 
     async def open(self, rpc: Rpc[Answer], request: Message) -> tuple[Stream, str, str]:
         """Opens a stream and sends its first message. Returns the stream, its endpoint and its token."""
         self.check_open()
-        endpoint, token = self.endpoints.current, await self.token()
+        token = await self.token()
+        endpoint = self.endpoints.current
         stream = self.transport.open(endpoint, rpc.path, _metadata(token, rpc.needs_leader))
         await stream.send(request.SerializeToString())
         return stream, endpoint, token
@@ -135,18 +181,29 @@ class Connection(NamedTuple):
     async def _log_in(self, stale: str | None) -> None:
         """Gets a new token, unless another call has already replaced `stale`."""
         login = self.login
-        if login is None:
-            return
-        async with login.lock:
-            if login.token != stale:
-                return
-            request = pb.AuthenticateRequest(name=login.user, password=login.password)
+        process_id, mine = os.getpid(), self.flag()
+        while login is not None and login.token == stale:
             try:
-                login.token = (await self.call(AUTHENTICATE, request)).token
-            except RefusedError as error:
-                if error.message != errors.AuthNotEnabled.message:
-                    raise
-                login.token = ""
+                first = login.in_progress.setdefault(process_id, mine)
+                if first is not mine:
+                    if not await first.wait(min(self.timeout, self.left)):
+                        raise UnavailableError(Code.DEADLINE_EXCEEDED, "no answer to the login in time")
+                elif login.token == stale:
+                    login.token = await self._authenticate(login)
+                    return
+            finally:
+                if login.in_progress.get(process_id) is mine:
+                    del login.in_progress[process_id]
+                    mine.set()
+
+    async def _authenticate(self, login: Login) -> str:
+        request = pb.AuthenticateRequest(name=login.user, password=login.password)
+        try:
+            return (await self.call(AUTHENTICATE, request)).token
+        except RefusedError as error:
+            if error.message != errors.AuthNotEnabled.message:
+                raise
+            return ""
 
 
 def _metadata(token: str, needs_leader: bool) -> Metadata:
@@ -166,33 +223,43 @@ class Responses(Feed[Mode, Item]):
         self._rpc = rpc
         self._request = request
         self._read = read
-        self._retry = connection.retry(connection.timeout, repeatable=True)
+        self._retry: Retry | None = None
         self._stream: Stream | None = None
         self._endpoint = self._token = ""
         self._begun = self._closed = False
 
     async def _next(self, timeout: float | None) -> Item | None:
+        connection = self._connection.limited(timeout)
+        self._retry = self._retry or connection.retry(connection.timeout, repeatable=True)
         while not self._closed:
             try:
-                message = await self._receive(timeout)
+                message = await self._receive(connection)
             except RpcFailure as failure:
                 if self._closed:
                     break
+                connection.check_open()
                 if self._begun:
                     raise from_status(failure.code, failure.message) from None
                 self._stream = None
-                await self._connection.recover(self._retry, failure, self._endpoint, self._token)
+                await connection.recover(self._retry, failure, self._endpoint, self._token)
+                if connection.left <= 0:
+                    raise TimeoutError(f"no answer within {timeout:g} s ({self._retry})") from None
             else:
                 self._begun = True
-                return None if message is None else self._read(self._rpc.answer().FromString(message))
+                if message is None:
+                    await self._close()
+                    break
+                return self._read(self._rpc.answer().FromString(message))
         return None
 
-    async def _receive(self, timeout: float | None) -> bytes | None:
+    async def _receive(self, connection: Connection) -> bytes | None:
+        connection.check_open()
         if self._stream is None:
-            opened = await self._connection.open(self._rpc, self._request)
-            self._stream, self._endpoint, self._token = opened
+            self._stream, self._endpoint, self._token = await connection.open(self._rpc, self._request)
             await self._stream.finish()
-        return await self._stream.receive(timeout)
+            if self._closed:  # by another thread or task, which found no stream to cancel
+                self._stream.cancel()
+        return await self._stream.receive(None if connection.deadline == math.inf else connection.left)
 
     async def _close(self) -> None:
         self._closed = True

@@ -105,7 +105,7 @@ class UnsupportedError(EtcdError):
 
 
 class ClosedError(EtcdError):
-    """The client was closed."""
+    """The client was closed, or this is a forked child that uses what belongs to its parent."""
 
 
 # By message where the code is too general. etcd's messages are part of its interface.
@@ -154,6 +154,16 @@ def explain(error: Error, text: str) -> Error:
 def lease_expired(text: str) -> LeaseExpiredError:
     """Returns the error for a lease that the client itself knows to have ended."""
     return explain(LeaseExpiredError(server.LeaseNotFound.code, server.LeaseNotFound.message), text)
+
+
+def client_closed() -> ClosedError:
+    """Returns the error for every call of a closed client."""
+    return ClosedError(Code.CANCELLED, "the client was closed")
+
+
+def inherited(what: str) -> ClosedError:
+    """Returns the error for a forked child that uses something of its parent, such as "the lock"."""
+    return ClosedError(Code.CANCELLED, f"{what} belongs to the parent process: make a new one after fork()")
 
 
 def from_status(code: Code, message: str) -> EtcdError:

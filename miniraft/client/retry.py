@@ -97,7 +97,7 @@ class Retry:
         self._wait_for_ready = wait_for_ready
         self._in_background = in_background
         self._timeout = timeout
-        self._deadline = now + timeout
+        self.deadline = now + timeout
         self._random = random
         self._failures = 0
         self._logins = 0
@@ -111,7 +111,7 @@ class Retry:
         A repeatable request waits for each member only an equal share of the timeout. Any other waits for all
         the time left, because it cannot be repeated at another member.
         """
-        left = max(self._deadline - now, 0.0)
+        left = max(self.deadline - now, 0.0)
         return min(left, self._timeout / len(self._endpoints)) if self._repeatable else left
 
     def failed(self, failure: RpcFailure, endpoint: str, now: float) -> tuple[Verdict, float]:
@@ -136,9 +136,9 @@ class Retry:
             not self._wait_for_ready and self._is_unreachable(failure, endpoint)
         ):
             raise explain(UnavailableError(failure.code, failure.message), str(self)) from None
-        left = self._deadline - now
+        left = self.deadline - now
         if left < (_MIN_ATTEMPT_SECONDS if self._repeatable else self._timeout * _MIN_WRITE_ATTEMPT_SHARE):
-            text = f"{self} (gave up after {self._timeout:g} s)"
+            text = f"{self} (gave up after {round(self._timeout, 3):g} s)"
             raise explain(UnavailableError(failure.code, failure.message), text) from None
         return verdict, min(self._delay(), left / 2)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import threading
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from miniraft.system import clock as clock  # noqa: PLC0414 (others import it from here)
@@ -35,19 +36,64 @@ class Threads:
         """Starts a daemon thread, which does not keep the program running."""
         threading.Thread(target=self.run, args=(work,), name=f"etcd {name}", daemon=True).start()
 
-    def event(self) -> _Event:
+    def event(self) -> ThreadEvent:
         """Makes an event."""
-        return _Event()
+        return ThreadEvent()
 
     def lock(self) -> _Lock:
         """Makes a lock."""
         return _Lock()
 
 
-class _Event(threading.Event):
-    async def wait(self, timeout: float | None = None) -> bool:  # type: ignore[override]
-        # On Windows the limit is 49 days.
-        return super().wait(None if timeout is None else min(timeout, threading.TIMEOUT_MAX))
+class ThreadEvent:
+    """An event that a signal handler may set.
+
+    `threading.Event` has a lock, which the interrupted thread may be holding, as may a thread that no longer
+    exists after a fork. Here each waiter blocks on a lock of its own.
+    """
+
+    def __init__(self) -> None:
+        self._is_set = False
+        self._gates: set[threading.Lock] = set()
+
+    def is_set(self) -> bool:
+        """Returns whether the event is set."""
+        return self._is_set
+
+    def set(self) -> None:
+        """Sets the event and wakes every thread that waits for it."""
+        self._is_set = True
+        _open(self._gates)
+
+    async def wait(self, timeout: float | None = None) -> bool:
+        """Returns whether the event is set in time. In a child that is forked meanwhile, returns at once."""
+        gate = threading.Lock()
+        gate.acquire()
+        try:
+            self._gates.add(gate)
+            _all_gates.add(gate)
+            if not self._is_set:
+                _block(gate, timeout)
+        finally:
+            self._gates.discard(gate)
+            _all_gates.discard(gate)
+        return self._is_set
+
+
+def _block(gate: threading.Lock, timeout: float | None) -> None:
+    # On Windows the limit is 49 days.
+    gate.acquire(timeout=-1 if timeout is None else min(max(timeout, 0), threading.TIMEOUT_MAX))
+
+
+def _open(gates: set[threading.Lock]) -> None:
+    for gate in gates.copy():
+        with suppress(RuntimeError):  # it is open already
+            gate.release()
+
+
+_all_gates: set[threading.Lock] = set()
+if hasattr(os, "register_at_fork"):  # a child has none of the threads that would set the events
+    os.register_at_fork(after_in_child=lambda: _open(_all_gates))
 
 
 class _Lock:
