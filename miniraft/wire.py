@@ -1,4 +1,4 @@
-"""The parts of protobuf's wire format needed to assemble messages by hand.
+"""The parts of protobuf's wire format needed to assemble messages, or look into them, by hand.
 
 Key-value pairs and log entries are kept serialized, so a message that contains many of them is
 assembled by concatenation. Building objects only to serialize them again would dominate the cost.
@@ -6,9 +6,13 @@ assembled by concatenation. Building objects only to serialize them again would 
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 UNSIGNED: Final = 1 << 64  # a negative number is encoded modulo this
+_VARINT, _LENGTH_DELIMITED = 0, 2  # wire types
 
 # A varint has seven bits per byte, lowest first; the high bit is set on every byte but the last.
 _TWO_BYTE_BITS = 14
@@ -34,3 +38,36 @@ def varint(value: int) -> bytes:
 def embedded(tag: bytes, payload: bytes) -> bytes:
     """Returns a length-delimited field: `tag` is the encoded field key."""
     return tag + varint(len(payload)) + payload
+
+
+def embedded_fields(message: memoryview) -> Iterator[tuple[int, memoryview | None]]:
+    """Yields the number of each field, with its payload if it is length-delimited. Copies nothing.
+
+    Ends at a field that is cut off, or is neither length-delimited nor a varint.
+    """
+    position = 0
+    try:
+        while position < len(message):
+            key, position = _read_varint(message, position)
+            value, position = _read_varint(message, position)
+            if key & 7 == _VARINT:
+                yield key >> 3, None
+            elif key & 7 == _LENGTH_DELIMITED:
+                yield key >> 3, message[position : position + value]
+                position += value
+            else:
+                return
+    except IndexError:
+        return
+
+
+def _read_varint(message: memoryview, position: int) -> tuple[int, int]:
+    """Returns the varint at `position`, and its end. Raises IndexError if it has none."""
+    value = 0
+    for shift in range(0, 70, 7):
+        byte = message[position]
+        position += 1
+        value |= (byte & 0x7F) << shift
+        if not byte & 0x80:
+            return value, position
+    raise IndexError

@@ -139,6 +139,7 @@ class Context:
         # Whether a connection may begin a call that keeps it open for as long as the client likes
         self.may_stay: Callable[[Caller], bool] | None = None
         self.backups: dict[StreamCall, int] = {}  # being sent, with the time (ms) of their latest response
+        self.viewers: dict[StreamCall, None] = {}  # the calls of Observer.Observe, oldest first
         self.seconds = service.member.figures.clock
         # Sizes of serialized messages without framing, as in etcd
         self.received_bytes = 0

@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
-from miniraft.api import auth, cluster, election, health, kv, lease, lock, maintenance, watch
+from miniraft.api import auth, cluster, election, health, kv, lease, lock, maintenance, observer, watch
 from miniraft.api.auth import ASSIGN_TOKEN
 from miniraft.api.operation import Operation
 from miniraft.api.reflection import reflection_operations
-from miniraft.pb import election_pb2, health_pb2, lock_pb2, reflection_pb2, reflection_v1alpha_pb2, rpc_pb2
+from miniraft.pb import (
+    election_pb2,
+    health_pb2,
+    lock_pb2,
+    observer_pb2,
+    reflection_pb2,
+    reflection_v1alpha_pb2,
+    rpc_pb2,
+)
 
 # The files that define the services, for gRPC server reflection
 _SERVICE_FILES = (
@@ -14,6 +22,7 @@ _SERVICE_FILES = (
     lock_pb2.DESCRIPTOR,
     election_pb2.DESCRIPTOR,
     health_pb2.DESCRIPTOR,
+    observer_pb2.DESCRIPTOR,
     reflection_pb2.DESCRIPTOR,
     reflection_v1alpha_pb2.DESCRIPTOR,
 )
@@ -21,7 +30,7 @@ _SERVICE_FILES = (
 OPERATIONS: tuple[Operation, ...] = (
     *(
         declared
-        for service in (kv, watch, lease, cluster, maintenance, auth, lock, election, health)
+        for service in (kv, watch, lease, cluster, maintenance, auth, lock, election, health, observer)
         for declared in vars(service).values()
         if isinstance(declared, Operation)
     ),

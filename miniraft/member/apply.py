@@ -199,7 +199,7 @@ class StateMachine:
         self.membership_changed = True
         after = self.cluster.members()
         about = [member for member in (*after, *before) if member.id == change.member_id]
-        self.notes.append(MembersChanged(change.kind, about[0], before, after))
+        self.notes.append(MembersChanged(change.kind, about[0], before, after, entry.index))
         return change, Applied(change.request_id, self.cluster.members(), None)
 
     def _read_header(self, header: bytes, term: int) -> bool:

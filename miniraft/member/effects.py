@@ -125,6 +125,7 @@ class MembersChanged(NamedTuple):
     member: MemberInfo  # the affected member after the change; a removed one as it was before
     before: Sequence[MemberInfo]
     after: Sequence[MemberInfo]
+    entry_index: int = 0
 
 
 class AlarmChanged(NamedTuple):

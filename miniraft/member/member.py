@@ -87,7 +87,8 @@ class Member:
         self.cluster = cluster
         self.cluster_id = config.cluster_id
         self.member_id = config.member_id
-        self._config = config
+        self.start_id = first_request_id  # differs after each start
+        self.config = config
         self.limits = config.limits
         self.figures = figures or MemberFigures()
         # Set by the driver: what it lacks room for, and whether requests that take space must be refused.
@@ -149,7 +150,7 @@ class Member:
         self.housekeeping.tick(self.raft, self.cluster, self.keyspace.revision, now_ms)
         if note := self.housekeeping.compact_if_due(self.raft, self.keyspace, now_ms):
             self._effects.notes.append(note)
-        self.continue_compaction(self._config.compaction_batch_revisions)
+        self.continue_compaction(self.config.compaction_batch_revisions)
         if self._removal_grace is not None and self._removal_grace.is_over(self.raft.leader):
             self._stop_because(REMOVED)
 
@@ -318,7 +319,7 @@ class Member:
         """Keeps a removed member running for a grace period: it may be the only one that knows of its
         removal. `led`: it may have been the leader."""
         if self._removal_grace is None and self.cluster.is_removed(self.member_id):
-            self._removal_grace = RemovalGracePeriod(led, self._config.raft.election_ticks)
+            self._removal_grace = RemovalGracePeriod(led, self.config.raft.election_ticks)
 
     def _after_apply(self) -> None:
         machine = self._machine

@@ -64,6 +64,12 @@ def decode_plain_put(data: bytes) -> PlainPut | None:
     return plain_put(data, _PREFIX_BYTES) if data[_KIND_AND_HEADER] == _PUT_WITHOUT_HEADER else None
 
 
+def peek_proposal(data: bytes) -> tuple[int, int, memoryview]:
+    """Returns request id, kind and request of an entry's data, without a copy. Raises struct.error."""
+    request_id, kind, header_length = _PREFIX.unpack_from(data)
+    return request_id, kind, memoryview(data)[_PREFIX_BYTES + header_length :]
+
+
 def request_id_of(data: bytes) -> int:
     """Returns the id of the request in an entry's data."""
     return int.from_bytes(data[:8], "little")

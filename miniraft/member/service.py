@@ -22,6 +22,7 @@ from miniraft.errors import (
 )
 from miniraft.member.auth.credentials import Credentials, CredentialSettings
 from miniraft.member.comparison import answer_hash
+from miniraft.member.history import History
 from miniraft.member.host import ASK_LEASES, CHECK_LEARNER, HASH_KEYSPACE, PeerUnreachableError
 from miniraft.member.lease_deadlines import LeaseTimes
 from miniraft.member.membership_changes import MembershipChanges
@@ -31,7 +32,7 @@ from miniraft.storage.keyspace.ranges import with_pairs
 from miniraft.tasks import Future, Turns
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Sequence
 
     from miniraft.member.commands import Kind, Request
     from miniraft.member.host import Host
@@ -52,10 +53,11 @@ _LEADERLESS_ELECTION_TIMEOUTS = 3  # without a leader, until `when_leaderless` i
 
 
 class ServiceSettings(NamedTuple):
-    """Authentication and membership change settings."""
+    """Settings for authentication, membership changes and partitions."""
 
     credentials: CredentialSettings = CredentialSettings()
     strict_reconfig_check: bool = True
+    allows_partitions: bool = False
 
 
 class Service:
@@ -75,6 +77,10 @@ class Service:
         self.when_leaderless: list[Callable[[], None]] = []
         self.turns = Turns(partial(host.call_later, 0))
         self.ticks_without_leader = 0
+        self.history = History(host.now_ms)
+        self.allows_partitions = settings.allows_partitions
+        self.cut_off: frozenset[int] = frozenset()  # the peers of the last `cut`
+        self.on_cut: Callable[[frozenset[int]], None] = lambda _member_ids: None  # set by the driver
 
     # State ------------------------------------------------------------------------------------
     @property
@@ -259,8 +265,14 @@ class Service:
             return await answer_hash(self, encoded)
         raise UnknownMethod
 
+    def cut(self, member_ids: Iterable[int]) -> None:
+        """Cuts the links to these peers, and heals all others."""
+        self.cut_off = frozenset(member_ids)
+        self.on_cut(self.cut_off)
+
     def tick(self, election_ticks: int) -> None:
         """Called once per heartbeat interval; detects a missing leader."""
+        self.history.ticked_ms = self.host.now_ms()
         if self.member.raft.leader:
             self.ticks_without_leader = 0
             return

@@ -243,6 +243,7 @@ class Node(Host, PeerEvents):
         return run(self.service.answer_peer(question, encoded))
 
     def on_messages(self, messages: Sequence[Message]) -> None:
+        self.service.history.heard_from(messages[0].sender)
         self.member.receive(messages)
         if not self._flush_scheduled:
             self._flush_scheduled = True
@@ -288,7 +289,8 @@ class Node(Host, PeerEvents):
             # There is nothing to replicate, so clients are answered before followers learn of the commit.
             _reply(effects.replies)
             effects.replies = ()
-        if effects.observations:
+        if effects.observations or effects.notes:
+            self.service.history.record(effects, self.member.raft.term)
             # Before the messages are sent, so that no other member logs the consequences first.
             self._reporter.observations(effects.observations)
         if effects.messages:

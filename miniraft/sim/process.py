@@ -170,6 +170,7 @@ class Process(Host):
     def receive(self, message: Message) -> None:
         """Passes a peer's message to the member."""
         if self.connections.accepts_from(message.sender):
+            self.api.service.history.heard_from(message.sender)
             self.member.receive((message,))
 
     def peer_disconnected(self, member_id: int) -> None:
@@ -197,6 +198,8 @@ class Process(Host):
         if isinstance(damage, StoreDamaged):
             server.restart_after_damage(damage)
             return
+        if effects.observations or effects.notes:
+            self.api.service.history.record(effects, self.member.raft.term)
         for observation in effects.observations:
             line = self._narrator.describe(observation, self.now_ms())
             server.trace(line.message)

@@ -25,7 +25,9 @@ from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
 
 BY_PATH = {operation.path: operation for operation in OPERATIONS}
-PEER_PACKAGE = "miniraft."  # RPCs between members, not part of the client API
+OBSERVER = "miniraft.observer.Observer"  # needs a whole member: see test_observer.py
+ETCDS = [operation for operation in OPERATIONS if operation.service != OBSERVER]
+PEER_PACKAGE = "miniraft.peer"  # RPCs between members, not part of the client API
 
 # The paths of etcd's gateway. Clients rely on them, and the .proto files here do not list them.
 JSON_PATHS = {
@@ -88,6 +90,7 @@ JSON_PATHS = {
         "Observe": "election/observe",
         "Resign": "election/resign",
     },
+    OBSERVER: {"Observe": "observer/observe", "Cut": "observer/cut"},  # miniraft's own
 }
 BEFORE_ETCD_3_4 = {"kv/lease/revoke", "kv/lease/timetolive", "kv/lease/leases"}
 
@@ -145,7 +148,7 @@ def api():
         yield api
 
 
-@pytest.mark.parametrize("path", BY_PATH)
+@pytest.mark.parametrize("path", [operation.path for operation in ETCDS])
 def test_by_grpc(api, path):
     operation = BY_PATH[path]
     call = api.own_channel.stream_stream(path)(
@@ -181,7 +184,7 @@ def test_bytes_that_are_not_a_message_are_refused(api, path):
 
 @pytest.mark.parametrize("prefix", [PREFIX, "/v3beta/", "/v3alpha/"])
 @pytest.mark.parametrize(
-    ("operation", "path"), [(operation, path) for operation in OPERATIONS for path in operation.json]
+    ("operation", "path"), [(operation, path) for operation in ETCDS for path in operation.json]
 )
 def test_by_json(api, operation, path, prefix):
     with contextlib.closing(http.client.HTTPConnection(api.address, timeout=PATIENCE_SECONDS)) as connection:

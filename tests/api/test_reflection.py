@@ -19,6 +19,7 @@ SERVICES = [
     "grpc.health.v1.Health",
     "grpc.reflection.v1.ServerReflection",
     "grpc.reflection.v1alpha.ServerReflection",
+    "miniraft.observer.Observer",
     "v3electionpb.Election",
     "v3lockpb.Lock",
 ]

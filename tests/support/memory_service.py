@@ -54,7 +54,7 @@ class LoopHost:
         self.defragmented = 0
 
     def now_ms(self):
-        return int(asyncio.get_running_loop().time() * 1000)
+        return int(time.monotonic() * 1000)
 
     def unix_seconds(self):
         return 1_700_000_000.0
