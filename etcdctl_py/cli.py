@@ -34,6 +34,7 @@ _COMMANDS = {
     "help": "help:show_help",
     "lease": "lease:LEASE",
     "lock": "locks:lock",
+    "ls": "keys:list_folder",
     "make-mirror": "make_mirror:make_mirror",
     "member": "member:MEMBER",
     "move-leader": "maintenance:move_leader",

@@ -77,7 +77,6 @@ _V2_COMMANDS = {
     "backup": "snapshot save <filename>",
     "cluster-health": "endpoint health --cluster",
     "exec-watch": "watch <key> -- <command>",
-    "ls": "get --prefix --keys-only <directory>/",
     "mk": 'txn, with the comparison create("<key>") = "0"',
     "rm": "del <key>",
     "rmdir": "del --prefix <directory>/",

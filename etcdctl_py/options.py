@@ -188,7 +188,7 @@ def _check_api_version(environment: Mapping[str, str]) -> None:
             f"ETCDCTL_API={version} is not supported: only version 3 of the API exists",
             notes=(
                 "etcd 3.6 removed the v2 API. Unset ETCDCTL_API, or set it to 3, and use"
-                " get, put, del and watch; instead of v2's ls, use 'get --prefix --keys-only <directory>/'.",
+                " get, put, del and watch; to list keys, 'ls' or 'get --prefix --keys-only <directory>/'.",
             ),
         )
 

@@ -90,8 +90,12 @@ class Output:
     def pair(self, pair: pb.KeyValue, *, value_only: bool = False) -> None:
         """Writes key and value unchanged, each on its own line."""
         for part in (pair.value,) if value_only else (pair.key, pair.value):
-            shown = b"".join(b"\\x%02x" % byte for byte in part) if self.hexadecimal else part
-            self.console.write(shown + b"\n")
+            self.raw_line(part)
+
+    def raw_line(self, part: bytes) -> None:
+        """Writes a key or a value unchanged, or as --hex says."""
+        shown = b"".join(b"\\x%02x" % byte for byte in part) if self.hexadecimal else part
+        self.console.write(shown + b"\n")
 
     # "Name" : value ---------------------------------------------------------------------------
     def field(self, name: str, value: Any) -> None:

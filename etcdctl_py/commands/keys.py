@@ -1,7 +1,8 @@
-"""`get`, `put`, `del` and `compaction`."""
+"""`get`, `ls`, `put`, `del` and `compaction`."""
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any
 
 from etcdctl_py.command import command
@@ -11,7 +12,7 @@ from etcdctl_py.flags import FROM_KEY, PREFIX, number, string, switch
 from miniraft.client import key_range as range_from
 from miniraft.client import messages as pb
 from miniraft.client import prefix, rpcs
-from miniraft.gotext import NumberError, parse_int
+from miniraft.gotext import NumberError, parse_int, quote_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -150,6 +151,39 @@ def show_range_fields(output: Output, answer: pb.RangeResponse) -> None:
     output.field("Count", answer.count)
 
 
+# ls ----------------------------------------------------------------------------------------
+@command(
+    "ls [options] [folder]",
+    switch("recursive", "list the keys of all levels"),
+    string("separator", "what ends the name of a folder", "/"),
+    number("rev", "read at this revision (0: the current one)"),
+)
+def list_folder(call: Invocation) -> None:
+    """List the keys and folders one level below a prefix (not in etcdctl).
+
+    etcd has no folders, only keys. A line that ends with the separator stands for all keys that begin with
+    it; those are skipped, not read.
+      ls /registry
+    """
+    separator, revision = to_bytes(call.flags["separator"]), max(call.flags["rev"], 0)
+    if not separator:
+        raise bad_arguments("--separator is empty", "To list all keys: ls --recursive")
+    if call.output.form != "simple":
+        raise bad_arguments("ls is only for `--write-out=simple`", "Use: get --prefix --keys-only <folder>/")
+    call.note_ignored(1)
+    folder = (
+        to_bytes(call.arguments[0]).removesuffix(separator) + separator if any(call.arguments[:1]) else b""
+    )
+    client = call.cluster.client.within(call.options["command-timeout"], wait_for_ready=False)
+    with call.cluster.explaining():
+        for found in (
+            client.scan(prefix(folder), revision=revision, keys_only=True)
+            if call.flags["recursive"]
+            else client.list_folder(folder, separator=separator, revision=revision)
+        ):
+            call.output.raw_line(found.key)
+
+
 # put ---------------------------------------------------------------------------------------
 def put_request(
     arguments: list[str], flags: dict[str, Any], read_value: Callable[[], bytes]
@@ -189,6 +223,7 @@ def put_request(
     switch("prev-kv", "show the previous key-value pair"),
     switch("ignore-value", "keep the current value and change only the lease"),
     switch("ignore-lease", "keep the current lease and change only the value"),
+    string("ttl", "delete the key after this many seconds, by a lease of its own (not in etcdctl)"),
 )
 def put(call: Invocation) -> None:
     """Store a value under a key.
@@ -202,7 +237,20 @@ def put(call: Invocation) -> None:
     request = put_request(call.arguments, call.flags, call.console.stdin.read)
     call.note_ignored(2)
     show = call.output.formatter(show_done, show_put_fields)
-    show(call.send(rpcs.PUT, request))
+    if "ttl" in call.given:
+        show(_put_with_ttl(call, request))
+    else:
+        show(call.send(rpcs.PUT, request))
+
+
+def _put_with_ttl(call: Invocation, request: pb.PutRequest) -> pb.PutResponse:
+    text = call.flags["ttl"]
+    if not re.fullmatch("0*[1-9][0-9]{0,17}", text):
+        raise bad_arguments(f"bad TTL {quote_text(text)}", "Give whole seconds, at least 1: --ttl=60")
+    if request.lease or request.ignore_lease:
+        raise bad_arguments("`--ttl` cannot be set together with `--lease` or `--ignore-lease`, choose one")
+    request.lease = call.send(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=int(text))).ID
+    return call.send(rpcs.PUT, request)
 
 
 def show_done(output: Output, answer: pb.PutResponse) -> None:

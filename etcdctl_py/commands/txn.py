@@ -258,7 +258,11 @@ def parse_operation(line: str) -> pb.RequestOp:
     if name == "get":
         return pb.RequestOp(request_range=range_request(*_read_flags(line, get, words[1:])))
     if name == "put":
-        return pb.RequestOp(request_put=put_request(*_read_flags(line, put, words[1:]), read_value=bytes))
+        arguments, flags = _read_flags(line, put, words[1:])
+        if flags["ttl"]:
+            advice = "--ttl cannot be part of a transaction. Use: lease grant <ttl>, then put --lease=<id>"
+            raise _invalid(f"invalid txn request: {line}", advice)
+        return pb.RequestOp(request_put=put_request(arguments, flags, read_value=bytes))
     if name == "del":
         return pb.RequestOp(request_delete_range=delete_request(*_read_flags(line, delete, words[1:])))
     raise _invalid(f"invalid txn request: {line}", "Operations are: get, put and del.")

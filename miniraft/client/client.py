@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, SupportsInt, TypeVar, cast
 
 from miniraft.client import keyspace
 from miniraft.client import messages as pb
 from miniraft.client.connection import Connection, Login, Responses
 from miniraft.client.endpoints import Endpoints, address, uses_tls
-from miniraft.client.keyspace import Keys, Text, to_keys
+from miniraft.client.keyspace import Keep, Keys, PutResult, Text, to_bytes, to_keys
 from miniraft.client.rpcs import COMPACT
 from miniraft.client.sync_or_async import Async, Handle, Mode, OperationMethod, Sync, sync_or_async
 from miniraft.client.waiting import CleanUps, Flag
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from miniraft.client.certificates import File, Files
     from miniraft.client.connection import Answer
     from miniraft.client.lease import Lease, Leases
+    from miniraft.client.listing import FolderListing, Scan
     from miniraft.client.lock import Election, Lock
     from miniraft.client.mirror import Mirror
     from miniraft.client.rpcs import Rpc
@@ -87,9 +88,50 @@ class AnyClient(Handle[Mode]):
     # Keys --------------------------------------------------------------------------------------
     get = OperationMethod(keyspace.get)
     get_range = OperationMethod(keyspace.get_range)
-    put = OperationMethod(keyspace.put)
     delete = OperationMethod(keyspace.delete)
     transaction = OperationMethod(keyspace.transaction)
+
+    @sync_or_async
+    async def put(
+        self,
+        name: Text,
+        value: Text | Keep,
+        *,
+        lease: SupportsInt | Keep | None = None,
+        previous: bool = False,
+        ttl: int | None = None,
+    ) -> PutResult:
+        """Writes a key.
+
+        With `ttl`, the key is deleted after that many seconds, unless it is put again; with `lease`, when
+        that lease ends. `KEEP` as the value or the lease keeps the key's current one; the key must exist.
+        `previous` returns the pair before the put.
+        """
+        operation = keyspace.put(name, value, lease=lease, previous=previous)
+        if ttl is None:
+            return await self._connection.perform(operation)
+        from miniraft.client.expiring import put_with_ttl
+
+        return operation.read(await put_with_ttl(self._connection, cast("Any", operation.request), ttl))
+
+    def scan(
+        self, keys: Keys | Text, *, page_size: int = 1000, revision: int = 0, keys_only: bool = False
+    ) -> Scan[Mode]:
+        """Yields the pairs of a range of any size, read in pages at one revision. See `Scan`.
+
+        A page has at most `page_size` keys, and fewer after large values.
+        """
+        from miniraft.client.listing import Scan
+
+        return Scan(self._connection, to_keys(keys), revision, page_size, keys_only=keys_only)
+
+    def list_folder(
+        self, folder: Text = "", *, separator: Text = "/", revision: int = 0
+    ) -> FolderListing[Mode]:
+        """Yields the keys and folders one level below `folder`. See `FolderListing`."""
+        from miniraft.client.listing import FolderListing
+
+        return FolderListing(self._connection, to_bytes(folder), to_bytes(separator), revision)
 
     @sync_or_async
     async def compact(self, revision: int, *, physical: bool = False) -> None:

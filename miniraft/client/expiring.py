@@ -1,0 +1,36 @@
+"""A put with a time to live. etcd has none, so the key gets a lease of its own that nobody renews."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from miniraft.client import messages as pb
+from miniraft.client.errors import OutcomeUnknownError, UnavailableError
+from miniraft.client.rpcs import LEASE_GRANT, LEASE_REVOKE, PUT
+from miniraft.errors import EtcdError
+
+if TYPE_CHECKING:
+    from miniraft.client.connection import Connection
+
+
+async def put_with_ttl(connection: Connection, request: pb.PutRequest, ttl: int) -> pb.PutResponse:
+    """Grants a lease and puts the key with it, both within the connection's timeout. Raises EtcdError."""
+    if request.lease or request.ignore_lease:
+        raise ValueError("a key has one lease: give either ttl or lease")
+    if ttl < 1 or ttl != int(ttl):
+        raise ValueError(f"ttl must be a whole number of seconds, at least 1, not {ttl!r}")
+    deadline = connection.runtime.now() + connection.timeout
+
+    def in_time() -> Connection:
+        return connection._replace(timeout=max(deadline - connection.runtime.now(), 0.001))
+
+    request.lease = (await connection.call(LEASE_GRANT, pb.LeaseGrantRequest(TTL=int(ttl)))).ID
+    try:
+        return await in_time().call(PUT, request)
+    except (OutcomeUnknownError, UnavailableError):
+        raise  # the key may have the lease, which ends by itself
+    except EtcdError:
+        with suppress(EtcdError):
+            await in_time().call(LEASE_REVOKE, pb.LeaseRevokeRequest(ID=request.lease))
+        raise

@@ -1,0 +1,139 @@
+"""Reads a range in pages that all show the same revision: every pair, or one level like a folder."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.client.errors import CompactedError, UnavailableError, explain
+from miniraft.client.keyspace import Keys, KeyValue, get_range, prefix
+from miniraft.client.sync_or_async import Feed, Item, Mode
+
+if TYPE_CHECKING:
+    from miniraft.client.connection import Connection
+    from miniraft.client.keyspace import RangeResult
+
+_FIRST_PAGE_KEYS = 16  # few, because the size of the values is not known yet
+_PAGE_BYTES = 4 << 20
+_FOLDER_PAGE_KEYS = 1000
+
+
+class _Pages(Feed[Mode, Item]):
+    """Yields the items of one page after the other. A call that fails or is cancelled can be repeated."""
+
+    def __init__(self, connection: Connection, keys: Keys, revision: int, *, keys_only: bool) -> None:
+        super().__init__(connection)
+        self.revision = revision  # of all pages; unless given, 0 until the first is read
+        self._rest: Keys | None = keys
+        self._keys_only = keys_only
+        self._limit = _FIRST_PAGE_KEYS
+        self._items: deque[Item] = deque()
+
+    def _take(self, page: RangeResult) -> bytes | None:
+        """Adds the items of a page and sets the size of the next. Returns the key at which that begins."""
+        raise NotImplementedError
+
+    async def _open(self) -> None:
+        if not self._items:
+            await self._read(None)
+
+    async def _next(self, timeout: float | None) -> Item | None:
+        if not self._items:
+            await self._read(timeout)
+        return self._items.popleft() if self._items else None
+
+    async def _close(self) -> None:
+        self._rest = None
+        self._items.clear()
+
+    async def _read(self, timeout: float | None) -> None:
+        while (rest := self._rest) is not None and not self._items:
+            page = await self._request(rest, timeout)
+            if self._rest is not rest:
+                continue  # closed meanwhile, or another thread has taken this page
+            self.revision = self.revision or page.revision
+            start = self._take(page)
+            is_over = start is None or not page.more or (rest.end != b"\0" and start >= rest.end)
+            self._rest = None if start is None or is_over else Keys(start, rest.end)
+
+    async def _request(self, keys: Keys, timeout: float | None) -> RangeResult:
+        connection = self._connection if timeout is None else self._connection._replace(timeout=timeout)
+        try:
+            return await connection.perform(
+                get_range(keys, limit=self._limit, revision=self.revision, keys_only=self._keys_only)
+            )
+        except CompactedError as error:
+            text = f"revision {self.revision} was compacted before all pages were read; begin again"
+            raise explain(error, text) from None
+        except UnavailableError as error:
+            if timeout is None:
+                raise
+            raise TimeoutError(f"no page within {timeout:g} s: {error}") from None
+
+
+class Scan(_Pages[Mode, KeyValue]):
+    """The pairs of a range in the order of their keys, all as of `revision`, with one page in memory.
+
+        for pair in client.scan(prefix("jobs/")):
+            print(pair.key, pair.text)
+
+    Raises CompactedError if that revision is compacted before the last page is read.
+    """
+
+    def __init__(
+        self, connection: Connection, keys: Keys, revision: int, page_size: int, *, keys_only: bool
+    ) -> None:
+        if page_size < 1:
+            raise ValueError(f"page_size must be at least 1, not {page_size}")
+        super().__init__(connection, keys, revision, keys_only=keys_only)
+        self._page_size = page_size
+        self._limit = min(self._limit, page_size)
+
+    def _take(self, page: RangeResult) -> bytes | None:
+        if not page:
+            return None
+        self._items.extend(page)
+        fitting = len(page) * _PAGE_BYTES // sum(len(pair.key) + len(pair.value) for pair in page)
+        self._limit = max(1, min(self._page_size, fitting, 8 * self._limit))
+        return page[-1].key + b"\0"
+
+
+class FolderEntry(NamedTuple):
+    """A key directly in a folder, or a folder in it."""
+
+    key: bytes  # whole; that of a folder ends with the separator
+    name: bytes  # the part between the listed folder and the next separator
+    is_folder: bool
+
+
+class FolderListing(_Pages[Mode, FolderEntry]):
+    """What is one level below a prefix, in the order of the keys, as of `revision`.
+
+    A folder exists while a key begins with its name. The listing skips what is in it, and reads no values.
+    """
+
+    def __init__(self, connection: Connection, folder: bytes, separator: bytes, revision: int) -> None:
+        if not separator:
+            raise ValueError('the separator must not be empty; to read all keys, use scan(prefix("..."))')
+        if folder and not folder.endswith(separator):
+            folder += separator
+        super().__init__(connection, prefix(folder), revision, keys_only=True)
+        self._folder = folder
+        self._separator = separator
+
+    def _take(self, page: RangeResult) -> bytes | None:
+        entries = list(dict.fromkeys(self._entry(pair.key) for pair in page))
+        if not entries:
+            return None
+        self._items.extend(entries)
+        # Pages stay short while most of their keys are in folders.
+        self._limit = min(max(_FIRST_PAGE_KEYS, 4 * len(entries)), _FOLDER_PAGE_KEYS)
+        last = entries[-1]
+        if not last.is_folder:
+            return last.key + b"\0"
+        after = prefix(last.key).end
+        return None if after == b"\0" else after
+
+    def _entry(self, key: bytes) -> FolderEntry:
+        name, separator, _ = key[len(self._folder) :].partition(self._separator)
+        return FolderEntry(self._folder + name + separator, name, bool(separator))
