@@ -30,6 +30,10 @@ $(VENV)/installed-dev: $(VENV)/installed
 	$(BIN)/pip install --quiet --disable-pip-version-check --editable '.[dev]'
 	touch $@
 
+$(VENV)/installed-playground: $(VENV)/installed
+	$(BIN)/pip install --quiet --disable-pip-version-check --editable '.[playground]'
+	touch $@
+
 cluster: $(VENV)/installed
 	$(BIN)/miniraft cluster $(if $(NODES),--nodes $(NODES)) $(ARGS)
 
@@ -76,8 +80,8 @@ docs: $(VENV)/installed-dev
 	$(BIN)/python -m documentation.build
 
 # Builds build/playground, static files for any web server, and serves it on 127.0.0.1. To change the port: ARGS=2387
-playground: $(VENV)/installed-dev
-	$(BIN)/python -m documentation.playground $(ARGS)
+playground: $(VENV)/installed-playground
+	$(BIN)/miniraft playground --output build/playground --port 2377 $(ARGS)
 
 # Lists missing programs, if any. For a short run: make bench ARGS=--quick
 bench: $(VENV)/installed-dev

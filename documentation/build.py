@@ -13,15 +13,15 @@ import subprocess
 import sys
 from pathlib import Path
 
-from documentation import playground
 from documentation.reference import PAGES, Undescribed
+from miniraft.playground.build import build as build_playground
 
 ROOT = Path(__file__).parents[1]
 PREPARED = ROOT / "build" / "docs"
 # Pages outside `docs/`, where code hosts expect them.
 ELSEWHERE = {"CONTRIBUTING.md": "contributing.md"}
 # On a code host the link leads to the source of the playground, on the site to the playground itself.
-PLAYGROUND = {"documentation/playground.py": "playground/index.html"}
+PLAYGROUND = {"miniraft/playground/build.py": "playground/index.html"}
 _OUTSIDE = re.compile(r"\[([^\]]+)\]\((?:\.\./|benchmarks/)[^)]+\)")
 
 
@@ -40,7 +40,7 @@ def prepare() -> None:
         (PREPARED / page).write_text((ROOT / source).read_text().replace("](docs/", "]("))
     for file in PREPARED.glob("*.md"):
         file.write_text(with_links_inside(file.read_text()))
-    playground.build(PREPARED / "playground")
+    build_playground(PREPARED / "playground")
     (PREPARED / "reference").mkdir()
     for page, lines in PAGES.items():
         (PREPARED / page).write_text("\n".join(lines()))

@@ -38,6 +38,10 @@ def _run(words: list[str]) -> int:
         from miniraft.cluster.command import main as cluster_main
 
         return cluster_main(words[1:])
+    if words[:1] == ["playground"]:
+        from miniraft.playground.command import main as playground_main
+
+        return playground_main(words[1:])
     if words[:1] == ["gateway"]:
         from miniraft.server.gateway import main as gateway_main
 

@@ -1,5 +1,5 @@
 """A whole cluster in a browser tab: real members on simulated servers, driven by the browser's clock.
 
-`page/worker.js` runs this in a Web Worker, and the page of `miniraft cluster` shows it. `make playground`
-builds the folder for a web server, see `documentation/playground.py`.
+`page/worker.js` runs this in a Web Worker, and the page of `miniraft cluster` shows it. `miniraft playground`
+(`command.py`, `build.py`) writes and serves the files.
 """

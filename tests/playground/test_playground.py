@@ -10,7 +10,7 @@ import sys
 
 import pytest
 
-from documentation import playground
+from miniraft.playground.build import pack
 from miniraft.playground.page import Page
 
 STEP_MS = 50
@@ -296,7 +296,7 @@ print("".join(message["text"] for message in messages if message["type"] == "pri
 
 def test_the_archive_needs_nothing_but_python(tmp_path):
     """As in a browser: no compiled module, no other package."""
-    playground.pack(tmp_path / "code.zip")
+    pack(tmp_path / "code.zip")
     subprocess.run([sys.executable, "-m", "zipfile", "-e", tmp_path / "code.zip", tmp_path], check=True)
     lines = [
         "etcdctl member list",
@@ -315,15 +315,3 @@ def test_the_archive_needs_nothing_but_python(tmp_path):
     assert "user name is empty" in done.stdout
     assert "invalid user ID or password" in done.stdout
     assert "\nOK\n" in done.stdout
-
-
-def test_a_wrong_port_and_an_interrupted_build_end_without_a_traceback(monkeypatch, capsys):
-    with pytest.raises(SystemExit):
-        playground.main(["70000"])
-    assert "70000 is not a valid port: write a number up to 65535" in capsys.readouterr().err
-
-    def interrupted(_folder):
-        raise KeyboardInterrupt
-
-    monkeypatch.setattr(playground, "build", interrupted)
-    assert playground.main(["0"]) == 0

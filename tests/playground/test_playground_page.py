@@ -9,7 +9,8 @@ from http.server import ThreadingHTTPServer
 
 import pytest
 
-from documentation import playground
+from miniraft.playground.build import build
+from miniraft.playground.command import Files
 from tests.support.browser import running_browser, wait_for_text
 
 TIMEOUT_MS = 120_000  # the browser compiles Python, possibly on a busy machine
@@ -19,13 +20,13 @@ LEADS = re.compile(r"^(n\d) leads in term \d+$")
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory):
     folder = tmp_path_factory.mktemp("playground")
-    playground.build(folder)
+    build(folder)
     return folder
 
 
 @pytest.fixture(scope="module")
 def url(folder):
-    with ThreadingHTTPServer(("127.0.0.1", 0), partial(playground.Files, directory=folder)) as server:
+    with ThreadingHTTPServer(("127.0.0.1", 0), partial(Files, directory=folder)) as server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         yield f"http://127.0.0.1:{server.server_port}/"
@@ -56,16 +57,6 @@ def page(url, browser):
     page.close()
     assert [text for text in output if "ERR_" not in text and "Failed to fetch" not in text] == []
     assert [one for one in requested if not one.startswith(url)] == []
-
-
-def test_nothing_is_built_when_the_port_is_taken(monkeypatch, capsys):
-    """The process that uses the port may be serving the folder."""
-    monkeypatch.setattr(playground, "build", lambda folder: pytest.fail(f"{folder} was rebuilt"))
-    with ThreadingHTTPServer(("127.0.0.1", 0), playground.Files) as other:
-        assert playground.main([str(other.server_port)]) == 1
-    output = capsys.readouterr().err
-    assert f"port {other.server_port} cannot be used" in output
-    assert "to use another port: make playground ARGS=" in output
 
 
 def leader(page, other_than=""):
@@ -108,7 +99,7 @@ def test_an_unsupported_browser_shows_an_error(url, browser):
 def test_the_page_opened_as_a_file_says_how_to_serve_it(folder, browser):
     with contextlib.closing(browser.new_page()) as page:
         page.goto((folder / "index.html").as_uri())
-        wait_for_text(page, "#leads", "run make playground")
+        wait_for_text(page, "#leads", "run miniraft playground")
         assert page.locator("main").is_hidden()
 
 

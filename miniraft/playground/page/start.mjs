@@ -1,4 +1,4 @@
-// Starts Python with the cluster's code, in a tab (worker.js) and to create its memory snapshot (documentation/snapshot.mjs).
+// Starts Python with the cluster's code, in a tab (worker.js) and to create its memory snapshot (../snapshot.mjs).
 
 import { loadPyodide } from "./python/pyodide.mjs";
 

@@ -1,5 +1,6 @@
 // Runs the cluster's Python in a worker, so that it never blocks the page.
 
+import built from "./built.js";
 import { countArgumentsWith, startPython } from "./start.mjs";
 
 const STEP_MS = 40;
@@ -13,7 +14,7 @@ async function fetchFile(name) {
   return answer;
 }
 
-// Starts Python from the memory snapshot that documentation/snapshot.mjs has made.
+// Starts Python from the memory snapshot that ../snapshot.mjs has made.
 async function restorePython(code) {
   const { body } = await fetchFile("memory.gz");
   const memory = new Response(body.pipeThrough(new DecompressionStream("gzip"))).arrayBuffer();
@@ -26,7 +27,7 @@ async function load() {
   report("loading", "loading Python and etcd …");
   const code = fetchFile("code.zip").then((answer) => answer.arrayBuffer());
   // Restoring uses internals of Pyodide. If it fails, Python starts normally, which takes longer.
-  const python = await restorePython(code).catch(() => startPython(code));
+  const python = await (built.hasSnapshot ? restorePython(code).catch(() => startPython(code)) : startPython(code));
   report("loading", "starting three members …");
   return python;
 }
