@@ -18,6 +18,7 @@ from etcdctl_py.command import Group
 from miniraft.certs.__main__ import command as certs_command
 from miniraft.cluster.command import command as cluster_command
 from miniraft.migrate.etcdutl.commands import ROOT as ETCDUTL
+from miniraft.playground.command import command as playground_command
 from miniraft.server.config.settings import FLAGS, SECTIONS
 from miniraft.server.config.usage import shown_default
 from miniraft.server.config.values import FEATURE_GATES
@@ -153,6 +154,7 @@ def cluster() -> Iterator[str]:
     """`miniraft cluster`, `miniraft gateway` and `miniraft-certs`."""
     yield "# Local clusters, gateway, certificates\n"
     yield from _click_command("miniraft cluster", cluster_command, "##")
+    yield from _click_command("miniraft playground", playground_command, "##")
     yield from _click_command("miniraft gateway", gateway_command, "##")
     yield from _click_command("miniraft-certs", certs_command, "##")
 

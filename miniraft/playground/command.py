@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import argparse
 import signal
-import sys
 from contextlib import suppress
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
@@ -12,13 +10,16 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
+import click
+
 from miniraft.playground.build import RUNTIME_PACKAGE, BuildError, build
+from miniraft.program import run_command
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
 PORT = 2377
-_MAX_PORT = 65535
+_PORTS = click.IntRange(0, 65535)
 
 
 class Files(SimpleHTTPRequestHandler):
@@ -41,50 +42,41 @@ class Files(SimpleHTTPRequestHandler):
         """Logs nothing."""
 
 
-def _port(text: str) -> int:
-    if not (text.isdecimal() and int(text) <= _MAX_PORT):
-        raise argparse.ArgumentTypeError(f"{text} is not a valid port: write a number up to {_MAX_PORT}")
-    return int(text)
-
-
-def make_parser() -> argparse.ArgumentParser:
-    """Returns the parser of the command line."""
-    parser = argparse.ArgumentParser(
-        prog="miniraft playground",
-        description="Serves a whole cluster that runs in a browser tab, on 127.0.0.1, "
-        "or writes it to a folder for any web server.",
-    )
-    parser.add_argument("--port", type=_port, help=f"where to serve it (default {PORT}; 0: any free port)")
-    parser.add_argument("bare_port", nargs="?", type=_port, help=argparse.SUPPRESS)  # make playground ARGS=N
-    parser.add_argument(
-        "--output", type=Path, metavar="FOLDER", help="write it to this folder; serve it only with --port"
-    )
-    parser.add_argument(
-        "--pyodide",
-        default="",
-        metavar="FOLDER|URL",
-        help=f"the Python for browsers to use (default: that of {RUNTIME_PACKAGE}, a third party's build)",
-    )
-    return parser
+@click.command()
+@click.option("--port", type=_PORTS, help=f"Where to serve it. Default: {PORT}; 0: any free port.")
+@click.option(
+    "--output",
+    type=Path,
+    metavar="FOLDER",
+    help="Write it to this folder, for any web server. It is then served only if a port is given.",
+)
+@click.option(
+    "--pyodide",
+    default="",
+    metavar="FOLDER|URL",
+    help=f"The Python for browsers to use. Default: {RUNTIME_PACKAGE}, a third party's build of Pyodide.",
+)
+@click.argument("bare_port", type=_PORTS, required=False, metavar="[PORT]")  # for `make playground ARGS=N`
+def command(port: int | None, output: Path | None, pyodide: str, bare_port: int | None) -> None:
+    """Serves a whole cluster that runs in a browser tab, on 127.0.0.1."""
+    port = port if bare_port is None else bare_port
+    if port is None and output is not None:
+        _build(output, pyodide)
+        click.echo(f"the playground is in {output}: any web server can serve it")
+    else:
+        _serve(PORT if port is None else port, output, pyodide)
 
 
 def main(words: Sequence[str]) -> int:
     """Runs the command; returns its exit code."""
-    options = make_parser().parse_args(words)
-    port = options.port if options.bare_port is None else options.bare_port
+    return run_command(command, "miniraft playground", words, BuildError)
+
+
+def _build(folder: Path, pyodide: str) -> None:
     try:
-        if port is None and options.output is not None:
-            build(options.output, options.pyodide)
-            sys.stdout.write(f"the playground is in {options.output}: any web server can serve it\n")
-        else:
-            _serve(PORT if port is None else port, options.output, options.pyodide)
-    except BuildError as error:
-        sys.stderr.write(f"miniraft playground: {error}\n")
-        return 1
+        build(folder, pyodide)
     except OSError as error:
-        sys.stderr.write(f"miniraft playground: {error}; name a folder with --output that can be written\n")
-        return 1
-    return 0
+        raise BuildError(f"{error}: give --output a folder that can be written") from error
 
 
 def _serve(port: int, output: Path | None, pyodide: str) -> None:
@@ -100,9 +92,8 @@ def _serve(port: int, output: Path | None, pyodide: str) -> None:
         before = signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the files are removed
         try:
             with server, suppress(KeyboardInterrupt):
-                build(folder, pyodide)
-                sys.stdout.write(f"playground: http://127.0.0.1:{server.server_port}/   (Ctrl-C to stop)\n")
-                sys.stdout.flush()
+                _build(folder, pyodide)
+                click.echo(f"playground: http://127.0.0.1:{server.server_port}/   (Ctrl-C to stop)")
                 server.serve_forever()
         finally:
             signal.signal(signal.SIGTERM, before)

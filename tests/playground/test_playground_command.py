@@ -4,8 +4,6 @@ import tomllib
 from http.server import ThreadingHTTPServer
 from pathlib import Path
 
-import pytest
-
 from miniraft.playground import build, command
 
 URL = "http://127.0.0.1:1/pyodide/"  # only written down
@@ -29,9 +27,8 @@ def test_nothing_is_built_when_the_port_is_taken(tmp_path, capsys):
 
 
 def test_a_wrong_port_and_an_interrupted_build_end_without_a_traceback(monkeypatch, capsys):
-    with pytest.raises(SystemExit):
-        command.main(["--port", "70000"])
-    assert "70000 is not a valid port: write a number up to 65535" in capsys.readouterr().err
+    assert command.main(["--port", "70000"]) == 2
+    assert "70000 is not in the range 0<=x<=65535" in capsys.readouterr().err
 
     def interrupted(*_):
         raise KeyboardInterrupt

@@ -23,6 +23,9 @@ Usage:
   miniraft cluster [--nodes 3]
     Start a local TLS cluster, watch it, and break it (miniraft cluster --help).
 
+  miniraft playground
+    Serve a whole cluster that runs in a browser tab (miniraft playground --help).
+
   miniraft --config-file FILE
     Read the settings from a YAML file; other flags and the environment are ignored.
 
