@@ -45,5 +45,7 @@ nav:
   - Explanation:
       - Why a majority: majority.md
       - etcd under Kubernetes: kubernetes.md
+      - Failures and guarantees: reliability.md
+      - Measurements: measurements.md
       - How miniraft is built: architecture.md
       - Working on miniraft: contributing.md

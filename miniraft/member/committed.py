@@ -102,7 +102,7 @@ class CommittedEntries:
 
     def _apply(self, entries: Sequence[Entry]) -> Steps[None]:
         """Applies a batch of entries. The position is recorded once at its end, and also before an entry that
-        takes several steps, so that reads need not wait for that entry."""
+        takes several steps, so that what reads see meanwhile counts as applied, and they need not wait."""
         machine, normal, figures = self._machine, EntryKind.NORMAL, self._figures
         requests, term = self._requests, self.term
         machine.begin_batch()
