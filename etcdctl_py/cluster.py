@@ -94,11 +94,11 @@ class Cluster:
 
 def connect(options: Options, console: Console, prompt: str = "Password: ") -> Cluster:
     """Makes the client for the endpoints; sends nothing yet. Raises CommandError for invalid flags."""
-    _check_tls_flags(options)
+    check_tls_flags(options)
     urls = urls_of(options, console)
     user, password = "", ""
     if options["user"] and not options["auth-jwt-token"]:
-        user, password = _credentials(options, console, prompt)
+        user, password = credentials(options, console, prompt)
     transport: Transport
     if console.connect is not None:
         transport, runtime = console.connect()
@@ -133,14 +133,16 @@ def _transport(options: Options) -> SocketGrpc:
     return SocketGrpc(tls_files(options), options.connect_timeout_seconds, settings=settings)
 
 
-def _credentials(options: Options, console: Console, prompt: str) -> tuple[str, str]:
+def credentials(options: Options, console: Console, prompt: str) -> tuple[str, str]:
+    """Returns the name and password of --user, and prompts for the password if it was not given."""
     if options["password"]:
         return options["user"], options["password"]
     name, colon, password = options["user"].partition(":")
     return name, password if colon else console.read_password(prompt)
 
 
-def _check_tls_flags(options: Options) -> None:
+def check_tls_flags(options: Options) -> None:
+    """Raises CommandError if --cert, --key and --cacert do not fit together."""
     for name in ("cert", "key", "cacert"):
         if name in options.given and not options[name]:
             raise bad_arguments(f"empty string is passed to --{name} option")

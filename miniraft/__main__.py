@@ -42,6 +42,10 @@ def _run(words: list[str]) -> int:
         from miniraft.playground.command import main as playground_main
 
         return playground_main(words[1:])
+    if words[:1] == ["view"]:
+        from miniraft.view.command import main as view_main
+
+        return view_main(words[1:])
     if words[:1] == ["gateway"]:
         from miniraft.server.gateway import main as gateway_main
 

@@ -2,23 +2,25 @@
 
 from __future__ import annotations
 
+import copy
 import shlex
 import shutil
 import sys
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from miniraft.cluster import layout as layouts
-from miniraft.cluster.layout import ClusterError
-from miniraft.cluster.member_process import COMMANDS
+from miniraft.cluster.member_process import CHANGES, COMMANDS
 from miniraft.program import run_command
+from miniraft.view.state import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from miniraft.cluster.extension import Extension
     from miniraft.cluster.layout import ClusterLayout
 
 FOLLOW_SECONDS = 0.3
@@ -55,6 +57,7 @@ _data_dir = click.option("--data-dir", help=_HELP)
 @click.pass_context
 def command(
     context: click.Context,
+    /,
     nodes: int | None,
     data_dir: str | None,
     base_port: int | None,
@@ -64,6 +67,7 @@ def command(
     plain: bool,
     web_port: int | None,
     no_web: bool,
+    **values: Any,
 ) -> None:
     """Run a local cluster, and see how it reacts to failures.
 
@@ -79,6 +83,8 @@ def command(
     folder = Path(data_dir or layouts.DEFAULT_FOLDER)
     interactive = sys.stdin.isatty() and sys.stdout.isatty() and not plain
     options = Options(folder, nodes, base_port, tls, fresh, web_port, not no_web)
+    for extension in _extensions(context):
+        extension.check(values)
     existing = layouts.load(folder)
     if existing and interactive and not fresh and (found := difference(existing, options)):
         click.echo(f"{found}.")
@@ -86,7 +92,11 @@ def command(
     if existing and options.fresh and not yes:
         with locked(folder):  # a running cluster cannot be deleted
             _confirm(folder)
-    context.exit(run(options, interactive=interactive))
+    context.exit(run(options, interactive=interactive, extensions=_extensions(context), values=values))
+
+
+def _extensions(context: click.Context) -> Sequence[Extension]:
+    return context.obj or ()
 
 
 def _confirm(folder: Path) -> None:
@@ -123,8 +133,9 @@ def _member_command(name: str, words: str) -> Callable[..., None]:
         from miniraft.cluster.control import ask, wait_until_ready
 
         folder = _folder(context, data_dir)
-        click.echo(ask(folder, name, member)["message"])
-        if name == "restart" and not wait_until_ready(folder):
+        reply = ask(folder, name, member)
+        click.echo(reply["message"])
+        if name == "restart" and reply.get("is_for_members", True) and not wait_until_ready(folder):
             click.echo("not all members answer yet; see the events in the cluster's terminal")
 
     return act
@@ -133,6 +144,48 @@ def _member_command(name: str, words: str) -> Callable[..., None]:
 _MEMBER_HELP = "MEMBER is a name, a number, `leader`, or `all`, which skips members already in that state."
 for _name, _words in COMMANDS.items():
     _member_command(_name, f"{_words} {_MEMBER_HELP}")
+
+
+def _change_command(name: str, words: str) -> Callable[..., None]:
+    @command.command(name, help=f"{words} Prints the equivalent commands.")
+    @click.argument("member", required=name != "add")
+    @_data_dir
+    @click.pass_context
+    def act(context: click.Context, member: str | None, data_dir: str | None) -> None:
+        from miniraft.cluster.control import ask
+
+        click.echo(ask(_folder(context, data_dir), name, member or "", click.echo)["message"])
+
+    return act
+
+
+for _name, _words in CHANGES.items():
+    _change_command(_name, _words)
+
+
+@command.command()
+@click.argument("groups", nargs=-1, required=True)
+@_data_dir
+@click.pass_context
+def partition(context: click.Context, groups: tuple[str, ...], data_dir: str | None) -> None:
+    """Split the network between groups of members: partition n1,n2 n3,n4,n5.
+
+    Members that are not named form one more group, so `partition leader` cuts off the leader. Clients still
+    reach every member. It replaces an earlier partition, and lasts until `heal` or until the cluster stops.
+    """
+    from miniraft.cluster.control import ask
+
+    click.echo(ask(_folder(context, data_dir), "partition", " ".join(groups))["message"])
+
+
+@command.command()
+@_data_dir
+@click.pass_context
+def heal(context: click.Context, data_dir: str | None) -> None:
+    """Mend every link that was cut."""
+    from miniraft.cluster.control import ask
+
+    click.echo(ask(_folder(context, data_dir), "heal")["message"])
 
 
 @command.command()
@@ -160,7 +213,9 @@ def restore(context: click.Context, snapshot: Path, data_dir: str | None) -> Non
     """
     from miniraft.cluster.restore import restore as restore_all
 
-    restore_all(_layout(_folder(context, data_dir)), snapshot, click.echo)
+    layout = _layout(_folder(context, data_dir))
+    flags = [flag for extension in _extensions(context) for flag in extension.restore_flags(layout)]
+    restore_all(layout, snapshot, click.echo, flags)
 
 
 @command.command()
@@ -184,7 +239,10 @@ def env(context: click.Context, member: str | None, data_dir: str | None) -> Non
     click.echo(f"export {layouts.FOLDER_VARIABLE}={shlex.quote(str(layout.folder.absolute()))}")
     if not layout.tls:
         click.echo("unset ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY")
-    for name, value in layout.client_environment(only).items():
+    variables = layout.client_environment(only)
+    for extension in _extensions(context):
+        variables |= extension.environment(layout)
+    for name, value in variables.items():
         click.echo(f"export {name}={shlex.quote(value)}")
 
 
@@ -196,7 +254,8 @@ def env(context: click.Context, member: str | None, data_dir: str | None) -> Non
 def logs(context: click.Context, member: str, data_dir: str | None, follow: bool) -> None:
     """Print a member's log in readable form."""
     layout = _layout(_folder(context, data_dir))
-    file = layout.log_file(layout.member(member))
+    others = (extension.log_file(layout, member) for extension in _extensions(context))
+    file = next(filter(None, others), None) or layout.log_file(layout.member(member))
     try:
         with file.open(encoding="utf-8", errors="replace") as lines:
             while True:
@@ -229,6 +288,18 @@ def _readable(line: str) -> str:
         return line
 
 
-def main(arguments: Sequence[str]) -> int:
+def extended(extensions: Sequence[Extension]) -> click.Group:
+    """Returns the command with the options and subcommands of extensions."""
+    group = copy.copy(command)
+    group.context_settings = {**command.context_settings, "obj": extensions}
+    group.params = [*command.params, *(option for one in extensions for option in one.options)]
+    group.commands = {
+        **command.commands,
+        **{str(sub.name): sub for one in extensions for sub in one.commands},
+    }
+    return group
+
+
+def main(arguments: Sequence[str], extensions: Sequence[Extension] = ()) -> int:
     """Runs `miniraft cluster` and returns its exit code, see `run_command`."""
-    return run_command(command, "miniraft cluster", arguments, ClusterError)
+    return run_command(extended(extensions), "miniraft cluster", arguments, ClusterError)

@@ -1,5 +1,6 @@
-"""Controls a running cluster from another terminal, with one JSON line each way over a Unix socket.
+"""Controls a running cluster from another terminal, over a Unix socket.
 
+A request is one JSON line, and so is its reply. Before that, long work sends a line {"step"} for each step.
 The socket is in the cluster's folder, which only its owner can access. If the path would be too long for a
 socket, it is in a private temporary folder instead. The file `control` in the cluster's folder has its path.
 """
@@ -15,18 +16,19 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from miniraft.cluster.layout import ClusterError, as_typed
-from miniraft.cluster.member_process import COMMANDS
-from miniraft.cluster.render import status_text
+from miniraft.cluster.member_process import CHANGES, COMMANDS
+from miniraft.view.render import status_text
 
 if TYPE_CHECKING:
     import asyncio  # slower to import than everything else that the other terminal needs
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Callable
 
     from miniraft.cluster.supervisor import Supervisor
 
 MAX_LINE_BYTES = 1 << 16
 MAX_SOCKET_PATH = 100  # bytes; the kernel takes 107
 REPLY_TIMEOUT_SECONDS = 30.0
+CHANGE_TIMEOUT_SECONDS = 180.0  # between two steps of add, remove or replace
 READY_TIMEOUT_SECONDS = 30.0
 LAST_REPLIES_SECONDS = 1.0
 _NAME_FILE = "control"
@@ -65,10 +67,13 @@ async def control_server(supervisor: Supervisor) -> AsyncIterator[None]:
 async def _answer(supervisor: Supervisor, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     import asyncio
 
+    def send(message: dict[str, Any]) -> None:
+        if not writer.is_closing():
+            writer.write(json.dumps(message).encode() + b"\n")
+
     try:
         line = await asyncio.wait_for(reader.readline(), REPLY_TIMEOUT_SECONDS)
-        reply = await _reply(supervisor, line)
-        writer.write(json.dumps(reply).encode() + b"\n")
+        send(await _reply(supervisor, line, lambda step: send({"step": step})))
         await writer.drain()
     except (OSError, ValueError, TimeoutError):
         pass  # the other terminal has disconnected, or was not `miniraft cluster`
@@ -76,19 +81,26 @@ async def _answer(supervisor: Supervisor, reader: asyncio.StreamReader, writer: 
         writer.close()
 
 
-async def _reply(supervisor: Supervisor, line: bytes) -> dict[str, Any]:
+async def _reply(supervisor: Supervisor, line: bytes, report: Callable[[str], None]) -> dict[str, Any]:
+    from miniraft.view.session import carry_out  # the other terminal does not need it
+
     try:
         request = json.loads(line)
         command, member = str(request["command"]), str(request.get("member", ""))
         if command == "status":
-            return {"ok": True, "status": status_of(supervisor), "message": status_text(supervisor.view())}
+            text = "\n".join((status_text(supervisor.view()), *supervisor.lines()))
+            return {"ok": True, "status": status_of(supervisor), "message": text}
         if command == "leader":
             return {"ok": True, "message": (await supervisor.find_leader()).name}
-        return {"ok": True, "message": await supervisor.execute(command, member)}
+        is_for_members = not any(extension.owns(command, member) for extension in supervisor.extensions)
+        if is_for_members and command in CHANGES:
+            return {"ok": True, "message": await supervisor.change(command, member, report)}
+        message = await carry_out(supervisor, command, member)
     except ClusterError as error:
         return {"ok": False, "message": str(error)}
     except (ValueError, KeyError, TypeError, AttributeError):
         return {"ok": False, "message": f"unknown request; use one of status, {', '.join(COMMANDS)}"}
+    return {"ok": True, "message": message, "is_for_members": is_for_members}
 
 
 def status_of(supervisor: Supervisor) -> dict[str, Any]:
@@ -105,6 +117,8 @@ def status_of(supervisor: Supervisor) -> dict[str, Any]:
                 "state": member.state,
                 "answer": member.answer._asdict() if member.answer else None,
                 "leader": member.leader,
+                "learner": member.is_learner,
+                "listed": member.is_listed,
             }
             for member in view.members
         ],
@@ -115,7 +129,9 @@ def status_of(supervisor: Supervisor) -> dict[str, Any]:
         "alive": view.alive,
         "quorum": view.quorum,
         "can_lose": max(view.can_lose, 0),
-    }
+        "cut_links": view.links,
+        "sides": [side._asdict() for side in view.sides],
+    } | {extension.name: extension.status() for extension in supervisor.extensions}
 
 
 def is_running(folder: Path) -> bool:
@@ -135,14 +151,19 @@ def wait_until_ready(folder: Path) -> bool:
         running = [member for member in status["members"] if member["state"] == "running"]
         if len(running) < status["quorum"]:
             return False
-        if status["leader"] and all(member["answer"] for member in running):
+        is_split = status.get("cut_links")  # then there may be no leader
+        if all(member["answer"] and (member["leader"] or is_split) for member in running) and (
+            status["leader"] or is_split
+        ):
             return True
         time.sleep(0.1)
     return False
 
 
-def ask(folder: Path, command: str, member: str = "") -> dict[str, Any]:
-    """Sends a command to the cluster that runs in `folder`, and returns its reply.
+def ask(
+    folder: Path, command: str, member: str = "", report: Callable[[str], object] = str
+) -> dict[str, Any]:
+    """Sends a command to the cluster that runs in `folder`, and returns its reply. `report` gets each step.
 
     Raises ClusterError if no cluster runs there, or if the command fails.
     """
@@ -150,11 +171,15 @@ def ask(folder: Path, command: str, member: str = "") -> dict[str, Any]:
     try:
         path = (folder / _NAME_FILE).read_text().strip()
         with socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(REPLY_TIMEOUT_SECONDS)
+            connection.settimeout(CHANGE_TIMEOUT_SECONDS if command in CHANGES else REPLY_TIMEOUT_SECONDS)
             connection.connect(path)
             connection.sendall(json.dumps({"command": command, "member": member}).encode() + b"\n")
             with connection.makefile("rb") as lines:
-                reply: dict[str, Any] = json.loads(lines.readline(1 << 20))
+                while True:
+                    reply: dict[str, Any] = json.loads(lines.readline(1 << 20))
+                    if "step" not in reply:
+                        break
+                    report(reply["step"])
     except TimeoutError:
         raise ClusterError(f"the cluster in {name} does not answer; check its terminal") from None
     except PermissionError:

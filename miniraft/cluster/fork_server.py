@@ -20,8 +20,8 @@ import traceback
 from typing import TYPE_CHECKING, Any
 
 from miniraft import system
-from miniraft.cluster.layout import ClusterError
 from miniraft.program import python_command
+from miniraft.view.state import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.raft.quorum import majority
+from miniraft.view.state import ClusterError as ClusterError  # noqa: PLC0414 (it was defined here)
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -29,12 +30,9 @@ DEFAULT_CLIENT_PORTS = (2379, 22379, 32379, 42379, 52379, 62379, 12379)
 DEFAULT_FOLDER = "cluster-data"
 FOLDER_VARIABLE = "MINIRAFT_CLUSTER"  # overrides the default; set by `miniraft cluster env`
 LAYOUT_FILE = "cluster.json"
+FORMAT = 2  # of that file. 1 had no such number, and its members were n1, n2, ... as when it was founded.
 UNFINISHED_FILE = f".{LAYOUT_FILE}"
 HOST = "127.0.0.1"
-
-
-class ClusterError(Exception):
-    """An error of a local cluster. The message says what is wrong and what to do."""
 
 
 class MemberLayout(NamedTuple):
@@ -59,6 +57,7 @@ class ClusterLayout(NamedTuple):
     folder: Path  # absolute
     members: tuple[MemberLayout, ...]
     tls: bool
+    has_changed: bool = False  # whether members were added or removed since it was founded
 
     @property
     def scheme(self) -> str:
@@ -77,8 +76,39 @@ class ClusterLayout(NamedTuple):
 
     @property
     def page_port(self) -> int:
-        """The default port of the page: one below the first member's client port."""
-        return self.members[0].client_port - 1
+        """The default port of the page: one below the client port of n1."""
+        return self.places()[0].client_port - 1
+
+    @property
+    def base_port(self) -> int | None:
+        """The --base-port that it was founded with."""
+        if all(member.client_port == DEFAULT_CLIENT_PORTS[member.number - 1] for member in self.members):
+            return None
+        return self.members[0].client_port - 2 * (self.members[0].number - 1)
+
+    def places(self) -> list[MemberLayout]:
+        """Returns the members, and those that could be added, by number."""
+        own, base = {member.number: member for member in self.members}, self.base_port
+        ports = DEFAULT_CLIENT_PORTS if base is None else range(base, MAX_PORT, 2)[:MAX_NODES]
+        return [
+            own.get(number, MemberLayout(number, f"n{number}", port, port + 1))
+            for number, port in enumerate(ports, 1)
+        ]
+
+    def with_member(self, member: MemberLayout) -> ClusterLayout:
+        """Returns the layout with one more member."""
+        return self._replace(
+            members=tuple(sorted({*self.without(member.name).members, member})), has_changed=True
+        )
+
+    def without(self, name: str) -> ClusterLayout:
+        """Returns the layout without a member."""
+        return self._replace(members=tuple(one for one in self.members if one.name != name), has_changed=True)
+
+    def port_in(self, url: str) -> int | None:
+        """Returns the port of a URL, if a member of this cluster could listen there."""
+        port = url.removeprefix(f"{self.scheme}://{HOST}:")
+        return int(port) if port.isdecimal() and 0 < int(port) <= MAX_PORT else None
 
     @property
     def initial_cluster(self) -> str:
@@ -114,8 +144,8 @@ class ClusterLayout(NamedTuple):
         names = ", ".join(member.name for member in self.members)
         raise ClusterError(f"there is no member {text!r}; use one of {names}")
 
-    def member_flags(self, member: MemberLayout) -> list[str]:
-        """Returns the command-line flags of a member."""
+    def member_flags(self, member: MemberLayout, initial_cluster: str = "") -> list[str]:
+        """Returns the command-line flags of a member. `initial_cluster` is needed if there are others too."""
         client, peer = self.client_url(member), self.peer_url(member)
         flags = [
             f"--name={member.name}",
@@ -124,8 +154,9 @@ class ClusterLayout(NamedTuple):
             f"--advertise-client-urls={client}",
             f"--listen-peer-urls={peer}",
             f"--initial-advertise-peer-urls={peer}",
-            f"--initial-cluster={self.initial_cluster}",
-            "--initial-cluster-state=new",
+            f"--initial-cluster={initial_cluster or self.initial_cluster}",
+            # After a change, a member without data must not found a cluster of today's members.
+            f"--initial-cluster-state={'existing' if self.has_changed else 'new'}",
             "--initial-cluster-token=miniraft-local",
             "--log-format=json",
             "--log-outputs=stderr",
@@ -176,26 +207,39 @@ def load(folder: Path) -> ClusterLayout | None:
     file = folder.absolute() / LAYOUT_FILE
     try:
         document: dict[str, Any] = json.loads(file.read_text())
+        if (format_ := int(document.get("format", 1))) > FORMAT:
+            raise ClusterError(f"{file} is from a later release of miniraft; use that, or another --data-dir")
         members = tuple(
-            MemberLayout(number, str(entry["name"]), int(entry["client_port"]), int(entry["peer_port"]))
-            for number, entry in enumerate(document["members"], 1)
+            MemberLayout(
+                int(entry["number"]) if format_ > 1 else position,
+                str(entry["name"]),
+                int(entry["client_port"]),
+                int(entry["peer_port"]),
+            )
+            for position, entry in enumerate(document["members"], 1)
         )
-        tls = bool(document["tls"])
+        tls, has_changed = bool(document["tls"]), bool(document.get("has_changed"))
     except FileNotFoundError:
         return None
     except OSError as error:
         raise ClusterError(f"cannot read {file}: {error.strerror}; choose another --data-dir") from None
-    except (ValueError, KeyError, TypeError):
-        members, tls = (), False
+    except (ValueError, KeyError, TypeError, AttributeError):
+        members, tls, has_changed = (), False, False
     ports = [port for member in members for port in (member.client_port, member.peer_port)]
-    if not ports or not all(0 < port <= MAX_PORT for port in ports):
+    has_numbers = all(0 < member.number <= MAX_NODES for member in members)
+    if not ports or not has_numbers or not all(0 < port <= MAX_PORT for port in ports):
         raise ClusterError(f"{file} is damaged; delete the folder {folder}, or choose another --data-dir")
-    return ClusterLayout(folder.absolute(), members, tls)
+    return ClusterLayout(folder.absolute(), members, tls, has_changed)
 
 
 def save(layout: ClusterLayout) -> None:
     """Writes a layout to its folder, atomically. Raises ClusterError."""
-    document = {"tls": layout.tls, "members": [member._asdict() for member in layout.members]}
+    document = {
+        "format": FORMAT,
+        "tls": layout.tls,
+        "has_changed": layout.has_changed,
+        "members": [member._asdict() for member in layout.members],
+    }
     temporary = layout.folder / UNFINISHED_FILE
     try:
         temporary.write_text(json.dumps(document, indent=2) + "\n")
@@ -212,14 +256,31 @@ def check_ports(layout: ClusterLayout) -> None:
     if (layout.folder / LAYOUT_FILE).exists():  # its ports cannot be changed: suggest a second cluster
         elsewhere += f" --data-dir {as_typed(layout.folder)}-2"
     for member in layout.members:
-        for port in (member.client_port, member.peer_port):
-            with socket.socket() as probe:
-                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                try:
-                    probe.bind((HOST, port))
-                except OSError as error:
-                    raise ClusterError(
-                        f"port {port} of {member.name} cannot be used: {error.strerror}; stop what uses it "
-                        f"(ss -ltnp 'sport = :{port}' shows it), or use other ports: "
-                        f"make cluster ARGS='{elsewhere}'"
-                    ) from None
+        check_member_ports(member, f"stop what uses it, or use other ports: make cluster ARGS='{elsewhere}'")
+
+
+def check_member_ports(member: MemberLayout, advice: str) -> None:
+    """Raises ClusterError if a port of the member is in use."""
+    for port in (member.client_port, member.peer_port):
+        with socket.socket() as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            try:
+                probe.bind((HOST, port))
+            except OSError as error:
+                raise ClusterError(
+                    f"port {port} of {member.name} cannot be used: {error.strerror} "
+                    f"(ss -ltnp 'sport = :{port}' shows by what); {advice}"
+                ) from None
+
+
+def make_certificates(layout: ClusterLayout) -> None:
+    """Makes the missing certificates of members and client. Raises ClusterError."""
+    from miniraft.certs import CertificateError
+    from miniraft.certs.folder import Folder
+    from miniraft.certs.make import Member, Request, make
+
+    request = Request(tuple(Member(member.name, ()) for member in layout.members))
+    try:
+        make(Folder(layout.certificates), request)
+    except CertificateError as error:
+        raise ClusterError(f"{error} (in {layout.certificates})") from None

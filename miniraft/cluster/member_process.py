@@ -6,7 +6,7 @@ import signal
 import time
 from typing import TYPE_CHECKING
 
-from miniraft.cluster.layout import ClusterError
+from miniraft.view.state import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -23,6 +23,12 @@ COMMANDS = {
     "pause": "Pause a member with SIGSTOP: its connections stay open, but it does not respond.",
     "resume": "Resume a paused member.",
     "restart": "Start a member with its existing data; if it runs, stop it first.",
+}
+# The commands that change the member list
+CHANGES = {
+    "add": "Add a member, as a learner until it has caught up. Without a name, the first free one.",
+    "remove": "Remove a member from the cluster. Its data is kept in NAME.old.",
+    "replace": "Remove a member and add it again without data: for one whose data is lost or damaged.",
 }
 # What each command has done, for the list of events
 DONE = {"kill": "killed", "stop": "stopped", "pause": "paused", "resume": "resumed", "restart": "started"}
@@ -48,7 +54,7 @@ class MemberProcess:
         self.state = "stopped"
         self.started_at = 0.0
         self.changed_at = 0.0  # when the state began; for a kill, when the signal was sent
-        self._flags = flags
+        self.flags = flags
         self._log_file = log_file
         self._forks = forks
         self._state_after_exit: str | None = None  # None: it was not told to exit
@@ -63,7 +69,7 @@ class MemberProcess:
         if self.pid is not None:
             raise ClusterError(f"{self.name} is already {self.state}")
         self.started_at = self.changed_at = time.time()
-        self.pid = self._forks.start(self._flags, self._log_file)
+        self.pid = self._forks.start(self.flags, self._log_file)
         self.state, self._state_after_exit = "running", None
 
     def check_exit(self) -> None:

@@ -13,22 +13,24 @@ from miniraft.cluster.run import locked
 from miniraft.program import module_command
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
     from pathlib import Path
 
     from miniraft.cluster.layout import ClusterLayout, MemberLayout
 
 
-def restore(layout: ClusterLayout, snapshot: Path, log: Callable[[str], object]) -> None:
+def restore(
+    layout: ClusterLayout, snapshot: Path, log: Callable[[str], object], flags: Sequence[str] = ()
+) -> None:
     """Restores a snapshot on all members, and restarts them if they were running.
 
     The new data is created next to the old while the cluster still runs, so an invalid snapshot changes
     nothing. The previous data of a member is kept in `NAME.old`, after a second restore in `NAME.old2`, ...
-    Raises ClusterError.
+    `flags` are passed on to etcdutl-py. Raises ClusterError.
     """
     try:
         for member in layout.members:
-            _create_data(layout, member, snapshot, log)
+            _create_data(layout, member, snapshot, log, flags)
     except BaseException:  # also on Ctrl-C, because the copies may be large
         for member in layout.members:
             shutil.rmtree(_new_data_folder(layout, member), ignore_errors=True)
@@ -51,7 +53,11 @@ def restore(layout: ClusterLayout, snapshot: Path, log: Callable[[str], object])
 
 
 def _create_data(
-    layout: ClusterLayout, member: MemberLayout, snapshot: Path, log: Callable[[str], object]
+    layout: ClusterLayout,
+    member: MemberLayout,
+    snapshot: Path,
+    log: Callable[[str], object],
+    flags: Sequence[str],
 ) -> None:
     """Runs etcdutl-py for one member."""
     folder = as_typed(_new_data_folder(layout, member))
@@ -60,6 +66,7 @@ def _create_data(
         *("snapshot", "restore", str(snapshot), f"--name={member.name}", f"--data-dir={folder}"),
         f"--initial-cluster={layout.initial_cluster}",
         f"--initial-advertise-peer-urls={layout.peer_url(member)}",
+        *flags,
     ]
     log(shlex.join(["etcdutl-py", *words]))
     program = module_command("miniraft.migrate.etcdutl", *words)

@@ -11,21 +11,23 @@ import shutil
 import signal
 import sys
 from itertools import takewhile
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.cluster import layout as layouts
 from miniraft.cluster.control import control_server
 from miniraft.cluster.fork_server import ForkServer
 from miniraft.cluster.layout import ClusterError, WebPort
-from miniraft.cluster.plain import PlainOutput
-from miniraft.cluster.screen import Screen
-from miniraft.cluster.supervisor import Supervisor
+from miniraft.cluster.layout import make_certificates as make_certificates  # noqa: PLC0414 (it was defined here)
+from miniraft.view.plain import PlainOutput
+from miniraft.view.screen import Screen
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping, Sequence
     from pathlib import Path
 
+    from miniraft.cluster.extension import Extension, Running
     from miniraft.cluster.layout import ClusterLayout
+    from miniraft.cluster.supervisor import Supervisor
 
 
 class Options(NamedTuple):
@@ -40,12 +42,25 @@ class Options(NamedTuple):
     has_page: bool = True
 
 
-def run(options: Options, *, interactive: bool) -> int:
-    """Runs the cluster until it is stopped. Returns the exit code. Raises ClusterError."""
-    with locked(options.folder, fresh=options.fresh), contextlib.closing(ForkServer()) as forks:
+def run(
+    options: Options,
+    *,
+    interactive: bool,
+    extensions: Sequence[Extension] = (),
+    values: Mapping[str, Any] | None = None,
+) -> int:
+    """Runs the cluster until it is stopped. Returns the exit code. Raises ClusterError.
+
+    `values` are those of the extensions' options.
+    """
+    with (
+        locked(options.folder, fresh=options.fresh, extensions=extensions),
+        contextlib.closing(ForkServer()) as forks,
+    ):
         layout = prepare(options)
         page = page_place(layout, options)
-        return asyncio.run(_run(layout, forks, page, interactive=interactive))
+        parts = [part for extension in extensions if (part := extension.prepare(layout, values or {}))]
+        return asyncio.run(_run(layout, forks, page, parts, interactive=interactive))
 
 
 def prepare(options: Options) -> ClusterLayout:
@@ -69,11 +84,12 @@ def prepare(options: Options) -> ClusterLayout:
 
 def difference(existing: ClusterLayout, options: Options) -> str:
     """Describes the existing cluster if the options ask for another one, else "". Raises ClusterError."""
-    wanted = existing
     nodes = len(existing.members) if options.nodes is None else options.nodes
-    if nodes != len(existing.members) or options.base_port is not None:
-        wanted = layouts.plan(options.folder, nodes, options.base_port, tls=existing.tls)
-    if wanted.members == existing.members and options.tls in (None, existing.tls):
+    layouts.plan(options.folder, nodes, options.base_port, tls=existing.tls)  # checks both
+    has_ports = options.base_port is None or all(
+        member.client_port == options.base_port + 2 * (member.number - 1) for member in existing.members
+    )
+    if nodes == len(existing.members) and has_ports and options.tls in (None, existing.tls):
         return ""
     ports = ", ".join(str(member.client_port) for member in existing.members)
     return (
@@ -96,21 +112,8 @@ def page_place(layout: ClusterLayout, options: Options) -> WebPort:
     return WebPort(web_port, chosen=True)
 
 
-def make_certificates(layout: ClusterLayout) -> None:
-    """Makes the missing certificates of members and client. Raises ClusterError."""
-    from miniraft.certs import CertificateError
-    from miniraft.certs.folder import Folder
-    from miniraft.certs.make import Member, Request, make
-
-    request = Request(tuple(Member(member.name, ()) for member in layout.members))
-    try:
-        make(Folder(layout.certificates), request)
-    except CertificateError as error:
-        raise ClusterError(f"{error} (in {layout.certificates})") from None
-
-
 @contextlib.contextmanager
-def locked(folder: Path, *, fresh: bool = False) -> Iterator[None]:
+def locked(folder: Path, *, fresh: bool = False, extensions: Sequence[Extension] = ()) -> Iterator[None]:
     """Creates the folder and locks it, so that only one cluster can run in it. Raises ClusterError."""
     known = (folder / layouts.LAYOUT_FILE).exists()
     try:
@@ -128,18 +131,20 @@ def locked(folder: Path, *, fresh: bool = False) -> Iterator[None]:
                 f"a cluster is already running in {folder}; see: miniraft cluster status --data-dir {folder}"
             ) from None
         if fresh:
-            _wipe(folder)
+            _wipe(folder, extensions)
         yield
     finally:
         os.close(handle)
 
 
-def _wipe(folder: Path) -> None:
+def _wipe(folder: Path, extensions: Sequence[Extension]) -> None:
     """Deletes the files of the cluster, but no other files in the folder."""
     layout = layouts.load(folder)
     if layout is None:
         return
-    for member in layout.members:
+    for extension in extensions:
+        extension.wipe(layout)
+    for member in layout.places() if layout.has_changed else layout.members:
         shutil.rmtree(layout.data_folder(member), ignore_errors=True)
         for old in takewhile(lambda old: old.exists(), layout.old_data_folders(member)):
             shutil.rmtree(old, ignore_errors=True)
@@ -149,10 +154,14 @@ def _wipe(folder: Path) -> None:
     (folder / layouts.LAYOUT_FILE).unlink()
 
 
-async def _run(layout: ClusterLayout, forks: ForkServer, place: WebPort, *, interactive: bool) -> int:
-    from miniraft.cluster.web.server import served_page  # imported while the fork server starts
+async def _run(
+    layout: ClusterLayout, forks: ForkServer, place: WebPort, parts: Sequence[Running], *, interactive: bool
+) -> int:
+    # Imported while the fork server starts
+    from miniraft.cluster.page import served_page
+    from miniraft.cluster.supervisor import Supervisor
 
-    supervisor = Supervisor(layout, forks)
+    supervisor = Supervisor(layout, forks, parts)
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
 
@@ -165,14 +174,17 @@ async def _run(layout: ClusterLayout, forks: ForkServer, place: WebPort, *, inte
         loop.add_signal_handler(number, ask_to_stop)
     async with control_server(supervisor), served_page(supervisor, place) as why_no_page:
         try:
-            await supervisor.start()
             view: Screen | PlainOutput = (
                 Screen(supervisor, ask_to_stop, why_no_page)
                 if interactive
                 else PlainOutput(supervisor, why_no_page)
             )
+            await supervisor.start()
             supervisor.observers.append(view.changed)
+            if isinstance(view, PlainOutput):
+                supervisor.line = view.line
             with view.shown():
+                await supervisor.start_extensions()
                 await _until_stopped(supervisor, stop)
                 await supervisor.shut_down()
         finally:
@@ -203,7 +215,7 @@ def _print_how_to_continue(folder: Path) -> None:
 
 
 def _print_problems(supervisor: Supervisor) -> None:
-    for event in supervisor.events.newest_last():
+    for event in supervisor.view().events:
         if event.kind == "problem":
             sys.stderr.write(f"{event.member}: {event.text}\n")
     logs = ", ".join(str(supervisor.layout.log_file(member)) for member in supervisor.layout.members)

@@ -1,26 +1,36 @@
-"""Runs the members of a local cluster and monitors their state."""
+"""Runs the members of a local cluster, as a source for its view."""
 
 from __future__ import annotations
 
 import asyncio
 import os
+import shlex
 import time
-from contextlib import closing
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
-from miniraft.cluster.events import EventLog, LogTail, moment
-from miniraft.cluster.layout import ClusterError, as_typed
-from miniraft.cluster.member_process import DONE, STOP_TIMEOUT_SECONDS, MemberProcess, check_command
-from miniraft.cluster.view import Answer, ClusterView, Event, MemberView, quorum_words
+from miniraft.certs import client_certificate
+from miniraft.client.certificates import TlsFiles, make_context
+from miniraft.cluster import layout as layouts
+from miniraft.cluster.events import LogTail
+from miniraft.cluster.layout import as_typed
+from miniraft.cluster.member_process import CHANGES, COMMANDS, DONE, STOP_TIMEOUT_SECONDS, MemberProcess
+from miniraft.cluster.membership import Change
+from miniraft.view.caller import Access
+from miniraft.view.events import moment
+from miniraft.view.live import LiveSource
+from miniraft.view.state import ClusterError, Event, quorum_words
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
+    from miniraft.cluster.extension import Running
     from miniraft.cluster.fork_server import ForkServer
     from miniraft.cluster.layout import ClusterLayout, MemberLayout
-    from miniraft.cluster.poll import Poller
+    from miniraft.view.records import Record
+    from miniraft.view.state import ClusterView, MemberView
 
-POLL_SECONDS = 0.25
+POLL_SECONDS = 0.05
 ELECTION_SECONDS = 20.0  # to wait for a leader, even on a busy machine
 LOG_SECONDS = 0.15
 START_SECONDS = 5.0  # to wait for a start to succeed or fail, even on a busy machine
@@ -28,77 +38,156 @@ EXIT_POLL_SECONDS = 0.01  # between checks whether a member has exited
 MAX_LOG_BYTES = 16 << 20  # a log larger than this is renamed at the start
 
 
-class Supervisor:
-    """The members' processes, their last status responses and their events.
+class Supervisor(LiveSource):
+    """The members' processes. `layout` changes as members are added and removed.
 
-    `observers` are called after each change, with the new events. `page_url` is the URL of the page for the
-    browser, or empty.
+    `line` prints a line of an extension, if the output is plain.
     """
 
-    def __init__(self, layout: ClusterLayout, forks: ForkServer) -> None:
-        self.layout = layout
-        self.observers: list[Callable[[list[Event]], None]] = []
-        self.page_url = ""
-        self.events = EventLog()
-        self.processes = {
-            member.name: MemberProcess(
-                member.name, layout.member_flags(member), layout.log_file(member), forks
-            )
-            for member in layout.members
-        }
-        self._forks = forks
-        self._answers: dict[str, Answer | None] = {}
-        self._asked_at: dict[str, float] = {}
-        self._names: dict[int, str] = {}  # by member id, from the members' answers
-        self._tails: list[LogTail] = []
-        self._tasks: list[asyncio.Task[None]] = []
-        self._locks = {member.name: asyncio.Lock() for member in layout.members}
+    kind = "cluster"
+    can = (*COMMANDS, *CHANGES, "partition", "key", "writer")
 
+    def __init__(self, layout: ClusterLayout, forks: ForkServer, extensions: Sequence[Running] = ()) -> None:
+        files = client_certificate(layout.certificates) if layout.tls else (None, None, None)
+        super().__init__(Access(TlsFiles(files, make_context)))
+        self.layout = layout
+        self.extensions = extensions
+        self.processes: dict[str, MemberProcess] = {}
+        self.line: Callable[[str], None] = lambda _text: None
+        self._forks = forks
+        self._tails: dict[str, LogTail] = {}
+        self._problems: dict[str, str] = {}  # the last in the log of each member's latest process
+        self._exits_told: dict[str, float] = {}  # by when the process had started
+        self._reading: asyncio.Task[None] | None = None
+        self._locks = {member.name: asyncio.Lock() for member in (*layout.places(), *layout.members)}
+        self._changing = asyncio.Lock()
+        for member in layout.members:
+            self._declare(member)
+        self.model.names_by_peer_url = {layout.peer_url(member): member.name for member in layout.places()}
+        arguments = _arguments(layout.folder)
+        self.commands = {
+            name: f"miniraft cluster {name} {{name}}{arguments}" for name in (*COMMANDS, *CHANGES)
+        }
+        self.commands["partition"] = f"miniraft cluster partition {{groups}}{arguments}"
+        self.commands["heal"] = f"miniraft cluster heal{arguments}"
+        for extension in extensions:
+            self.files |= extension.files
+            self.modules += extension.modules
+            self.posts |= extension.posts
+
+    # Start and end ---------------------------------------------------------------------------
     async def start(self) -> None:
         """Starts all members and the monitoring."""
-        for member in self.layout.members:
-            log_file = self.layout.log_file(member)
-            if log_file.exists() and log_file.stat().st_size > MAX_LOG_BYTES:
-                log_file.replace(log_file.with_suffix(".log.old"))
-            self._tails.append(LogTail(member.name, log_file))
         loop = asyncio.get_running_loop()
         loop.add_reader(self._forks.ended, self._check_exits)
-        for process in self.processes.values():
-            process.start()
-        self._tasks = [loop.create_task(self._read_logs()), loop.create_task(self._poll())]
+        for member in self.layout.members:
+            self.processes[member.name].start()
+            self.follower.follow(self.layout.client_url(member))
+        self._reading = loop.create_task(self._read_logs_regularly())
+        await super().start()
+
+    async def start_extensions(self) -> None:
+        """Starts what runs with the cluster."""
+        for extension in self.extensions:
+            await extension.start(self)
 
     async def shut_down(self) -> None:
-        """Stops all members and the monitoring. A member that does not stop in time is killed."""
-        groups = self._leader_last()
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-        for group in groups:
-            alive = [process for member in group if (process := self.processes[member.name]).alive]
-            await asyncio.gather(*map(_stop, alive), return_exceptions=True)
-        asyncio.get_running_loop().remove_reader(self._forks.ended)
-        self._add_events(self._new_events())
+        """Stops the extensions, all members and the monitoring. A member that takes too long is killed."""
+        try:
+            for extension in self.extensions:
+                await extension.shut_down()
+        finally:
+            groups = self._leader_last()
+            await super().shut_down()
+            if self._reading:
+                self._reading.cancel()
+            for group in groups:
+                alive = [process for member in group if (process := self.processes[member.name]).alive]
+                await asyncio.gather(*map(_stop, alive), return_exceptions=True)
+            asyncio.get_running_loop().remove_reader(self._forks.ended)
+            self._read_logs()
+            self.advance()
 
     def kill_all(self) -> None:
-        """Kills all members that still run, which ends a slow shutdown."""
+        """Kills all processes that still run, which ends a slow shutdown."""
+        for extension in self.extensions:
+            extension.kill_all()
         for process in self.processes.values():
             if process.alive:
                 process.kill()
 
-    async def execute(self, command: str, text: str) -> str:
-        """Carries out one of COMMANDS and returns a text with the result. Raises ClusterError.
+    # Members that come and go ----------------------------------------------------------------
+    def take_in(self, member: MemberLayout, initial_cluster: str) -> MemberProcess:
+        """Adds a member to the layout, and returns its process, not yet started. Raises ClusterError."""
+        self._save(self.layout.with_member(member))
+        self._declare(member, initial_cluster)
+        self.follower.follow(self.layout.client_url(member))
+        return self.processes[member.name]
 
-        `text` is a member's name or number, `leader`, or `all`, which skips members that are already in the
+    async def drop(self, name: str) -> None:
+        """Stops a member and takes it out of the layout, if it is there. Raises ClusterError."""
+        if name not in self.processes:
+            return
+        async with self._locks[name]:
+            if self.processes[name].alive:
+                await _stop(self.processes[name])
+            self.advance()
+            url = self.layout.client_url(self.layout.member(name))
+            self._save(self.layout.without(name))
+            self.follower.unfollow(url)
+            del self.processes[name], self._tails[name]
+            self.model.forget(name)
+
+    def _save(self, layout: ClusterLayout) -> None:
+        layouts.save(layout)
+        self.layout = layout
+        for member in layout.members:
+            if member.name in self.processes:
+                self.processes[member.name].flags = self._flags(member)
+
+    def _flags(self, member: MemberLayout, initial_cluster: str = "") -> list[str]:
+        return [*self.layout.member_flags(member, initial_cluster)]
+
+    def _declare(self, member: MemberLayout, initial_cluster: str = "") -> None:
+        layout, name = self.layout, member.name
+        log_file = layout.log_file(member)
+        if log_file.exists() and log_file.stat().st_size > MAX_LOG_BYTES:
+            log_file.replace(log_file.with_suffix(".log.old"))
+        self._tails[name] = LogTail(name, log_file)
+        self.processes[name] = MemberProcess(
+            name, self._flags(member, initial_cluster), log_file, self._forks
+        )
+        self.model.expect(name, layout.client_url(member), layout.peer_url(member), member.number)
+
+    # Commands --------------------------------------------------------------------------------
+    async def change(self, command: str, text: str, report: Callable[[str], None]) -> str:
+        """Carries out one of CHANGES, see `Change`. One runs at a time."""
+        async with self._changing:
+            return await Change(self, report).execute(command, text)
+
+    async def execute(self, command: str, name: str) -> str:
+        """Carries out a command for a member or an extension, and returns the result. Raises ClusterError.
+
+        `name` is a member's name or number, `leader`, or `all`, which skips members that are already in the
         requested state.
         """
-        check_command(command)
-        if text != "all":
-            member = await self.find_leader() if text == "leader" else self.layout.member(text)
-            return await self._execute(command, member)
+        for extension in self.extensions:
+            if extension.owns(command, name):
+                return await extension.execute(command, name)
+        if command in CHANGES:
+            steps: list[str] = []
+            result = await self.change(command, name, steps.append)
+            return "\n".join((*steps, result))
+        if command not in COMMANDS:
+            known = ", ".join((*COMMANDS, *CHANGES, "partition", "heal"))
+            raise ClusterError(f"there is no command {command!r}; use one of {known}")
+        if name != "all":
+            member = await self.find_leader() if name == "leader" else self.view().member(name)
+            return await self._execute(command, member.name)
         done: list[str | ClusterError] = []
         for group in self._leader_last():
             able = [member for member in group if _applies(command, self.processes[member.name])]
-            done += await asyncio.gather(*(self._attempt(command, member) for member in able))
+            done += await asyncio.gather(*(self._attempt(command, member.name) for member in able))
         results = "\n".join(map(str, done))
         if any(isinstance(result, ClusterError) for result in done):
             raise ClusterError(results)
@@ -106,15 +195,15 @@ class Supervisor:
             return "nothing to restart: all members are running. To restart one of them, give its name"
         return results or f"nothing to {command}"
 
-    async def find_leader(self) -> MemberLayout:
+    async def find_leader(self) -> MemberView:
         """Returns the leader, and first waits for an election in progress. Raises ClusterError."""
         until = time.monotonic() + ELECTION_SECONDS
         while (leader := (view := self.view()).leader) is None:
-            running = [process for process in self.processes.values() if process.state == "running"]
+            running = [member for member in view.members if member.is_voter and member.state == "running"]
             if len(running) < view.quorum or time.monotonic() > until:
                 raise ClusterError(f"there is no leader ({quorum_words(view)}); give the name of a member")
             await asyncio.sleep(POLL_SECONDS)
-        return self.layout.member(leader.name)
+        return leader
 
     def _leader_last(self) -> tuple[list[MemberLayout], list[MemberLayout]]:
         """Returns the members in two groups, to be stopped one after the other.
@@ -126,41 +215,97 @@ class Supervisor:
         last = [member for member in self.layout.members if leader and member.name == leader.name]
         return [member for member in self.layout.members if member not in last], last
 
-    async def _attempt(self, command: str, member: MemberLayout) -> str | ClusterError:
+    async def _attempt(self, command: str, name: str) -> str | ClusterError:
         """Returns the error instead of raising it, so that the command continues with the other members."""
         try:
-            return await self._execute(command, member)
+            return await self._execute(command, name)
         except ClusterError as error:
             return error
 
-    async def _execute(self, command: str, member: MemberLayout) -> str:
-        process = self.processes[member.name]
-        async with self._locks[member.name]:
+    async def _execute(self, command: str, name: str) -> str:
+        async with self._locks.get(name, asyncio.Lock()):
+            if (process := self.processes.get(name)) is None:
+                raise ClusterError(
+                    f"{name} was not started by this command; if it has never run, this starts it: "
+                    f"miniraft cluster add {name}"
+                )
             done = f"{DONE[command]}: {await _do(command, process)}"
-        self._add_events([Event(moment(process.changed_at), member.name, done, "action")])
+        self.model.note(Event(moment(process.changed_at), name, done, "action"))
         if command == "restart":
-            self._answers[member.name] = None
-            await self._check_start(member)
-        return f"{member.name} {done}"
+            self._problems.pop(name, None)
+        self.advance()
+        if command == "restart":
+            await self._check_start(process)
+        return f"{name} {done}"
 
-    async def _check_start(self, member: MemberLayout) -> None:
+    async def _check_start(self, process: MemberProcess) -> None:
         """Waits until Raft runs in the new process. Raises ClusterError if the process has exited."""
-        process = self.processes[member.name]
-        pid, started = process.pid, moment(process.started_at)
-
-        def texts(kind: str) -> list[str]:
-            events = self.events.newest_last()
-            own = (item for item in events if item.member == member.name and item.time >= started)
-            return [item.text for item in own if item.kind == kind]
-
-        until = time.monotonic() + START_SECONDS
-        while process.pid == pid and not texts("election") and time.monotonic() < until:
+        name, pid, tail = process.name, process.pid, self._tails[process.name]
+        self._read_logs()
+        before, until = tail.raft_lines, time.monotonic() + START_SECONDS
+        while process.pid == pid and tail.raft_lines == before and time.monotonic() < until:
+            if (state := self.model.state_of(name)) and state.leader:
+                break
             await asyncio.sleep(EXIT_POLL_SECONDS)
-            self._add_events(self._new_events())  # if it has exited, with the reason
+            self._read_logs()
         if process.state.startswith("exited"):
-            why = texts("problem")[-1:] or ["no reason was logged"]
-            log_file = as_typed(self.layout.log_file(member))
-            raise ClusterError(f"{member.name} {process.state} immediately: {why[0]} (its log: {log_file})")
+            raise ClusterError(
+                f"{name} {process.state} immediately: {self.why_exited(name)}{self._advice(name)}"
+            )
+
+    def why_exited(self, name: str) -> str:
+        """Returns the last error in a member's log, and where that is."""
+        self._read_logs()
+        why = self._problems.get(name, "no reason was logged")
+        return f"{why} (its log: {as_typed(self._tails[name].file)})"
+
+    def _advice(self, name: str) -> str:
+        """A member's own advice, to remove it and add it again, is one command here."""
+        if self.model.members and all(member.name != name for member in self.model.members):
+            return f". The cluster no longer lists it: miniraft cluster add {name}, or remove {name}"
+        if self._changing.locked() or not any(one.alive for one in self.processes.values()):
+            return ""
+        return f". If its data is lost or damaged: miniraft cluster replace {name}"
+
+    # State -----------------------------------------------------------------------------------
+    def view(self) -> ClusterView:
+        self._tell_processes()
+        return super().view()._replace(folder=as_typed(self.layout.folder))
+
+    def advance(self) -> None:
+        self._tell_processes()
+        super().advance()
+
+    def record(self, record: Record) -> None:
+        """Adds a record of an extension for the page. The latest of each kind is kept for later pages."""
+        self.model.history.add({"time": self.now_ms()} | record)
+
+    def facts(self) -> dict[str, Any]:
+        return {"folder": str(self.layout.folder), "arguments": _arguments(self.layout.folder)}
+
+    def start_line(self, name: str) -> str:
+        return shlex.join(("miniraft", *self.processes[name].flags)) if name in self.processes else ""
+
+    def lines(self) -> list[str]:
+        return [line for extension in self.extensions for line in extension.lines()]
+
+    def opening_lines(self) -> list[str]:
+        layout = self.layout
+        return [
+            f"member name={member.name} pid={self.processes[member.name].pid} "
+            f"client={layout.client_url(member)} peer={layout.peer_url(member)}"
+            for member in layout.members
+        ]
+
+    @property
+    def all_exited(self) -> bool:
+        """Whether every member has exited on its own."""
+        return all(process.state.startswith("exited") for process in self.processes.values())
+
+    def _tell_processes(self) -> None:
+        for name, process in self.processes.items():
+            times_ms = (round(seconds * 1000, 3) for seconds in (process.started_at, process.changed_at))
+            self.model.process(name, process.state, process.pid, *times_ms)
 
     def _check_exits(self) -> None:
         """Checks which processes have exited."""
@@ -169,72 +314,30 @@ class Supervisor:
         for process in self.processes.values():
             process.check_exit()
 
-    def view(self) -> ClusterView:
-        """Returns the current state of the cluster."""
-        members = tuple(self._member_view(member) for member in self.layout.members)
-        events = self.events.newest_last()
-        return ClusterView(as_typed(self.layout.folder), members, events, page_url=self.page_url)
-
-    @property
-    def all_exited(self) -> bool:
-        """Whether every member has exited on its own."""
-        return all(process.state.startswith("exited") for process in self.processes.values())
-
-    def _member_view(self, member: MemberLayout) -> MemberView:
-        process = self.processes[member.name]
-        answer = self._answers.get(member.name) if process.state == "running" else None
-        return MemberView(
-            member.number,
-            member.name,
-            self.layout.client_url(member),
-            process.pid,
-            process.state,
-            answer,
-            self._names.get(answer.leader_id, f"{answer.leader_id:x}") if answer and answer.leader_id else "",
-            process.started_at,
-            self._asked_at.get(member.name, 0.0),
-            process.changed_at,
-        )
-
-    async def _poll(self) -> None:
-        # Imported here because commands from other terminals do not need it, and it is slow to import.
-        from miniraft.cluster.poll import Poller
-
-        with closing(Poller(self.layout)) as poller:
-            await asyncio.gather(*(self._poll_member(poller, member) for member in self.layout.members))
-
-    async def _poll_member(self, poller: Poller, member: MemberLayout) -> None:
-        process = self.processes[member.name]
+    async def _read_logs_regularly(self) -> None:
         while True:
-            if process.state == "running":
-                pid, asked_at = process.pid, time.time()
-                answer = await asyncio.to_thread(poller.ask, member)
-                if process.pid != pid:
-                    continue  # the answer came from a previous process
-                self._asked_at[member.name] = asked_at
-                if answer is not None:
-                    self._names[answer.member_id] = member.name
-                self._answers[member.name] = answer
-            else:
-                self._answers[member.name] = None
-            self._notify([])
-            await asyncio.sleep(POLL_SECONDS)
-
-    async def _read_logs(self) -> None:
-        while True:
-            self._add_events(self._new_events())
+            self._read_logs()
+            for name, process in self.processes.items():
+                is_new = (
+                    process.state.startswith("exited") and self._exits_told.get(name) != process.started_at
+                )
+                if is_new and not self._changing.locked():
+                    self._exits_told[name] = process.started_at
+                    self.say(name, f"{process.state}{self._advice(name)}", "problem")
             await asyncio.sleep(LOG_SECONDS)
 
-    def _new_events(self) -> list[Event]:
-        return [item for tail in self._tails for item in tail.read()]
+    def _read_logs(self) -> None:
+        for name, tail in self._tails.items():
+            for event in tail.read():
+                self.model.note(event)
+                if event.kind == "problem" and event.time >= moment(self.processes[name].started_at):
+                    self._problems[name] = event.text
 
-    def _add_events(self, events: list[Event]) -> None:
-        if events:
-            self._notify(self.events.add(events))
 
-    def _notify(self, events: list[Event]) -> None:
-        for observer in self.observers:
-            observer(events)
+def _arguments(folder: Path) -> str:
+    """Returns the --data-dir option that commands such as `miniraft cluster kill n1` need, if any."""
+    is_default = folder == Path(layouts.DEFAULT_FOLDER).absolute()
+    return "" if is_default else f" --data-dir {shlex.quote(str(folder))}"
 
 
 async def _do(command: str, process: MemberProcess) -> str:

@@ -162,7 +162,7 @@ class TabCluster(Observer):
 
     # Requests ---------------------------------------------------------------------------------
     async def exchange(
-        self, member: MemberLayout, request: KeyRequest, _dial_timeout_seconds: float | None
+        self, member: MemberView, request: KeyRequest, _dial_timeout_seconds: float | None
     ) -> KeyAnswer:
         """See `Exchange` in cluster/web/members.py."""
         return await exchange(self._network, f"http://{member.name}", member.name, request)

@@ -42,7 +42,7 @@ class Page:
         self._writes = CountedWrites()
         layout = self._cluster.layout
         self._members = Members(
-            layout, self._cluster.view, self._cluster.exchange, lambda: self.scheduler.now_us / 1e6
+            self._cluster.view, self._cluster.exchange, lambda: self.scheduler.now_us / 1e6
         )
         self._prompt = Prompt(self._cluster.world, self._pace, wait, self._print)
         self._send_message(

@@ -1,4 +1,4 @@
-"""A process that looks like a member from outside: flags, status, a log of elections.
+"""A process that looks like an earlier release from outside: flags, status, member list, a log of elections.
 
 It leads when its peer port is the lowest that answers. It stores nothing and replicates nothing.
 """
@@ -9,7 +9,8 @@ import sys
 from datetime import UTC, datetime
 from urllib.parse import urlsplit
 
-from miniraft.pb.rpc_pb2 import ResponseHeader, StatusResponse
+from miniraft.errors import Code, EtcdError
+from miniraft.pb.rpc_pb2 import Member, MemberListResponse, ResponseHeader, StatusResponse
 from miniraft.server.calls import ServedCall
 from miniraft.server.listener import Listener
 from miniraft.server.tls.context import TlsOptions
@@ -53,15 +54,28 @@ async def elect():
 
 
 class Service:
-    """Answers every call with its status; the header is the same field in all response types."""
+    """Answers most calls with its status; the header is the same field in all response types."""
 
     max_message_bytes = 1000
 
     def open_stream(self, connection, stream_id, head):
-        return ServedCall(connection, stream_id, head, send_status)
+        handlers = {"Observe": refuse, "MemberList": send_members}
+        return ServedCall(
+            connection, stream_id, head, handlers.get(head.path.rpartition("/")[2], send_status)
+        )
 
     def stop(self):
         pass
+
+
+async def refuse(_call):
+    raise EtcdError(Code.UNIMPLEMENTED, "unknown service")
+
+
+async def send_members(call):
+    await call.read()
+    members = [Member(ID=number, name=name) for number, (name, _) in enumerate(PEERS, 1)]
+    call.send_message(MemberListResponse(members=members).SerializeToString())
 
 
 async def send_status(call):

@@ -17,10 +17,10 @@ from miniraft.cluster.command import command
 from miniraft.cluster.control import ask, control_server
 from miniraft.cluster.fork_server import ForkServer
 from miniraft.cluster.layout import ClusterError, plan
-from miniraft.cluster.plain import PlainOutput, status_line
 from miniraft.cluster.run import Options, locked, prepare
 from miniraft.cluster.supervisor import Supervisor
-from miniraft.cluster.view import ClusterView, MemberView
+from miniraft.view.plain import PlainOutput, status_line
+from miniraft.view.state import ClusterView, MemberView
 from tests.cluster.helpers import STUBS, async_test, process_exists
 from tests.support.free_ports import free_ports
 from tests.support.processes import fork_server
@@ -67,7 +67,10 @@ async def test_a_killed_leader_is_replaced_and_comes_back(folder):
         assert view.members[0].state == "killed"
         await supervisor.execute("restart", "n1")
         await eventually(lambda: all_alive(supervisor), "n1 is back")
-        assert any("leader of term" in item.text for item in supervisor.events.newest_last())
+        told = ("n2", "elected")
+        await eventually(
+            lambda: told in [(one.member, one.text[:7]) for one in supervisor.view().events], "told"
+        )
 
 
 @async_test

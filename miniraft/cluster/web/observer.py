@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.cluster.elections import RaftState
-from miniraft.cluster.web.records import (
+from miniraft.view.elections import RaftState
+from miniraft.view.records import (
     answer_record,
     event_record,
     milliseconds,
@@ -16,8 +16,8 @@ from miniraft.cluster.web.records import (
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from miniraft.cluster.view import Answer, ClusterView, Event, MemberView
-    from miniraft.cluster.web.records import Record
+    from miniraft.view.records import Record
+    from miniraft.view.state import Answer, ClusterView, Event, MemberView
 
 
 class _Seen:

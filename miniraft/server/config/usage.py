@@ -26,6 +26,9 @@ Usage:
   miniraft playground
     Serve a whole cluster that runs in a browser tab (miniraft playground --help).
 
+  miniraft view [--endpoints URLS]
+    Watch any running cluster, in the terminal and as a page (miniraft view --help).
+
   miniraft --config-file FILE
     Read the settings from a YAML file; other flags and the environment are ignored.
 

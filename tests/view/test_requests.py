@@ -10,10 +10,10 @@ from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from miniraft.client.threads import Threads
 from miniraft.client.transport import ConnectionFailure, RpcFailure
-from miniraft.cluster.view import Answer, ClusterView, MemberView
-from miniraft.cluster.web.guard import protecting_headers, refusal
-from miniraft.cluster.web.members import NotSent, exchange
-from miniraft.cluster.web.requests import (
+from miniraft.errors import Code
+from miniraft.view.guard import protecting_headers, refusal
+from miniraft.view.members import NotSent, exchange
+from miniraft.view.requests import (
     BadRequest,
     KeyRequest,
     read_action,
@@ -22,7 +22,7 @@ from miniraft.cluster.web.requests import (
     why_refused,
     why_silent,
 )
-from miniraft.errors import Code
+from miniraft.view.state import Answer, ClusterView, MemberView
 
 OWN = {"Host": "127.0.0.1:2378"}
 POST = OWN | {"X-Miniraft-Token": "secret", "Content-Type": "application/json"}
@@ -207,4 +207,4 @@ def test_a_missing_answer_is_explained():
         "n1 refuses connections: its process is killed. Restart n1, or use another member"
     )
     assert "waiting for a leader" in why_refused(view("running", None), "n1")
-    assert "n1 is paused. Resume n1" in why_refused(view("paused", None), "n1")
+    assert "not sent. n1 is paused. Resume n1" in why_refused(view("paused", None), "n1")

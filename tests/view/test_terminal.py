@@ -3,11 +3,12 @@
 import json
 import re
 
-from miniraft.cluster.events import EventLog, LogTail, parse_line
-from miniraft.cluster.plain import agrees, status_line
-from miniraft.cluster.render import render
-from miniraft.cluster.screen import KeyParser
-from miniraft.cluster.view import Answer, ClusterView, Event, MemberView, quorum_words
+from miniraft.cluster.events import LogTail, parse_line
+from miniraft.view.events import EventLog
+from miniraft.view.plain import agrees, status_line
+from miniraft.view.render import render
+from miniraft.view.screen import KeyParser
+from miniraft.view.state import Answer, ClusterView, Event, MemberView, quorum_words
 
 
 def member(number, state="running", leader=1, term=4, answer=True):
@@ -155,7 +156,7 @@ def test_which_log_lines_become_events():
         parse_line("n1", line("elected leader of term 2", logger="raft")).text == "elected leader of term 2"
     )
     assert parse_line("n1", line("slow disk", "warn", took="2s")).text == "slow disk took=2s"
-    assert parse_line("n1", line("ready to serve client requests")).kind == "event"
+    assert parse_line("n1", line("ready to serve client requests")) is None
     assert parse_line("n1", line("cannot", "fatal", error="x")).kind == "problem"
     assert parse_line("n1", line("chatter")) is None
     assert parse_line("n1", line("vote", "debug", logger="raft")) is None
@@ -175,16 +176,16 @@ def test_logs_are_merged_by_time(tmp_path):
     tails = [LogTail(name, tmp_path / f"{name}.log") for name in ("n1", "n2")]
     assert [tail.read() for tail in tails] == [[], []]
     (tmp_path / "n1.log").write_bytes(
-        line("one", logger="raft", ts="2026-01-01T00:00:01.000000Z")
+        line("one", "warn", ts="2026-01-01T00:00:01.000000Z")
         + b"\n"
-        + line("three", logger="raft", ts="2026-01-01T00:00:03.000000Z")
+        + line("three", "warn", ts="2026-01-01T00:00:03.000000Z")
         + b'\n{"level": "info", "ts'
     )
-    (tmp_path / "n2.log").write_bytes(line("two", logger="raft", ts="2026-01-01T00:00:02.000000Z") + b"\n")
+    (tmp_path / "n2.log").write_bytes(line("two", "warn", ts="2026-01-01T00:00:02.000000Z") + b"\n")
     fresh = events.add([item for tail in tails for item in tail.read()])
     assert [(item.member, item.text) for item in fresh] == [("n1", "one"), ("n2", "two"), ("n1", "three")]
     with (tmp_path / "n2.log").open("ab") as file:
-        file.write(line("late", logger="raft", ts="2026-01-01T00:00:02.500000Z") + b"\n")
+        file.write(line("late", "warn", ts="2026-01-01T00:00:02.500000Z") + b"\n")
     events.add(tails[1].read())
     assert [item.text for item in events.newest_last()] == ["one", "two", "late", "three"]
     assert tails[0].read() == [], "an incomplete line is held back"
@@ -192,9 +193,9 @@ def test_logs_are_merged_by_time(tmp_path):
 
 def test_existing_log_lines_are_skipped_and_a_truncated_log_is_reread(tmp_path):
     file = tmp_path / "n1.log"
-    file.write_bytes(line("old", logger="raft") + b"\n")
+    file.write_bytes(line("old", "warn") + b"\n")
     tail = LogTail("n1", file)
     assert tail.read() == []
-    file.write_bytes(line("new", logger="raft")[:-1] + b"}\n")
-    file.write_bytes(line("n", logger="raft") + b"\n")
+    file.write_bytes(line("new", "warn")[:-1] + b"}\n")
+    file.write_bytes(line("n", "warn") + b"\n")
     assert [item.text for item in tail.read()] == ["n"]

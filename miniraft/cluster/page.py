@@ -1,0 +1,37 @@
+"""Serves the page of a local cluster on 127.0.0.1."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING
+
+from miniraft.view.server import listen, serving
+from miniraft.view.state import ClusterError
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from miniraft.cluster.layout import WebPort
+    from miniraft.cluster.supervisor import Supervisor
+
+
+@contextlib.asynccontextmanager
+async def served_page(supervisor: Supervisor, where: WebPort) -> AsyncIterator[str]:
+    """Serves the page while the body runs. Yields an empty text, or the reason if it cannot be served.
+
+    Raises ClusterError if the port was set by the user and cannot be used. If the default port cannot be
+    used, the cluster runs without the page.
+    """
+    if where.port is None:
+        yield ""
+        return
+    try:
+        listener = listen(where.port)
+    except OSError as error:
+        problem = f"port {where.port} for the page cannot be used: {error.strerror}"
+        if where.chosen:
+            raise ClusterError(f"{problem}; choose another --web-port, or --no-web") from None
+        yield f"no page in the browser: {problem}; choose one with --web-port"
+        return
+    async with serving(supervisor, listener):
+        yield ""

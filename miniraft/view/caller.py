@@ -1,0 +1,112 @@
+"""Sends the viewer's requests, each to one member, with its certificates and its user's token."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
+
+from miniraft import errors
+from miniraft.client import rpcs
+from miniraft.client.async_sockets import AsyncSocketGrpc
+from miniraft.client.transport import RpcFailure
+from miniraft.pb import observer_pb2, rpc_pb2
+
+if TYPE_CHECKING:
+    import ssl
+    from collections.abc import Awaitable, Callable
+
+    from google.protobuf.message import Message
+
+    from miniraft.client.certificates import TlsFiles
+    from miniraft.client.transport import Metadata, Stream
+
+Answer = TypeVar("Answer", bound="Message")
+Result = TypeVar("Result")
+
+OBSERVE = rpcs.Rpc("/miniraft.observer.Observer/Observe", lambda: observer_pb2.ObserveResponse)
+CUT = rpcs.Rpc("/miniraft.observer.Observer/Cut", lambda: observer_pb2.CutResponse)
+CALL_SECONDS = 5.0  # as etcdctl's --command-timeout
+NEEDS_LOGIN = (errors.UserNameEmpty.message, errors.InvalidAuthToken.message, errors.AuthRevisionOld.message)
+
+
+class Access(NamedTuple):
+    """What the viewer proves itself with. A `token` is sent instead of logging in."""
+
+    tls: TlsFiles[ssl.SSLContext]
+    user: str = ""
+    password: str = ""
+    token: str = ""
+
+
+class Caller:
+    """Unlike a client, it never turns to another member, and needs no leader except to log in."""
+
+    def __init__(self, access: Access) -> None:
+        self.access = access
+        self._transport = AsyncSocketGrpc(access.tls)
+        self._token = access.token
+        self._logging_in = asyncio.Lock()
+        self._needs_login = bool(access.user)  # even if a certificate would name another user
+
+    @property
+    def metadata(self) -> Metadata:
+        """The metadata of a request."""
+        return (("token", self._token),) if self._token else ()
+
+    async def call(
+        self, url: str, rpc: rpcs.Rpc[Answer], request: Message, timeout_seconds: float = CALL_SECONDS
+    ) -> Answer:
+        """Returns the response. Raises RpcFailure."""
+        payload = request.SerializeToString()
+        answer = await self._logged_in(
+            url, lambda: self._transport.call(url, rpc.path, payload, self.metadata, timeout_seconds)
+        )
+        return rpc.answer().FromString(answer)
+
+    async def observe(self, url: str) -> tuple[Stream, bytes | None]:
+        """Opens a member's stream, and returns it with its first message. Raises RpcFailure, TimeoutError."""
+
+        async def attempt() -> tuple[Stream, bytes | None]:
+            stream = self._transport.open(url, OBSERVE.path, self.metadata)
+            try:
+                await stream.send(b"")
+                await stream.finish()
+                return stream, await stream.receive(CALL_SECONDS)
+            except BaseException:
+                stream.cancel()
+                raise
+
+        return await self._logged_in(url, attempt)
+
+    async def log_in(self, url: str, stale: Metadata) -> None:
+        """Gets a new token, unless another request has already replaced the stale one. Raises RpcFailure."""
+        async with self._logging_in:
+            if self.metadata != stale:
+                return
+            login = rpc_pb2.AuthenticateRequest(name=self.access.user, password=self.access.password)
+            try:
+                answer = await self._transport.call(
+                    url, rpcs.AUTHENTICATE.path, login.SerializeToString(), (), CALL_SECONDS
+                )
+                self._token = rpc_pb2.AuthenticateResponse.FromString(answer).token
+            except RpcFailure as failure:
+                if failure.message != errors.AuthNotEnabled.message:
+                    raise
+                self._token = ""
+            self._needs_login = False
+
+    async def _logged_in(self, url: str, attempt: Callable[[], Awaitable[Result]]) -> Result:
+        """Logs in only when a member asks for it, so that a cluster without a leader can still be seen."""
+        metadata = self.metadata
+        try:
+            return await attempt()
+        except RpcFailure as failure:
+            is_denied = self._needs_login and failure.message == errors.PermissionDenied.message
+            if not self.access.user or not (is_denied or failure.message in NEEDS_LOGIN):
+                raise
+        await self.log_in(url, metadata)
+        return await attempt()
+
+    async def close(self) -> None:
+        """Ends every call and stream."""
+        await self._transport.close()

@@ -1,0 +1,124 @@
+"""Runs `miniraft view`: shows a cluster until it is told to stop, or partitions it and ends."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ipaddress
+import signal
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.view import partitions
+from miniraft.view.follower import MAX_FOLLOWED
+from miniraft.view.plain import PlainOutput
+from miniraft.view.remote import Remote
+from miniraft.view.screen import Screen
+from miniraft.view.state import ClusterError, partition_words
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import AsyncIterator, Sequence
+
+    from miniraft.view.caller import Access
+
+
+class Page(NamedTuple):
+    """Where to serve the page. `is_chosen`: whether the user set it."""
+
+    host: str
+    port: int
+    is_chosen: bool
+
+
+def show(
+    urls: Sequence[str], access: Access, page: Page | None, compose: Sequence[str], *, interactive: bool
+) -> None:
+    """Shows the cluster until a signal or the user ends it. Raises ClusterError."""
+    asyncio.run(_show(Remote(urls, access, compose), page, interactive=interactive))
+
+
+def cut(urls: Sequence[str], access: Access, groups: Sequence[str]) -> str:
+    """Partitions the cluster, or without groups heals it. Returns the result. Raises ClusterError."""
+    return asyncio.run(_cut(Remote(urls, access), groups))
+
+
+@contextlib.asynccontextmanager
+async def _started(source: Remote) -> AsyncIterator[None]:
+    # Connecting takes a thread, for seconds if an advertised name or address leads nowhere from here.
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(MAX_FOLLOWED))
+    await source.start()
+    try:
+        yield
+    finally:
+        await source.shut_down()
+
+
+async def _show(source: Remote, page: Page | None, *, interactive: bool) -> None:
+    stop, loop = asyncio.Event(), asyncio.get_running_loop()
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        loop.add_signal_handler(number, stop.set)
+    async with contextlib.AsyncExitStack() as stack:
+        warning = ""
+        if page:
+            from miniraft.view.server import serving
+
+            await stack.enter_async_context(serving(source, _listen(page)))
+            warning = _warning(page, is_compose=source.kind == "compose")
+        if warning:
+            sys.stderr.write(f"miniraft view: {warning}\n")
+        output = Screen(source, stop.set, warning) if interactive else PlainOutput(source)
+        source.observers.append(output.changed)
+        stack.enter_context(output.shown())
+        await stack.enter_async_context(_started(source))
+        looking, stopping = loop.create_task(source.look(may_wait=True)), loop.create_task(stop.wait())
+        try:
+            await asyncio.wait((looking, stopping), return_when=asyncio.FIRST_COMPLETED)
+            if looking.done():
+                looking.result()
+            await stopping
+        finally:
+            looking.cancel()
+            stopping.cancel()
+
+
+def _listen(page: Page) -> socket.socket:
+    from miniraft.view.server import listen
+
+    try:
+        return listen(page.port, page.host)
+    except OSError as error:
+        if not page.is_chosen:  # for example, `miniraft cluster` has the default
+            return listen(0, page.host)
+        raise ClusterError(
+            f"cannot listen on port {page.port} of {page.host}: {error.strerror}; "
+            "choose another --listen, or --no-web"
+        ) from None
+
+
+def _warning(page: Page, *, is_compose: bool) -> str:
+    if ipaddress.ip_address(page.host).is_loopback:
+        return ""
+    advice = "publish the port on 127.0.0.1 only" if is_compose else "prefer 127.0.0.1 and an SSH tunnel"
+    danger = f"the page has no login, so all who reach port {page.port} have the viewer's permissions"
+    return f"warning: {danger}; {advice}"
+
+
+async def _cut(source: Remote, groups: Sequence[str]) -> str:
+    async with _started(source):
+        await source.look(may_wait=False)
+        view = source.view()
+        links = partitions.between_groups(view, partitions.parse_groups(groups)) if groups else frozenset()
+        if not links and not source.model.is_detailed:
+            raise ClusterError(
+                "the members tell only their status, so none can be healed; view miniraft as root"
+            )
+        await source.cutter.cut(links, stays=False)
+        lines = [partition_words(source.view()) or "healed: no link is cut"]
+        if not links and source.cutter.behind:
+            names = ", ".join(sorted(source.cutter.behind))
+            lines = [
+                f"healed, except at {names}: no answer. A restart heals a member too; else heal again later"
+            ]
+        return "\n".join(lines)
