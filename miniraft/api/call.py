@@ -241,6 +241,8 @@ class Call(Holder):
         if route.version_counts is None:
             raise InvalidClientApiVersion
         route.version_counts[not endpoint.is_unary] += 1
+        if not (context.is_ready or endpoint.operation.before_ready):
+            raise NoLeader
         if route.needs_leader and not context.service.member.raft.leader:
             raise NoLeader
         if endpoint.operation.is_long:

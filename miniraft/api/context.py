@@ -135,6 +135,7 @@ class Context:
         self._slow_call_ms = slow_call_ms
         self._slow_calls = 0
         self._quiet_until_ms = 0  # no slow call is logged before this time
+        self.is_ready = True  # until then, only operations that are served `before_ready`
         self.is_stopping = False
         # Whether a connection may begin a call that keeps it open for as long as the client likes
         self.may_stay: Callable[[Caller], bool] | None = None

@@ -59,6 +59,7 @@ class Operation:
     many_requests: bool = False
     many_responses: bool = False
     on_learner: bool = False  # also served by learners
+    before_ready: bool = False  # also served by a member that has not caught up with a leader since its start
     is_long: bool = False  # may take arbitrarily long: a server that stops does not wait for it
     is_finite: bool = False  # although long, it ends by itself: it needs no connection that may stay
     command: Command | None = None  # applied by every member, if the operation is replicated
@@ -101,19 +102,27 @@ def unary(
     *,
     json: str | tuple[str, ...] = (),
     on_learner: bool = False,
+    before_ready: bool = False,
     is_long: bool = False,
     quick: Quick | None = None,
 ) -> Callable[[Serve[Request]], Operation]:
     """Declares a unary RPC. The function runs only on the member that receives the request."""
-    return lambda serve: _declared(path, serve, json, on_learner=on_learner, is_long=is_long, quick=quick)
+    return lambda serve: _declared(
+        path, serve, json, on_learner=on_learner, before_ready=before_ready, is_long=is_long, quick=quick
+    )
 
 
 def stream(
-    path: str, *, json: str | tuple[str, ...] = (), on_learner: bool = False, is_finite: bool = False
+    path: str,
+    *,
+    json: str | tuple[str, ...] = (),
+    on_learner: bool = False,
+    before_ready: bool = False,
+    is_finite: bool = False,
 ) -> Callable[[ServeStream], Operation]:
     """Declares an RPC that streams its responses, and possibly its requests."""
     return lambda serve: _declared(
-        path, serve, json, on_learner=on_learner, is_long=True, is_finite=is_finite
+        path, serve, json, on_learner=on_learner, before_ready=before_ready, is_long=True, is_finite=is_finite
     )
 
 

@@ -42,8 +42,10 @@ _WINDOW_BYTES: Final = 1024 * 1024  # how far a server may be ahead of the reade
 class AsyncSocketGrpc:
     """Transport over the event loop's sockets."""
 
-    def __init__(self, tls: TlsFiles[ssl.SSLContext]) -> None:
+    def __init__(self, tls: TlsFiles[ssl.SSLContext], *, is_viewer: bool = False) -> None:
+        """`is_viewer`: members that are not ready answer too, but serve only the Observer service."""
         self._tls = tls
+        self._is_viewer = is_viewer
         self._links: dict[str, set[_Link]] = {}  # by endpoint
         self._attempts: dict[str, asyncio.Task[ConnectionFailure | None]] = {}  # to connect, by endpoint
         self._diagnoses: dict[str, tuple[float, Diagnosis | None]] = {}  # by endpoint, with its expiry time
@@ -115,7 +117,7 @@ class AsyncSocketGrpc:
         """Adds a connection, or returns why that failed."""
         if isinstance(context, EtcdContext):
             context.examine_chains()
-        link = _Link(endpoint, context, self._links.setdefault(endpoint, set()))
+        link = _Link(endpoint, context, self._links.setdefault(endpoint, set()), is_viewer=self._is_viewer)
         connection = None
         try:
             connection = await _connect(endpoint)
@@ -161,7 +163,9 @@ async def _connect(endpoint: str) -> socket.socket:
 class _Link(asyncio.Protocol):
     """A connection to a member. It is in `links` while it is open."""
 
-    def __init__(self, endpoint: str, context: ssl.SSLContext | None, links: set[_Link]) -> None:
+    def __init__(
+        self, endpoint: str, context: ssl.SSLContext | None, links: set[_Link], *, is_viewer: bool = False
+    ) -> None:
         self.context = context
         self.is_greeted, self.is_lost = asyncio.Event(), asyncio.Event()
         self._links = links
@@ -172,7 +176,7 @@ class _Link(asyncio.Protocol):
         self.http = Http2Client(
             lambda _: self._schedule_write(),
             Caller("", 0, is_secure=context is not None),
-            sockets.SETTINGS,
+            sockets.SETTINGS._replace(is_viewer=is_viewer),
             _WINDOW_BYTES,
             "localhost" if is_socket else endpoint.partition("://")[2],
         )

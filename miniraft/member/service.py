@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, TypeVar, TypeVarTuple, Unpack
 
 from miniraft.errors import (
+    Code,
     EtcdError,
     LeaderReplaced,
     NoLeader,
@@ -22,7 +23,7 @@ from miniraft.errors import (
 )
 from miniraft.member.auth.credentials import Credentials, CredentialSettings
 from miniraft.member.comparison import answer_hash
-from miniraft.member.history import History
+from miniraft.member.history import MAX_PEERS, History
 from miniraft.member.host import ASK_LEASES, CHECK_LEARNER, HASH_KEYSPACE, PeerUnreachableError
 from miniraft.member.lease_deadlines import LeaseTimes
 from miniraft.member.membership_changes import MembershipChanges
@@ -32,7 +33,7 @@ from miniraft.storage.keyspace.ranges import with_pairs
 from miniraft.tasks import Future, Turns
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable, Sequence
+    from collections.abc import Awaitable, Callable, Sequence
 
     from miniraft.member.commands import Kind, Request
     from miniraft.member.host import Host
@@ -50,6 +51,10 @@ Arguments = TypeVarTuple("Arguments")
 _PEER_TIMEOUT_MS = 5000
 _LEADER_RETRY_MS = 50  # as in etcd
 _LEADERLESS_ELECTION_TIMEOUTS = 3  # without a leader, until `when_leaderless` is called; as in etcd
+_NO_PARTITIONS = (
+    "this member does not cut links: start it with --allow-partitions (or ETCD_ALLOW_PARTITIONS=true), "
+    "which is meant for tests and demonstrations"
+)
 
 
 class ServiceSettings(NamedTuple):
@@ -265,8 +270,19 @@ class Service:
             return await answer_hash(self, encoded)
         raise UnknownMethod
 
-    def cut(self, member_ids: Iterable[int]) -> None:
-        """Cuts the links to these peers, and heals all others."""
+    def cut(self, member_ids: Sequence[int]) -> None:
+        """Cuts the links to these peers, and heals all others. Raises EtcdError.
+
+        An id need not be in the member list, which may be out of date.
+        """
+        if not self.allows_partitions:
+            raise EtcdError(Code.FAILED_PRECONDITION, _NO_PARTITIONS)
+        if len(member_ids) > MAX_PEERS:
+            raise EtcdError(Code.INVALID_ARGUMENT, f"too many members: name at most {MAX_PEERS}")
+        if self.member.member_id in member_ids:
+            raise EtcdError(
+                Code.INVALID_ARGUMENT, "a member cannot be cut off from itself: name only its peers"
+            )
         self.cut_off = frozenset(member_ids)
         self.on_cut(self.cut_off)
 

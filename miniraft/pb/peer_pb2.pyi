@@ -1,3 +1,4 @@
+from miniraft.pb import observer_pb2 as _observer_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message

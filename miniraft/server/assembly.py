@@ -74,7 +74,7 @@ def commit_policy(config: ServerConfig) -> CommitPolicy:
 
 
 def service_settings(config: ServerConfig) -> ServiceSettings:
-    """Returns the settings for client requests: authentication, and checks of membership changes."""
+    """Returns the settings for client requests: authentication, membership changes and partitions."""
     tokens = read_token_options(config.auth_token)
     credentials = CredentialSettings(
         issues_tokens=tokens.kind != NO_TOKENS,
@@ -82,7 +82,7 @@ def service_settings(config: ServerConfig) -> ServiceSettings:
         bcrypt_cost=config.bcrypt_cost,
         accepts_certificates=config.client_cert_auth,
     )
-    return ServiceSettings(credentials, config.strict_reconfig_check)
+    return ServiceSettings(credentials, config.strict_reconfig_check, config.allow_partitions)
 
 
 def api_options(config: ServerConfig, *, serve_grpc: bool = True, serve_http: bool = True) -> ApiOptions:

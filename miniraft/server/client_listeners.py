@@ -1,4 +1,4 @@
-"""The client listeners of one member: bound early, serving once the member is ready."""
+"""The client listeners of one member: bound early, serving viewers soon, and all once the member is ready."""
 
 from __future__ import annotations
 
@@ -30,6 +30,7 @@ class ClientListeners:
         self._grpc = self._listener(config.listen_client_urls, "--listen-client-urls")
         self._http = self._listener(config.listen_client_http_urls, "--listen-client-http-urls")
         self._monitoring = self._listener(config.listen_metrics_urls, "--listen-metrics-urls")
+        self._apis: dict[Listener, ClientApi] = {}
         self._listeners = (self._grpc, self._http, self._monitoring)
 
     def _listener(self, urls: Sequence[str], flag: str) -> Listener:
@@ -57,7 +58,7 @@ class ClientListeners:
     async def start(
         self, service: Service, metrics: Metrics, on_blocking_request: Callable[[float, str], None]
     ) -> None:
-        """Starts to serve clients. `on_blocking_request`: see Listener."""
+        """Starts to serve viewers; other clients wait for `release`. `on_blocking_request`: see Listener."""
         has_http = bool(self._http.urls)
         serves = {self._grpc: {"serve_http": not has_http}}
         if has_http:
@@ -65,9 +66,18 @@ class ClientListeners:
         memory = ResponseMemory(service.host, self._config.max_response_memory_bytes)
         for listener, what in serves.items():
             options = replace(assembly.api_options(self._config, **what), may_stay=self._slots.may_stay)
-            listener.application = ClientApi(service, metrics, options, memory=memory)
+            api = listener.application = self._apis[listener] = ClientApi(
+                service, metrics, options, memory=memory
+            )
+            api.context.is_ready, listener.is_holding = False, True
             listener.on_blocking_request = on_blocking_request
             await listener.start()
+
+    def release(self) -> None:
+        """Starts to serve all clients."""
+        for listener, api in self._apis.items():
+            api.context.is_ready = True
+            listener.release()
             for url in listener.urls:
                 kind = "securely" if url.startswith(("https:", "unixs:")) else "insecurely"
                 log.event("info", f"serving client traffic {kind}", address=url)

@@ -120,11 +120,14 @@ class SocketConnection(asyncio.Protocol):
         if http.is_over:
             self.transport.close()
         elif http.wants_input is not self._is_reading:
-            self._is_reading = not self._is_reading
-            if self._is_reading:
-                self.transport.resume_reading()
-            else:
-                self.transport.pause_reading()
+            self._set_reading(http.wants_input)
+
+    def _set_reading(self, is_reading: bool) -> None:
+        if is_reading and not self._is_reading:
+            self.transport.resume_reading()
+        elif self._is_reading and not is_reading:
+            self.transport.pause_reading()
+        self._is_reading = is_reading
 
     # Timeouts ---------------------------------------------------------------------------------
     def check_timeouts_in(self, seconds: float) -> None:

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from miniraft.http.http1 import Http1Connection
 from miniraft.http.http2 import Http2Settings
-from miniraft.http.http2.frames import PREFACE
+from miniraft.http.http2.frames import PREFACE, is_viewer
 from miniraft.http.http2.server import IDLE_DRAIN_PING_TIMEOUT_MS, Http2Server
 from miniraft.server.connections import SocketConnection
 from miniraft.server.descriptors import HANDSHAKE_DESCRIPTORS
@@ -43,6 +43,7 @@ HANDSHAKE_SECONDS = 20.0
 _PAUSE_WITHOUT_DESCRIPTORS_SECONDS = 0.2
 _PAUSE_WITHOUT_SLOTS_SECONDS = 0.02
 _WARNINGS_A_SECOND = 5
+_MAX_HELD_BYTES = 4096  # of a connection; reading pauses after that
 _TLS_RECORD = 22  # the first byte of a handshake (RFC 8446, 5.1)
 
 
@@ -78,7 +79,7 @@ class ListenerOptions:
 class Listener:
     """Serves one application on one or more URLs.
 
-    Call `bind` first and `start` once the member is ready, so that a port in use is detected early.
+    Call `bind` first, so that a port in use is detected early, and `start` once there is an application.
     """
 
     def __init__(
@@ -100,6 +101,9 @@ class Listener:
                 raise ListenError(str(error)) from None
         # Called with the time in seconds that a request blocked the event loop, and a description of it
         self.on_blocking_request: Callable[[float, str], None] = lambda _seconds, _request: None
+        # Until `release`, only viewers are answered. Other clients take any answer for a sign that the member
+        # works, and would send it requests that another member could serve.
+        self.is_holding = False
         self._sockets: list[tuple[Url, socket.socket]] = []
         self._connections: dict[AcceptedConnection, None] = {}  # oldest first
         self._arrivals: dict[asyncio.Task[None], None] = {}  # connections being set up, oldest first
@@ -134,6 +138,12 @@ class Listener:
             self._listen(address, listener)
         if self._tls is not None:
             self._run(self._tls.follow_files(self.options.certificate_check_seconds))
+
+    def release(self) -> None:
+        """Ends `is_holding`, and serves the connections that have waited."""
+        self.is_holding = False
+        for connection in list(self._connections):
+            connection.release()
 
     async def drain(self, grace_seconds: float) -> None:
         """Accepts no further requests, ends streams, and gives pending requests `grace_seconds` to finish."""
@@ -324,7 +334,7 @@ class AcceptedConnection(SocketConnection):
         super().__init__()
         self.slot = slot
         self._listener = listener
-        self._early = b""  # not enough bytes yet to determine the version
+        self._early = b""  # not enough bytes yet to determine the version, or the listener holds them
         self.is_draining = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -345,9 +355,13 @@ class AcceptedConnection(SocketConnection):
 
     def begin(self, data: bytes) -> bytes:
         data = self._early + data
-        if len(data) < len(PREFACE) and PREFACE.startswith(data):
+        is_held = self._listener.is_holding and not is_viewer(data)
+        if is_held or (len(data) < len(PREFACE) and PREFACE.startswith(data)):
             self._early = data
+            if len(data) > _MAX_HELD_BYTES:
+                self._set_reading(False)
             return b""
+        self._early = b""
         application, options = self._listener.application, self._listener.options
         if application is None:
             raise RuntimeError("the listener was started without an application")
@@ -366,6 +380,16 @@ class AcceptedConnection(SocketConnection):
         if self.is_draining:
             self.http.drain()
         return data
+
+    def release(self) -> None:
+        """Handles the bytes that were held."""
+        if self._early and not self.transport.is_closing():
+            self.data_received(b"")
+
+    def check_timeouts(self) -> None:
+        if self._early and self._listener.is_holding:
+            self._waiting_since_ms = int(self._loop.time() * 1000)  # it is the client that waits
+        super().check_timeouts()
 
     def input_took_long(self, seconds: float) -> None:
         if self.http is not None:

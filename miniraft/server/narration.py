@@ -19,7 +19,7 @@ from miniraft.server import log
 from miniraft.server.log import Event
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from miniraft.member.effects import Note
     from miniraft.member.figures import StorageFigures
@@ -38,6 +38,7 @@ class Reporter:
         self.narrator = Narrator(service.member.member_id, tick_ms, service.name_of)
         self._service = service
         self._figures = figures
+        self._cut_off: frozenset[int] = frozenset()
         self._quota_watch = QuotaWatch(service.member.limits.effective_quota_bytes)
 
     def observations(self, observations: Sequence[Observation]) -> None:
@@ -57,6 +58,18 @@ class Reporter:
             service.member.figures.learner_promotions += service.leads
         event = describe_note(note, service.name_of, service.revision)
         log.event(event.level, event.message, logger="cluster", **event.fields)
+
+    def cut(self, member_ids: frozenset[int]) -> None:
+        """Logs a change of the peers that are cut off."""
+        before, self._cut_off = self._cut_off, member_ids
+        if member_ids - before:
+            log.event("warn", f"cut off from {self._names(member_ids - before)} on request", logger="peer")
+        if before - member_ids:
+            log.event("info", f"no longer cut off from {self._names(before - member_ids)}", logger="peer")
+
+    def _names(self, member_ids: Iterable[int]) -> str:
+        """Returns the members' names as a list for people."""
+        return ", ".join(sorted(map(self._service.name_of, member_ids)))
 
     def check_quota(self) -> None:
         """Warns if the store has come closer to its quota."""

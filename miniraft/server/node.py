@@ -129,6 +129,7 @@ class Node(Host, PeerEvents):
     def start(self, transport: PeerTransport) -> None:
         """Starts the ticks and the communication with the peers."""
         self.transport = self._snapshots.transport = transport
+        self.service.on_cut = self._on_cut
         self.transport.set_members(self.member.cluster.members())
         tick_ms = self._config.heartbeat_interval_ms
         self._ticker = Ticker(
@@ -272,6 +273,14 @@ class Node(Host, PeerEvents):
 
     def on_turned_away(self, text: str) -> None:
         self.fail(text)
+
+    def cut(self, member_ids: Sequence[int]) -> None:
+        self.service.cut(member_ids)
+
+    def _on_cut(self, member_ids: frozenset[int]) -> None:
+        if not self._failed:
+            self._reporter.cut(member_ids)
+            self.transport.cut(member_ids)
 
     # Effects -------------------------------------------------------------------------------
     def _flush(self) -> None:

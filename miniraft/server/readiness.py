@@ -101,9 +101,15 @@ async def _log_missing(node: Node, config: ServerConfig) -> None:
     if not voters:
         message = "waiting for the leader to send this new member its data"
     elif reached < quorum:
-        message = f"waiting for a majority: {reached} of {len(voters)} members are up, {quorum} are needed"
-        if node.member.recognition.directory.is_established:
-            advice = {"fix": f"start the missing members, or, {remedies.LOST_MAJORITY}"}
+        message = (
+            f"waiting for a majority: it reaches {reached} of {len(voters)} members, {quorum} are needed"
+        )
+        if any(map(node.transport.is_cut, voters)):
+            advice = {"fix": "links are cut on request: heal the partition"}
+        elif node.member.recognition.directory.is_established:
+            advice = {
+                "fix": f"start the missing members or restore the network to them; {remedies.LOST_MAJORITY}"
+            }
     else:
         message = "waiting for a leader, and for this member's client URLs to be registered"
     if missing and (fix := await _remedy_for_move(node.member, config)):

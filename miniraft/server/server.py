@@ -107,7 +107,7 @@ class RunningServer:
 
     # Start ---------------------------------------------------------------------------------
     async def prepare(self) -> None:
-        """Starts everything but the client API. Raises StartError after stopping what was started."""
+        """Starts everything, but serves only viewers. Raises StartError after stopping what was started."""
         try:
             await self._prepare()
         except _START_ERRORS as error:
@@ -132,7 +132,7 @@ class RunningServer:
         # Before the first tick, tokens have no time: right for replayed ones, which expire, but not for new.
         node.member.authorization.tokens.advance(node.now_ms())
         log.event("info", "ready to serve client requests")
-        await self._clients.start(node.service, self._metrics, node.delays.request_blocked)
+        self._clients.release()
         return True
 
     async def _prepare(self) -> None:
@@ -178,6 +178,7 @@ class RunningServer:
         if config.initial_election_tick_advance:
             self._run_in_background(shorten_first_election(node))
         await clients.start_monitoring(node.service, metrics)
+        await clients.start(node.service, metrics, node.delays.request_blocked)
 
     def _store_identity(self, folder: DataDirectory, identity: DirectoryIdentity) -> bool:
         try:

@@ -1,4 +1,4 @@
-"""A cluster of member processes that tests can kill, pause and restart."""
+"""A cluster of member processes that tests can kill, pause, restart and partition."""
 
 from __future__ import annotations
 
@@ -21,20 +21,23 @@ from miniraft.testing.etcd import read_flags
 from miniraft.testing.resources import HeldPorts, ServerError, TemporaryFolder
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
     from pathlib import Path
     from typing import Any
 
+    from google.protobuf.message import Message
+
     from miniraft.cluster.layout import MemberLayout
-    from miniraft.pb import peer_pb2
+    from miniraft.pb import observer_pb2, peer_pb2
 
 _Result = TypeVar("_Result")
+_Response = TypeVar("_Response", bound="Message")
 
 _POLL_SECONDS = 0.005
 _ANSWER_TIMEOUT_SECONDS = 1.0
 _WAIT_TIMEOUT_SECONDS = 60.0
 # Test data need not survive a power loss. With short ticks, a killed leader is replaced quickly.
-_FLAGS = ("--unsafe-no-fsync", "--heartbeat-interval=20", "--election-timeout=1000")
+_FLAGS = ("--unsafe-no-fsync", "--heartbeat-interval=20", "--election-timeout=1000", "--allow-partitions")
 
 
 def _description() -> type[peer_pb2.DescribeReply]:
@@ -43,8 +46,15 @@ def _description() -> type[peer_pb2.DescribeReply]:
     return DescribeReply
 
 
+def _cut_response() -> type[observer_pb2.CutResponse]:
+    from miniraft.pb.observer_pb2 import CutResponse
+
+    return CutResponse
+
+
 # The peer API needs no user, so it keeps working if a test enables authentication.
 _DESCRIBE = Rpc("/miniraft.peer.Peer/Describe", _description, repeatable=True, needs_leader=False)
+_CUT = Rpc("/miniraft.peer.Peer/Cut", _cut_response, repeatable=True, needs_leader=False)
 
 
 class EtcdCluster:
@@ -73,6 +83,9 @@ class EtcdCluster:
         self._processes: dict[str, MemberProcess] = {}  # while there is a fork server
         self._fork_server: ForkServer | None = None
         self._client: Client | None = None
+        self._ids: dict[str, int] = {}
+        self._cut_off: dict[str, set[str]] = {}  # by member: the peers that it must not reach
+        self._told: set[str] = set()  # the members whose process has links cut
         self._peer_client = Client(
             [self._layout.peer_url(member) for member in self._layout.members],
             **self._tls_files("n1-peer", "peer-ca"),
@@ -175,13 +188,45 @@ class EtcdCluster:
     def resume(self, name: str) -> None:
         """Resumes a paused member."""
         self._act(name, MemberProcess.resume)
+        self._apply_partition(name)
 
     def restart(self, name: str) -> None:
-        """Restarts a member with its data, stopping it first if necessary. Waits until it serves."""
+        """Restarts a member with its data, stopping it first if necessary. Waits until it listens."""
         if self._process(name).alive:
             self.stop(name)
         self._act(name, MemberProcess.start)
-        self._wait(partial(self._serves, name), f"{name} to follow a leader")
+        self._wait(partial(self._listens, name), f"{name} to start")
+        self._apply_partition(name)
+
+    def partition(self, *groups: Iterable[str]) -> None:
+        """Splits the network: members reach only those of their group, each a list of names.
+
+        The members that are not named form one more group. Clients still reach all. It replaces an earlier
+        partition, and holds until `heal` or `reset`, also for members that are restarted. Raises ServerError.
+        """
+        self._process("n1")  # raises if the cluster is not running
+        group_of: dict[str, int] = {}
+        for number, group in enumerate(groups):
+            if isinstance(group, str):
+                raise ServerError(f"a group is a list of names: write [{group!r}] instead of {group!r}")
+            for name in group:
+                self._process(name)
+                if group_of.setdefault(name, number) != number:
+                    raise ServerError(f"{name} is in two groups: name each member at most once")
+        cut_off = {
+            name: {other for other in self.names if group_of.get(other) != group_of.get(name)}
+            for name in self.names
+        }
+        if not any(cut_off.values()):
+            raise ServerError("these groups split nothing: name some members, but not all in one group")
+        # New links are cut before old ones heal, so that no message passes that neither partition allows.
+        if self._cut_off:
+            self._set_partition({name: cut_off[name] | self._cut_off[name] for name in self.names})
+        self._set_partition(cut_off)
+
+    def heal(self) -> None:
+        """Ends a partition. The members catch up by themselves."""
+        self._set_partition({})
 
     def wait_for_leader(self, other_than: str | None = None) -> str:
         """Waits until a majority follows a leader, other than the one named. Raises ServerError."""
@@ -193,7 +238,7 @@ class EtcdCluster:
         return self._wait(leader, "a leader")
 
     def reset(self) -> None:
-        """Resumes or restarts members as needed, and deletes all keys, leases, users, roles and alarms.
+        """Heals, resumes or restarts members as needed; deletes all keys, leases, users, roles and alarms.
 
         This takes milliseconds, because running members are not restarted. The revision therefore keeps
         increasing; earlier revisions are compacted. If authentication is enabled or the membership has
@@ -201,10 +246,12 @@ class EtcdCluster:
         """
         self._process("n1")  # raises if the cluster is not running
         self._close_client()
+        self._cut_off = {}
         for name, process in self._processes.items():
             if process.state == "paused":
-                self.resume(name)
+                self._act(name, MemberProcess.resume)
         try:
+            self.heal()
             self._start_missing()
             with Client(self.endpoints, **self._tls_files()) as client:
                 _delete_everything(client, self.names)
@@ -268,19 +315,48 @@ class EtcdCluster:
             if not process.alive:
                 self._act(name, MemberProcess.start)
         for name in self.names:
-            self._wait(partial(self._serves, name), f"{name} to follow a leader")
+            self._wait(partial(self._listens, name), f"{name} to start")
         self._wait(
             partial(self._leader_followed_by, len(self.names)), "every member to follow the same leader"
         )
 
+    def _set_partition(self, cut_off: dict[str, set[str]]) -> None:
+        self._cut_off = cut_off
+        for name in self.names:
+            self._apply_partition(name)
+
+    def _apply_partition(self, name: str) -> None:
+        """Tells a member its links, if it runs. Until one that does not is told, the other ends cut them."""
+        from miniraft.pb.observer_pb2 import CutRequest
+
+        others = self._cut_off.get(name, set())
+        request = CutRequest(members=[self._ids[other] for other in others])
+
+        def is_told() -> bool:
+            return not self._is_running(name) or self._ask(name, _CUT, request) is not None
+
+        if others or name in self._told:
+            self._wait(is_told, f"{name} to change its links; it needs --allow-partitions")
+            if self._is_running(name):
+                (self._told.add if others else self._told.discard)(name)
+
+    def _is_running(self, name: str) -> bool:
+        return name in self._processes and self._processes[name].state == "running"
+
     def _describe(self, name: str) -> peer_pb2.DescribeReply | None:
         """Returns a member's id, term and leader, or None if it does not respond."""
-        if name not in self._processes or self._processes[name].state != "running":
+        answer = self._ask(name, _DESCRIBE, _description()())
+        if answer is not None and answer.member_id:
+            self._ids[name] = answer.member_id
+        return answer
+
+    def _ask(self, name: str, rpc: Rpc[_Response], request: Message) -> _Response | None:
+        """Calls a member's peer API; returns None if it does not respond."""
+        if not self._is_running(name):
             return None
         member = self._peer_client.at(self._layout.peer_url(self._layout.member(name)))
         with contextlib.suppress(EtcdError):
-            client = member.within(_ANSWER_TIMEOUT_SECONDS, wait_for_ready=False)
-            return client.call(_DESCRIBE, _description()())
+            return member.within(_ANSWER_TIMEOUT_SECONDS, wait_for_ready=False).call(rpc, request)
         return None
 
     def _leader_followed_by(self, count: int) -> str | None:
@@ -292,8 +368,8 @@ class EtcdCluster:
                 return name
         return None
 
-    def _serves(self, name: str) -> bool:
-        """Whether clients can connect to a member: only once it follows a leader and has caught up."""
+    def _listens(self, name: str) -> bool:
+        """Whether clients can connect to a member. It answers once it follows a leader and has caught up."""
         try:
             socket.create_connection(("127.0.0.1", self._layout.member(name).client_port)).close()
         except OSError:

@@ -10,6 +10,7 @@ from miniraft.client import put as put_key
 from miniraft.testing import EtcdCluster, ServerError
 from tests.support.etcdctl import run_ours
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 
 def put(cluster, names, key, value, *flags):
@@ -135,3 +136,57 @@ def test_misuse_raises_a_server_error():
         EtcdCluster(1, "--nosuch"),
     ):
         pass
+
+
+def test_a_partition_holds_across_restarts_and_pauses_until_it_is_healed(etcd_cluster):
+    cluster = etcd_cluster
+    cluster.pause("n3")
+    cluster.partition(["n1"], ["n2"])
+    cluster.restart("n1")
+    cluster.restart("n2")
+    cluster.resume("n3")
+    cluster.restart("n1")
+
+    def has_stood_twice(name):  # since its start: time enough for an election
+        return cluster.log(name).rpartition('"starting"')[2].count("requesting pre-votes") >= 2
+
+    until(lambda: has_stood_twice("n1") and has_stood_twice("n2"), "elections to fail")
+    assert cluster.leader is None
+    cluster.partition(["n1", "n2"], ["n3"])
+    assert cluster.wait_for_leader() != "n3"
+    assert put(cluster, ["n1"], "k", "1", "--command-timeout", "60s", "--dial-timeout", "60s").out == b"OK\n"
+    behind = cluster.client.at(cluster.url("n3"))
+    assert behind.get("k", serializable=True) is None
+    cluster.pause("n3")
+    cluster.heal()
+    cluster.resume("n3")
+    assert behind.within(PATIENCE_SECONDS).get("k").text == "1"
+
+
+def test_a_partition_needs_no_user_and_reset_heals_it():
+    with EtcdCluster(tls=True) as cluster:
+        cluster.partition(["n1"], ["n2"])
+        cluster.reset()
+        auth = cluster.client.auth
+        auth.add_user("root", "password")
+        auth.add_role("root")
+        auth.grant_role("root", "root")
+        auth.enable()
+        old = cluster.wait_for_leader()
+        cluster.partition([old])
+        cluster.wait_for_leader(other_than=old)
+
+
+@pytest.mark.parametrize(
+    ("groups", "words"),
+    [
+        ((["n1"], ["n7"]), "no member 'n7'"),
+        ((["n1"], ["n1", "n2"]), "n1 is in two groups"),
+        (("n1", "n2"), r"write \['n1'\]"),
+        ((["n1", "n2", "n3"],), "split nothing"),
+        ((), "split nothing"),
+    ],
+)
+def test_bad_groups_are_refused(etcd_cluster, groups, words):
+    with pytest.raises(ServerError, match=words):
+        etcd_cluster.partition(*groups)

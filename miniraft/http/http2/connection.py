@@ -75,6 +75,7 @@ class Http2Settings(NamedTuple):
     min_ping_gap_ms: int = 5000  # clients that ping more often are disconnected
     ping_interval_ms: int = 7_200_000  # without received data until this end pings; 0: never
     ping_timeout_ms: int = 20_000  # for any data after a ping
+    is_viewer: bool = False  # of a client: see Setting.IS_VIEWER
 
 
 class Http2Connection(Sender):
@@ -137,6 +138,8 @@ class Http2Connection(Sender):
         }
         if self._settings.max_concurrent_streams < 2**32 - 1:
             values[Setting.MAX_CONCURRENT_STREAMS] = self._settings.max_concurrent_streams
+        if self._settings.is_viewer:
+            values[Setting.IS_VIEWER] = 1
         return values
 
     # Called by the driver ---------------------------------------------------------------------

@@ -47,6 +47,8 @@ class Setting(IntEnum):
     INITIAL_WINDOW_SIZE = 4
     MAX_FRAME_SIZE = 5
     MAX_HEADER_LIST_SIZE = 6
+    # miniraft's own, which other servers ignore: the client wants an answer from a member that is not ready.
+    IS_VIEWER = 0xF0B5
 
 
 class ErrorCode(IntEnum):
@@ -102,6 +104,16 @@ def settings_frame(values: dict[Setting, int]) -> bytes:
     """Returns a SETTINGS frame."""
     payload = b"".join([_SETTING.pack(name, value) for name, value in values.items()])
     return frame_head(len(payload), SETTINGS, 0, 0) + payload
+
+
+def is_viewer(first_bytes: bytes) -> bool:
+    """Whether a client's first bytes are a preface whose SETTINGS have IS_VIEWER. They may be incomplete."""
+    frame = first_bytes.removeprefix(PREFACE)
+    if not first_bytes.startswith(PREFACE) or frame[3:4] != bytes((SETTINGS,)):
+        return False
+    payload = frame[HEAD_BYTES : HEAD_BYTES + int.from_bytes(frame[:3])]
+    whole = payload[: len(payload) - len(payload) % _SETTING.size]
+    return (Setting.IS_VIEWER, 1) in _SETTING.iter_unpack(whole)
 
 
 def read_settings(payload: bytes) -> dict[int, int]:

@@ -174,6 +174,11 @@ class ServerConfig:
         URLS, DEFAULT_CLIENT_URLS, "Client URLs shown in the member list."
     )
     strict_reconfig_check: bool = flag(BOOLEAN, True, "Reject membership changes that endanger the quorum.")
+    allow_partitions: bool = flag(
+        BOOLEAN,
+        False,
+        "Cut the links to other members on request, for tests and demonstrations. Not in etcd.",
+    )
     pre_vote: bool = flag(BOOLEAN, True, "Run a pre-vote before each election.")
     max_learners: int = flag(NUMBER, 1, "Maximum number of learners in the cluster.")
     auto_compaction_mode: str = flag(TEXT, "periodic", "periodic or revision.")

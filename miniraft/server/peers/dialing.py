@@ -23,6 +23,7 @@ MESSAGES = "Messages"
 INSTALL_SNAPSHOT = "InstallSnapshot"
 DESCRIBE = "Describe"
 CONFIRM = "Confirm"
+CUT = "Cut"
 
 # For both ends. A peer that does not respond for five seconds counts as dead: connections are checked once
 # a second, and the intervals below are measured from one check to another.

@@ -51,10 +51,13 @@ class RefusalKind(StrEnum):
     CERTIFICATE = "certificate"
     UNCONFIRMED = "unconfirmed"
     NOT_READY = "not-ready"
+    CUT = "cut"
 
 
-# Refusals that are expected while a cluster starts or just after a member was added.
-TRANSIENT = frozenset({RefusalKind.UNKNOWN_MEMBER, RefusalKind.UNCONFIRMED, RefusalKind.NOT_READY})
+# Refusals that are expected while a cluster starts or just after a member was added, or that were asked for.
+TRANSIENT = frozenset(
+    {RefusalKind.UNKNOWN_MEMBER, RefusalKind.UNCONFIRMED, RefusalKind.NOT_READY, RefusalKind.CUT}
+)
 
 
 class Refused(CallError):
@@ -68,6 +71,11 @@ class Refused(CallError):
     def of(cls, verdict: Verdict) -> Refused:
         """Returns the refusal for a difference between two members."""
         return cls(RefusalKind(verdict.difference), verdict.text)
+
+    @classmethod
+    def cut(cls) -> Refused:
+        """Returns the refusal for a peer that is cut off. It says nothing about this member."""
+        return cls(RefusalKind.CUT, "the link is cut on request (--allow-partitions)")
 
     @classmethod
     def read(cls, error: CallError) -> CallError:

@@ -82,6 +82,7 @@ class PeerLink:
         self.claimed_urls: tuple[str, ...] = ()  # from the peer's own Hello
         self.statistics = statistics
         self.connected_at = 0.0  # monotonic time; 0: not connected
+        self.is_cut_by_peer = False
         self._local = local
         self._events = events
         self._tls = tls
@@ -256,7 +257,7 @@ class PeerLink:
     async def _run_stream(self, stream: Call, url: str) -> None:
         """Uses the stream for messages until it ends."""
         stream.connection.allow_messages(MEMBER_MESSAGE_BYTES)
-        self._stream = stream
+        self._stream, self.is_cut_by_peer = stream, False
         self.connected_at = time.monotonic()
         self.statistics.is_connected = True
         self._backoff_seconds = _INITIAL_BACKOFF_SECONDS
@@ -310,7 +311,13 @@ class PeerLink:
         if self._local.recognition is not None:
             is_starting = isinstance(failure, Refused) and failure.kind is RefusalKind.NOT_READY
             self._local.recognition.note_starting(self.peer.id, is_starting=is_starting)
-        if isinstance(failure, Refused):
+        was_cut = self.is_cut_by_peer
+        self.is_cut_by_peer = isinstance(failure, Refused) and failure.kind is RefusalKind.CUT
+        if self.is_cut_by_peer:
+            self._reason = str(failure)
+            if not was_cut:
+                log.event("warn", "peer has cut the link on request", logger="peer", peer=self.name)
+        elif isinstance(failure, Refused):
             level = "debug" if failure.kind in TRANSIENT else "error"
             self._log(level, "peer refused the connection", url, error=failure.message)
             if peer := introductions.in_metadata(failure.metadata):

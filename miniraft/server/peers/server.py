@@ -20,14 +20,15 @@ from miniraft.errors import Code, EtcdError
 from miniraft.http.grpc import UnknownMethodCall, is_grpc
 from miniraft.http.http2 import Http2Exchange
 from miniraft.member.host import ASK_LEASES, CHECK_LEARNER, HASH_KEYSPACE, SEND_KEYSPACE
-from miniraft.pb import peer_pb2
+from miniraft.pb import observer_pb2, peer_pb2
 from miniraft.raft.message import InstallSnapshot
 from miniraft.server import log
-from miniraft.server.calls import ServedCall
+from miniraft.server.calls import CallError, ServedCall
 from miniraft.server.listener import Application
 from miniraft.server.peers.codec import decode_batch, snapshot_from_pb
 from miniraft.server.peers.dialing import (
     CONFIRM,
+    CUT,
     DESCRIBE,
     INSTALL_SNAPSHOT,
     MEMBER_MESSAGE_BYTES,
@@ -83,6 +84,7 @@ class PeerServer(Application):
             SERVICE + INSTALL_SNAPSHOT: self._receive_snapshot,
             SERVICE + DESCRIBE: self._answer_describe,
             SERVICE + CONFIRM: self._answer_confirm,
+            SERVICE + CUT: self._answer_cut,
         } | {SERVICE + question: self._answer_question for question in _QUESTIONS}
 
     # For the listener -----------------------------------------------------------------------
@@ -108,12 +110,13 @@ class PeerServer(Application):
         for call in list(self._calls.values()):
             call.end(Code.UNAVAILABLE, "the member is shutting down")
 
-    def end_calls_except(self, members: Container[int]) -> None:
-        """Ends the calls of all members but these."""
+    def end_calls_except(self, members: Container[int], refusal: Refused | None = None) -> None:
+        """Ends the calls of all members but these, by default because they were removed."""
+        error = refusal or CallError(Code.ABORTED, "the member was removed from the member list")
         for (_, member_id), call in list(self._calls.items()):
             if member_id not in members:
                 call.connection.session = None
-                call.end(Code.ABORTED, "the member was removed from the member list")
+                call.end(error.code, error.message, error.metadata)
 
     # Identification -------------------------------------------------------------------------
     async def _admit(self, call: ServedCall, kind: type[_Opening]) -> tuple[PeerTransport, _Opening]:
@@ -253,3 +256,14 @@ class PeerServer(Application):
         question = peer_pb2.ConfirmRequest.FromString(await call.read() or b"")
         is_own = self.transport is not None and question.call_key in self.transport.local.call_keys
         call.send_message(peer_pb2.ConfirmReply(is_own=is_own).SerializeToString())
+
+    async def _answer_cut(self, call: ServedCall) -> None:
+        await check_certificate(self._tls, call.connection.caller)
+        try:
+            request = observer_pb2.CutRequest.FromString(await call.read() or b"")
+        except DecodeError as error:
+            raise EtcdError(Code.INVALID_ARGUMENT, f"invalid request: {error}") from None
+        if self.transport is None:
+            raise EtcdError(Code.UNAVAILABLE, "this member is still finding its cluster; try again")
+        self.transport.events.cut(request.members)
+        call.send_message(b"")

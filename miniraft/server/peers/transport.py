@@ -7,7 +7,7 @@ import time
 from typing import TYPE_CHECKING
 
 from miniraft.api.metrics.figures import PeerStatistics
-from miniraft.errors import EtcdError
+from miniraft.errors import Code, EtcdError
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.membership import MemberInfo
 from miniraft.member.recognition import Difference
@@ -76,6 +76,10 @@ class PeerEvents:
         """Returns the answer to a request of a peer; `question` is one of those in `member/host.py`."""
         raise NotImplementedError
 
+    def cut(self, _member_ids: Sequence[int]) -> None:
+        """Called for a request to cut links: see `Service.cut`. Raises EtcdError."""
+        raise EtcdError(Code.UNAVAILABLE, "this member is still loading its data; try again")
+
 
 class PeerTransport:
     """Sends and receives messages. Created on the event loop, once this member knows its own id.
@@ -100,6 +104,7 @@ class PeerTransport:
         self._tls = tls
         self._server = server
         self._links: dict[int, PeerLink] = {}  # also to peers not in the member list: see `_use_claims`
+        self._cut_off: frozenset[int] = frozenset()  # these have no link
         self._encoder = MessageEncoder()
         self._notices = CommitNotices(asyncio.get_running_loop(), self._send)
         self._snapshots: dict[int, asyncio.Task[bool]] = {}
@@ -136,9 +141,28 @@ class PeerTransport:
         for member_id, peer in local.peers.items():
             if member_id in links:
                 links[member_id].peer = peer
-            elif peer.peer_urls:
+            elif peer.peer_urls and member_id not in self._cut_off:
                 self._open(peer)
         self._server.end_calls_except(links)
+
+    def cut(self, member_ids: frozenset[int]) -> None:
+        """Loses everything between this member and these peers, and heals the links to all others.
+
+        Their calls are refused in a way that they take neither for the end of this process, which would
+        shorten an election, nor for a fault. So Raft sees on both sides what a broken network shows it.
+        """
+        healed, self._cut_off = self._cut_off - member_ids, member_ids
+        for member_id in member_ids & self._links.keys():
+            self._close_link(member_id)
+        self._server.end_calls_except(self._links, Refused.cut())
+        self.set_members(self.local.peers.values())
+        for member_id in sorted(healed):
+            self.events.on_unreachable(member_id)  # Raft then sends again what was lost
+
+    def is_cut(self, member_id: int) -> bool:
+        """Whether either end has cut the link to a peer."""
+        link = self._links.get(member_id)
+        return member_id in self._cut_off or (link is not None and link.is_cut_by_peer)
 
     def _on_turned_away(self, member_id: int, verdict: Verdict) -> None:
         if verdict.difference is Difference.REMOVED:
@@ -163,8 +187,11 @@ class PeerTransport:
         return link
 
     def _drop(self, member_id: int) -> None:
-        self._links.pop(member_id).close()
+        self._close_link(member_id)
         self.local.met.pop(member_id, None)
+
+    def _close_link(self, member_id: int) -> None:
+        self._links.pop(member_id).close()
         transfer = self._snapshots.get(member_id)
         if transfer is not None:
             transfer.cancel()
@@ -192,6 +219,8 @@ class PeerTransport:
     # Questions ------------------------------------------------------------------------------
     async def ask(self, member_id: int, question: str, encoded: bytes, timeout_ms: int) -> bytes:
         """Sends a request of `member/host.py`; returns the member's answer. Raises PeerUnreachableError."""
+        if member_id in self._cut_off:
+            raise PeerUnreachableError(f"{describe_member(member_id, '')}: {Refused.cut().message}")
         if member_id not in self.local.peers or member_id not in self._links:
             raise PeerUnreachableError(f"{describe_member(member_id, '')} is not a member")
         return await self._links[member_id].ask(question, encoded, timeout_ms)
@@ -203,6 +232,8 @@ class PeerTransport:
         The ids of a cluster and its members are no secret. So this member asks the claimed member, at its
         known address and over the existing connection, whether it made the call.
         """
+        if hello.member_id in self._cut_off:
+            raise Refused.cut()
         is_trusted = self.events.trusts(hello.member_id)
         try:
             check_caller(self.local, hello, is_trusted=is_trusted)
@@ -218,7 +249,10 @@ class PeerTransport:
         else:
             link.retry_now()
             try:
-                if await link.confirm(hello.call_key):
+                is_confirmed = await link.confirm(hello.call_key)
+                if hello.member_id in self._cut_off:
+                    raise Refused.cut()
+                if is_confirmed:
                     self.local.met[hello.member_id] = hello.introduction.directory_id
                     return
                 reason = "that member did not make the call"
