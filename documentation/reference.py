@@ -24,6 +24,7 @@ from miniraft.server.config.usage import shown_default
 from miniraft.server.config.values import FEATURE_GATES
 from miniraft.server.gateway import command as gateway_command
 from miniraft.testing import Etcd
+from miniraft.view.command import command as view_command
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -154,6 +155,7 @@ def cluster() -> Iterator[str]:
     """`miniraft cluster`, `miniraft gateway` and `miniraft-certs`."""
     yield "# Local clusters, gateway, certificates\n"
     yield from _click_command("miniraft cluster", cluster_command, "##")
+    yield from _click_command("miniraft view", view_command, "##")
     yield from _click_command("miniraft playground", playground_command, "##")
     yield from _click_command("miniraft gateway", gateway_command, "##")
     yield from _click_command("miniraft-certs", certs_command, "##")

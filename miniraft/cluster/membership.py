@@ -7,6 +7,7 @@ so whatever goes wrong, it can be removed again.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import shlex
 import shutil
 import time
@@ -31,11 +32,13 @@ if TYPE_CHECKING:
     from miniraft.cluster.layout import MemberLayout
     from miniraft.cluster.supervisor import Supervisor
     from miniraft.view.roster import Listed
+    from miniraft.view.state import MemberView
 
 Answer = TypeVar("Answer", bound="Message")
 
 PATIENCE_SECONDS = 45.0  # for each step, even on a busy machine
 RETRY_SECONDS = 0.2
+UNHEALTHY_RETRY_SECONDS = 1.0  # each refusal is a warning in the member's log
 # These pass by themselves. For example, members must have been connected for 5 s before a change.
 _PASSING = (errors.UnhealthyCluster.message, errors.LearnerNotReady.message)
 
@@ -64,6 +67,8 @@ class Change:
             else:
                 await self._replace(name)
                 done = f"{name} is a voter again, with a new id and the others' data"
+        if command != "replace":
+            self._report('# the endpoints have changed: eval "$(miniraft cluster env)"')
         return f"{done}: {quorum_words(self._supervisor.view())}"
 
     # Adding ----------------------------------------------------------------------------------
@@ -105,10 +110,16 @@ class Change:
         view = self._supervisor.view()
         others = [one for one in view.members if one.is_listed and one.name != member.name]
         for other in others:
-            if other.is_learner:
+            listed = next(one for one in self._model.members if one.name == other.name)
+            if other.is_learner or not listed.client_urls:
+                is_foreign = listed.client_urls and other.name not in self._supervisor.processes
+                how = (
+                    f"etcdctl-py member promote {listed.id:x}"
+                    if is_foreign
+                    else f"miniraft cluster add {other.name}"
+                )
                 raise ClusterError(
-                    f"{other.name} is still a learner; finish that first with: miniraft cluster add "
-                    f"{other.name}, or remove it"
+                    f"{other.name} has not fully joined yet; remove it, or finish that first: {how}"
                 )
             process = self._supervisor.processes.get(other.name)
             if (process.state != "running") if process else not other.is_alive:
@@ -130,6 +141,8 @@ class Change:
         supervisor, name = self._supervisor, member.name
         peer_url = supervisor.layout.peer_url(member)
         is_new, was_own = self._listed_at(peer_url) is None, name in supervisor.processes
+        if is_new and list(supervisor.processes) == [name]:
+            raise ClusterError(f"{name} is the last member that this command runs; add another first")
         if is_new:
             self._check_can_join(member)
         self._prepare(member)
@@ -147,7 +160,8 @@ class Change:
             shutil.rmtree(supervisor.layout.data_folder(member), ignore_errors=True)
             if is_new and (learner := self._listed_at(peer_url)):
                 await self._remove_from_list(learner)
-            raise ClusterError(f"{name} could not join, which was undone: {error}") from None
+            left = "which was undone" if is_new else "and stays in the member list"
+            raise ClusterError(f"{name} could not join, {left}: {error}") from None
 
     async def _start(self, member: MemberLayout, *, has_data: bool) -> None:
         supervisor, name = self._supervisor, member.name
@@ -204,7 +218,19 @@ class Change:
                 f"without {name}, only {running} of {len(others)} voters would run, which is no majority; "
                 "restart the others first, or remove one that is down"
             )
+        if view.leader and view.leader.name == name:
+            await self._hand_over(view.leader, others)
         await self._remove_from_list(listed)
+
+    async def _hand_over(self, leader: MemberView, others: list[MemberView]) -> None:
+        """Spares the cluster an election timeout without a leader. If that fails, it elects one as usual."""
+        answers = [one.answer for one in others if one.answer]
+        if answers:
+            heir = max(answers, key=lambda answer: answer.applied_index).member_id
+            self._report(f"etcdctl-py move-leader {heir:x}")
+            with contextlib.suppress(RpcFailure):
+                request = rpc_pb2.MoveLeaderRequest(targetID=heir)
+                await self._supervisor.caller.call(leader.client_url, rpcs.MOVE_LEADER, request)
 
     async def _remove_from_list(self, listed: Listed) -> None:
         self._report(f"etcdctl-py member remove {listed.id:x}")
@@ -283,7 +309,8 @@ class Change:
                 else:
                     await self._until(is_done, "the change does not show in the member list; see the events")
                     return
-            await asyncio.sleep(RETRY_SECONDS)
+            is_unhealthy = why == errors.UnhealthyCluster.message
+            await asyncio.sleep(UNHEALTHY_RETRY_SECONDS if is_unhealthy else RETRY_SECONDS)
 
     async def _until(self, is_done: Callable[[], bool], otherwise: str) -> None:
         until = time.monotonic() + PATIENCE_SECONDS

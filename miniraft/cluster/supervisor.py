@@ -57,6 +57,7 @@ class Supervisor(LiveSource):
         self._forks = forks
         self._tails: dict[str, LogTail] = {}
         self._problems: dict[str, str] = {}  # the last in the log of each member's latest process
+        self._warnings: dict[str, str] = {}  # the last of each member
         self._exits_told: dict[str, float] = {}  # by when the process had started
         self._reading: asyncio.Task[None] | None = None
         self._locks = {member.name: asyncio.Lock() for member in (*layout.places(), *layout.members)}
@@ -146,7 +147,7 @@ class Supervisor(LiveSource):
                 self.processes[member.name].flags = self._flags(member)
 
     def _flags(self, member: MemberLayout, initial_cluster: str = "") -> list[str]:
-        return [*self.layout.member_flags(member, initial_cluster)]
+        return [*self.layout.member_flags(member, initial_cluster), "--allow-partitions"]
 
     def _declare(self, member: MemberLayout, initial_cluster: str = "") -> None:
         layout, name = self.layout, member.name
@@ -233,6 +234,7 @@ class Supervisor(LiveSource):
         self.model.note(Event(moment(process.changed_at), name, done, "action"))
         if command == "restart":
             self._problems.pop(name, None)
+            self._warnings.pop(name, None)
         self.advance()
         if command == "restart":
             await self._check_start(process)
@@ -329,7 +331,9 @@ class Supervisor(LiveSource):
     def _read_logs(self) -> None:
         for name, tail in self._tails.items():
             for event in tail.read():
-                self.model.note(event)
+                if event.kind == "problem" or self._warnings.get(name) != event.text:  # not a repetition
+                    self.model.note(event)
+                self._warnings[name] = event.text
                 if event.kind == "problem" and event.time >= moment(self.processes[name].started_at):
                     self._problems[name] = event.text
 

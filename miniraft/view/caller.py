@@ -43,7 +43,7 @@ class Caller:
 
     def __init__(self, access: Access) -> None:
         self.access = access
-        self._transport = AsyncSocketGrpc(access.tls)
+        self._transport = AsyncSocketGrpc(access.tls, is_viewer=True)
         self._token = access.token
         self._logging_in = asyncio.Lock()
         self._needs_login = bool(access.user)  # even if a certificate would name another user

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 # After a sentence, writes are summed up for this long. That doubles while they go on.
 MIN_PAUSE_MS, MAX_PAUSE_MS = 500, 8000
-_OF_CLIENTS = ("put", "delete", "txn", "lease grant", "lease revoke", "compact", "auth", "user", "role")
+_OF_CLIENTS = ("put", "delete", "txn", "lease grant", "lease revoke", "compact", "auth ", "user", "role")
 
 
 class Writes:
