@@ -7,6 +7,7 @@ such as the failure at each member.
     ├── UnavailableError            no member answered in time; retrying is safe
     ├── OutcomeUnknownError         the response to a write was lost; the write may have been applied
     ├── CompactedError              the requested revision has been compacted
+    │   └── RestoredError           the cluster was restored from a backup while it was watched
     ├── NotFoundError               no such member, user, role or lease
     │   └── LeaseExpiredError       the lease has ended, and its keys are deleted
     ├── AlreadyExistsError          the member, user, role or lease exists already
@@ -58,6 +59,13 @@ class CompactedError(EtcdError):
     """
 
     revision: int = 0  # 0 after a read, for which the server does not report it
+
+
+class RestoredError(CompactedError):
+    """The cluster was restored from a backup or replaced: its history is not the one that a watch followed.
+
+    Changes that the watch has returned may be undone. Read the current state and watch from its revision.
+    """
 
 
 class NotFoundError(EtcdError):

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import os
+from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple, SupportsInt
 
 from miniraft.client import messages as pb
-from miniraft.client.errors import LeaseExpiredError, UnavailableError, lease_expired
+from miniraft.client.errors import ClosedError, LeaseExpiredError, UnavailableError, inherited, lease_expired
+from miniraft.client.life import IN_USE, RENEWED, Event, Life, State
 from miniraft.client.rpcs import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_LEASES, LEASE_REVOKE, LEASE_TIME_TO_LIVE
 from miniraft.client.sync_or_async import Handle, Mode, Part, sync_or_async
 from miniraft.errors import EtcdError
@@ -45,17 +48,21 @@ class Lease(Handle[Mode]):
             lease.wait_lost()
 
     Keys put with it are deleted when it ends. If no member could renew it in time, it is lost permanently:
-    open a new lease and put the keys again.
+    open a new lease and put the keys again. `life.py` has its states.
     """
 
     def __init__(self, connection: Connection, ttl: int, lease_id: int = 0) -> None:
         super().__init__(connection)
         self.id = lease_id  # unless given, assigned by the server on opening
         self.ttl = ttl  # seconds; servers have a minimum, usually 2
+        self._life = Life()
         self._term = LeaseTerm(0.0, 0.0)
-        self._closing = connection.runtime.event()
-        self._lost = connection.runtime.event()
-        self._reason = "it was not opened"
+        self._over = connection.flag()  # wakes what waits for the end; only `_state` tells whether it came
+        self._process_id = os.getpid()
+        self._cluster_id = 0
+        self._is_stranger = (
+            False  # whether the lease with this id is another cluster's, and not ours to revoke
+        )
 
     def __int__(self) -> int:
         if not self._term.ttl:  # the id would be 0: keys put with it would never expire
@@ -69,75 +76,156 @@ class Lease(Handle[Mode]):
 
     @property
     def remaining(self) -> float:
-        """The seconds for which it is certain to live without another renewal; 0 if it is lost."""
-        if self._lost.is_set():
-            return 0.0
-        return max(self._term.ends_at - self._connection.runtime.now(), 0.0)
+        """The seconds for which it will not expire, even without another renewal; 0 if it is lost."""
+        return 0.0 if self.lost else max(self._term.ends_at - self._connection.runtime.now(), 0.0)
 
     @property
     def lost(self) -> bool:
-        """Whether the lease may have ended, which deletes its keys."""
-        return self.remaining == 0.0
+        """Whether the lease may have ended, which deletes its keys. Once true, it stays true."""
+        return self._state is not State.HELD
 
     def check(self) -> None:
         """Raises LeaseExpiredError if the lease is lost."""
         if self.lost:
-            raise lease_expired(f"lease {self.id:x} has ended: {self._reason}")
+            raise lease_expired(f"lease {self.id:x} has ended: {self._life.reason}")
 
     @sync_or_async
     async def wait_lost(self, timeout: float | None = None) -> bool:
         """Waits until the lease is lost or closed, at most `timeout` seconds; returns whether it is."""
-        return self.lost or await self._lost.wait(timeout)
+        return await self._wait_lost(timeout)
 
     @sync_or_async
     async def close(self) -> None:
         """Revokes the lease, which deletes its keys. If no member answers, it expires within its TTL."""
         await self._close()
 
-    async def _open(self) -> None:
-        runtime = self._connection.runtime
-        if self._term.ttl:
-            raise ValueError("a lease can be opened only once: make a new one")
-        sent_at = runtime.now()
-        request = pb.LeaseGrantRequest(TTL=self.ttl, ID=self.id)
-        answer = await self._connection.call(LEASE_GRANT, request, repeatable=not self.id)
-        self.id, self.ttl = answer.ID, answer.TTL
-        self._term, self._reason = LeaseTerm(sent_at, answer.TTL), "it was not renewed in time"
-        runtime.start(self._keep_alive(), f"lease {self.id:x}")
+    @property
+    def _state(self) -> State:
+        """The state, after the events that nothing reports: a fork, and the passing of time."""
+        if self._process_id != os.getpid():
+            return self._life.report(Event.FORK)
+        if self._connection.closed.is_set():
+            return self._life.report(Event.RENEWAL_END, "the client was closed")
+        state = self._life.state
+        if state in RENEWED and self._connection.runtime.now() >= self._term.ends_at:
+            return self._life.report(Event.TERM_END)
+        return state
 
-    async def _close(self) -> None:
-        if self._closing.is_set() or not self._term.ttl:
-            return
-        self._closing.set()
-        self._end("it was closed")
-        connection = self._connection._replace(timeout=min(self._connection.timeout, self.ttl))
+    def _end(self, event: Event, detail: str = "") -> None:
+        """Reports an event after which the lease is no longer renewed."""
+        self._life.report(event, detail)
+        self._over.set()
+
+    async def _wait_lost(self, timeout: float | None) -> bool:
+        connection = self._connection.limited(timeout)
+        with suppress(ClosedError):
+            while not self.lost:
+                await self._over.wait(min(self.remaining, connection.left))
+                if connection.left <= 0:
+                    break
+        return self.lost
+
+    async def _open(self) -> None:
+        if self._state is not State.NEW:
+            raise ValueError("a lease can be opened only once: make a new one")
         try:
-            await connection.call(LEASE_REVOKE, pb.LeaseRevokeRequest(ID=self.id))
-        except (LeaseExpiredError, UnavailableError):
-            return
+            await self._grant(self._connection.limited(self._connection.timeout))
+            self._enter()
+        except BaseException:
+            self._life.report(Event.REFUSAL)
+            self._abandon()
+            raise
+
+    def _enter(self) -> None:
+        """Tells the program that it holds the lease. Raises an EtcdError if it is too late for that."""
+        self._check_alive()
+        self._life.report(Event.ENTER)
+
+    def _check_alive(self) -> None:
+        state = self._state
+        if state is State.INHERITED:
+            raise inherited("the lease")
+        self._connection.check_open()
+        if state not in RENEWED:
+            raise lease_expired(f"lease {self.id:x} has ended: {self._life.reason}")
+
+    async def _grant(self, connection: Connection) -> None:
+        """Gets the lease from the cluster, and starts to renew it."""
+        now = connection.runtime.now
+        self._process_id = os.getpid()
+        self._life.report(Event.OPEN)
+        request = pb.LeaseGrantRequest(TTL=self.ttl, ID=self.id)
+        while True:
+            sent_at = now()
+            granted = await connection.call(LEASE_GRANT, request, repeatable=not request.ID)
+            term = LeaseTerm(sent_at, granted.TTL)
+            # Attempts at members that did not answer count against the term, and may have used it up.
+            while term.ttl > 0 and now() >= term.renew_at:
+                sent_at = now()
+                renewed = await connection.call(LEASE_KEEP_ALIVE, pb.LeaseKeepAliveRequest(ID=granted.ID))
+                term = LeaseTerm(sent_at, renewed.TTL)
+                if now() < term.ends_at:
+                    break
+            if term.ttl > 0:
+                break
+        self.id, self.ttl, self._cluster_id = granted.ID, granted.TTL, granted.header.cluster_id
+        self._term = term
+        if self._state is State.RELEASED or self._life.report(Event.GRANT) is State.RELEASED:
+            self._connection.finish_later(self._revoke)  # it was closed before it had an id
+        self._check_alive()
+        connection.runtime.start(self._keep_alive(), f"lease {self.id:x}")
 
     async def _keep_alive(self) -> None:
-        """Renews the lease until it is closed or lost."""
+        """Renews the lease until it is released or lost."""
         now = self._connection.runtime.now
         try:
-            while not await self._closing.wait(max(self._term.renew_at - now(), 0.0)):
+            while not await self._over.wait(self._term.renew_at - now()) and self._state in RENEWED:
                 sent_at = now()
-                connection = self._connection._replace(
-                    timeout=self._term.ends_at - sent_at, in_background=True
-                )
+                left = self._term.ends_at - sent_at
+                connection = self._connection._replace(timeout=left, in_background=True).limited(left)
                 answer = await connection.call(LEASE_KEEP_ALIVE, pb.LeaseKeepAliveRequest(ID=self.id))
-                if answer.TTL <= 0:
-                    return self._end("it expired or was revoked")
-                self._term = LeaseTerm(sent_at, answer.TTL)
+                if answer.header.cluster_id != self._cluster_id and answer.TTL > 0:
+                    self._is_stranger = True
+                    self._end(Event.RENEWAL_END, "another cluster answers at these addresses")
+                elif answer.TTL <= 0:
+                    self._end(Event.REVOCATION)
+                else:
+                    await self._confirm(connection)
+                    if self._state in RENEWED:
+                        self._term = LeaseTerm(sent_at, answer.TTL)
         except EtcdError as error:
-            self._end(f"it could not be renewed: {error}")
+            self._end(Event.RENEWAL_END, str(error))
         finally:
-            self._end(self._reason)
+            self._end(Event.RENEWAL_END)
 
-    def _end(self, reason: str) -> None:
-        if not self._lost.is_set():
-            self._reason = reason
-            self._lost.set()
+    async def _confirm(self, connection: Connection) -> None:
+        """Checks what else must be true for a renewal to count, and ends the lease if it is not."""
+
+    def _release(self) -> bool:
+        """Ends the renewals, without waiting for anything. Returns whether the lease has to be revoked."""
+        if self._state not in IN_USE:
+            return False
+        self._end(Event.RELEASE)
+        return bool(self._term.ttl) and not self._is_stranger
+
+    async def _close(self) -> None:
+        if self._release():
+            await self._connection.finish(self._revoke)
+
+    def _abandon(self) -> None:
+        """Releases the lease, and revokes it in the background."""
+        if self._release():
+            self._connection.finish_later(self._revoke)
+
+    async def _revoke(self, connection: Connection) -> bool:
+        """Returns whether the lease is gone. It is not worth waiting for longer than its TTL."""
+        try:
+            await connection.limited(self.ttl).call(LEASE_REVOKE, pb.LeaseRevokeRequest(ID=self.id))
+        except LeaseExpiredError:
+            return True
+        except UnavailableError:
+            return False
+        return True
 
 
 class LeaseStatus(NamedTuple):

@@ -8,10 +8,13 @@ member when the first does not answer: anything that the first still writes late
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
 
+from miniraft.client.errands import GRACE_SECONDS, within
 from miniraft.client.errors import CompactedError, LeaseExpiredError, UnavailableError, lease_expired
 from miniraft.client.keyspace import (
+    KEEP,
     Condition,
     KeyValue,
     Text,
@@ -24,14 +27,113 @@ from miniraft.client.keyspace import (
     transaction,
 )
 from miniraft.client.lease import Lease
+from miniraft.client.life import IN_USE, RENEWED, Event, State
 from miniraft.client.mirror import Copy
 from miniraft.client.sync_or_async import Feed, Handle, Mode, Part, sync_or_async
 from miniraft.client.watch import Watch
+from miniraft.errors import EtcdError
 
 if TYPE_CHECKING:
-    from typing import Any
-
     from miniraft.client.connection import Connection
+
+_GUARD_DELAY_SECONDS: Final = 0.1  # most locks are released sooner, and need no watch
+
+
+class _Ticket(Lease[Any]):
+    """A lease with its key in a queue. It is lost when either of them is.
+
+    A renewal counts only if the key is still there, so a deletion is reported within the TTL whatever fails.
+    While it is held, a watch reports it at once.
+    """
+
+    def __init__(self, connection: Connection, name: bytes, ttl: int) -> None:
+        super().__init__(connection, ttl)
+        self.key = b""
+        self.created = 0  # the revision at which the key was put
+        self.was_first = False
+        self._name = name
+        self._watch: Watch[Any] | None = None
+
+    @property
+    def exists(self) -> Condition:
+        return key(self.key).create_revision == self.created
+
+    async def enqueue(self, connection: Connection, value: bytes) -> None:
+        """Puts the key, unless an earlier attempt has, whose response was lost."""
+        await self._grant(connection)
+        self.key = self._name + b"/%x" % (self.id % 2**64)
+        put_once = transaction(
+            if_=[key(self.key).missing], then=[put(self.key, value, lease=self)], else_=[get(self.key)]
+        )
+        answer = await connection.perform(put_once, repeatable=True)
+        self.created = answer.revision if answer else answer.results[0].create_revision
+
+    async def wait_until_first(self, connection: Connection, deadline: float) -> bool:
+        """Returns whether it is held by the deadline. Raises LeaseExpiredError if it is lost before.
+
+        It waits for the key just before its own to be deleted, so that each deletion wakes only one client.
+        """
+        queue = prefix(self._name + b"/")
+        before = get_range(
+            queue, max_create_revision=self.created - 1, sort_by="create", descending=True, limit=1
+        )
+        while True:
+            self._check_alive()
+            found = await connection.perform(transaction(if_=[self.exists], then=[before]))
+            if not found:
+                self._end(Event.KEY_DELETION)
+            elif not found.results[0]:
+                self.was_first = True
+                self._enter()
+                connection.runtime.start(self._guard(found.revision), f"guard {self.id:x}")
+                return True
+            elif (left := deadline - connection.runtime.now()) > 0:
+                await self._wait_for_deletion(found.results[0][0].key, found.revision, min(left, self.ttl))
+            else:
+                return False
+
+    async def give_up(self, connection: Connection) -> None:
+        """Leaves the queue. What cannot be done by the connection's deadline is done in the background."""
+        with suppress(EtcdError):  # the caller has a better error to raise
+            if self._release() and not await connection.finish(self._revoke):
+                connection.finish_later(self._revoke)
+
+    def _end(self, event: Event, detail: str = "") -> None:
+        super()._end(event, detail)
+        if watch := self._watch:
+            watch._stop()
+
+    async def _confirm(self, connection: Connection) -> None:
+        if self.created:
+            await self._look_up(connection)
+
+    async def _look_up(self, connection: Connection) -> int:
+        """Ends the ticket if its key is gone. Returns the revision of the lookup."""
+        found = await connection.perform(get_range(self.key, keys_only=True))
+        if not found or found[0].create_revision != self.created:
+            self._end(Event.KEY_DELETION)
+        return found.revision
+
+    async def _guard(self, revision: int) -> None:
+        """Watches the key, which existed at `revision`. If that fails, the renewals still check it."""
+        with suppress(EtcdError):
+            while not await self._over.wait(_GUARD_DELAY_SECONDS):
+                with suppress(UnavailableError):
+                    if await self._wait_for_deletion(self.key, revision, None):
+                        self._end(Event.KEY_DELETION)
+                    elif self._state in RENEWED:
+                        revision = await self._look_up(self._connection)
+
+    async def _wait_for_deletion(self, name: bytes, revision: int, timeout: float | None) -> bool:
+        """Returns whether a key was seen to be deleted after `revision`. Returns early if the ticket ends."""
+        watch: Watch[Any] = Watch(self._connection, key(name), start=revision + 1, puts=False)
+        self._watch = watch
+        try:
+            return self._state in RENEWED and bool(await watch._read(timeout))
+        except (TimeoutError, CompactedError):
+            return False
+        finally:
+            watch._stop()
 
 
 class Place(Handle[Mode]):
@@ -45,11 +147,9 @@ class Place(Handle[Mode]):
         self.value = to_bytes(value)
         self.key = b""  # our key in the queue
         self.token = 0  # fencing token, which grows with each holder: a store can reject smaller ones
-        self._queue = prefix(self.name + b"/")
         self._ttl = ttl
         self._timeout = timeout
-        self._in_use = False  # held, or waited for
-        self._lease: Lease[Any] = Lease(connection, ttl)
+        self._ticket = _Ticket(connection, self.name, ttl)
 
     @property
     def held(self) -> Condition:
@@ -59,83 +159,69 @@ class Place(Handle[Mode]):
 
         The server evaluates it, so it is right even if this program was suspended for an hour.
         """
-        if not self.token:
+        ticket = self._ticket
+        if not self.key:
             raise ValueError(f"{self.name!r} is not held: enter it with `with` first")
-        return key(self.key).create_revision == self.token
+        if not ticket.was_first or ticket._life.state is State.RELEASED:
+            # Never true. The key may exist: while it waits, until it is revoked, and again after a restore.
+            return key(self.key).create_revision < 0
+        return ticket.exists
 
     @property
     def lost(self) -> bool:
         """Whether another client may have the place by now."""
-        return self._lease.lost
+        return self._ticket.lost
 
     def check(self) -> None:
         """Raises LeaseExpiredError if another client may have the place by now."""
-        self._lease.check()
+        ticket = self._ticket
+        if ticket.lost:
+            raise lease_expired(f"{self.name!r} is not held: {ticket._life.reason}")
 
     @sync_or_async
     async def wait_lost(self, timeout: float | None = None) -> bool:
         """Waits until the place is lost or given up, at most `timeout` seconds; returns whether it is."""
-        return self.lost or await self._lease._lost.wait(timeout)
+        return await self._ticket._wait_lost(timeout)
 
     async def _open(self) -> None:
-        if self._in_use:  # a second lease would replace the first, which would then be kept alive forever
+        if self._ticket._state in IN_USE:  # a second lease would replace the first, which would never end
             raise ValueError(f"{self.name!r} is already in use: make a new one for each thread or task")
-        self._in_use = True
-        deadline = math.inf if self._timeout is None else self._connection.runtime.now() + self._timeout
+        timeout, now = self._timeout, self._connection.runtime.now
+        deadline = math.inf if timeout is None else now() + timeout
+        # A timeout of 0 asks for one try, however long the requests take.
+        connection = self._connection.limited(timeout + GRACE_SECONDS if timeout and timeout > 0 else None)
+        try:
+            await self._queue_up(connection, deadline)
+        except GeneratorExit:
+            self._ticket._abandon()
+            raise
+        except BaseException as error:
+            is_late = connection.deadline < math.inf and now() >= deadline
+            is_busy = isinstance(error, TimeoutError)
+            await self._ticket.give_up(connection if is_busy else connection.limited(GRACE_SECONDS))
+            if is_late and isinstance(error, UnavailableError):
+                raise TimeoutError(f"{self.name!r} was not acquired within {timeout:g} s: {error}") from error
+            raise
+
+    async def _queue_up(self, connection: Connection, deadline: float) -> None:
+        """Waits until the place is held. If its ticket is lost before, takes another. Raises TimeoutError."""
         while True:
-            self._lease = Lease(self._connection, self._ttl)
+            ticket = self._ticket = _Ticket(self._connection, self.name, self._ttl)
             try:
-                await self._lease._open()
-                await self._enqueue()
-                await self._wait_until_first(deadline)
-            except LeaseExpiredError:  # the place was lost before it was the first: queue again
-                await self._lease._close()
-            except BaseException:
-                await self._close()
-                raise
+                await ticket.enqueue(connection, self.value)
+                self.key = ticket.key
+                if not await ticket.wait_until_first(connection, deadline):
+                    raise TimeoutError(f"{self.name!r} was not free within {self._timeout:g} s")
+            except LeaseExpiredError:
+                if ticket._state is State.RELEASED:
+                    raise lease_expired(f"{self.name!r} was given up while it was waited for") from None
+                ticket._abandon()
             else:
+                self.token = ticket.created
                 return
 
     async def _close(self) -> None:
-        self._in_use = False
-        await self._lease._close()
-
-    async def _enqueue(self) -> None:
-        """Puts our key, unless an earlier attempt has, whose response was lost."""
-        self.key = self.name + b"/%x" % (self._lease.id % 2**64)
-        put_once = transaction(
-            if_=[key(self.key).missing],
-            then=[put(self.key, self.value, lease=self._lease)],
-            else_=[get(self.key)],
-        )
-        answer = await self._connection.perform(put_once, repeatable=True)
-        self.token = answer.revision if answer else answer.results[0].create_revision
-
-    async def _wait_until_first(self, deadline: float) -> None:
-        """Waits for the key just before ours to be deleted, so that each deletion wakes only one client."""
-        before = get_range(
-            self._queue, max_create_revision=self.token - 1, sort_by="create", descending=True, limit=1
-        )
-        while True:
-            found = await self._connection.perform(transaction(if_=[self.held], then=[before]))
-            if not found:
-                raise lease_expired(f"the place {self.key!r} was lost")
-            if not found.results[0]:
-                return
-            left = deadline - self._connection.runtime.now()
-            if left <= 0:
-                raise TimeoutError(f"{self.name!r} was not free within {self._timeout:g} s")
-            # Checks again after the TTL, because this watch does not show when our own key is deleted.
-            await self._wait_for_deletion(found.results[0][0].key, found.revision, min(left, self._ttl))
-
-    async def _wait_for_deletion(self, name: bytes, revision: int, timeout: float) -> None:
-        watch: Watch[Any] = Watch(self._connection, key(name), start=revision + 1, puts=False)
-        try:
-            await watch._wait(timeout)
-        except (TimeoutError, CompactedError):
-            return
-        finally:
-            await watch._close()
+        await self._ticket._close()
 
 
 class Lock(Place[Mode]):
@@ -161,17 +247,30 @@ class Lock(Place[Mode]):
         await self._leave(failed=False)
 
     async def _leave(self, *, failed: bool) -> None:
-        lost = not failed and await self._was_lost()
-        await self._close()
+        ticket = self._ticket
+        try:
+            lost = not failed and await self._was_lost()
+            await ticket._close()
+        except BaseException:
+            ticket._abandon()
+            raise
         if lost:
-            raise lease_expired(f"the lock {self.name!r} was lost before it was released")
+            raise lease_expired(
+                f"the lock {self.name!r} was lost before it was released: {ticket._life.reason}"
+            )
 
     async def _was_lost(self) -> bool:
         """Returns whether the lock was lost. It was not if our key still exists."""
+        ticket, held = self._ticket, self.held
+        if ticket._state in (State.GRANTING, State.WAITING):  # another thread or task ends the wait
+            return False
         try:
-            return not await self._connection.perform(transaction(if_=[self.held]))
+            if await self._connection.limited(ticket.ttl).perform(transaction(if_=[held])):
+                return False
         except UnavailableError:
             return self.lost
+        ticket._life.report(Event.KEY_DELETION)
+        return True
 
 
 class Leadership(Place[Mode]):
@@ -180,8 +279,11 @@ class Leadership(Place[Mode]):
     @sync_or_async
     async def proclaim(self, value: Text) -> None:
         """Changes the value that observers see. Raises LeaseExpiredError if the leadership was lost."""
-        change = transaction(if_=[self.held], then=[put(self.key, value, lease=self._lease)])
+        ticket = self._ticket
+        change = transaction(if_=[self.held], then=[put(self.key, value, lease=KEEP)])
         if not await self._connection.perform(change):
+            if not ticket.lost:
+                ticket._end(Event.KEY_DELETION)
             raise lease_expired(f"{self.key!r} no longer leads {self.name!r}")
 
     @sync_or_async
@@ -234,19 +336,27 @@ class Observation(Feed[Mode, KeyValue]):
         super().__init__(connection)
         self._candidates = Copy(connection, prefix(name + b"/"))
         self._seen: KeyValue | None = None
-        self._closed = False
+
+    @property
+    def trouble(self) -> str:
+        """Why the election cannot be followed at the moment; empty if it can."""
+        return self._candidates.trouble
 
     async def _close(self) -> None:
-        self._closed = True
-        await self._candidates.watch._close()
+        self._candidates.close()
 
     async def _next(self, timeout: float | None) -> KeyValue | None:
-        if not self._candidates.revision:
-            await self._candidates.load()
-        while not self._closed:
-            leader = min(self._candidates.pairs.values(), key=lambda one: one.create_revision, default=None)
+        candidates, connection = self._candidates, self._connection.limited(timeout)
+        if not candidates.revision and not candidates.is_closed:
+            await within(self._connection, timeout, candidates.load)
+        while not candidates.is_closed:
+            leader = min(candidates.pairs.values(), key=lambda one: one.create_revision, default=None)
             if leader is not None and leader != self._seen:
                 self._seen = leader
                 return leader
-            await self._candidates.advance(timeout)
+            try:
+                await candidates.advance(None if timeout is None else connection.left)
+            except TimeoutError:
+                trouble = f" ({self.trouble})" if self.trouble else ""
+                raise TimeoutError(f"nothing changed within {timeout:g} s{trouble}") from None
         return None

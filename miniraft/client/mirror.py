@@ -2,21 +2,82 @@
 
 from __future__ import annotations
 
-import math
+import os
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from miniraft.client.errors import CompactedError, UnavailableError
-from miniraft.client.keyspace import Keys, KeyValue, Text, get_range, to_bytes
+from miniraft.client.errands import within
+from miniraft.client.errors import ClosedError, CompactedError, UnavailableError, inherited
+from miniraft.client.history import History
+from miniraft.client.keyspace import Keys, KeyValue, Text, get_range, to_bytes, to_pair
+from miniraft.client.rpcs import RANGE
 from miniraft.client.sync_or_async import Handle, Mode, sync_or_async
 from miniraft.client.watch import Watch
-from miniraft.errors import EtcdError
+from miniraft.errors import Code, EtcdError
 
 if TYPE_CHECKING:
-    from collections.abc import ItemsView, Iterator, KeysView, ValuesView
-    from typing import Any
+    from collections.abc import Callable, ItemsView, Iterator, KeysView, ValuesView
 
     from miniraft.client.connection import Connection
+
+_RETRY_DELAY_SECONDS = 0.1
+
+
+class _Era:
+    """The time between two restores of the cluster, in which revisions only grow."""
+
+    is_over = False
+
+
+class Revision(int):
+    """A mirror's revision, which knows its era. So does `revision + 1`.
+
+    After a restore, a mirror has other pairs at a smaller or the same revision. The number alone would not
+    tell `wait_for(seen + 1)` that the change it waits for has come.
+    """
+
+    era: _Era
+
+    def __add__(self, other: int) -> int:
+        total = super().__add__(other)
+        return _revision(total, self.era) if total is not NotImplemented else total
+
+    def __reduce__(self) -> tuple[type[int], tuple[int]]:
+        return int, (int(self),)
+
+
+def _revision(number: int, era: _Era) -> Revision:
+    revision = Revision(number)
+    revision.era = era
+    return revision
+
+
+class _WholeHistory(History):
+    """The history of a copy, which can compare every pair."""
+
+    def __init__(self, keys: Keys, pairs: dict[bytes, KeyValue]) -> None:
+        super().__init__(keys, has_puts=True)
+        self.pairs = pairs
+
+    async def _has_same_changes(self, connection: Connection) -> bool:
+        found = await connection.perform(get_range(self._keys, revision=self.revision))
+        return self.pairs == {pair.key: pair for pair in found}
+
+
+class _CopyWatch(Watch[Any]):
+    """A watch that also tells when an interruption is over."""
+
+    def __init__(self, connection: Connection, history: History, resumed: Callable[[], None]) -> None:
+        super().__init__(connection, history._keys, start=history.revision + 1)
+        self._history = history
+        self._opened = True  # the range was read, so it waits for a member like a watch that resumes
+        self._on_resumed = resumed
+
+    def _resumed(self) -> None:
+        was_interrupted = bool(self.trouble)
+        super()._resumed()
+        if was_interrupted:
+            self._on_resumed()
 
 
 class Copy:
@@ -26,42 +87,78 @@ class Copy:
     consistent view of one revision.
     """
 
-    def __init__(self, connection: Connection, keys: Keys) -> None:
-        self.pairs: dict[bytes, KeyValue] = {}
-        self.revision = 0  # of the last change in `pairs`
+    def __init__(
+        self, connection: Connection, keys: Keys, changed: Callable[[], None] = lambda: None
+    ) -> None:
+        """`changed` is called after each change of the pairs, and when `trouble` ends."""
+        self.revision = _revision(0, _Era())  # of the last change in `pairs`
         self.watch: Watch[Any] = Watch(connection, keys)
-        self._gap = False  # whether changes were compacted before they were received
+        self.is_closed = False
+        self._history = _WholeHistory(keys, {})
+        self._gap = ""  # why the range has to be read again
+        self._changed = changed
         self._connection = connection
         self._keys = keys
 
-    async def load(self) -> None:
+    @property
+    def pairs(self) -> dict[bytes, KeyValue]:
+        """The pairs by key."""
+        return self._history.pairs
+
+    @property
+    def trouble(self) -> str:
+        """Why it is not up to date; empty if it is."""
+        return self._gap or self.watch.trouble
+
+    async def load(self, connection: Connection) -> None:
         """Reads the whole range, and starts a watch from that revision."""
-        found = await self._connection.perform(get_range(self._keys))
-        self._connection = self._connection._replace(in_background=True)  # from now on
-        self.watch = Watch(self._connection, self._keys, start=found.revision + 1)
-        self.pairs, self.revision = {pair.key: pair for pair in found}, found.revision
-        self._gap = False
+        found = await connection.call(RANGE, get_range(self._keys).request)
+        history = _WholeHistory(self._keys, {pair.key: pair for pair in map(to_pair, found.kvs)})
+        history.begin(found.header)
+        self._connection = self._connection._replace(in_background=True, wait_for_ready=True)  # from now on
+        self.watch = _CopyWatch(self._connection, history, self._changed)
+        earlier = self.revision
+        # Otherwise `wait_for(earlier + 1)` ends anyway, or has nothing to report.
+        is_back = history.revision < earlier or (history.revision == earlier and history.pairs != self.pairs)
+        self._history, self.revision = (
+            history,
+            _revision(history.revision, _Era() if is_back else earlier.era),
+        )
+        earlier.era.is_over, self._gap = is_back, ""
+        if self.is_closed:
+            self.watch._stop()
+        self._changed()
 
     async def advance(self, timeout: float | None = None) -> None:
         """Waits for changes and applies them, or reloads after a gap. May return without a change."""
         try:
             if self._gap:
-                await self.load()
+                await within(self._connection, timeout, self.load)
                 return
             events = await self.watch._read(timeout)
-        except CompactedError:
-            self._gap = True
+        except CompactedError as error:
+            self._gap = f"it has to be read again: {error}"
             return
-        except UnavailableError:  # no member can be reached for now: keep trying
+        except UnavailableError as error:  # no member can be reached for now: keep trying
+            if self._gap:
+                self._gap = f"it has to be read again: {error}"
+            await self._connection.sleep(_RETRY_DELAY_SECONDS)
             return
-        pairs = self.pairs.copy()
-        for event in events:
-            if event.deleted:
-                pairs.pop(event.key, None)
-            else:
-                pairs[event.key] = event.pair
         if events:
-            self.pairs, self.revision = pairs, events[-1].revision
+            pairs = self.pairs.copy()
+            for event in events:
+                if event.deleted:
+                    pairs.pop(event.key, None)
+                else:
+                    pairs[event.key] = event.pair
+            self._history.pairs, self.revision = pairs, _revision(events[-1].revision, self.revision.era)
+            self._changed()
+
+    def close(self) -> None:
+        """Stops following, also for a thread or task that is waiting in `advance`."""
+        self.is_closed = True
+        self.watch._stop()
+        self._changed()
 
 
 class Mirror(Handle[Mode], Mapping[Text, KeyValue]):
@@ -71,26 +168,33 @@ class Mirror(Handle[Mode], Mapping[Text, KeyValue]):
             print(config["config/level"].text)
             config.wait_for(config.revision + 1)     # the next change
 
-    It is complete from the start, and catches up after an interruption. While no member can be reached, it
-    keeps its last state, and `trouble` has the reason. Lookups send no requests.
+    It is complete from the start, and catches up after an interruption, even after a restore from a backup.
+    Until then it keeps its last state, and `trouble` has the reason. Lookups send no requests, except the
+    first in a forked child.
     """
 
     def __init__(self, connection: Connection, keys: Keys) -> None:
         super().__init__(connection)
-        self._copy = Copy(connection, keys)
-        self._changed = connection.runtime.event()  # replaced with every change
+        self._keys = keys
+        self._changed = connection.flag()  # replaced with every change
+        self._copy = Copy(connection, keys, self._wake)
         self._failure: EtcdError | None = None
-        self._closed = False
+        self._process_id = os.getpid()
 
     @property
     def revision(self) -> int:
-        """The revision of the last change in the copy."""
-        return self._copy.revision
+        """The revision of the last change in the copy. A restore from a backup can take it back."""
+        return self._own_copy().revision
 
     @property
     def trouble(self) -> str:
-        """Why the copy cannot follow at the moment, by member; empty if it can."""
-        return self._copy.watch.trouble
+        """Why the copy may be out of date at the moment; empty if it follows the cluster."""
+        try:
+            copy = self._own_copy()
+            self._connection.check_open()
+        except EtcdError as error:
+            return str(error)
+        return "the mirror was closed" if copy.is_closed else str(self._failure or copy.trouble)
 
     def __getitem__(self, key: Text) -> KeyValue:
         return self._pairs()[to_bytes(key)]
@@ -121,17 +225,21 @@ class Mirror(Handle[Mode], Mapping[Text, KeyValue]):
         """Waits until the copy has a change of this revision or a later one. Raises TimeoutError.
 
         To read your own writes: `mirror.wait_for(client.put("config/level", "3").revision)`.
+        A restore that takes the copy back ends the waits for revisions from before it.
         """
-        now = self._connection.runtime.now
-        deadline = math.inf if timeout is None else now() + timeout
+        connection = self._connection.limited(timeout)
+        era = revision.era if isinstance(revision, Revision) else None
         while True:
-            changed = self._changed  # before the check, so that a change in between sets it
+            changed = self._changed  # before the checks, so that a change in between sets it
             self._pairs()
-            if self.revision >= revision or self._closed:
+            copy = self._copy
+            if era is None and not copy.trouble:  # until then, `revision` may be from after a restore
+                era = copy.revision.era
+            if copy.is_closed or (era is not None and (era.is_over or copy.revision >= revision)):
                 return
-            left = None if timeout is None else max(deadline - now(), 0.0)
-            if not await changed.wait(left):
-                raise TimeoutError(f"no change up to revision {revision} within {timeout:g} s")
+            if not await changed.wait(connection.left):
+                trouble = f" ({copy.trouble})" if copy.trouble else ""
+                raise TimeoutError(f"no change up to revision {revision} within {timeout:g} s{trouble}")
 
     @sync_or_async
     async def close(self) -> None:
@@ -139,28 +247,53 @@ class Mirror(Handle[Mode], Mapping[Text, KeyValue]):
         await self._close()
 
     async def _open(self) -> None:
-        await self._copy.load()
-        self._connection.runtime.start(self._follow(), "mirror")
+        copy = Copy(self._connection, self._keys, self._wake)
+        copy.revision, copy._history = self._copy.revision, self._copy._history  # to tell what has changed
+        await copy.load(self._connection)
+        earlier, self._copy, self._failure, self._process_id = self._copy, copy, None, os.getpid()
+        try:
+            earlier.close()
+            self._connection.runtime.start(self._follow(copy), "mirror")
+        except BaseException:
+            copy.close()
+            raise
 
     async def _close(self) -> None:
-        self._closed = True
-        await self._copy.watch._close()
-        self._changed.set()
+        self._copy.close()
 
-    async def _follow(self) -> None:
+    async def _follow(self, copy: Copy) -> None:
+        failure: EtcdError = ClosedError(Code.CANCELLED, "the task that updated the mirror has ended")
         try:
-            while not self._closed:
-                await self._copy.advance()
-                changed, self._changed = self._changed, self._connection.runtime.event()
-                changed.set()
+            while not copy.is_closed:
+                await copy.advance()
         except EtcdError as error:
-            self._failure = error
-            self._changed.set()
+            failure = error
+        finally:
+            if not copy.is_closed:
+                self._failure = failure
+                copy.watch._stop()
+                self._wake()
+
+    def _wake(self) -> None:
+        changed, self._changed = self._changed, self._connection.flag()
+        changed.set()
+
+    def _own_copy(self) -> Copy:
+        """Returns the copy. A forked child reads its own, because the parent's thread is not there."""
+        copy, runtime = self._copy, self._connection.runtime
+        if self._process_id != os.getpid() and copy.revision and not copy.is_closed:
+            if not runtime.blocking:
+                raise inherited("the mirror")
+            runtime.run(self._open())
+        return self._copy
 
     def _pairs(self) -> dict[bytes, KeyValue]:
         """Returns the pairs. Raises the error that ended the updates, so that stale data is not used."""
-        if self._failure is not None and not self._closed:
-            raise self._failure
-        if not self._copy.revision:
+        copy = self._own_copy()
+        if not copy.revision:
             raise ValueError("the mirror is not open: use `with client.mirror(...) as copy`")
-        return self._copy.pairs
+        if not copy.is_closed:
+            self._connection.check_open()
+            if self._failure is not None:
+                raise self._failure
+        return copy.pairs

@@ -8,10 +8,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft import errors
 from miniraft.client import messages as pb
-from miniraft.client.errors import CompactedError, explain
+from miniraft.client.errands import GRACE_SECONDS, Errand, within
+from miniraft.client.errors import CompactedError, UnavailableError, explain
+from miniraft.client.history import History, reports_progress
 from miniraft.client.keyspace import Keys, KeyValue, to_pair
 from miniraft.client.retry import STALE_TOKEN
-from miniraft.client.rpcs import RANGE, WATCH
+from miniraft.client.rpcs import WATCH
 from miniraft.client.sync_or_async import Feed, Item, Mode, sync_or_async
 from miniraft.client.transport import RpcFailure
 from miniraft.errors import Code
@@ -22,6 +24,9 @@ if TYPE_CHECKING:
     from miniraft.client.transport import Stream
 
 _CREATION_TIMEOUT_SECONDS = 5.0  # for a member to confirm a new watch, before another is tried
+_LOGIN_DELAY_SECONDS = 0.1
+_PROGRESS_INTERVAL_SECONDS = 5.0
+_FIRST_IDLE_SECONDS = 1.0  # after these, the watch finds out whether its member can be asked for progress
 
 
 class Event(NamedTuple):
@@ -81,9 +86,9 @@ def _cancellation(reason: str) -> RpcFailure:
 
 
 class ResumingFeed(Feed[Mode, Item]):
-    """A watch that resumes at another member when one fails. `_convert` turns each response into items.
+    """A watch that resumes at another member when one fails. `_accept` turns each response into items.
 
-    `_create` is the first message of each stream. `_convert` advances its `start_revision`, from which the
+    `_create` is the first message of each stream. `_accept` advances its `start_revision`, from which the
     next stream resumes.
     """
 
@@ -93,12 +98,14 @@ class ResumingFeed(Feed[Mode, Item]):
         self._ready: deque[Item] = deque()
         self._stream: Stream | None = None
         self._created = False  # whether the server has confirmed the watch on this stream
+        self._patience = 0.0  # the seconds that are left to wait for that
         self._endpoint = self._token = ""
         self._retry: Retry | None = None  # set while the watch is interrupted
+        self._problem = ""  # the last one, while the watch is interrupted
         self._opened = self._closed = False
 
-    def _convert(self, response: pb.WatchResponse) -> list[Item]:
-        """Returns the items that a response completes.
+    def _accept(self, response: pb.WatchResponse) -> None:
+        """Adds the items that a response completes to `_ready`.
 
         Raises RpcFailure to retry, CompactedError if the next revision has been compacted.
         """
@@ -107,21 +114,29 @@ class ResumingFeed(Feed[Mode, Item]):
     @property
     def trouble(self) -> str:
         """Why the watch is interrupted at the moment, by member; empty if it is not."""
-        return str(self._retry or "")
+        return str(self._retry or "") or self._problem
 
     def __del__(self) -> None:
         if getattr(self, "_stream", None) is not None:  # a loop over the watch ended without closing it
             self._drop_stream()
 
     async def _open(self) -> None:
+        await self._start(self._connection.limited(self._connection.timeout))
+
+    async def _start(self, connection: Connection) -> None:
         """Waits until a member has confirmed the watch. Only this first attempt has the client's timeout."""
-        self._retry = self._connection.retry(self._connection.timeout, repeatable=True)
+        self._retry = connection.retry(min(connection.timeout, connection.left), repeatable=True)
         while not self._created and not self._closed:
-            await self._advance(math.inf)
+            await self._advance(connection, math.inf)
         self._opened = True
         self._connection = self._connection._replace(wait_for_ready=True, in_background=True)
+        if self._retry is not None:  # it has yet to be checked, and from now on it never gives up
+            self._problem, self._retry = self.trouble, None
 
     async def _close(self) -> None:
+        self._stop()
+
+    def _stop(self) -> None:
         self._closed = True
         self._drop_stream()
 
@@ -133,47 +148,74 @@ class ResumingFeed(Feed[Mode, Item]):
         """Returns when events are ready or the watch is closed."""
         now = self._connection.runtime.now
         deadline = math.inf if timeout is None else now() + timeout
-        if not self._opened:
-            await self._open()
+        if not self._opened and not self._closed:
+            await within(self._connection, timeout, self._start)
         while not self._ready and not self._closed:
+            connection = self._connection.limited(max(deadline - now(), 0.0) + GRACE_SECONDS)
             try:
-                await self._advance(deadline - now())
+                has_advanced = await self._advance(connection, max(deadline - now(), 0.0))
             except TimeoutError:
-                if now() >= deadline:
-                    trouble = f" ({self.trouble})" if self._retry else ""
-                    raise TimeoutError(f"nothing changed within {timeout:g} s{trouble}") from None
+                has_advanced = False
+            except UnavailableError as error:  # of a login
+                self._problem, has_advanced = str(error), False
+                await connection.sleep(min(_LOGIN_DELAY_SECONDS, deadline - now()))
+            if not has_advanced and now() >= deadline:
+                break
+        if not self._ready and not self._closed:
+            trouble = f" ({self.trouble})" if self.trouble else ""
+            raise TimeoutError(f"nothing changed within {timeout:g} s{trouble}")
 
-    async def _advance(self, timeout: float) -> None:
-        """Receives one response. After a failure, prepares the next attempt."""
+    async def _advance(self, connection: Connection, timeout: float) -> bool:
+        """Receives one response. After a failure, prepares the next attempt and returns False."""
         try:
-            self._ready.extend(self._convert(await self._receive(timeout)))
+            await self._step(connection, timeout)
         except RpcFailure as failure:
+            self._problem = f"{self._endpoint}: {failure.message}"
             self._drop_stream()
-            if self._closed:
-                return
-            if self._retry is None:
-                self._retry = self._connection.retry(math.inf, repeatable=True)
-            await self._connection.recover(self._retry, failure, self._endpoint, self._token)
+            if not self._closed:
+                self._retry = self._retry or self._connection.retry(math.inf, repeatable=True)
+                await connection.recover(self._retry, failure, self._endpoint, self._token)
+            return False
         except CompactedError:
-            await self._close()
+            self._stop()
             raise
-        else:
-            self._created, self._retry = True, None
+        except BaseException as error:
+            # KeyboardInterrupt can come between receiving a response and accepting it; a new stream repeats
+            # the response. Timeouts and the cancellation of a task come only while it waits.
+            if connection.runtime.blocking and type(error) is not TimeoutError:
+                self._drop_stream()
+            raise
+        return True
 
-    async def _receive(self, timeout: float) -> pb.WatchResponse:
+    async def _step(self, connection: Connection, timeout: float) -> None:
+        self._accept(await self._receive(connection, timeout))
+        self._resumed()
+
+    def _resumed(self) -> None:
+        self._retry, self._problem = None, ""
+
+    async def _receive(self, connection: Connection, timeout: float) -> pb.WatchResponse:
         """Returns the next response, on a new stream if there is none. Raises RpcFailure, TimeoutError."""
-        if self._stream is None:
-            opened = await self._connection.open(WATCH, pb.WatchRequest(create_request=self._create))
+        now, stream = connection.runtime.now, self._stream
+        if stream is None:
+            opened = await connection.open(WATCH, pb.WatchRequest(create_request=self._create))
             self._stream, self._endpoint, self._token = opened
-        limit = timeout if self._created else min(timeout, _CREATION_TIMEOUT_SECONDS)
+            stream, self._patience = opened[0], _CREATION_TIMEOUT_SECONDS
+            if self._closed:  # by another thread or task, which found no stream to cancel
+                raise RpcFailure(Code.CANCELLED, "the watch was closed")
+        patience = math.inf if self._created else max(min(self._patience, connection.left), 0.0)
+        limit, began = min(timeout, patience), now()
         try:
-            message = await self._stream.receive(None if limit == math.inf else limit)
+            message = await stream.receive(None if limit == math.inf else limit)
         except TimeoutError:
-            if limit == timeout:
+            if timeout < patience:
                 raise
-            raise RpcFailure(Code.DEADLINE_EXCEEDED, f"no answer within {limit:g} s") from None
+            raise RpcFailure(Code.DEADLINE_EXCEEDED, "the watch was not confirmed in time") from None
+        finally:
+            self._patience -= now() - began
         if message is None:
             raise RpcFailure(Code.UNAVAILABLE, "the server ended the stream")
+        self._created = True
         return pb.WatchResponse.FromString(message)
 
     def _drop_stream(self) -> None:
@@ -191,7 +233,8 @@ class Watch(ResumingFeed[Mode, Event]):
 
     Every change is delivered once and in order, even if members fail. While no member can serve it, the watch
     waits; `read` and `next` take a timeout. It ends with CompactedError if the changes it still needs have
-    been compacted. Without `with`, it starts with the first call of `read` or `next`.
+    been compacted, and with its subclass RestoredError if it finds the cluster restored from a backup.
+    Without `with`, it starts with the first call of `read` or `next`.
     """
 
     # Why no change is lost or repeated across streams:
@@ -200,6 +243,7 @@ class Watch(ResumingFeed[Mode, Event]):
     # - The start revision advances only when all changes of a revision have arrived. Those of a fragmented
     #   response count once the last fragment has arrived, and are dropped if it does not.
     # - Events before the start revision are dropped.
+    # - A new stream is read only after a check that the cluster still has the same history.
 
     def __init__(
         self,
@@ -222,6 +266,12 @@ class Watch(ResumingFeed[Mode, Event]):
         )
         super().__init__(connection, create)
         self._fragments: list[pb.Event] = []
+        self._history = History(keys, has_puts=puts)
+        self._history.quiet_from = start
+        self._is_in_doubt = False  # whether the history has to be checked before the stream is read
+        self._check: Errand[None] | None = None
+        self._reports_progress: Errand[bool] | None = None  # about the member that serves the stream
+        self._ask_at = math.inf  # when to ask for progress, unless a response comes first
 
     @property
     def revision(self) -> int:
@@ -236,40 +286,93 @@ class Watch(ResumingFeed[Mode, Event]):
         """
         return await self._read(timeout)
 
-    async def _open(self) -> None:
-        if not self._create.start_revision:
-            # Reads one key at most: fast, and it needs no more permissions than the watch.
-            request = pb.RangeRequest(key=self._create.key, keys_only=True)
-            answer = await self._connection.call(RANGE, request)
-            self._create.start_revision = answer.header.revision + 1
-        await super()._open()
-
     async def _read(self, timeout: float | None) -> tuple[Event, ...]:
         await self._wait(timeout)
         events = tuple(self._ready)
         self._ready.clear()
         return events
 
-    def _convert(self, response: pb.WatchResponse) -> list[Event]:
-        position = self._create.start_revision
+    async def _start(self, connection: Connection) -> None:
+        if not self._create.start_revision:
+            self._history.begin(await self._history.read_header(connection))
+            self._create.start_revision = self._history.revision + 1
+        await super()._start(connection)
+
+    async def _step(self, connection: Connection, timeout: float) -> None:
+        if self._created and self._is_in_doubt:
+            await self._check_history(timeout)
+        else:
+            if self._created:
+                timeout = min(timeout, await self._ask_for_progress())
+            self._accept(await self._receive(connection, timeout))
+        if not self._is_in_doubt:
+            self._resumed()
+
+    async def _check_history(self, timeout: float) -> None:
+        """Raises RestoredError, RpcFailure, TimeoutError."""
+        check = self._check
+        if check is None or check.is_inherited:
+            check = self._check = Errand(self._connection, self._history.check(self._connection), "watch")
+        if not self._closed and not await check.done.wait(timeout):
+            raise TimeoutError
+        self._check = None
+        if isinstance(check.error, UnavailableError):
+            raise RpcFailure(Code.UNAVAILABLE, str(check.error))
+        if check.error is not None:
+            raise check.error
+        self._is_in_doubt = False
+
+    async def _ask_for_progress(self) -> float:
+        """Asks an idle stream for its revision when that is due. Returns the seconds until it is due again.
+
+        Otherwise the start revision would fall behind, and the next stream would find it compacted. Members
+        report it unasked only every ten minutes.
+        """
+        now, stream, known = self._connection.runtime.now(), self._stream, self._reports_progress
+        if now >= self._ask_at and stream is not None:
+            self._ask_at = now + _PROGRESS_INTERVAL_SECONDS
+            if known is None or known.error is not None:
+                asking = reports_progress(self._connection, self._endpoint)
+                self._reports_progress = Errand(self._connection, asking, "watch")
+            elif known.result:
+                await stream.send(pb.WatchRequest(progress_request={}).SerializeToString())
+        return self._ask_at - now
+
+    def _drop_stream(self) -> None:
+        self._is_in_doubt = self._opened and self._history.revision > 0
+        super()._drop_stream()
+        check, self._check, self._reports_progress = self._check, None, None
+        if check is not None:
+            check.done.set()
+
+    def _accept(self, response: pb.WatchResponse) -> None:
+        history, position = self._history, self._create.start_revision
         if response.compact_revision:
             raise compacted(response.compact_revision, position)
         if response.canceled:
             raise _cancellation(response.cancel_reason)
+        idle = _FIRST_IDLE_SECONDS if self._reports_progress is None else _PROGRESS_INTERVAL_SECONDS
+        self._ask_at = self._connection.runtime.now() + idle
         if response.created:
             self._fragments.clear()  # of the previous stream
+            self._is_in_doubt = self._is_in_doubt or history.is_doubted_by(response.header)
+            if history.cluster_id is None:
+                history.cluster_id = response.header.cluster_id
+                history.revision = min(position - 1, response.header.revision)
         self._fragments.extend(response.events)
         if response.created or response.fragment:
-            return []
+            return
         events = [_to_event(one) for one in self._fragments if one.kv.mod_revision >= position]
         if events:
-            self._create.start_revision = events[-1].revision + 1
-        elif not self._fragments and response.watch_id >= 0:
-            # There are no events up to this revision. Responses to a progress request, which have no watch
-            # id, do not count, because in old servers they can overtake events.
-            self._create.start_revision = max(position, response.header.revision + 1)
+            last, position = events[-1], events[-1].revision + 1
+            # No call comes between these statements, so no KeyboardInterrupt does.
+            self._ready += events
+            self._create.start_revision = history.quiet_from = position
+            history.revision, history.last = position - 1, (last.pair, last.deleted)
+        elif not self._fragments and response.header.revision >= position:  # no events up to this revision
+            self._create.start_revision = response.header.revision + 1
+            history.revision = response.header.revision
         self._fragments.clear()
-        return events
 
 
 class WatchResponses(ResumingFeed[Mode, "pb.WatchResponse"]):
@@ -289,7 +392,7 @@ class WatchResponses(ResumingFeed[Mode, "pb.WatchResponse"]):
         if self._stream is not None:
             await self._stream.send(pb.WatchRequest(progress_request={}).SerializeToString())
 
-    def _convert(self, response: pb.WatchResponse) -> list[pb.WatchResponse]:
+    def _accept(self, response: pb.WatchResponse) -> None:
         if response.canceled:
             failure = _cancellation(response.cancel_reason)
             if self._connection.has_password and failure.message in STALE_TOKEN:
@@ -299,4 +402,4 @@ class WatchResponses(ResumingFeed[Mode, "pb.WatchResponse"]):
             self._create.start_revision = response.events[-1].kv.mod_revision + 1
         elif response.watch_id >= 0 and not (response.created and self._create.start_revision):
             self._create.start_revision = response.header.revision + 1
-        return [response]
+        self._ready.append(response)

@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import uvloop
 
-from miniraft.client import AsyncClient, Client, EtcdError, UnavailableError, prefix
+from miniraft.client import AsyncClient, Client, EtcdError, UnavailableError, delete, prefix
 from miniraft.client.sync_or_async import Part
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
@@ -63,7 +63,7 @@ def on_one_cluster(test):
 
 def _run(test, cluster, kind=Client):
     cluster.heal()
-    cluster.retry(lambda client: client.delete(prefix("")))
+    cluster.clear(prefix(""))
     with kind(cluster.endpoints) as client:
         test(cluster, client)
 
@@ -227,6 +227,14 @@ class Cluster:
 
     def put(self, key, value):
         return self.retry(lambda client: client.put(key, value)).revision
+
+    def clear(self, keys):
+        """Deletes a range. An attempt that timed out and is applied late leaves alone what came after it."""
+        while found := self.retry(lambda client: client.get_range(keys, keys_only=True)):
+            unchanged = keys.mod_revision < found.revision + 1
+            self.retry(
+                lambda client, unchanged=unchanged: client.transaction(if_=[unchanged], then=[delete(keys)])
+            )
 
     def retry(self, write):
         """Retries an idempotent write until it succeeds."""

@@ -162,7 +162,7 @@ def test_a_work_queue(cluster, client):
 def test_the_quick_start(cluster):
     """Runs in a subprocess; its last loop prints the changes made by other clients."""
     cluster.heal()
-    cluster.retry(lambda client: client.delete(prefix("stock/")))
+    cluster.clear(prefix("stock/"))
     code = re.search(r"```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)[1]
     code = code.replace("10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379", ",".join(cluster.endpoints))
     with subprocess.Popen([sys.executable, "-u", "-c", code], stdout=subprocess.PIPE, text=True) as program:

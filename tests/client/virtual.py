@@ -3,9 +3,10 @@
 import asyncio
 import random
 
+from miniraft import errors
 from miniraft.client import AsyncClient
 from miniraft.client import messages as pb
-from miniraft.client.rpcs import RANGE, WATCH
+from miniraft.client.rpcs import RANGE, STATUS, WATCH
 from miniraft.client.transport import RpcFailure
 from miniraft.errors import Code
 from miniraft.sim.virtual_time import VirtualLoop, VirtualTasks
@@ -39,6 +40,9 @@ class VirtualCluster:
         self.random = random.Random(seed)
         self.history = []  # for each revision from 2 on, its events
         self.compacted = 0
+        self.id = 1
+        self.version = "3.5.13"  # before it, answers to progress requests overtake events
+        self.notifies = True  # whether it reports progress unasked
         self.applied = dict.fromkeys(ADDRESSES, 1)  # the last revision that a member has applied
         self.down = {}  # member: "refuses" or "silent"
         self.streams = set()
@@ -75,6 +79,12 @@ class VirtualCluster:
                 pairs[event.kv.key] = event.kv
         return pairs
 
+    def restore(self, revision):
+        """Takes all members back to a revision, which ends their streams."""
+        del self.history[revision - 1 :]
+        self.applied = dict.fromkeys(ADDRESSES, revision)
+        self.break_streams()
+
     def break_streams(self, member=None):
         for stream in list(self.streams):
             if member in (None, stream.member):
@@ -82,10 +92,20 @@ class VirtualCluster:
 
     # Transport ------------------------------------------------------------------------------
     async def call(self, endpoint, path, request, metadata, timeout):
-        assert path == RANGE.path
         await self._reach(endpoint, timeout)
-        pairs = self.pairs(self.revision).values()
-        return pb.RangeResponse(header={"revision": self.revision}, kvs=pairs).SerializeToString()
+        if path == STATUS.path:
+            return pb.StatusResponse(version=self.version).SerializeToString()
+        assert path == RANGE.path
+        asked = pb.RangeRequest.FromString(request)
+        if 0 < asked.revision < self.compacted:
+            raise RpcFailure(errors.Compacted.code, errors.Compacted.message)
+        pairs = [
+            pair
+            for name, pair in self.pairs(asked.revision or self.revision).items()
+            if (asked.range_end or name == asked.key) and pair.mod_revision >= asked.min_mod_revision
+        ]
+        header = {"revision": self.revision, "cluster_id": self.id}
+        return pb.RangeResponse(header=header, kvs=pairs, count=len(pairs)).SerializeToString()
 
     def open(self, endpoint, path, metadata):
         assert path == WATCH.path
@@ -112,10 +132,16 @@ class VirtualStream:
         self.member = member
         self.messages = asyncio.Queue()
         self.task = None
+        self.sent = 0  # the last revision whose events were all sent
         cluster.streams.add(self)
 
     async def send(self, message):
-        self.task = asyncio.ensure_future(self._serve(pb.WatchRequest.FromString(message).create_request))
+        request = pb.WatchRequest.FromString(message)
+        applied = self.cluster.applied[self.member]
+        if request.HasField("create_request"):
+            self.task = asyncio.ensure_future(self._serve(request.create_request))
+        elif self.cluster.version != "3.5.13" or self.sent == applied:
+            self._respond(applied, watch_id=-1)
 
     async def receive(self, timeout):
         async with asyncio.timeout(timeout):
@@ -150,8 +176,8 @@ class VirtualStream:
             if position <= applied:
                 last = cluster.random.randint(position, applied)
                 await self._send_events(cluster.watched(position, last), applied)
-                position = last + 1
-            elif chance() < 0.3 and position == applied + 1:
+                position, self.sent = last + 1, last
+            elif cluster.notifies and chance() < 0.3 and position == applied + 1:
                 self._respond(applied)  # a progress notification
             await asyncio.sleep(chance() * 0.2)
 
@@ -166,5 +192,5 @@ class VirtualStream:
             self._respond(revision, events=events)
 
     def _respond(self, revision, **fields):
-        response = pb.WatchResponse(header={"revision": revision}, **fields)
+        response = pb.WatchResponse(header={"revision": revision, "cluster_id": self.cluster.id}, **fields)
         self.messages.put_nowait(response.SerializeToString())
