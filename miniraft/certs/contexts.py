@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import os
 import ssl
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import cache
 from typing import TYPE_CHECKING, Any, Self
 
@@ -21,7 +21,7 @@ from miniraft.certs.hosts import is_address, names_cover
 from miniraft.certs.remedies import ADDRESS_MISMATCH, HOST_MISMATCH
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     File = str | os.PathLike[str]
 
@@ -178,18 +178,25 @@ def certificates_in(pem: bytes) -> list[bytes]:
 def _trust_for_tls(context: ssl.SSLContext, certificate: bytes) -> None:
     """Trusts a certificate whatever its extensions say. OpenSSL reads that format from files only."""
     pem = ssl.DER_cert_to_PEM_cert(certificate + _TRUSTED_FOR_TLS).replace(" CERT", " TRUSTED CERT").encode()
+    with as_file(pem) as path:
+        context.load_verify_locations(path)
+
+
+@contextmanager
+def as_file(data: bytes) -> Iterator[str]:
+    """Yields the path of a file with this content, for this user only. On Linux it is in memory."""
     if hasattr(os, "memfd_create"):  # a container may have no folder to write to
         with os.fdopen(os.memfd_create("certificate"), "wb", buffering=0) as file:
-            file.write(pem)
-            context.load_verify_locations(f"/proc/self/fd/{file.fileno()}")
+            file.write(data)
+            yield f"/proc/self/fd/{file.fileno()}"
         return
     from pathlib import Path
     from tempfile import TemporaryDirectory
 
     with TemporaryDirectory() as folder:
         path = Path(folder, "certificate.pem")
-        path.write_bytes(pem)
-        context.load_verify_locations(path)
+        path.write_bytes(data)
+        yield str(path)
 
 
 @cache

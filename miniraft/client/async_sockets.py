@@ -1,25 +1,31 @@
-"""The transport of an `AsyncClient` for TLS: gRPC on the event loop, with this project's own HTTP/2.
+"""The transport of an `AsyncClient`: gRPC on the event loop, with this project's own HTTP/2.
 
-grpcio has a TLS library of its own, which refuses key types and certificates that etcd accepts. This
-transport uses the same TLS context as a `Client`. All calls to a member share a connection.
+It connects, and checks certificates, with the same code as a `Client`. All calls to a member share a
+connection.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
+import os
+import threading
 from collections import deque
-from typing import TYPE_CHECKING, Final, cast
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, Final, TypeVar, cast
 
 from miniraft.certs.contexts import EtcdContext
 from miniraft.client import sockets
+from miniraft.client.asynchronous import EventLoop, call_in, running_loop
 from miniraft.client.endpoints import connect, host_and_port
+from miniraft.client.forks import keep_from_children
 from miniraft.client.threads import clock
 from miniraft.client.transport import (
     CONNECT_TIMEOUT_SECONDS,
     DIAGNOSIS_INTERVAL_SECONDS,
     ConnectionFailure,
     RpcFailure,
+    closed_failure,
 )
 from miniraft.errors import Code
 from miniraft.http.exchange import Caller
@@ -30,11 +36,14 @@ from miniraft.http.http2.frames import MAX_WINDOW_BYTES, ErrorCode
 if TYPE_CHECKING:
     import socket
     import ssl
+    from collections.abc import Callable
 
     from miniraft.client.certificates import TlsFiles
     from miniraft.client.diagnosis import Diagnosis
     from miniraft.client.transport import Metadata
     from miniraft.http.grpc import GrpcStatus
+
+Result = TypeVar("Result")
 
 _WINDOW_BYTES: Final = 1024 * 1024  # how far a server may be ahead of the reader of a stream
 
@@ -46,10 +55,14 @@ class AsyncSocketGrpc:
         """`is_viewer`: members that are not ready answer too, but serve only the Observer service."""
         self._tls = tls
         self._is_viewer = is_viewer
-        self._links: dict[str, set[_Link]] = {}  # by endpoint
-        self._attempts: dict[str, asyncio.Task[ConnectionFailure | None]] = {}  # to connect, by endpoint
+        self._pools: dict[asyncio.AbstractEventLoop, _Pool] = {}
         self._diagnoses: dict[str, tuple[float, Diagnosis | None]] = {}  # by endpoint, with its expiry time
         self._closed = False
+
+    def __del__(self) -> None:
+        for loop, pool in self._pools.items():  # the event loop would keep the connections open
+            if pool.process_id == os.getpid() and not loop.is_closed():
+                loop.call_soon_threadsafe(pool.close)
 
     async def call(
         self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float
@@ -59,14 +72,17 @@ class AsyncSocketGrpc:
         deadline = clock() + timeout
         try:
             async with asyncio.timeout(None if timeout == math.inf else timeout):
-                call = _Call(await self.connection(endpoint), path, metadata, deadline - clock())
+                http = await self.connection(endpoint)
+                if clock() >= deadline:
+                    raise TimeoutError  # noqa: TRY301 (as if the timer had been quicker)
+                call = _Call(http, path, metadata, deadline - clock())
                 call.send_message(request)
                 call.end_requests()
                 answer = await call.receive()
                 if answer is None or await call.receive() is not None:
                     raise RpcFailure(Code.INTERNAL, "a call was not answered by exactly one message")
         except TimeoutError:
-            text = f"no {'connection' if call is None else 'answer'} within {timeout:g} s"
+            text = f"no {'connection' if call is None else 'answer'} within {round(timeout, 3):g} s"
             raise ConnectionFailure(Code.DEADLINE_EXCEEDED, text, sent=call is not None) from None
         finally:
             if call is not None:
@@ -81,32 +97,41 @@ class AsyncSocketGrpc:
     async def close(self) -> None:
         """Ends every call and stream."""
         self._closed = True
-        attempts = list(self._attempts.values())
-        for attempt in attempts:
-            attempt.cancel()
-        links = [link for links in self._links.values() for link in links]
-        for link in links:
-            link.close()
-        await asyncio.gather(*attempts, *(link.is_lost.wait() for link in links), return_exceptions=True)
+        for loop, pool in self._pools.copy().items():
+            if pool.process_id == os.getpid():
+                call_in(loop, pool.close)
+        if (loop_here := running_loop()) and (here := self._pools.get(loop_here)):
+            ends = (link.is_lost.wait() for links in here.links.values() for link in links)
+            await asyncio.gather(*here.attempts.values(), *ends, return_exceptions=True)
 
     def _check_open(self) -> None:
         if self._closed:
-            raise RpcFailure(Code.CANCELLED, "the client was closed", sent=False)
+            raise closed_failure()
+
+    def _pool(self) -> _Pool:
+        loop = asyncio.get_running_loop()
+        if loop not in self._pools:
+            for other in self._pools.copy():
+                if other.is_closed():
+                    self._pools.pop(other, None)
+            self._pools[loop] = _Pool()
+        return self._pools[loop]
 
     async def connection(self, endpoint: str) -> Http2Client:
         """Returns a connection that takes another call. Raises RpcFailure with `sent=False`."""
+        pool = self._pool()
         while True:
             self._check_open()
             context = self._tls.to(endpoint)
-            for link in self._links.get(endpoint, ()):
+            for link in pool.links.get(endpoint, ()):
                 if link.context is not context:  # the certificate has changed
                     link.http.drain()
                 elif link.is_greeted.is_set() and link.http.can_open_stream:
                     return link.http
             # An attempt outlives the calls that wait for it, so that short timeouts do not prevent them all.
-            attempt = self._attempts.get(endpoint)
+            attempt = pool.attempts.get(endpoint)
             if attempt is None or attempt.done():
-                attempt = self._attempts[endpoint] = asyncio.create_task(self._attempt(endpoint, context))
+                attempt = pool.attempts[endpoint] = asyncio.create_task(self._attempt(endpoint, context))
             await asyncio.wait({attempt})
             if not attempt.cancelled() and (failure := attempt.result()):
                 raise ConnectionFailure(
@@ -117,16 +142,22 @@ class AsyncSocketGrpc:
         """Adds a connection, or returns why that failed."""
         if isinstance(context, EtcdContext):
             context.examine_chains()
-        link = _Link(endpoint, context, self._links.setdefault(endpoint, set()), is_viewer=self._is_viewer)
+        link = _Link(
+            endpoint, context, self._pool().links.setdefault(endpoint, set()), is_viewer=self._is_viewer
+        )
         connection = None
         try:
-            connection = await _connect(endpoint)
+            connection = await in_thread(
+                lambda: connect(endpoint, CONNECT_TIMEOUT_SECONDS), lambda unused: unused.close()
+            )
             async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS):
                 await link.start(connection)
         except TimeoutError:
-            return ConnectionFailure(Code.UNAVAILABLE, f"no connection within {CONNECT_TIMEOUT_SECONDS:g} s")
+            return ConnectionFailure(
+                Code.DEADLINE_EXCEEDED, f"no connection within {CONNECT_TIMEOUT_SECONDS:g} s"
+            )
         except OSError as error:
-            diagnosis = None if connection is None else await self._diagnose(endpoint)
+            diagnosis = None if connection is None else await self._diagnose(endpoint, context)
             text, is_permanent = diagnosis or (
                 error.strerror or str(error) or "it closed the connection",
                 False,
@@ -134,30 +165,60 @@ class AsyncSocketGrpc:
             return ConnectionFailure(Code.UNAVAILABLE, text, is_permanent=is_permanent)
         return None
 
-    async def _diagnose(self, endpoint: str) -> Diagnosis | None:
+    async def _diagnose(self, endpoint: str, context: ssl.SSLContext | None) -> Diagnosis | None:
         """Returns why a member accepted a connection and closed it, or None if that is not known."""
         from miniraft.client.diagnosis import diagnose
 
         until, diagnosis = self._diagnoses.get(endpoint, (-math.inf, None))
         if clock() >= until:
-            diagnosis = await asyncio.to_thread(diagnose, endpoint, self._tls.files, CONNECT_TIMEOUT_SECONDS)
+            diagnosis = await in_thread(
+                lambda: diagnose(endpoint, self._tls.files, CONNECT_TIMEOUT_SECONDS, context)
+            )
             self._diagnoses[endpoint] = clock() + DIAGNOSIS_INTERVAL_SECONDS, diagnosis
         return diagnosis
 
 
-async def _connect(endpoint: str) -> socket.socket:
-    """Connects in a thread, which the name lookup needs anyway. Raises OSError."""
+class _Pool:
+    """The connections of one event loop, by endpoint."""
 
-    def discard(done: asyncio.Future[socket.socket]) -> None:
-        if done.exception() is None:
-            done.result().close()
+    def __init__(self) -> None:
+        self.links: dict[str, set[_Link]] = {}
+        self.attempts: dict[str, asyncio.Task[ConnectionFailure | None]] = {}  # to connect
+        self.process_id = os.getpid()
 
-    connecting = asyncio.get_running_loop().run_in_executor(None, connect, endpoint, CONNECT_TIMEOUT_SECONDS)
+    def close(self) -> None:
+        """Ends every call and stream."""
+        for attempt in self.attempts.values():
+            attempt.cancel()
+        for link in [link for links in self.links.values() for link in links]:
+            link.close()
+
+
+async def in_thread(
+    work: Callable[[], Result], discard: Callable[[Result], object] = lambda _: None
+) -> Result:
+    """Returns the result of blocking work, or gives it to `discard` if the caller was cancelled.
+
+    The loop's executor may be busy with the program's own work, and `asyncio.run` would wait for it.
+    """
+    outcome: Future[Result] = Future()
+    outcome.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            outcome.set_result(work())
+        except Exception as error:  # noqa: BLE001 (the caller raises it)
+            outcome.set_exception(error)
+
+    threading.Thread(target=run, name="etcd connection", daemon=True).start()
+    done = EventLoop().event()
+    outcome.add_done_callback(lambda _: done.set())
     try:
-        return await asyncio.shield(connecting)
+        await done.wait()
     except asyncio.CancelledError:
-        connecting.add_done_callback(discard)
+        outcome.add_done_callback(lambda _: outcome.exception() or discard(outcome.result()))
         raise
+    return outcome.result()
 
 
 class _Link(asyncio.Protocol):
@@ -184,7 +245,8 @@ class _Link(asyncio.Protocol):
 
     async def start(self, connection: socket.socket) -> None:
         """Waits for the server's first data, so that requests go only to a working server. Raises OSError."""
-        host = None if self.context is None else self._host
+        host = None if self.context is None else getattr(self.context, "server_name", "") or self._host
+        keep_from_children(connection)
         try:
             await self._loop.create_connection(
                 lambda: self, sock=connection, ssl=self.context, server_hostname=host
@@ -301,6 +363,8 @@ class _Stream:
         self._call: _Call | None = None
         self._failure = RpcFailure(Code.CANCELLED, "the stream was closed")  # if it is never opened
         self._early: list[bytes | None] = []  # None: the end
+        self._loop = asyncio.get_running_loop()
+        self._process_id = os.getpid()
         self._opening = asyncio.create_task(self._open(transport, endpoint, path, metadata))
 
     async def _open(self, transport: AsyncSocketGrpc, endpoint: str, path: str, metadata: Metadata) -> None:
@@ -328,16 +392,20 @@ class _Stream:
         self._put(None)
 
     async def receive(self, timeout: float | None) -> bytes | None:
+        if self._loop is not running_loop():
+            raise ConnectionFailure(Code.UNAVAILABLE, "the stream belongs to another event loop or process")
         async with asyncio.timeout(timeout):
             if not self._opening.done():
                 await asyncio.wait({self._opening})
             if self._call is not None:
                 return await self._call.receive()
-        if timeout is not None and timeout <= 0:  # without time left, the timeout takes precedence
-            raise TimeoutError
         raise self._failure
 
     def cancel(self) -> None:
+        if self._process_id == os.getpid():
+            call_in(self._loop, self._cancel)
+
+    def _cancel(self) -> None:
         self._opening.cancel()
         if self._call is not None:
             self._call.cancel()

@@ -1,25 +1,45 @@
-"""gRPC channels to the members: their options, and their replacement when certificates change."""
+"""The transport over grpcio, for `transport="grpcio"`: one channel of `grpc.aio` to each member.
+
+grpcio does not tell whether a failed request was sent. So a request is given to it only once the channel is
+connected: a failure before that is certainly harmless, and any failure after it counts as sent.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+import math
+import os
+from collections import deque
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import grpc.aio
 
-from miniraft.client.certificates import TlsFiles, make_context
+from miniraft.client.async_sockets import in_thread
+from miniraft.client.certificates import Pem, TlsFiles, make_context
+from miniraft.client.endpoints import proxy_in_use
+from miniraft.client.errors import ClosedError
+from miniraft.client.rpcs import HEALTH_CHECK
+from miniraft.client.threads import clock
 from miniraft.client.transport import (
     CONNECT_TIMEOUT_SECONDS,
     DIAGNOSIS_INTERVAL_SECONDS,
     PING_INTERVAL_MS,
     PING_TIMEOUT_MS,
+    ConnectionFailure,
     RpcFailure,
+    closed_failure,
 )
 from miniraft.errors import Code
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+
     from miniraft.client.certificates import File, Files
     from miniraft.client.diagnosis import Diagnosis
+    from miniraft.client.transport import Metadata
+
+Result = TypeVar("Result")
 
 OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_receive_message_length", -1),  # unlimited: the response to a range may be large
@@ -32,10 +52,20 @@ OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.http2.ping_timeout_ms", PING_TIMEOUT_MS),  # the same option in newer versions of gRPC
     ("grpc.http2.max_pings_without_data", 0),  # no limit: a watch may be idle for days
 )
-# How gRPC's error texts begin if a call was not sent because there was no connection.
-_NOT_CONNECTED = "failed to connect to all addresses"
-_NOT_SENT = (_NOT_CONNECTED, "DNS resolution failed", "errors resolving")
-_NOT_ACCEPTED = "Failed to connect to remote host"  # part of such a text if even TCP did not connect
+_STATE: Final = grpc.ChannelConnectivity
+# `wait_for_state_change` cannot be cancelled: it would outlive the call, and perhaps the event loop.
+_STATE_POLL_SECONDS: Final = 0.005
+_users: set[int] = set()  # the process that has started grpcio's threads
+
+
+def check_process() -> None:
+    """Raises ClosedError in a child that was forked after grpcio had started, where it could hang."""
+    if _users - {os.getpid()}:
+        raise ClosedError(
+            Code.CANCELLED,
+            'grpcio belongs to the parent process: after fork(), use a client without transport="grpcio"',
+        )
+    _users.add(os.getpid())
 
 
 def _credentials(cacert: File | None, cert: File | None, key: File | None) -> grpc.ChannelCredentials:
@@ -46,82 +76,197 @@ def _credentials(cacert: File | None, cert: File | None, key: File | None) -> gr
 
 
 def _read(file: File | None) -> bytes | None:
+    if isinstance(file, Pem):
+        return file.data
     if not file:
         return None
     with open(file, "rb") as opened:  # noqa: PTH123
         return opened.read()
 
 
-class Channels:
-    """One channel to each endpoint, replaced when certificates change.
-
-    A replaced channel stays open until its last call or stream has ended.
-    """
+class Grpcio:
+    """Transport over grpc.aio, for one event loop."""
 
     def __init__(self, files: Files) -> None:
         self._tls = TlsFiles(files, _credentials)
-        self._known: dict[str, tuple[grpc.aio.Channel, grpc.ChannelCredentials | None]] = {}
-        self._diagnoses: dict[str, asyncio.Task[Diagnosis | None]] = {}  # by endpoint
+        # With the credentials and proxy of each. A replaced channel is open until its last call has ended.
+        self._channels: dict[str, tuple[grpc.aio.Channel, object]] = {}
+        self._diagnoses: dict[str, tuple[float, asyncio.Task[Diagnosis]]] = {}  # with the time of each
+        self._running: set[asyncio.Task[Any]] = set()
         self._closed = False
 
-    def to(self, endpoint: str) -> grpc.aio.Channel:
-        """Returns the channel to an endpoint such as `https://host:2379`, made at its first use."""
+    async def call(
+        self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float
+    ) -> bytes:
+        """Sends one request and returns the response. Raises RpcFailure."""
+        work = self.start(self._call, endpoint, path, request, metadata, timeout)
+        try:
+            await asyncio.wait({work})
+        finally:
+            work.cancel()
+        if work.cancelled():
+            raise closed_failure(sent=True)
+        return work.result()
+
+    async def _call(
+        self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float
+    ) -> bytes:
+        deadline = clock() + timeout
+        channel = None
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None if timeout == math.inf else timeout):
+                channel = await self.connected(endpoint)
+        if channel is None or clock() >= deadline:
+            raise ConnectionFailure(
+                Code.DEADLINE_EXCEEDED, f"no connection within {round(timeout, 3):g} s", sent=False
+            )
+        method: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(path)
+        try:
+            limit = None if timeout == math.inf else deadline - clock()
+            return await method(request, timeout=limit, metadata=metadata)
+        except grpc.RpcError as error:
+            raise _to_failure(error) from None
+
+    def open(self, endpoint: str, path: str, metadata: Metadata) -> _Stream:
+        """Opens a stream."""
+        return _Stream(self, endpoint, path, metadata)
+
+    async def close(self) -> None:
+        """Ends every call and stream."""
+        self._closed = True
+        if _users != {os.getpid()}:
+            return
+        channels, self._channels = self._channels, {}
+        for task in self._running:
+            task.cancel()
+        for channel, _ in channels.values():
+            await channel.close()
+
+    def start(
+        self, work: Callable[..., Coroutine[Any, Any, Result]], *arguments: object
+    ) -> asyncio.Task[Result]:
+        """Starts a task that `close` cancels. Raises RpcFailure if the transport is closed."""
+        check_process()
         if self._closed:
             raise closed_failure()
-        credentials = self._tls.to(endpoint)
-        channel, its_credentials = self._known.get(endpoint, (None, None))
-        if channel is None or its_credentials is not credentials:
+        task = asyncio.create_task(work(*arguments))
+        self._running.add(task)
+        task.add_done_callback(self._forget)
+        return task
+
+    def _forget(self, task: asyncio.Task[Any]) -> None:
+        self._running.discard(task)
+        if not task.cancelled():
+            task.exception()  # or asyncio logs it, if the caller has gone
+
+    async def connected(self, endpoint: str) -> grpc.aio.Channel:
+        """Returns a channel that is connected. Raises RpcFailure with `sent=False`."""
+        while True:
+            channel = self._channel(endpoint)
+            state = channel.get_state(try_to_connect=True)
+            if state is _STATE.READY:
+                return channel
+            if state is not _STATE.TRANSIENT_FAILURE:
+                await asyncio.sleep(_STATE_POLL_SECONDS)
+                continue
+            text, is_permanent = await asyncio.shield(self._diagnosis(endpoint, channel))
+            # The diagnosis may have found that the member can be reached through the proxy.
+            if self._channel(endpoint) is channel and channel.get_state() is not _STATE.READY:
+                raise ConnectionFailure(Code.UNAVAILABLE, text, sent=False, is_permanent=is_permanent)
+
+    def _channel(self, endpoint: str) -> grpc.aio.Channel:
+        credentials, proxy = self._tls.to(endpoint), proxy_in_use(endpoint)
+        channel, its_route = self._channels.get(endpoint, (None, None))
+        if channel is None or its_route != (credentials, proxy):
             scheme, _, address = endpoint.partition("://")
             target = f"unix:{address}" if scheme.startswith("unix") else address
             if target.startswith("unix:@"):
                 target = target.replace("unix:@", "unix-abstract:", 1)
+            options = (*OPTIONS, ("grpc.http_proxy", proxy.url) if proxy else ("grpc.enable_http_proxy", 0))
             if credentials is None:
-                channel = grpc.aio.insecure_channel(target, options=OPTIONS)
+                channel = grpc.aio.insecure_channel(target, options=options)
             else:
-                channel = grpc.aio.secure_channel(target, credentials, options=OPTIONS)
-            self._known[endpoint] = channel, credentials
+                channel = grpc.aio.secure_channel(target, credentials, options=options)
+            self._channels[endpoint] = channel, (credentials, proxy)
         return channel
 
-    async def to_failure(self, error: grpc.RpcError, endpoint: str, timeout: float) -> RpcFailure:
-        """Converts a gRPC error to an RpcFailure.
+    def _diagnosis(self, endpoint: str, channel: grpc.aio.Channel) -> asyncio.Task[Diagnosis]:
+        """Returns the search for why a channel does not connect, which calls that fail together share."""
+        started_at, task = self._diagnoses.get(endpoint, (-math.inf, None))
+        if task is None or (task.done() and clock() >= started_at + DIAGNOSIS_INTERVAL_SECONDS):
+            task = self.start(self._diagnose, endpoint, channel)
+            self._diagnoses[endpoint] = clock(), task
+        return task
 
-        If a member accepted the connection and then closed it, this first looks for the cause, for at most
-        `timeout` seconds.
-        """
-        known, details = _undiagnosed(error), error.details() or ""
-        if not details.startswith(_NOT_CONNECTED) or _NOT_ACCEPTED in details:
-            return known
-        from miniraft.client.diagnosis import diagnose
+    async def _diagnose(self, endpoint: str, channel: grpc.aio.Channel) -> Diagnosis:
+        from miniraft.client.diagnosis import Diagnosis, diagnose
 
-        limit = max(min(timeout, CONNECT_TIMEOUT_SECONDS), 0.0)
-        task = self._diagnoses.get(endpoint)
-        if task is None:
-            work = asyncio.to_thread(diagnose, endpoint, self._tls.files, limit)
-            task = self._diagnoses[endpoint] = asyncio.ensure_future(work)
-            asyncio.get_running_loop().call_later(DIAGNOSIS_INTERVAL_SECONDS, self._diagnoses.pop, endpoint)
-        await asyncio.wait({task}, timeout=limit)
-        if not task.done() or (diagnosis := task.result()) is None:
-            return known
-        return RpcFailure(known.code, diagnosis.text, sent=False, is_permanent=diagnosis.is_permanent)
-
-    async def close(self) -> None:
-        """Ends every call and stream. No channels can be made afterwards."""
-        self._closed = True
-        known = list(self._known.values())
-        self._known.clear()
-        for channel, _ in known:
-            await channel.close()
+        if found := await in_thread(lambda: diagnose(endpoint, self._tls.files, CONNECT_TIMEOUT_SECONDS)):
+            return found
+        text = "it was not connected"
+        check: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(HEALTH_CHECK.path)
+        try:  # only a call tells grpcio's own reason, such as a key type that it does not support
+            await check(b"", timeout=CONNECT_TIMEOUT_SECONDS)
+        except grpc.RpcError as error:
+            text = error.details() or text
+        return Diagnosis(f"grpcio: {text}", is_permanent=False)
 
 
-def closed_failure() -> RpcFailure:
-    """Returns the failure of a request on a closed client."""
-    return RpcFailure(Code.CANCELLED, "the client was closed", sent=False)
+class _Stream:
+    """A stream. What is sent before there is a connection waits for it."""
+
+    def __init__(self, transport: Grpcio, endpoint: str, path: str, metadata: Metadata) -> None:
+        self._unsent: asyncio.Queue[bytes | None] = asyncio.Queue()  # None: the end
+        self._received: deque[bytes] = deque()
+        self._changed, self._wanted = asyncio.Event(), asyncio.Event()
+        self._task = transport.start(self._run, transport, endpoint, path, metadata)
+        self._task.add_done_callback(lambda _: self._changed.set())
+
+    async def _run(self, transport: Grpcio, endpoint: str, path: str, metadata: Metadata) -> None:
+        channel = await transport.connected(endpoint)
+        call: grpc.aio.StreamStreamCall[bytes, bytes] = channel.stream_stream(path)(metadata=metadata)
+        sending = transport.start(self._send_all, call)
+        try:
+            async for message in call:
+                self._received.append(message)
+                self._changed.set()
+                self._wanted.clear()
+                await self._wanted.wait()  # which holds the server back
+        except grpc.RpcError as error:
+            raise _to_failure(error) from None
+        finally:
+            sending.cancel()
+            call.cancel()
+
+    async def _send_all(self, call: grpc.aio.StreamStreamCall[bytes, bytes]) -> None:
+        """Fails if the stream has ended; `receive` raises the reason."""
+        while (message := await self._unsent.get()) is not None:
+            await call.write(message)
+        await call.done_writing()
+
+    async def send(self, message: bytes) -> None:
+        self._unsent.put_nowait(message)
+
+    async def finish(self) -> None:
+        self._unsent.put_nowait(None)
+
+    async def receive(self, timeout: float | None) -> bytes | None:
+        check_process()
+        async with asyncio.timeout(timeout):
+            while not self._received and not self._task.done():
+                self._changed.clear()
+                await self._changed.wait()
+        if self._received:
+            self._wanted.set()
+            return self._received.popleft()
+        if self._task.cancelled():
+            raise RpcFailure(Code.CANCELLED, "the stream was closed")
+        return self._task.result()
+
+    def cancel(self) -> None:
+        with suppress(RuntimeError):  # the event loop is closed
+            self._task.cancel()
 
 
-def _undiagnosed(error: grpc.RpcError) -> RpcFailure:
-    """Converts a gRPC error to an RpcFailure, without looking for the cause."""
-    code, message = Code(error.code().value[0]), error.details() or ""
-    sent = not (code is Code.UNAVAILABLE and message.startswith(_NOT_SENT))
-    if not sent:  # "... last error: UNKNOWN: ipv4:127.0.0.1:2379: Connection refused": keep the end
-        message = message.rpartition("last error: ")[2].split(": ", 2)[-1]
-    return RpcFailure(code, message, sent=sent)
+def _to_failure(error: grpc.RpcError) -> RpcFailure:
+    return RpcFailure(Code(error.code().value[0]), error.details() or "")

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, SupportsInt, TypeVar, cast
+from functools import partial
+from typing import TYPE_CHECKING, Any, Literal, Self, SupportsInt, TypeVar, cast
 
 from miniraft.client import keyspace
 from miniraft.client import messages as pb
@@ -14,12 +15,14 @@ from miniraft.client.sync_or_async import Async, Handle, Mode, OperationMethod, 
 from miniraft.client.waiting import CleanUps, Flag
 
 if TYPE_CHECKING:
+    import os
+    import ssl
     from collections.abc import Sequence
 
     from google.protobuf.message import Message
 
     from miniraft.client.administration import Auth, Cluster, Maintenance
-    from miniraft.client.certificates import File, Files
+    from miniraft.client.certificates import Files, TlsFiles
     from miniraft.client.connection import Answer
     from miniraft.client.lease import Lease, Leases
     from miniraft.client.listing import FolderListing, Scan
@@ -42,11 +45,12 @@ class AnyClient(Handle[Mode]):
         user: str = "",
         password: str = "",
         token: str = "",
-        cacert: File | None = None,
-        cert: File | None = None,
-        key: File | None = None,
+        cacert: str | bytes | os.PathLike[str] | None = None,
+        cert: str | bytes | os.PathLike[str] | None = None,
+        key: str | bytes | os.PathLike[str] | None = None,
+        ssl_context: ssl.SSLContext | None = None,
         timeout: float = 10.0,
-        transport: Transport | None = None,
+        transport: Transport | Literal["grpcio"] | None = None,
         runtime: Runtime | None = None,
     ) -> None:
         """Takes the members' addresses, as a list or separated by commas. Connects on the first request.
@@ -55,20 +59,21 @@ class AnyClient(Handle[Mode]):
         until it fails, then the next. `timeout` is in seconds, for all attempts of a request together.
 
         With `user` and `password` the client logs in, and again when its token expires; a `token` from
-        elsewhere is sent unchanged. `cacert`, `cert` and `key` are PEM files, reloaded when they change.
-        `transport` replaces the network, `runtime` the clock and the threads or tasks.
+        elsewhere is sent unchanged. `cacert`, `cert` and `key` are PEM files, reloaded when they change, or
+        their content; `ssl_context` replaces all three. With `transport="grpcio"`, that library sends the
+        requests. Any other `transport` replaces the network, `runtime` the clock and the threads or tasks.
 
         Raises ValueError for addresses or certificates that cannot be used.
         """
-        tls = bool(cacert or cert or key)
+        tls = bool(cacert or cert or key or ssl_context)
         names = endpoints.split(",") if isinstance(endpoints, str) else endpoints
         addresses = [address(name, tls=tls) for name in names]
         if not addresses:
             raise ValueError("a client needs at least one endpoint, such as 127.0.0.1:2379")
         if runtime is None:
             runtime = self._make_runtime()
-        if transport is None:
-            transport = self._make_transport((cacert, cert, key))
+        if transport is None or isinstance(transport, str):
+            transport = self._choose_transport(transport, _files(cacert, cert, key), ssl_context)
         super().__init__(
             Connection(
                 transport=transport,
@@ -81,6 +86,29 @@ class AnyClient(Handle[Mode]):
                 timeout=timeout,
             )
         )
+
+    @classmethod
+    def from_env(cls, **arguments: Any) -> Self:
+        """Makes a client from etcdctl's variables, such as ETCDCTL_ENDPOINTS and ETCDCTL_CACERT.
+
+        `arguments` are those of the constructor, and take precedence. Raises ValueError, and DiscoveryError
+        if ETCDCTL_DISCOVERY_SRV is set, whose records it looks up before it returns.
+        """
+        from miniraft.client.certificates import TlsFiles, make_context
+        from miniraft.client.environment import read_settings
+
+        arguments, verify, server_name = read_settings(arguments)
+        if (server_name or not verify) and arguments.get("ssl_context") is None:
+            if arguments.get("transport") == "grpcio":
+                raise ValueError(
+                    'transport="grpcio" supports neither ETCDCTL_INSECURE_SKIP_TLS_VERIFY nor'
+                    " ETCDCTL_INSECURE_DISCOVERY=false: unset the variable, or leave out the transport"
+                )
+            if arguments.get("transport") is None:
+                files = _files(arguments["cacert"], arguments["cert"], arguments["key"])
+                load = partial(make_context, verify=verify, server_name=server_name)
+                arguments["transport"] = cls._make_transport(TlsFiles(files, load))
+        return cls(**arguments)
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {','.join(self._connection.endpoints.addresses)}>"
@@ -255,7 +283,7 @@ class AnyClient(Handle[Mode]):
 
     @sync_or_async
     async def close(self) -> None:
-        """Closes all connections. Calls and watches in progress raise ClosedError."""
+        """Closes all connections. Calls in progress raise ClosedError. A signal handler may call it."""
         await self._close()
 
     async def _close(self) -> None:
@@ -273,8 +301,34 @@ class AnyClient(Handle[Mode]):
     def _make_runtime(self) -> Runtime:
         raise NotImplementedError
 
-    def _make_transport(self, files: Files) -> Transport:
+    def _choose_transport(self, name: str | None, files: Files, context: ssl.SSLContext | None) -> Transport:
+        from miniraft.client.certificates import TlsFiles, given_context, make_context
+
+        if context is not None and any(files):
+            raise ValueError("give either ssl_context=, or cacert=, cert= and key=")
+        if name is None:
+            return self._make_transport(given_context(context) if context else TlsFiles(files, make_context))
+        if name != "grpcio":
+            raise ValueError(f'there is no transport {name!r}: write "grpcio", or leave it out')
+        if context is not None:
+            raise ValueError("grpcio has a TLS library of its own: give it cacert=, cert= and key=")
+        return self._make_grpcio(files)
+
+    @staticmethod
+    def _make_transport(tls: TlsFiles[ssl.SSLContext]) -> Transport:
         raise NotImplementedError
+
+    @staticmethod
+    def _make_grpcio(files: Files) -> Transport:
+        from miniraft.client.channels import Grpcio
+
+        return Grpcio(files)
+
+
+def _files(cacert: Any, cert: Any, key: Any) -> Files:
+    from miniraft.client.certificates import to_file
+
+    return to_file("cacert", cacert), to_file("cert", cert), to_file("key", key)
 
 
 class Client(AnyClient[Sync]):
@@ -292,11 +346,17 @@ class Client(AnyClient[Sync]):
 
         return Threads()
 
-    def _make_transport(self, files: Files) -> Transport:
-        from miniraft.client.certificates import TlsFiles, make_context
+    @staticmethod
+    def _make_transport(tls: TlsFiles[ssl.SSLContext]) -> Transport:
         from miniraft.client.sockets import SocketGrpc
 
-        return SocketGrpc(TlsFiles(files, make_context), with_diagnosis=True)
+        return SocketGrpc(tls, with_diagnosis=True)
+
+    @staticmethod
+    def _make_grpcio(files: Files) -> Transport:
+        from miniraft.client.loop_thread import LoopThread
+
+        return LoopThread(AnyClient._make_grpcio(files))
 
 
 class AsyncClient(AnyClient[Async]):
@@ -306,7 +366,7 @@ class AsyncClient(AnyClient[Async]):
             await client.put("greeting", "hello")
             print((await client.get("greeting")).text)
 
-    It can be used in one event loop only.
+    Each event loop that uses it has its own connections.
     """
 
     def _make_runtime(self) -> Runtime:
@@ -314,7 +374,8 @@ class AsyncClient(AnyClient[Async]):
 
         return EventLoop()
 
-    def _make_transport(self, files: Files) -> Transport:
-        from miniraft.client.asynchronous import AsyncGrpc
+    @staticmethod
+    def _make_transport(tls: TlsFiles[ssl.SSLContext]) -> Transport:
+        from miniraft.client.async_sockets import AsyncSocketGrpc
 
-        return AsyncGrpc(files)
+        return AsyncSocketGrpc(tls)

@@ -16,6 +16,7 @@ import ssl
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.certs.contexts import EtcdContext
 from miniraft.certs.remedies import EXPIRED, NAME_MISMATCH, OUT_OF_DATE, UNKNOWN_AUTHORITY, weakness
 from miniraft.client.certificates import make_context, secure
 from miniraft.client.endpoints import connect, host_and_port, uses_tls
@@ -28,6 +29,7 @@ _PROBE_TIMEOUT_SECONDS = 1.0
 _ANSWER_TIMEOUT_SECONDS = 3.0
 # An HTTP/2 server first sends a SETTINGS frame: 3 bytes of length, then the type.
 _HTTP2_TYPE_AT, _HTTP2_SETTINGS = 3, b"\4\0"
+_HTTP2_GREETING = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"  # preface, empty SETTINGS
 _PEER_PORT = 2380  # and 12380, 22380, ... where several members are on one machine
 
 
@@ -57,6 +59,7 @@ class _Endpoint(NamedTuple):
     files: Files
     verifies_servers: bool
     server_name: str
+    given_context: ssl.SSLContext | None  # the user's, instead of the files
 
     @property
     def peer_port_hint(self) -> str:
@@ -74,6 +77,7 @@ def find_cause(
     timed_out: bool = False,
     timeout: float = math.inf,
     server_name: str = "",
+    given_context: ssl.SSLContext | None = None,
 ) -> Cause:
     """Probes an endpoint and returns why a request to it failed.
 
@@ -81,7 +85,7 @@ def find_cause(
     """
     is_socket = url.startswith("unix")
     where = ("localhost", 0, url.partition("://")[2]) if is_socket else (*host_and_port(url), "")
-    endpoint = _Endpoint(url, *where, timeout, files, verify, server_name)
+    endpoint = _Endpoint(url, *where, timeout, files, verify, server_name, given_context)
     try:
         connection = _connect(endpoint)
     except OSError as error:
@@ -95,10 +99,19 @@ def find_cause(
         return _probe_plain(endpoint, connection, timed_out=timed_out)
 
 
-def diagnose(url: str, files: Files, timeout: float) -> Diagnosis | None:
-    """Returns why a member closes connections; None if it does not, or if the files are being replaced."""
+def diagnose(
+    url: str, files: Files, timeout: float, context: ssl.SSLContext | None = None
+) -> Diagnosis | None:
+    """Returns why a member closes connections; None if it does not, or if the files are being replaced.
+
+    `context` is that of the connection that failed.
+    """
     try:
-        cause = find_cause(url, files, timeout=timeout)
+        if isinstance(context, EtcdContext):
+            verify = context.verify_mode != ssl.CERT_NONE
+            cause = find_cause(url, files, timeout=timeout, verify=verify, server_name=context.server_name)
+        else:
+            cause = find_cause(url, files, timeout=timeout, given_context=context)
     except (OSError, ValueError):
         return None
     if cause is HEALTHY:
@@ -186,10 +199,12 @@ def _probe_plain(endpoint: _Endpoint, connection: socket.socket, *, timed_out: b
 
 
 def _probe_tls(endpoint: _Endpoint, connection: socket.socket) -> Cause:
-    context = make_context(
-        *endpoint.files, verify=endpoint.verifies_servers, server_name=endpoint.server_name
-    )
-    context.set_alpn_protocols(["http/1.1"])
+    context = endpoint.given_context
+    if context is None:
+        context = make_context(
+            *endpoint.files, verify=endpoint.verifies_servers, server_name=endpoint.server_name
+        )
+        context.set_alpn_protocols(["http/1.1"])
     try:
         secured = secure(connection, endpoint.url, context, min(_ANSWER_TIMEOUT_SECONDS, endpoint.timeout))
     except ssl.SSLCertVerificationError as error:
@@ -200,6 +215,8 @@ def _probe_tls(endpoint: _Endpoint, connection: socket.socket) -> Cause:
         return _handshake_cause(endpoint, error)
     with secured:
         try:
+            if endpoint.given_context and _answers_in_http2(secured):  # that context offers nothing else
+                return HEALTHY
             answer = _ask_health(secured, endpoint)
         except TimeoutError:
             return _SILENT
@@ -208,6 +225,12 @@ def _probe_tls(endpoint: _Endpoint, connection: socket.socket) -> Cause:
     if answer.startswith(b"HTTP/"):
         return _health_cause(answer)
     return _handshake_cause(endpoint, ConnectionError("it closed the connection"), is_over=True)
+
+
+def _answers_in_http2(connection: socket.socket) -> bool:
+    with suppress(ConnectionError, ssl.SSLEOFError):  # the reason may still be there to read
+        connection.sendall(_HTTP2_GREETING)
+    return bool(connection.recv(1))
 
 
 def _expects_http(endpoint: _Endpoint) -> Cause:
@@ -236,6 +259,13 @@ def _handshake_cause(endpoint: _Endpoint, error: OSError, *, is_over: bool = Fal
         )
     is_refusal = has_alert or is_over  # some servers close without an alert
     cert = endpoint.files[1]
+    if is_refusal and endpoint.given_context:
+        return Cause(
+            f"the server finds no client certificate that it accepts in ssl_context ({reason})",
+            f"{endpoint.peer_port_hint}Load one that the member's --trusted-ca-file has signed, with"
+            " load_cert_chain().",
+            is_permanent=has_alert,
+        )
     if is_refusal and cert:
         return Cause(
             f"the server rejects the client certificate {cert} ({reason})",
@@ -270,6 +300,12 @@ _CLIENT_CERTIFICATE_ALERTS = (
 
 def _certificate_cause(endpoint: _Endpoint, error: ssl.SSLCertVerificationError) -> Cause:
     code = error.verify_code
+    if code in UNKNOWN_AUTHORITY and endpoint.given_context:
+        return Cause(
+            "the server's certificate is signed by an authority unknown to ssl_context",
+            f"{endpoint.peer_port_hint}Load that authority's certificate with load_verify_locations().",
+            is_permanent=True,
+        )
     if code in UNKNOWN_AUTHORITY:
         cacert = endpoint.files[0]
         trusted = f"--cacert={cacert}" if cacert else "the system's authorities"

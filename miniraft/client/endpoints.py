@@ -8,6 +8,7 @@ from __future__ import annotations
 import socket
 from typing import TYPE_CHECKING, Any
 
+from miniraft.client.proxies import Proxy, proxy_for
 from miniraft.system import connect_unix
 
 if TYPE_CHECKING:
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
 
 _DEFAULT_PORT = 2379
 _LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 (Windows does not connect to the former)
+_proxied: set[str] = set()  # the endpoints that were last reached through a proxy
 
 
 def address(endpoint: str, *, tls: bool) -> str:
@@ -82,15 +84,57 @@ def host_and_port(endpoint: str) -> tuple[str, int]:
 
 
 def connect(endpoint: str, timeout: float) -> socket.socket:
-    """Returns a socket that is connected to a member, without TLS.
+    """Returns a socket that is connected to a member, without TLS. Raises OSError.
 
-    Raises OSError. If a name has several addresses, a refused connection is reported before other errors: in
-    a container without IPv6, localhost still has the address ::1, which is unreachable.
+    A member that cannot be reached directly is tried through the proxy that the environment names. The way
+    that worked is tried first the next time. `timeout` is for each step.
     """
     if endpoint.startswith("unix"):
         return connect_unix(endpoint.partition("://")[2], timeout)
+    host, port = _target(endpoint)
+    proxy = proxy_for(host, port)
+    if proxy is None:
+        return _connect_directly(host, port, timeout)
+    errors: dict[bool, OSError] = {}
+    for is_proxied in (True, False) if endpoint in _proxied else (False, True):
+        try:
+            connection = (
+                _tunnel(proxy, host, port, timeout) if is_proxied else _connect_directly(host, port, timeout)
+            )
+        except OSError as error:
+            errors[is_proxied] = error
+        else:
+            (_proxied.add if is_proxied else _proxied.discard)(endpoint)
+            return connection
+    direct, proxied = (errors[way].strerror or str(errors[way]) for way in (False, True))
+    raise OSError(f"{direct}; through the proxy in {proxy.variable}: {proxied}")
+
+
+def proxy_in_use(endpoint: str) -> Proxy | None:
+    """Returns the proxy through which `connect` last reached a member, or None."""
+    return proxy_for(*_target(endpoint)) if endpoint in _proxied else None
+
+
+def _target(endpoint: str) -> tuple[str, int]:
     host, port = host_and_port(endpoint)
-    host = _LOOPBACK.get(host, host)
+    return _LOOPBACK.get(host, host), port
+
+
+def _tunnel(proxy: Proxy, host: str, port: int, timeout: float) -> socket.socket:
+    connection = _connect_directly(*proxy.address(), timeout)
+    try:
+        proxy.tunnel(connection, host, port)
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+def _connect_directly(host: str, port: int, timeout: float) -> socket.socket:
+    """If a name has several addresses, a refused connection is reported before other errors.
+
+    In a container without IPv6, localhost still has the address ::1, which is unreachable.
+    """
     # A str would be encoded as an internationalized name, with a codec that is slow to import.
     name: Any = host.encode() if host.isascii() else host
     try:

@@ -57,6 +57,17 @@ class Keys:
     def __repr__(self) -> str:
         return f"Keys({self.start!r}, {self.end!r})" if self.end else f"key({self.start!r})"
 
+    def __eq__(self, other: object) -> bool:
+        return (
+            (self.start, self.end) == (other.start, other.end) if isinstance(other, Keys) else NotImplemented
+        )
+
+    def __hash__(self) -> int:
+        return hash((self.start, self.end))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Keys, (self.start, self.end)
+
     @property
     def value(self) -> Field:
         """The value. For a key that does not exist, no condition on it holds."""
@@ -197,6 +208,13 @@ class RangeResult(tuple[KeyValue, ...]):
         self = super().__new__(cls, map(to_pair, response.kvs))
         self.revision, self.total, self.more = response.header.revision, response.count, response.more
         return self
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _range_result, (tuple(self),), self.__dict__
+
+
+def _range_result(pairs: tuple[KeyValue, ...]) -> RangeResult:
+    return tuple.__new__(RangeResult, pairs)
 
 
 class PutResult(NamedTuple):

@@ -1,7 +1,10 @@
 """The transport of a `Client`: gRPC over plain sockets, with this project's own HTTP/2.
 
-It needs no background threads, because the thread that waits for a response reads the socket itself. So a
-connection carries one call at a time. Later calls reuse it; concurrent calls have a connection each.
+The thread that waits for a response reads the socket itself. So a connection carries one call at a time.
+Later calls reuse it; concurrent calls have a connection each. Only connecting has a thread of its own,
+because nothing could interrupt a name lookup when the time is up or the client is closed.
+
+A signal handler may close the transport between any two steps of the thread that it interrupts.
 """
 
 from __future__ import annotations
@@ -12,12 +15,13 @@ import socket
 import threading
 from collections import deque
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
-from weakref import WeakSet
+from typing import TYPE_CHECKING, Final, TypeVar
+from weakref import WeakValueDictionary
 
 from miniraft.client.certificates import secure
 from miniraft.client.endpoints import connect
-from miniraft.client.threads import clock
+from miniraft.client.forks import keep_from_children
+from miniraft.client.threads import ThreadEvent, clock
 from miniraft.client.transport import (
     CONNECT_TIMEOUT_SECONDS,
     DIAGNOSIS_INTERVAL_SECONDS,
@@ -25,6 +29,7 @@ from miniraft.client.transport import (
     PING_TIMEOUT_MS,
     ConnectionFailure,
     RpcFailure,
+    closed_failure,
 )
 from miniraft.errors import Code
 from miniraft.http.exchange import Caller
@@ -41,6 +46,8 @@ if TYPE_CHECKING:
     from miniraft.client.diagnosis import Diagnosis
     from miniraft.client.transport import Metadata, Stream
     from miniraft.http.grpc import GrpcStatus
+
+Item = TypeVar("Item")
 
 SETTINGS = Http2Settings(ping_interval_ms=PING_INTERVAL_MS, ping_timeout_ms=PING_TIMEOUT_MS)
 _MAX_MESSAGE_BYTES: Final = MAX_WINDOW_BYTES - DEFAULT_WINDOW_BYTES - 1  # a range response may be large
@@ -73,62 +80,60 @@ class SocketGrpc:
         self._first_attempt_share = first_attempt_share
         self._slow: set[str] = set()  # endpoints whose first attempt to connect timed out
         # Keyed by process too, since after a fork both processes would write to the same connection.
-        self._idle: dict[tuple[int, str, ssl.SSLContext | None], list[_Link]] = {}
-        self._busy: WeakSet[_Link] = WeakSet()
-        self._closed = False
+        self._pools: dict[tuple[int, str, ssl.SSLContext | None], _Pool] = {}
+        self._links: WeakValueDictionary[int, _Link] = WeakValueDictionary()  # also those in use
+        self.connecting: set[ThreadEvent] = set()  # wakes each stream that waits for a connection
+        self.is_closed = False
 
     async def call(
         self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float
     ) -> bytes:
         """Sends one request and returns the response. Raises RpcFailure."""
         deadline = clock() + timeout
-        link = self._acquire(endpoint, timeout)
-        if timeout > 0 and clock() >= deadline:  # the next call can use the connection
-            self.release(link)
-            raise ConnectionFailure(Code.DEADLINE_EXCEEDED, f"no connection within {timeout:g} s", sent=False)
-        stream = _Stream(self, link, path, metadata, timeout)
+        stream = _Stream(self, endpoint, path, metadata, deadline)
         try:
-            stream.send_request(request)
+            stream.unsent.extend((request, None))
             answer = await stream.receive(deadline - clock())
             if answer is None or await stream.receive(deadline - clock()) is not None:
                 raise RpcFailure(Code.INTERNAL, "a call was not answered by exactly one message")
         except TimeoutError:
-            raise ConnectionFailure(Code.DEADLINE_EXCEEDED, f"no answer within {timeout:g} s") from None
+            text = f"no {'answer' if stream.has_begun else 'connection'} within {round(timeout, 3):g} s"
+            raise ConnectionFailure(Code.DEADLINE_EXCEEDED, text, sent=stream.has_begun) from None
         finally:
             stream.cancel()
         return answer
 
     def open(self, endpoint: str, path: str, metadata: Metadata) -> Stream:
         """Opens a stream."""
-        try:
-            link = self._acquire(endpoint, math.inf)
-        except ConnectionFailure as failure:
-            return _FailedStream(failure)
-        return _Stream(self, link, path, metadata, math.inf)
+        if self.is_closed:
+            raise closed_failure()
+        return _Stream(self, endpoint, path, metadata, math.inf)
 
     async def close(self) -> None:
         """Ends every call and stream."""
-        self._closed = True
-        for link in (*self._busy, *(link for links in self._idle.values() for link in links)):
-            link.close()
+        self.is_closed = True
+        for woken in self.connecting.copy():
+            woken.set()
+        for reference in self._links.valuerefs():
+            if link := reference():
+                link.close()
 
-    def _acquire(self, endpoint: str, timeout: float) -> _Link:
-        """Returns a connection that no call is using. Raises RpcFailure with `sent=False`."""
-        if self._closed:
-            raise RpcFailure(Code.CANCELLED, "the client was closed", sent=False)
+    def pool(self, endpoint: str) -> _Pool:
+        """Returns the connections to a member that have the current certificate."""
         context = self._tls.to(endpoint)
-        idle = self._idle.setdefault((os.getpid(), endpoint, context), [])
-        share = 1 if endpoint in self._slow else self._first_attempt_share
-        limit = min(timeout, self._connect_timeout * share)
-        latest = clock() + timeout
+        name = os.getpid(), endpoint, context
+        return self._pools.get(name) or self._pools.setdefault(name, _Pool(endpoint, context))
+
+    def connect(self, pool: _Pool) -> _Link:
+        """Returns a new connection. Raises RpcFailure with `sent=False`."""
+        endpoint = pool.endpoint
+        limit = self._connect_timeout * (1 if endpoint in self._slow else self._first_attempt_share)
         connection = None
         try:
-            link = _usable(idle)
-            if link is None:
-                connection = connect(endpoint, limit)
-                # The limit is not for the name lookup: with a slow one, no attempt would ever succeed.
-                deadline = min(clock() + limit, max(latest, clock() + _MIN_STEP_TIMEOUT_SECONDS))
-                link = _Link(connection, endpoint, context, deadline, idle, self._settings)
+            connection = connect(endpoint, limit)
+            # The limit is not for the name lookup: with a slow one, no attempt would ever succeed.
+            deadline = clock() + limit
+            link = _Link(connection, pool, deadline, self._settings)
         except TimeoutError:
             self._slow.add(endpoint)
             text = f"no connection within {limit:g} s"
@@ -136,133 +141,214 @@ class SocketGrpc:
         except OSError as error:
             text = error.strerror or str(error)
             is_permanent = False
-            if connection is not None and (diagnosis := self._diagnose(endpoint, deadline)):
+            if connection is None and error.errno is None:  # a proxy may have needed more time
+                self._slow.add(endpoint)
+            if connection is not None and (diagnosis := self._diagnose(pool, deadline)):
                 text, is_permanent = diagnosis
             failure = ConnectionFailure(Code.UNAVAILABLE, text, sent=False, is_permanent=is_permanent)
             raise failure from None
-        self._busy.add(link)
+        self._links[id(link)] = link
+        if self.is_closed:
+            link.close()
         return link
 
-    def _diagnose(self, endpoint: str, deadline: float) -> Diagnosis | None:
+    def _diagnose(self, pool: _Pool, deadline: float) -> Diagnosis | None:
         """Returns why a member accepted a connection and closed it, or None if that is not known."""
-        if not self._with_diagnosis:
+        if not self._with_diagnosis or self.is_closed:
             return None
-        until, diagnosis = self._diagnoses.get(endpoint, (-math.inf, None))
+        until, diagnosis = self._diagnoses.get(pool.endpoint, (-math.inf, None))
         if clock() >= until:
             from miniraft.client.diagnosis import diagnose
 
-            diagnosis = diagnose(
-                endpoint, self._tls.files, max(deadline - clock(), _MIN_STEP_TIMEOUT_SECONDS)
-            )
-            self._diagnoses[endpoint] = clock() + DIAGNOSIS_INTERVAL_SECONDS, diagnosis
+            timeout = max(deadline - clock(), _MIN_STEP_TIMEOUT_SECONDS)
+            diagnosis = diagnose(pool.endpoint, self._tls.files, timeout, pool.context)
+            self._diagnoses[pool.endpoint] = clock() + DIAGNOSIS_INTERVAL_SECONDS, diagnosis
         return diagnosis
 
-    def release(self, link: _Link) -> None:
-        """Makes the connection of a call that has ended available to others."""
-        self._busy.discard(link)
-        if self._closed or not link.http.can_open_stream:
-            link.close()
-        else:
-            link.idle.append(link)
+
+class _Pool:
+    """The connections to a member that no call is using, and the attempts that no call is waiting for."""
+
+    def __init__(self, endpoint: str, context: ssl.SSLContext | None) -> None:
+        self.endpoint = endpoint
+        self.context = context
+        self.idle: list[_Link] = []
+        # An attempt outlives its call, so that short timeouts neither prevent them all nor pile up threads.
+        self.abandoned: list[_Attempt] = []
+
+    def take(self, transport: SocketGrpc) -> _Link | _Attempt:
+        """Returns a connection that the server has not closed, or else an attempt to make one."""
+        while True:
+            if link := _pop(self.idle):
+                link.run_once(0)
+                if link.is_usable:
+                    return link
+                link.close()
+            elif attempt := _pop(self.abandoned):
+                if attempt.outcome is None:
+                    return attempt
+                if isinstance(attempt.outcome, _Link):
+                    self.idle.append(attempt.outcome)
+            else:
+                return _Attempt(transport, self)
 
 
-def _usable(idle: list[_Link]) -> _Link | None:
-    """Removes and returns an idle connection that the server has not closed, or None."""
-    while True:
+def _pop(items: list[Item]) -> Item | None:
+    try:
+        return items.pop()
+    except IndexError:
+        return None
+
+
+class _Attempt:
+    """An attempt to connect, in a thread of its own."""
+
+    def __init__(self, transport: SocketGrpc, pool: _Pool) -> None:
+        self.pool = pool
+        self.outcome: _Link | Exception | None = None
+        self.woken = ThreadEvent()  # of the stream that waits for it
         try:
-            link = idle.pop()
-        except IndexError:
-            return None
-        link.run_once(0)
-        if link.http.can_open_stream:
-            return link
-        link.close()
+            threading.Thread(target=self._run, args=[transport], name="etcd connection", daemon=True).start()
+        except RuntimeError:  # since Python 3.12, exit handlers cannot start threads
+            self._run(transport)
+
+    def _run(self, transport: SocketGrpc) -> None:
+        try:
+            self.outcome = transport.connect(self.pool)
+        except Exception as error:  # noqa: BLE001 (the stream raises it)
+            self.outcome = error
+        self.woken.set()
 
 
 class _Stream:
-    """A call. Any thread may send or cancel; only one at a time may receive."""
+    """A call, which `receive` begins. Any thread may send or cancel; only one at a time may receive."""
 
     def __init__(
-        self, transport: SocketGrpc, link: _Link, path: str, metadata: Metadata, timeout: float
+        self, transport: SocketGrpc, endpoint: str, path: str, metadata: Metadata, deadline: float
     ) -> None:
+        self.unsent: deque[bytes | None] = deque()  # None: the end
         self._transport = transport
-        self._link: _Link | None = link  # None once the call has ended
-        self._failure: RpcFailure | None = None
-        headers = tuple((name.encode(), _to_bytes(value)) for name, value in metadata)
-        timeout_ms = None if timeout == math.inf else max(int(timeout * 1000), 1)
-        self._call = _Call(link.http, path, timeout_ms, headers)
+        self._endpoint, self._path, self._deadline = endpoint, path, deadline
+        self._headers = tuple((name.encode(), _to_bytes(value)) for name, value in metadata)
+        self._process_id = os.getpid()
+        self._attempt: _Attempt | None = None
+        self._link: _Link | None = None  # while the call is using it
+        self._call: _Call | None = None
+        self._is_cancelled = False
 
-    def send_request(self, request: bytes) -> None:
-        """Queues the only message of a unary call. The first `receive` sends it."""
-        self._call.send_message(request)
-        self._call.end_requests()
+    @property
+    def has_begun(self) -> bool:
+        """Whether the server may have received the request."""
+        return self._call is not None
 
     async def send(self, message: bytes) -> None:
-        link = self._link
-        if link is not None:
-            with link.lock:
-                self._call.send_message(message)
-                link.write()
+        self.unsent.append(message)
+        self._flush()
 
     async def finish(self) -> None:
-        link = self._link
-        if link is not None:
-            with link.lock:
-                self._call.end_requests()
+        self.unsent.append(None)
+        self._flush()
+
+    def _flush(self) -> None:
+        link, call = self._link, self._call
+        if link is not None and call is not None and self._process_id == os.getpid():
+            with link, link.lock:
+                self._queue(call)
                 link.write()
+
+    def _queue(self, call: _Call) -> None:
+        while self.unsent:
+            if (message := self.unsent.popleft()) is None:
+                call.end_requests()
+            else:
+                call.send_message(message)
 
     async def receive(self, timeout: float | None) -> bytes | None:
         deadline = math.inf if timeout is None else clock() + timeout
-        link = self._link
-        while link is not None and not self._call.messages and self._call.status is None:
+        call = self._call or await self._begin(deadline)
+        while not call.messages and call.status is None:
+            link = self._link
+            self._check()
+            if link is None or link.is_closed:
+                raise ConnectionFailure(Code.UNAVAILABLE, "the connection was interrupted")
             left = deadline - clock()
             link.run_once(max(left, 0))
-            if left <= 0 and not self._call.messages and self._call.status is None:
+            if left <= 0 and not call.messages and call.status is None:
                 raise TimeoutError
-        if self._failure is not None:
-            if timeout is not None and timeout <= 0:  # without time left, the timeout takes precedence
-                raise TimeoutError
-            raise self._failure
-        if self._call.messages:
-            return self._call.messages.popleft()
-        self._end()
+        if self._process_id != os.getpid():
+            self._check()
+        if call.messages:
+            return call.messages.popleft()
+        self._end(call)
         return None
 
-    def _end(self) -> None:
-        """Releases the connection. Raises RpcFailure unless the call succeeded."""
+    def _check(self) -> None:
+        """Raises RpcFailure if the call cannot go on."""
+        if self._transport.is_closed:
+            raise closed_failure(sent=self.has_begun)
+        if self._process_id != os.getpid():
+            text = "the connection belongs to the parent process"
+            raise ConnectionFailure(Code.UNAVAILABLE, text, sent=self.has_begun)
+        if self._is_cancelled:
+            raise RpcFailure(Code.CANCELLED, "the stream was closed")
+
+    async def _begin(self, deadline: float) -> _Call:
+        """Queues the request on a connection. Raises RpcFailure and TimeoutError."""
+        self._check()
+        found = self._attempt or self._transport.pool(self._endpoint).take(self._transport)
+        link = found if isinstance(found, _Link) else await self._wait_for(found, deadline)
+        left = self._deadline - clock()
+        if left <= 0:  # the next call can use the connection
+            link.pool.idle.append(link)
+            raise TimeoutError
+        with link, link.lock:
+            self._link = link
+            timeout_ms = None if left == math.inf else max(int(left * 1000), 1)
+            self._call = _Call(link.http, self._path, timeout_ms, self._headers)
+            self._queue(self._call)
+        if self._is_cancelled:  # before there was a connection to close
+            link.close()
+        return self._call
+
+    async def _wait_for(self, attempt: _Attempt, deadline: float) -> _Link:
+        woken = attempt.woken = ThreadEvent()
+        self._attempt = attempt
+        try:
+            self._transport.connecting.add(woken)
+            self._check()
+            if attempt.outcome is None:
+                await woken.wait(None if deadline == math.inf else deadline - clock())
+        finally:
+            self._transport.connecting.discard(woken)
+        self._check()
+        if attempt.outcome is None:
+            raise TimeoutError
+        if isinstance(attempt.outcome, Exception):
+            raise attempt.outcome
+        self._attempt = None
+        self._check()  # or `cancel` has passed the connection on to another call
+        return attempt.outcome
+
+    def _end(self, call: _Call) -> None:
+        """Makes the connection available to other calls. Raises RpcFailure unless the call succeeded."""
         link, self._link = self._link, None
-        status = self._call.status
-        if link is None or status is None:
-            self._failure = RpcFailure(Code.CANCELLED, "the stream was closed")
-            raise self._failure
-        self._transport.release(link)
-        if status.code:
-            kind = ConnectionFailure if self._call.was_lost else RpcFailure
-            self._failure = kind(status.code, status.message, sent=not self._call.was_refused)
-            raise self._failure
+        if link is not None and link.is_usable:
+            link.pool.idle.append(link)
+        elif link is not None:
+            link.close()
+        if call.status is not None and call.status.code:
+            kind = ConnectionFailure if call.was_lost else RpcFailure
+            raise kind(call.status.code, call.status.message, sent=not call.was_refused)
 
     def cancel(self) -> None:
+        self._is_cancelled = True
+        attempt, self._attempt = self._attempt, None
+        if attempt is not None:
+            attempt.woken.set()
+            attempt.pool.abandoned.append(attempt)
         link, self._link = self._link, None
         if link is not None:
             link.close()
-
-
-class _FailedStream:
-    """A stream to a member that could not be reached: `receive` raises the failure."""
-
-    def __init__(self, failure: ConnectionFailure) -> None:
-        self._failure = failure
-
-    async def send(self, message: bytes) -> None: ...
-
-    async def finish(self) -> None: ...
-
-    async def receive(self, timeout: float | None) -> bytes | None:
-        if timeout is not None and timeout <= 0:  # without time left, the timeout takes precedence
-            raise TimeoutError
-        raise self._failure
-
-    def cancel(self) -> None: ...
 
 
 class _Call(GrpcClientCall):
@@ -294,25 +380,21 @@ class _Call(GrpcClientCall):
 
 
 class _Link:
-    """A connection to a member."""
+    """A connection to a member. It is used inside `with`, which keeps `close` from freeing the socket."""
 
     def __init__(
-        self,
-        connection: socket.socket,
-        endpoint: str,
-        context: ssl.SSLContext | None,
-        deadline: float,
-        idle: list[_Link],
-        settings: Http2Settings,
+        self, connection: socket.socket, pool: _Pool, deadline: float, settings: Http2Settings
     ) -> None:
         """Waits for the server's first data, so that requests are sent only to a working server.
 
-        Raises OSError, which includes TimeoutError. `idle` is the list it belongs to while no call uses it.
+        Raises OSError, which includes TimeoutError.
         """
-        self.idle = idle
+        self.pool = pool
+        endpoint, context = pool.endpoint, pool.context
         self._longest_wait_ms = settings.ping_timeout_ms / 4
         self._process_id = os.getpid()
-        self.lock = threading.Lock()  # for the attributes below; not held while waiting for the socket
+        # For the attributes below; not held while waiting for the socket. A signal handler may enter again.
+        self.lock = threading.RLock()
         timeout = max(deadline - clock(), _MIN_STEP_TIMEOUT_SECONDS)
         self._socket = connection if context is None else secure(connection, endpoint, context, timeout)
         self._would_block: tuple[type[OSError], ...] = (BlockingIOError,)
@@ -321,8 +403,10 @@ class _Link:
 
             self._would_block = (ssl.SSLWantReadError, ssl.SSLWantWriteError)
         self._socket.setblocking(False)
+        keep_from_children(self._socket)
         self._unwritten = b""
-        self._received = self._closed = self._waiting = False
+        self._received = self._is_waiting = self.is_closed = False
+        self._users = 0
         self._error = "it does not speak gRPC"
         authority = endpoint.partition("://")[2] if endpoint.startswith("http") else "localhost"
         server = Caller("", 0, is_secure=context is not None)
@@ -332,6 +416,24 @@ class _Link:
         except BaseException:
             self.close()
             raise
+
+    def __enter__(self) -> None:
+        with self.lock:
+            self._users += 1
+
+    def __exit__(self, kind: object, *_: object) -> None:
+        if self._process_id != os.getpid():
+            return
+        with self.lock:
+            self._users -= 1
+            # An interruption, such as KeyboardInterrupt, may have left a frame half read or half written.
+            if self.is_closed or (kind is not None and not self._is_waiting):
+                self.close()
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether it can carry another call."""
+        return not self.is_closed and self.http.can_open_stream
 
     def _wait_for_server(self, deadline: float) -> None:
         while not self._received:
@@ -347,17 +449,18 @@ class _Link:
 
         May return earlier without input.
         """
-        with self.lock:
-            if self._closed:
-                return
-            self.write()
-            self._waiting = True
-        try:
-            self._wait(timeout)
-        finally:
+        with self:
             with self.lock:
-                self._waiting = False
-                self._read()
+                self._is_waiting = False
+                if self.is_closed:
+                    return
+                self.write()
+                self._is_waiting = True
+            self._wait(timeout)
+            if self._process_id == os.getpid():
+                with self.lock:
+                    self._is_waiting = False
+                    self._read()
 
     def _wait(self, timeout: float) -> None:
         """Waits until the socket is ready, or until it is time to check for an unresponsive member."""
@@ -368,8 +471,7 @@ class _Link:
         )
 
     def _read(self) -> None:
-        if self._closed:  # by another thread, during the wait
-            self._socket.close()
+        if self.is_closed:  # during the wait
             return
         self._receive()
         self.http.advance(int(clock() * 1000))
@@ -390,7 +492,7 @@ class _Link:
 
     def write(self) -> None:
         """Writes as much as the socket takes. The caller holds the lock."""
-        while not self._closed:
+        while not self.is_closed:
             self._unwritten = self._unwritten or self.http.take_output()
             if not self._unwritten:
                 return
@@ -407,14 +509,12 @@ class _Link:
         if self._process_id != os.getpid():  # after a fork, the connection belongs to the parent
             return
         with self.lock:
-            if not self._closed:
-                self._closed = True
-                self.http.end("the client was closed")
-                if self._waiting:
-                    with suppress(OSError):  # reset by the server: the waiting thread notices that, too
-                        socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
-                else:
-                    self._socket.close()
+            self.is_closed = True
+            if self._users:  # wakes them; the last one closes the socket
+                with suppress(OSError):  # reset by the server: they notice that, too
+                    socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+            else:
+                self._socket.close()
 
 
 def _to_bytes(value: str | bytes) -> bytes:

@@ -40,10 +40,6 @@ class Threads:
         """Makes an event."""
         return ThreadEvent()
 
-    def lock(self) -> _Lock:
-        """Makes a lock."""
-        return _Lock()
-
 
 class ThreadEvent:
     """An event that a signal handler may set.
@@ -94,14 +90,3 @@ def _open(gates: set[threading.Lock]) -> None:
 _all_gates: set[threading.Lock] = set()
 if hasattr(os, "register_at_fork"):  # a child has none of the threads that would set the events
     os.register_at_fork(after_in_child=lambda: _open(_all_gates))
-
-
-class _Lock:
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-
-    async def __aenter__(self) -> None:
-        self._lock.acquire()
-
-    async def __aexit__(self, *_: object) -> None:
-        self._lock.release()

@@ -10,11 +10,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Protocol
 
+from miniraft.errors import Code
+
 if TYPE_CHECKING:
     from collections.abc import Coroutine
-    from contextlib import AbstractAsyncContextManager
-
-    from miniraft.errors import Code
 
     Metadata = tuple[tuple[str, str | bytes], ...]
 
@@ -48,6 +47,11 @@ class ConnectionFailure(RpcFailure):
     """A failure that no server reported: no connection, a lost connection, or no response in time."""
 
 
+def closed_failure(*, sent: bool = False) -> RpcFailure:
+    """Returns the failure of a request on a closed transport."""
+    return RpcFailure(Code.CANCELLED, "the client was closed", sent=sent)
+
+
 class Stream(Protocol):
     """A stream of messages in both directions."""
 
@@ -79,7 +83,7 @@ class Transport(Protocol):
         """
 
     def open(self, endpoint: str, path: str, metadata: Metadata) -> Stream:
-        """Opens a stream. Raises RpcFailure only if the transport was closed."""
+        """Opens a stream, without waiting for a connection. Raises RpcFailure only after `close`."""
 
     async def close(self) -> None:
         """Ends every call and stream."""
@@ -117,6 +121,3 @@ class Runtime(Protocol):
 
     def event(self) -> Event:
         """Makes an event."""
-
-    def lock(self) -> AbstractAsyncContextManager[Any]:
-        """Makes a lock, for `async with`."""

@@ -1,4 +1,4 @@
-"""The transport that an `AsyncClient` uses for TLS."""
+"""The transport of an `AsyncClient`."""
 
 import asyncio
 import os
@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from miniraft.client import AsyncClient, EtcdError, asynchronous, prefix, sockets
+from miniraft.client import AsyncClient, EtcdError, prefix, sockets
 from miniraft.client.async_sockets import AsyncSocketGrpc
 from miniraft.client.certificates import TlsFiles, make_context
 from miniraft.client.transport import ConnectionFailure
@@ -28,7 +28,7 @@ def use_client(request, tmp_path_factory):
 
     async def run(test):
         async with AsyncClient(address, cacert=authority.cert_file, timeout=PATIENCE_SECONDS) as client:
-            await test(client, lambda: client._connection.transport._with_tls._links[f"https://{address}"])
+            await test(client, lambda: client._connection.transport._pool().links[f"https://{address}"])
 
     with running_server(folder, *FAST_ELECTION, program=PROGRAMS[request.param](), tls=tls) as address:
         yield lambda test: run_with_timeout(run(test))
@@ -100,13 +100,3 @@ def test_a_member_that_stops_answering_is_detected_and_the_call_counts_as_sent(m
 
     with socket.create_server(("127.0.0.1", 0)) as listener:
         run_with_timeout(test(listener))
-
-
-def test_only_connections_through_a_proxy_are_left_to_grpcio(monkeypatch):
-    for name in ("grpc_proxy", "https_proxy", "http_proxy", "no_grpc_proxy"):
-        monkeypatch.delenv(name, raising=False)
-    monkeypatch.setenv("no_proxy", "a.test, .b.test")
-    assert not asynchronous._has_proxy("https://c.test:2379")
-    monkeypatch.setenv("https_proxy", "http://proxy.test:3128")
-    hosts = ("c.test", "a.test", "x.b.test", "localhost", "127.0.0.1", "[::1]")
-    assert [host for host in hosts if asynchronous._has_proxy(f"https://{host}:2379")] == ["c.test"]

@@ -214,7 +214,7 @@ def test_closing_a_client_whose_member_has_just_disconnected(server, monkeypatch
         client.put("quiet", "1")
         watch.next(WAIT_SECONDS)
         waiting = threads.submit(watch.next)
-        while not any(link._waiting for link in client._connection.transport._busy):
+        while not any(link._is_waiting for link in client._connection.transport._links.values()):
             time.sleep(0.001)
         client.close()
         assert isinstance(waiting.exception(WAIT_SECONDS), ClosedError)
@@ -298,7 +298,7 @@ def test_a_forked_child_does_not_close_its_parents_connections(server):
         received = []
         thread = Thread(target=lambda: received.append(run(stream.receive(2))))
         thread.start()
-        while not stream._link._waiting:
+        while not stream._link._is_waiting:
             time.sleep(0.001)
         if os.fork() == 0:
             run(transport.close())

@@ -57,10 +57,10 @@ def test_a_connection_that_the_member_closed_is_not_used_again():
     """Neither a read nor a write fails because of it."""
     with Etcd() as etcd, Client(etcd.endpoint) as client:
         client.put("a", "1")
-        (idle,) = client._connection.transport._idle.values()
+        (pool,) = client._connection.transport._pools.values()
         etcd.restart()
         client.put("a", "2")
-        assert len(idle) == 1
+        assert len(pool.idle) == 1
         assert client.get("a").version == 2
 
 
