@@ -112,8 +112,10 @@ def test_a_leader_kill_and_a_quorum_loss_are_shown_and_can_be_replayed(page):
     ):
         wait_for_text(page, "#events li", words)
     assert page.locator("#picture .node.down .role").text_content() == "✕ killed"
-    beside = page.locator("#picture .node.leader .beside").all_text_contents()
-    assert " ".join(beside) == "needed 2 of 3 votes, own included"
+    (voter,) = set(others) - {second}
+    wait_for_text(
+        page, "#why", re.compile(f"^{second} .*won with its own vote and that of {voter}: 2 needed")
+    )
 
     press(page, second, "kill")
     wait_for_text(page, "#quorum-words", "alive 1/3, quorum 2, quorum lost: no writes")
@@ -173,11 +175,12 @@ def test_keys_and_values_are_shown_as_text_not_markup(page):
 
 def test_the_event_list_can_be_filtered(page):
     page.locator("#events li.election").first.wait_for()
+    page.get_by_text("Filter", exact=True).click()
     page.get_by_role("checkbox", name="elections").uncheck()
     page.locator("#events li.election").first.wait_for(state="detached")
     members = set(page.locator("#events .who").all_inner_texts())
     assert members == {"n1", "n2", "n3"}
-    page.get_by_role("checkbox", name="n2").uncheck()
+    page.locator("#filters").get_by_role("checkbox", name="n2").uncheck()
     wait_for_frame(page)
     assert set(page.locator("#events .who").all_inner_texts()) == {"n1", "n3"}
 
@@ -303,49 +306,40 @@ def test_a_phone_shows_what_to_try_below_the_picture(page):
     assert step["y"] + step["height"] < 844
 
 
-MISPLACED_LABELS = """async (sizes) => {
-    const { Picture } = await import("/picture.js");
-    const drawing = document.getElementById("picture").cloneNode();
-    document.getElementById("picture").after(drawing);
-    const picture = new Picture(drawing, document.createElement("p"), document.createElement("p"));
-    const found = new Set();
-    const touches = (words, { left, right, top, bottom }) =>
-        words.left < right && left < words.right && words.top < bottom && top < words.bottom;
-    const placesOn = (path, length, matrix) => Array.from({ length: 100 }, (_, part) => {
-        const place = path.getPointAtLength((length * part) / 99);
-        const { x, y } = place.matrixTransform(matrix);
-        return { left: x, right: x, top: y, bottom: y };
-    });
-    for (const [width, height] of sizes) for (let total = 2; total <= 7; total += 1) {
-        Object.assign(drawing.style, { width: `${width}px`, height: `${height}px` });
+MISPLACED = """async (sizes) => {
+    const { SUM, distance, layOut, pairsOf, sumPlaces } = await import("/ring.js");
+    const splits = (names) => names.length === 0 ? [[]] : splits(names.slice(1)).flatMap((sides) => [
+        [[names[0]], ...sides],
+        ...sides.map((side) => sides.map((other) => (other === side ? [names[0], ...side] : other))),
+    ]);
+    const found = [];
+    for (const [width, height, most] of sizes) for (let total = 1; total <= most; total += 1) {
         const names = Array.from({ length: total }, (_, index) => `n${index + 1}`);
-        for (const name of names) {
-            const votes = names.map((member) => ({ member, granted: true }));
-            const received = { term: 2, needed: Math.floor(total / 2) + 1, votes };
-            const members = names.map((each) => ({ name: each, status: "running", term: 2, leader: name,
-                ...(each === name ? { role: "leader", received } : { role: "follower" }), answers: true }));
-            picture.update({ members, total, leader: members.find((each) => each.name === name) }, null, 0);
-            const all = drawing.getBoundingClientRect();
-            const arrows = [...drawing.querySelectorAll("path.vote, path.follows")]
-                .flatMap((path) => placesOn(path, path.getTotalLength(), path.getScreenCTM()));
-            const tags = [...drawing.querySelectorAll("rect.tag")].map((tag) => tag.getBoundingClientRect());
-            for (const line of drawing.querySelectorAll(".beside")) {
-                const words = line.getBoundingClientRect();
-                const { left, right, top, bottom } = words;
-                const beyond = [all.left - left, all.top - top, right - all.right, bottom - all.bottom];
-                const where = `${name} of ${total}, ${width} x ${height}`;
-                if (Math.max(...beyond) > 0) found.add(`cut off: ${where}`);
-                if (arrows.concat(tags).some((one) => touches(words, one))) found.add(`on arrow: ${where}`);
+        for (const split of splits(names)) {
+            const sides = split.length > 1 ? split.map((members) => ({ members })) : [];
+            const places = layOut(names, sides, width, height);
+            const [nodes, sums] = [[...places.values()], sumPlaces(places, sides, width, height)];
+            const apart = (sum, node) => Math.hypot(Math.max(0, Math.abs(sum.x - node.x) - SUM.width / 2),
+                Math.max(0, Math.abs(sum.y - node.y) - SUM.height / 2)) > 0.75 * node.size;
+            const checks = {
+                "cut off": nodes.every(({ x, y, size }) => Math.min(x, y, width - x, height - y) > size),
+                "members touch": pairsOf(nodes).every(([a, b]) => distance(a, b) > 2 * a.size),
+                "a sum on a member's words": sums.every((sum) => nodes.every((node) => apart(sum, node))),
+                "sums touch": pairsOf(sums).every(([a, b]) =>
+                    Math.abs(a.x - b.x) >= SUM.width || Math.abs(a.y - b.y) >= SUM.height),
+            };
+            for (const [what, holds] of Object.entries(checks)) {
+                if (!holds) found.push(`${what}: ${split.join(" | ")} in ${width} x ${height}`);
             }
         }
     }
-    drawing.remove();
-    return [...found];
+    return found;
 }"""
 
 
-def test_labels_in_the_picture_are_not_clipped_and_overlap_no_arrow(page):
-    assert page.evaluate(MISPLACED_LABELS, [[358, 240], [430, 620], [520, 350], [700, 620]]) == []
+def test_members_and_sums_do_not_cover_each_other_in_any_split(page):
+    """Of up to seven members, or five on a phone."""
+    assert page.evaluate(MISPLACED, [[348, 330, 5], [500, 360, 7], [680, 500, 7], [1000, 720, 7]]) == []
 
 
 def test_a_phone_shows_the_quorum_on_one_line(page):
@@ -373,7 +367,7 @@ def test_everything_can_be_reached_with_the_keyboard(page):
     for _ in range(120):
         page.keyboard.press("Tab")
         reached.add(page.evaluate("() => document.activeElement.id || document.activeElement.ariaLabel"))
-        if "scenario" in reached:
+        if "events" in reached:
             break
     assert {
         "kill -9 n1",
@@ -384,6 +378,7 @@ def test_everything_can_be_reached_with_the_keyboard(page):
         "scrub",
         "put",
         "writer",
+        "scenario",
         "events",
     } <= reached
 

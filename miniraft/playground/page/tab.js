@@ -94,7 +94,7 @@ line.addEventListener("keydown", (event) => {
   }
 });
 
-document.querySelector(".ask").after(
+document.querySelector(".timeline").after(
   html("section", { class: "panel prompt", "aria-labelledby": "prompt-heading" },
     html("div", { class: "bar" }, html("h2", { id: "prompt-heading" }, "etcdctl"),
       html("span", { class: "note" }, "The real command-line client. Try:"),

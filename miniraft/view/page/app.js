@@ -5,16 +5,20 @@ import { Guide } from "./guide.js";
 import { History } from "./history.js";
 import { Logs } from "./logs.js";
 import { Members } from "./members.js";
-import { Picture } from "./picture.js";
+import { Motion } from "./motion.js";
+import { Network } from "./network.js";
+import { Picture, eventWords } from "./picture.js";
 import { Playback } from "./playback.js";
 import { EventList } from "./events.js";
 import { Timeline } from "./timeline.js";
-import { byId, setClass, setText } from "./dom.js";
+import { byId, html, setClass, setText } from "./dom.js";
 import { clock, leaderWords, quorumWords } from "./words.js";
 import { ENDED, LOST, connect, now as sourceNow, post } from "./connection.js";
+import { hasHappened, lineOfSource } from "./preparation.js";
 import { mountModules } from "./modules.js";
+import { whyWords } from "./election.js";
 
-const TICK_MS = 500; // redraws the timeline while live
+const TICK_MS = 1000; // redraws the timeline while live
 const LONGEST_FRAME_MS = 1000; // busy browsers and hidden tabs may not call requestAnimationFrame for long
 
 let views = null; // created by the first `hello`, which has the members
@@ -45,14 +49,29 @@ function drawMoment() {
   const moment = playback.live ? present : history.at(playback.time);
   const usable = playback.live && connected;
   drawHeader(moment);
-  views.picture.update(moment, history.eventAt(playback.shown), playback.time ?? now);
+  views.picture.update(moment, playback.time ?? now, shownSince());
+  views.motion.draw();
+  views.network.update(moment, views.cluster.can.includes("partition"), usable);
+  const event = playback.live ? null : history.eventAt(playback.time);
+  setText(byId("caption"), event ? `${clock(event.time)}  ${event.member}  ${eventWords(event)}` : "");
+  setText(byId("why"), whyWords(moment));
   views.members.update(moment, usable);
   views.timeline.update(history, now);
   views.events.update(history);
   views.logs.update(moment);
   views.ask.updateTargets(present);
+  if (views.typed && hasHappened(views.typed, present) && byId("result").className === "typed") setText(byId("result"), "");
+  document.body.classList.toggle("status-only", moment.members.every((member) => !member.log));
   views.guide.update(present, history, usable);
   for (const panel of panels) panel.update(moment, history);
+}
+
+// The picture leaves out the votes and the write of an earlier scenario.
+const shownSince = () => (playback.live ? Math.min(views.guide.since, sourceNow()) : 0);
+
+function scene() {
+  const { history, picture } = views;
+  return { history, places: picture.places, time: playback.time ?? sourceNow(), live: playback.live, since: shownSince() };
 }
 
 function drawHeader(moment) {
@@ -72,51 +91,87 @@ function drawHeader(moment) {
   setText(byId("play"), playback.playing ? "❚❚ pause" : "▶ play");
 }
 
-async function act(command, name) {
-  setText(byId("result"), `${command} ${name} …`);
-  const answer = await post("/member", { command, member: name });
+async function report(doing, path, body) {
+  setText(byId("result"), `${doing} …`);
+  setClass(byId("result"), "");
+  const answer = await post(path, body);
   setText(byId("result"), answer.message);
   setClass(byId("result"), answer.ok ? "" : "bad");
   return answer;
 }
 
+// Carries out a command, or shows what to type if the source cannot.
+async function act(command, name) {
+  const line = views.cluster.can.includes(command) ? "" : lineOfSource(views.cluster, command, name);
+  if (!line) return report(`${command} ${name}`, "/member", { command, member: name });
+  const copy = html("button", { type: "button", onclick: () => navigator.clipboard.writeText(line).then(
+    () => setText(copy, "copied"), () => getSelection().selectAllChildren(copy.previousSibling)) }, "copy");
+  byId("result").replaceChildren("Type in a terminal: ", html("code", {}, line), navigator.clipboard ? copy : "");
+  setClass(byId("result"), "typed");
+  views.typed = { command, member: name };
+  return { ok: true, typed: true, message: line };
+}
+
+function carryOut(action) {
+  if (action.command) return act(action.command, action.member);
+  if (action.operation) return views.ask.send(action);
+  if (action.post === "/partition" || action.post === "/heal") return report(action.post.slice(1), action.post, action.body);
+  return action.post ? post(action.post, action.body) : views.ask.write(action.write);
+}
+
 function initialize(message) {
-  const cluster = {
-    members: new Map(message.members.map((member) => [member.name, member])),
-    arguments: message.arguments,
-    etcdctl: message.etcdctl,
-  };
-  const names = [...cluster.members.keys()];
-  const same = JSON.stringify([message.members, message.arguments]);
+  const { source = "cluster", can = ["kill", "stop", "pause", "resume", "restart", "key", "writer"], commands = {} } = message;
+  const same = JSON.stringify([source, commands, message.arguments, message.modules]);
   if (views && views.same !== same) location.reload(); // a different cluster is running there now
-  const history = new History(names, message.sinceMs);
+  const history = new History(message.members.map((member) => member.name), message.sinceMs);
   playback.history = history;
-  document.title = `miniraft cluster: ${message.folder}`;
-  const ask = views?.ask ?? new Ask(cluster);
-  if (!views && message.modules?.length) {
-    mountModules(message.modules, byId("modules"), { post, act, now: sourceNow, usable: () => playback.live && connected }).then((mounted) => {
-      panels = mounted.panels;
-      views.guide.offer(mounted.scenarios);
-      draw();
-    });
+  document.title = message.folder ? `miniraft cluster: ${message.folder}` : "miniraft cluster";
+  views ??= createViews({ source, can, commands, members: new Map(), arguments: message.arguments, etcdctl: message.etcdctl }, message);
+  Object.assign(views, { same, history });
+  if (String(can) !== String(views.cluster.can)) {
+    views.cluster.can = can;
+    views.members = new Members(byId("members"), byId("lines"), views.cluster, act);
+    views.guide.offer();
   }
-  views = {
-    same,
-    history,
-    picture: views?.picture ?? new Picture(byId("picture"), byId("picture-words"), byId("caption")),
-    members: views?.members ?? new Members(byId("members"), byId("lines"), cluster, act),
-    timeline: views?.timeline ?? new Timeline(byId("lanes"), byId("scrub"), playback),
-    events: views?.events ?? new EventList(byId("events"), byId("filters"), names, playback),
-    logs: views?.logs ?? new Logs(byId("logs")),
+  views.cluster.members = new Map(message.members.map((member) => [member.name, member]));
+}
+
+function createViews(cluster, { modules = [] }) {
+  const ask = new Ask(cluster);
+  const picture = new Picture(byId("picture"), byId("picture-words"), draw);
+  const guide = new Guide(byId("guide"), byId("scenario"), cluster, { carryOut, ask, changed: draw });
+  picture.drawing.addEventListener("click", ({ target, clientX, clientY }) => {
+    views.members.openMenu(target.closest("[data-node]")?.dataset.node, clientX, clientY);
+  });
+  mountModules(modules, byId("modules"), { post, act, now: sourceNow, usable: () => playback.live && connected }).then((mounted) => {
+    panels = mounted.panels;
+    if (mounted.scenarios.length) guide.offer(mounted.scenarios);
+    draw();
+  });
+  return {
+    cluster,
+    picture,
+    members: new Members(byId("members"), byId("lines"), cluster, act),
     ask,
-    guide: views?.guide ?? new Guide(byId("guide"), byId("scenario"), cluster, { act, ask }),
+    guide,
+    motion: new Motion(byId("motion"), byId("way"), scene),
+    network: new Network(picture, carryOut),
+    timeline: new Timeline(byId("lanes"), byId("scrub"), playback),
+    events: new EventList(byId("events"), byId("filters"), playback),
+    logs: new Logs(byId("logs")),
   };
 }
 
 function addRecords(message) {
-  views.history.add(message.records);
-  views.ask.updateWriter(message.writer);
-  draw();
+  const { history, cluster, ask, motion } = views;
+  const { version } = history;
+  const writer = JSON.stringify(ask.writer);
+  history.add(message.records);
+  for (const member of history.listed(Infinity)) cluster.members.set(member.name, { ...member, ...cluster.members.get(member.name) });
+  ask.updateWriter(message.writer);
+  // Pulses and messages come many times a second, and change only the layer that moves.
+  if (history.version !== version || JSON.stringify(ask.writer) !== writer || message.type === "hello") draw();
+  else if (history.messages.known && playback.live) motion.draw();
 }
 
 connect({
@@ -142,6 +197,7 @@ byId("live").onclick = () => playback.goLive();
 byId("pace").onchange = (event) => playback.setPace(event.target.value);
 byId("span").onchange = (event) => playback.setSpan(Number(event.target.value));
 new ResizeObserver(draw).observe(byId("lanes"));
+new ResizeObserver(draw).observe(byId("stage"));
 setInterval(() => {
-  if (playback.live) draw();
+  if (playback.live && !document.hidden) draw();
 }, TICK_MS);

@@ -4,19 +4,13 @@ import { byId, html, setText } from "./dom.js";
 import { etcdctlLine } from "./words.js";
 import { post } from "./connection.js";
 
-const KEPT = 4; // answers
+const KEPT = 3; // answers
 
 export class Ask {
   constructor(cluster) {
     this.cluster = cluster;
     this.answers = byId("answers");
-    const names = [...cluster.members.keys()];
-    const chosen = byId("target").value;
-    byId("target").replaceChildren(
-      html("option", { value: "any" }, "any member"),
-      ...names.map((name) => html("option", { value: name }, name)),
-    );
-    if (names.includes(chosen)) byId("target").value = chosen;
+    this.#offer([...cluster.members.keys()]);
     byId("ask").oninput = () => this.#drawLines();
     byId("ask").onsubmit = (event) => {
       event.preventDefault();
@@ -37,7 +31,21 @@ export class Ask {
     setText(byId("written"), acknowledged + refused ? `acknowledged ${acknowledged}, refused ${refused}${target}` : "");
   }
 
+  #offer(names) {
+    if (JSON.stringify(names) === this.offered) return;
+    this.offered = JSON.stringify(names);
+    const chosen = byId("target").value;
+    byId("target").replaceChildren(
+      html("option", { value: "any" }, "any member"),
+      ...names.map((name) => Object.assign(html("option", {}, name), { value: name })),
+    );
+    if (names.includes(chosen)) byId("target").value = chosen;
+  }
+
   updateTargets(moment) {
+    byId("ask").parentElement.hidden = !this.cluster.can.includes("key");
+    byId("writer").hidden = !this.cluster.can.includes("writer");
+    this.#offer(moment.members.map((member) => member.name));
     for (const member of moment.members) {
       const option = [...byId("target").options].find((each) => each.value === member.name);
       const leads = member === moment.leader ? " (leader)" : member.status === "running" ? "" : ` (${member.state})`;

@@ -1,14 +1,21 @@
 // Helpers for building the page. Strings are always inserted as text, never as markup.
 
+import { isolated, visible } from "./text.js";
+
 const SVG = "http://www.w3.org/2000/svg";
 
 function fill(node, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) {
     if (name.startsWith("on")) node.addEventListener(name.slice(2), value);
-    else if (value !== false && value != null) node.setAttribute(name, value === true ? "" : value);
+    else if (value !== false && value != null) node.setAttribute(name, value === true ? "" : visible(String(value)));
   }
-  node.append(...children.filter((child) => child != null && child !== false));
+  node.append(...children.filter((child) => child != null && child !== false).flatMap((child) => asText(node, child)));
   return node;
+}
+
+function asText(node, child) {
+  if (typeof child !== "string") return child;
+  return node instanceof HTMLElement ? isolated(child) : visible(child);
 }
 
 export function html(tag, attributes = {}, ...children) {
@@ -21,7 +28,15 @@ export function svg(tag, attributes = {}, ...children) {
 
 // Changes the node only if the text differs, to preserve focus and selection.
 export function setText(node, text) {
-  if (node.textContent !== text) node.textContent = text;
+  if (node.textContent !== visible(text ?? "")) node.replaceChildren(...[asText(node, text ?? "")].flat());
+}
+
+// Changes only the attributes that differ, which avoids painting.
+export function setAttributes(node, attributes) {
+  for (const [name, value] of Object.entries(attributes)) {
+    if (node.getAttribute(name) !== String(value)) node.setAttribute(name, value);
+  }
+  return node;
 }
 
 export function setClass(node, name) {

@@ -9,43 +9,56 @@ const KINDS = [
   ["election", "elections"],
   ["action", "actions"],
   ["request", "puts and gets"],
+  ["write", "writes of any client"],
+  ["change", "members and network"],
   ["problem", "problems"],
   ["event", "other events"],
 ];
-const SIGNS = { election: "⚑", action: "⚡", request: "⇄", problem: "⚠", event: "·" };
+const SIGNS = { election: "⚑", action: "⚡", request: "⇄", write: "✎", change: "◆", problem: "⚠", event: "·" };
 
-const kindOf = (event) => (event.kind === "request" ? "request" : event.category);
+const CHANGES = ["membership", "partition", "restore"];
+
+function kindOf({ kind, category }) {
+  if (kind === "request") return kind;
+  return CHANGES.includes(category) ? "change" : category in SIGNS ? category : "event";
+}
 
 export class EventList {
   #items = new WeakMap();
   #drawn = "";
   #follows = true; // whether to scroll to new events; off after the user scrolls away from the end
 
-  constructor(list, filters, names, playback) {
+  constructor(list, filters, playback) {
     this.list = list;
     this.playback = playback;
-    this.members = new Set(names);
+    this.members = new Set();
+    this.filtered = new Set(); // the members that have a filter
+    this.filters = filters;
     this.kinds = new Set(KINDS.map(([kind]) => kind));
     this.filterVersion = 0;
     list.addEventListener("scroll", () => {
       this.#follows = list.scrollTop + list.clientHeight >= list.scrollHeight - 30;
     });
     new ResizeObserver(() => this.#follow()).observe(list);
-    filters.replaceChildren(
-      ...names.map((name) => this.#filter(name, name, this.members)),
-      ...KINDS.map(([kind, words]) => this.#filter(kind, `${SIGNS[kind]} ${words}`, this.kinds)),
-    );
+    filters.replaceChildren(...KINDS.map(([kind, words]) => this.#filter(kind, `${SIGNS[kind]} ${words}`, this.kinds)));
   }
 
   update(history) {
     const { playback } = this;
     const current = playback.live ? null : history.eventAt(playback.time);
     const state = `${history.version} ${this.filterVersion} ${playback.time}`;
-    if (state === this.#drawn) return;
+    if (state === this.#drawn && history === this.history) return;
     this.#drawn = state;
+    this.history = history;
+    for (const name of history.names.filter((each) => !this.filtered.has(each))) {
+      this.filtered.add(name);
+      this.members.add(name);
+      this.filters.append(this.#filter(name, name, this.members));
+    }
     if (playback.live && this.shownTime !== null) this.#follows = true; // has returned to live
     this.shownTime = playback.time;
-    const wanted = history.events.filter((event) => this.members.has(event.member) && this.kinds.has(kindOf(event)));
+    const isShown = (name) => this.members.has(name) || !this.filtered.has(name);
+    const wanted = history.events.filter((event) => isShown(event.member) && this.kinds.has(kindOf(event)));
     const end = playback.live ? wanted.length : wanted.findLastIndex((event) => event.time <= playback.time) + 60;
     const shown = wanted.slice(Math.max(0, end - SHOWN), Math.max(end, 0));
     const items = shown.map((event) => this.#item(event));

@@ -2,65 +2,99 @@
 // been observed.
 
 import { actionLine, scenarios as ofSource } from "./shell.js";
-import { html, setText } from "./dom.js";
-import { now, post } from "./connection.js";
+import { hasHappened, isPossible, preparation } from "./preparation.js";
+import { html, setClass, setText } from "./dom.js";
+import { majorities } from "./majorities.js";
+import { now } from "./connection.js";
 import { scenarios } from "./scenarios.js";
 
 export class Guide {
-  constructor(place, chooser, cluster, { act, ask }) {
-    this.cluster = cluster;
-    this.act = act;
-    this.ask = ask;
-    this.about = html("p");
+  since = 0; // when the scenario was chosen; the picture leaves out what happened before
+  #typed = null; // the command that the user has to type, and what to call when it has had its effect
+
+  constructor(place, chooser, cluster, { carryOut, ask, changed }) {
+    Object.assign(this, { cluster, carryOut, ask, changed, chooser });
+    this.about = html("p", { class: "about" });
     this.list = html("ol", { class: "steps" });
     // A scenario starts with all members up, because its steps depend on which member is the leader.
-    this.repair = html("div", { class: "repair" },
-      html("p", {}, "This needs all members to be up, and a leader."),
-      html("button", { type: "button", class: "do", onclick: () => this.#startAll() }, "start all members"));
+    this.lacks = html("p");
+    this.prepare = html("button", { type: "button", class: "do", onclick: () => this.#prepare() });
+    this.prepareError = html("p", { class: "bad", role: "status" });
+    this.repair = html("div", { class: "repair" }, this.lacks, this.prepare, this.prepareError);
     const again = html("button", { type: "button", onclick: () => {
-      this.#choose(this.scenario);
+      this.#choose(this.scenario, now());
       bringIntoView(chooser);
     } }, "restart scenario");
     place.replaceChildren(this.about, this.repair, this.list, html("div", { class: "buttons" }, again));
-    this.chooser = chooser;
     this.offer([]);
   }
 
   // Offers the page's scenarios, after those of modules.
-  offer(ofModules) {
+  offer(ofModules = this.ofModules) {
     const { chooser, cluster } = this;
-    const fitting = [...ofModules, ...scenarios, ...ofSource].filter((scenario) => cluster.members.size >= scenario.needs);
+    this.ofModules = ofModules;
+    const fitting = [...ofModules, ...scenarios, ...majorities, ...ofSource].filter((scenario) => isPossible(scenario, cluster));
+    chooser.closest("section").hidden = !fitting.length;
     chooser.replaceChildren(...fitting.map((scenario, index) => html("option", { value: index }, scenario.title)));
-    chooser.onchange = () => this.#choose(fitting[chooser.value]);
-    this.#choose(fitting[0]);
+    chooser.onchange = () => this.#choose(fitting[chooser.value], now());
+    if ((this.known || this.since) && fitting.includes(this.scenario)) chooser.value = fitting.indexOf(this.scenario);
+    else if (fitting.length) this.#choose(fitting[0], 0);
   }
 
-  #choose(scenario) {
-    this.scenario = scenario;
+  #choose(scenario, since) {
+    Object.assign(this, { scenario, since });
     this.known = null; // the scenario's state; created when its first step is run
+    this.#typed?.settle(false);
     this.steps = scenario.steps.map((step, index) => new StepView(step, index + 1, () => this.#run(index)));
     setText(this.about, scenario.about);
+    setText(this.prepareError, "");
     this.list.replaceChildren(...this.steps.map((step) => step.root));
+    if (since) this.ask.answers.replaceChildren();
+    this.#redraw();
+  }
+
+  #redraw() {
     if (this.present) this.update(this.present, this.history, this.usable);
+    this.changed();
+  }
+
+  // Returns what the cluster lacks for the scenario to start, or null.
+  #lacking() {
+    const { scenario, present, history } = this;
+    const words = scenario.ready?.(present, history);
+    return preparation(scenario, present, this.cluster) ?? (words ? { words, label: "prepare", actions: scenario.repair ?? [] } : null);
   }
 
   update(present, history, usable) {
     Object.assign(this, { present, history, usable });
-    const ready = Boolean(this.known) || (present.alive === present.total && Boolean(present.leader));
-    this.repair.hidden = ready;
-    this.list.hidden = !ready;
-    this.repair.lastChild.disabled = !usable;
-    if (!ready) return;
+    if (!this.scenario) return;
+    if (this.#typed && hasHappened(this.#typed.action, present)) this.#typed.settle(true);
+    const lacking = this.known ? null : this.#lacking();
+    this.repair.hidden = !lacking && !this.preparing;
+    this.list.hidden = !this.repair.hidden;
+    if (lacking) setText(this.lacks, lacking.words);
+    setText(this.prepare, this.preparing ? "working …" : lacking?.label);
+    this.prepare.hidden = !this.preparing && !lacking?.actions.length;
+    this.prepare.disabled = !usable || Boolean(this.preparing);
+    if (this.list.hidden) return;
     // Until the scenario has changed a member, another one may still become the leader.
     if (this.known && !this.known.acted && present.leader) {
       Object.assign(this.known, this.#assignRoles(), { begun: this.known.begun });
     }
+    const known = this.#allKnown();
+    const next = () => this.steps.find((step) => step.state !== "seen");
+    const first = next();
+    first?.check(known);
+    this.steps.forEach((step) => step.update(known, this.cluster, step === next(), usable, this.#typed?.action));
+    if (first !== next()) bringIntoView((next() ?? first).root);
+  }
+
+  #allKnown() {
+    const { present, history } = this;
     const written = history.requests.filter(({ writer, ok, time }) => writer && ok && time > this.known?.doneAt).length;
-    const known = {
+    return {
       ...(this.known ?? this.#assignRoles()), now: present, writer: this.ask.writer, written, events: history.events, history,
     };
-    const next = this.steps.findIndex((step) => step.state === "to do" || step.state === "running");
-    this.steps.forEach((step, index) => step.update(known, this.cluster, index === next, usable));
   }
 
   // Assigns the members' roles in the scenario, based on the current leader.
@@ -74,30 +108,56 @@ export class Guide {
 
   async #run(index) {
     this.known ??= this.#assignRoles();
-    const { known, steps } = this;
-    const step = steps[index];
+    const { known } = this;
+    const step = this.steps[index];
     known.answer = undefined;
     known.doneAt = now();
-    const actions = step.step.run({ ...known, now: this.present, writer: this.ask.writer });
+    const actions = step.left ?? step.step.run(this.#allKnown());
     known.acted ||= actions.some((what) => what.command || what.post);
     step.state = "running";
-    this.update(this.present, this.history, this.usable);
-    for (const what of actions) {
-      if (what.command) await this.act(what.command, what.member);
-      else if (what.operation) known.answer = await this.ask.send(what);
-      else if (what.post) known.answer = await post(what.post, what.body);
-      else await this.ask.write(what.write);
-    }
-    step.state = "done";
-    this.update(this.present, this.history, this.usable);
-    bringIntoView((steps[index + 1] ?? step).root);
+    this.#redraw();
+    const { answer, left } = await this.#carryOutAll(actions, () => known === this.known);
+    known.answer = answer;
+    step.finish(actions, answer, left);
+    this.#redraw();
   }
 
-  async #startAll() {
-    for (const { name, status } of this.present.members) {
-      if (status === "paused") await this.act("resume", name);
-      else if (status !== "running") await this.act("restart", name);
+  async #prepare() {
+    const { steps } = this;
+    this.preparing = true;
+    setText(this.prepareError, "");
+    this.#redraw();
+    const { answer, left } = await this.#carryOutAll(this.#lacking()?.actions ?? [], () => steps === this.steps);
+    if (left && steps === this.steps) setText(this.prepareError, `✗ ${answer.message}`);
+    // The records come after the answers. Until then, the button would offer the same change again.
+    for (let tries = left ? 0 : 50; tries && this.#lacking()?.actions.length; tries -= 1) {
+      await new Promise((done) => setTimeout(done, 100));
     }
+    this.preparing = false;
+    this.#redraw();
+  }
+
+  // Stops at a command that fails, and returns it and the actions after it as `left`. A put or get may fail.
+  async #carryOutAll(actions, isWanted) {
+    let answer;
+    for (const [index, action] of actions.entries()) {
+      if (!isWanted()) break;
+      const result = await this.carryOut(action);
+      if (result.typed && !(await this.#effectOf(action))) break;
+      if (action.operation || action.post) answer = result;
+      if (!result.ok && !action.operation) return { answer: result, left: actions.slice(index) };
+    }
+    return { answer, left: null };
+  }
+
+  #effectOf(action) {
+    return new Promise((resolve) => {
+      this.#typed = { action, settle: (happened) => {
+        this.#typed = null;
+        resolve(happened);
+      } };
+      this.#redraw();
+    });
   }
 }
 
@@ -107,7 +167,8 @@ const bringIntoView = (element) => element.scrollIntoView({ block: "nearest" });
 class StepView {
   constructor(step, number, run) {
     this.step = step;
-    this.state = "to do"; // then running, then done, then seen
+    this.state = "to do"; // then running, then done or failed, then seen
+    this.expected = html("span");
     this.say = html("span");
     this.lines = html("div", { class: "line" });
     this.button = html("button", { type: "button", class: "do", onclick: run }, "do it");
@@ -116,29 +177,38 @@ class StepView {
       html("div", { class: "bar" }, html("b", { class: "number" }, String(number)), this.say, this.button),
       html("div", { class: "more" },
         this.lines,
-        html("p", {}, html("b", {}, "Expected: "), step.expect),
+        html("p", {}, html("b", {}, "Expected: "), this.expected),
         step.why ? html("p", {}, html("b", {}, "Why: "), step.why) : null,
         this.seen));
   }
 
-  update(known, cluster, next, usable) {
-    const { step } = this;
-    if (this.state === "to do") {
+  // A step has failed if a command was refused, or if a put or get has not had the expected answer.
+  finish(actions, answer, left) {
+    this.left = left;
+    this.state = left || actions.at(-1)?.operation ? "failed" : "done";
+    this.failure = `${left ? "" : "not as expected: "}${answer?.text ?? answer?.message}`;
+  }
+
+  check(known) {
+    const { step, state, left } = this;
+    if ((state !== "done" && state !== "failed") || left?.[0].command || (left && !step.seen)) return;
+    this.found = step.seen ? step.seen(known.now, known) : "done";
+    if (this.found) this.state = "seen";
+  }
+
+  update(known, cluster, next, usable, typed) {
+    const { step, state } = this;
+    if (state === "to do") {
       setText(this.say, step.say(known));
+      setText(this.expected, typeof step.expect === "function" ? step.expect(known) : step.expect);
       this.#drawLines(step.run(known), known, cluster);
     }
-    if (this.state === "done") {
-      const found = step.seen ? step.seen(known.now, known) : "done";
-      if (found) {
-        this.state = "seen";
-        setText(this.seen, `✓ ${found}`);
-      } else setText(this.seen, "… not observed yet");
-    }
-    // A read may have been too early, so it can be repeated.
-    const again = this.state === "done" && step.run(known).every((what) => what.operation === "get");
-    this.button.disabled = !usable || !(again || (next && this.state === "to do"));
-    setText(this.button, { running: "…", "to do": "do it" }[this.state] ?? (again ? "again" : "done"));
-    this.root.className = `${this.state.replace(" ", "-")}${next ? " next" : ""}`;
+    const waiting = typed ? `… waiting for you to type: ${actionLine(typed, known.now, cluster)}` : "";
+    setText(this.seen, { running: waiting, done: "… not observed yet", failed: `✗ ${this.failure}`, seen: `✓ ${this.found}` }[state]);
+    const again = state === "failed" || (state === "done" && Boolean(step.again));
+    this.button.disabled = !usable || !(again || (next && state === "to do"));
+    setText(this.button, again ? "again" : state === "to do" ? "do it" : "…");
+    setClass(this.root, `${state.replace(" ", "-")}${next ? " next" : ""}`);
   }
 
   #drawLines(actions, known, cluster) {

@@ -3,6 +3,11 @@
 // Each member has three tracks of records, each sorted by time: its process, its status, and its part in elections
 // from its log. They arrive with different delays. The state at a time combines the latest record of each track.
 
+import { Messages } from "./messages.js";
+
+const NO_CUTS = { time: 0, links: [], sides: [] };
+const KEPT = { pulse: 500, log: 1000 }; // records of one member; 500 pulses are two minutes
+
 // Returns the index of the last record at or before a time, or -1.
 function lastAt(track, time) {
   let low = 0;
@@ -25,6 +30,16 @@ class MemberTracks {
   process = [];
   answer = [];
   raft = [];
+  pulse = [];
+  log = [];
+
+  // Gives each round of votes the time when it last changed, since every record repeats them.
+  dated(record) {
+    const before = this.raft[lastAt(this.raft, record.time)];
+    const dated = (round, old) => round
+      && (JSON.stringify({ ...round, time: old?.time }) === JSON.stringify(old) ? old : { ...round, time: record.time });
+    return { ...record, cast: dated(record.cast, before?.cast), received: dated(record.received, before?.received) };
+  }
 
   at(time) {
     const process = this.process[lastAt(this.process, time)];
@@ -34,6 +49,7 @@ class MemberTracks {
     const answer = ofProcess(this.answer[answerIndex], this.answer[answerIndex]?.asked);
     const raftIndex = lastAt(this.raft, time);
     const raft = ofProcess(this.raft[raftIndex], this.raft[raftIndex]?.time);
+    const pulse = this.pulse[lastAt(this.pulse, time)];
     const alive = process.state === "running" || process.state === "paused";
     return {
       status: alive ? process.state : "down",
@@ -41,7 +57,11 @@ class MemberTracks {
       pid: process.pid,
       answers: process.state === "running" && Boolean(answer?.answer),
       report: this.#lastReport(answerIndex),
-      votedAt: raft?.time, // when it last took part in an election
+      heard: Boolean(process.heard),
+      pulse: ofProcess(pulse, pulse?.time),
+      log: this.log[lastAt(this.log, time)],
+      why: raft?.why,
+      silenceMs: raft?.silenceMs,
       cast: raft?.cast,
       received: raft?.received,
       ...part(raft, answer),
@@ -83,7 +103,8 @@ function part(raft, answer) {
 
 export class History {
   constructor(names, since) {
-    this.names = names;
+    this.names = [...names]; // of all that have been members
+    this.first = names.map((name) => ({ name })); // the members until the cluster has told its own list
     this.since = since; // the history is complete from this time on
     this.events = []; // can be stepped through: events, and puts and gets of the page
     this.requests = []; // all puts and gets, including the writer's
@@ -91,28 +112,71 @@ export class History {
     this.bandsVersion = 0; // increases when a band of the timeline may have changed
     this.begin = Infinity;
     this.others = new Map(); // the records of every other kind, by kind
+    this.messages = new Messages();
+    this.leaders = new Map(); // by term
+    this.longestTimerMs = 1;
     this.tracks = new Map(names.map((name) => [name, new MemberTracks()]));
   }
 
   add(records) {
     for (const record of records) this.#add(record);
-    this.version += 1;
   }
 
   #add(record) {
-    const tracks = this.tracks.get(record.member);
+    const { kind } = record;
+    if (kind === "message") return this.messages.add(record);
+    if (kind !== "pulse") this.version += 1;
     this.begin = Math.min(this.begin, Math.max(record.time, this.since));
-    if (record.kind === "event") insert(this.events, record);
-    else if (record.kind === "request") {
+    if (kind === "event") insert(this.events, record);
+    else if (kind === "request") {
       insert(this.requests, record);
       if (!record.writer) insert(this.events, record);
-    } else if (tracks?.[record.kind]) {
-      insert(tracks[record.kind], record);
-      this.bandsVersion += 1;
-    } else {
-      if (!this.others.has(record.kind)) this.others.set(record.kind, []);
-      insert(this.others.get(record.kind), record);
+    } else if (["process", "answer", "raft", "pulse", "log"].includes(kind)) this.#addOfMember(record);
+    else {
+      if (!this.others.has(kind)) this.others.set(kind, []);
+      insert(this.others.get(kind), record);
+      if (kind === "membership") this.#addMembers(record.members);
     }
+  }
+
+  #addOfMember(record) {
+    const { kind, member } = record;
+    const tracks = this.#tracksOf(member);
+    if (kind === "log") this.#noteWrite(record, tracks.log.at(-1));
+    insert(tracks[kind], kind === "raft" ? tracks.dated(record) : record);
+    if (tracks[kind].length > KEPT[kind]) tracks[kind].shift();
+    if (!KEPT[kind]) this.bandsVersion += 1;
+    if (record.timer) this.longestTimerMs = Math.max(this.longestTimerMs, record.timer.lengthMs);
+    if (record.role === "leader" || record.answer?.leads) this.leaders.set(record.term ?? record.answer.term, member);
+  }
+
+  #addMembers(members) {
+    for (const { name } of members) {
+      if (!this.names.includes(name)) this.names.push(name);
+      this.#tracksOf(name);
+    }
+    this.bandsVersion += 1;
+  }
+
+  #tracksOf(name) {
+    if (!this.tracks.has(name)) this.tracks.set(name, new MemberTracks());
+    return this.tracks.get(name);
+  }
+
+  // Adds a record of the kind "written" when the first log shows a new entry with a key.
+  #noteWrite({ time, entries }, before) {
+    const entry = before && entries.findLast(({ key }) => key);
+    if (!entry || before.entries.some(({ index, term }) => index === entry.index && term === entry.term)) return;
+    const last = this.latest("written");
+    const isNew = !last || (entry.term - last.entry.term || entry.index - last.entry.index) > 0;
+    // After a restore, terms and indexes start again.
+    const restored = !isNew && this.events.some((event) => event.category === "restore" && event.time > last.time);
+    if (isNew || restored) this.#add({ kind: "written", time, entry });
+  }
+
+  // Returns the cluster's list of members at a time.
+  listed(time) {
+    return (this.latest("membership", time) ?? this.others.get("membership")?.[0])?.members ?? this.first;
   }
 
   // Returns the last record of a kind at or before a time, or null.
@@ -123,23 +187,33 @@ export class History {
 
   // Returns the state of the whole cluster at a time.
   at(time) {
-    const members = this.names.map((name) => ({ name, ...this.tracks.get(name).at(time) }));
-    const voters = members.filter((member) => member.role !== "learner");
-    const alive = voters.filter((member) => member.answers).length;
+    const members = this.listed(time).map(({ name, learner, started }) => {
+      const member = { name, ...this.tracks.get(name).at(time) };
+      if (started === false && member.status !== "running" && !member.report) member.state = "not started";
+      return { ...member, votes: !(learner ?? member.role === "learner") };
+    });
+    const voters = members.filter((member) => member.votes);
+    const living = voters.filter((member) => member.answers || member.heard);
+    const alive = living.length;
     const quorum = Math.floor(voters.length / 2) + 1;
+    const cuts = this.latest("cuts", time) ?? NO_CUTS;
+    const ofSides = cuts.sides.map((side) => living.filter(({ name }) => side.members.includes(name)).length);
+    const together = ofSides.length ? Math.max(...ofSides) : alive;
     const leaders = members.filter((member) => member.status === "running" && member.role === "leader");
     const leader = leaders.sort((one, other) => other.term - one.term)[0] ?? null;
     const term = Math.max(0, ...members.map((member) => member.term));
     const total = voters.length;
-    return { time, members, alive, total, quorum, canLose: alive - quorum, leader, term };
+    return { time, members, alive, total, quorum, canLose: together - quorum, leader, term, cuts };
   }
 
   // Returns a member's states over time: [{from, until, status, role, term}], the last until Infinity.
   bands(name) {
     const tracks = this.tracks.get(name);
     const bands = [];
-    for (const from of tracks.changeTimes()) {
-      const { status, role, term, state } = tracks.at(from);
+    const changes = (this.others.get("membership") ?? []).map((record) => record.time);
+    for (const from of [...tracks.changeTimes(), ...changes].sort((one, other) => one - other)) {
+      const isMember = this.listed(from).some((member) => member.name === name);
+      const { status, role, term, state } = isMember ? tracks.at(from) : { status: "unknown", role: "", term: 0 };
       const last = bands.at(-1);
       if (last && last.status === status && last.role === role && last.term === term) continue;
       if (last) last.until = from;

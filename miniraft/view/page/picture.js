@@ -1,33 +1,63 @@
-// Draws the members as nodes, with arrows for followers and for the votes of the last election.
+// Draws the members as nodes, with the links between them, the sides of a partition and the votes of an election.
 
-import { clock, leaderWords, quorumWords, roleWords, termClass } from "./words.js";
-import { setDrawing, setText, svg } from "./dom.js";
+import { RIM, SUM, along, between, distance, layOut, pairsOf, pathThrough, rifts, sumPlaces } from "./ring.js";
+import { ballotsOf, stands } from "./election.js";
+import { leaderWords, list, quorumWords, roleWords, termClass } from "./words.js";
+import { setAttributes, setDrawing, setText, svg } from "./dom.js";
+import { isCut } from "./network.js";
+import { reducedMotion } from "./motion.js";
 
-const WIDTH = 520;
-const LINE = 15; // height of a line of text beside a node
-const OLD_MS = 15_000; // votes older than this are dimmed
+const VOTES_SHOWN_MS = 5000;
+const GLIDE_MS = 450; // of members to their new places
 
 export class Picture {
-  constructor(drawing, words, caption) {
+  places = new Map();
+  #glide = null;
+
+  constructor(drawing, words, changed) {
     this.drawing = drawing;
     this.words = words;
-    this.caption = caption;
+    this.changed = changed;
   }
 
-  update(moment, event, now) {
-    const box = this.drawing.getBoundingClientRect();
-    const { height, places } = layOut(moment.members, (WIDTH * box.height) / (box.width || 1));
-    this.drawing.setAttribute("viewBox", `0 0 ${WIDTH} ${height}`);
-    const follows = moment.members.filter((member) => member.leader && member.leader !== member.name);
+  // Votes cast before `since` are left out.
+  update(moment, now, since) {
+    const { width, height } = this.drawing.getBoundingClientRect();
+    const { members, cuts } = moment;
+    const sides = cuts.sides.length > 1 ? cuts.sides : [];
+    const wanted = layOut(members.map((member) => member.name), sides, width, height);
+    const places = this.#glideTo(wanted, `${width} ${height}`);
+    const sums = sumPlaces(wanted, sides, width, height);
+    const ballots = ballotsOf(moment, Math.max(since, now - VOTES_SHOWN_MS));
+    const voted = ballots.map(({ from, to }) => [from, to]);
+    setAttributes(this.drawing, { viewBox: `0 0 ${width} ${height}` });
     setDrawing(
       this.drawing,
       arrowHeads(),
-      ...follows.filter((member) => places.has(member.leader)).map((member) => followArrow(member, places)),
-      ...votesOf(moment).map((vote) => voteArrow(vote, places, now)),
-      ...moment.members.map((member) => node(member, places.get(member.name), moment.total)),
+      ...sides.map((side) => island(side, places)),
+      ...rifts(places, sides).map((rift) => svg("path", { class: "rift", d: pathThrough(rift) })),
+      ...pairsOf(members).map((pair) => link(pair, places, cuts, voted)),
+      ...ballots.map((vote) => voteArrow(vote, places)),
+      ...members.map((member) => node(member, places.get(member.name), moment)),
+      ...sides.map((side, index) => sum(side, sums[index])),
     );
     setText(this.words, description(moment));
-    setText(this.caption, event ? `${clock(event.time)}  ${event.member}  ${eventWords(event)}` : "");
+  }
+
+  #glideTo(wanted, frame) {
+    const goal = JSON.stringify([...wanted]);
+    if (goal !== this.#glide?.goal) {
+      const jumps = reducedMotion.matches || frame !== this.#glide?.frame;
+      this.#glide = { goal, frame, from: this.places, begun: jumps ? -Infinity : performance.now() };
+    }
+    const { from, begun } = this.#glide;
+    const part = 1 - (1 - Math.min(1, (performance.now() - begun) / GLIDE_MS)) ** 3;
+    this.places = new Map([...wanted].map(([name, place]) => {
+      const old = from.get(name) ?? place;
+      return [name, part < 1 ? { ...along(old, place, part), size: old.size + (place.size - old.size) * part } : place];
+    }));
+    if (part < 1) this.changed();
+    return this.places;
   }
 }
 
@@ -38,88 +68,65 @@ export function eventWords(event) {
   return `${request}${how}: ${event.ok ? event.text : `refused: ${event.text}`} (${event.tookMs} ms)`;
 }
 
-// Places the members on a ring, the first one at the top. If `room` is more than the drawing's height, the ring is
-// stretched.
-function layOut(members, room) {
-  const count = members.length;
-  const few = count <= 3;
-  const height = few ? 350 : 480;
-  const size = few ? 50 : count <= 5 ? 46 : 40;
-  const [wide, high] = count === 1 ? [0, 0] : few ? [152, 113] : [196, 172];
-  const middle = height / 2 + (count === 3 ? 10 : few ? -6 : -11);
-  const more = count === 1 ? 0 : Math.max(0, room - height) / 2;
-  const places = new Map(
-    members.map((member, index) => {
-      const angle = (2 * Math.PI * index) / count - Math.PI / 2;
-      const [x, y] = [WIDTH / 2 + wide * Math.cos(angle), middle + (high + more) * Math.sin(angle)];
-      return [member.name, { x, y, size, isAbove: y < middle - 1, isCentred: Math.abs(x - WIDTH / 2) < 1 }];
-    }),
-  );
-  return { height, places };
-}
-
 function arrowHeads() {
   const head = (name) =>
     svg("marker", { id: `head-${name}`, class: name, viewBox: "0 0 10 10", refX: 9, refY: 5,
-      markerWidth: 7, markerHeight: 7, orient: "auto-start-reverse" }, svg("path", { d: "M0 0 10 5 0 10z" }));
+      markerWidth: 5.5, markerHeight: 5.5, orient: "auto-start-reverse" }, svg("path", { d: "M0 0 10 5 0 10z" }));
   return svg("defs", {}, head("tip"), head("granted"), head("refused"));
 }
 
-// Returns a line between the edges of two nodes, shifted sideways by `aside`. `tag` is the place for its label.
-function between(from, to, aside) {
-  const length = Math.hypot(to.x - from.x, to.y - from.y) || 1;
-  const along = { x: (to.x - from.x) / length, y: (to.y - from.y) / length };
-  const side = { x: -along.y * aside, y: along.x * aside };
-  const gap = 6;
-  const start = { x: from.x + along.x * (from.size + gap) + side.x, y: from.y + along.y * (from.size + gap) + side.y };
-  const end = { x: to.x - along.x * (to.size + gap) + side.x, y: to.y - along.y * (to.size + gap) + side.y };
-  return { start, end, tag: { x: 0.58 * start.x + 0.42 * end.x, y: 0.58 * start.y + 0.42 * end.y } };
+const sumWords = ({ voters, total, needs }) => `${voters} of ${total}, needs ${needs}`;
+const sideClass = ({ voters, needs }) => (voters >= needs ? "majority" : "minority");
+
+function island(side, places) {
+  const own = [...places].filter(([name]) => side.members.includes(name)).map(([, place]) => place);
+  if (!own.length) return null;
+  return svg("path", { class: `island ${sideClass(side)}`, d: `${pathThrough([...own, own[0]])}z`,
+    "stroke-width": 2 * (own[0].size + RIM + 4) });
 }
 
-function followArrow(member, places) {
-  const { start, end } = between(places.get(member.name), places.get(member.leader), -7);
-  const frozen = member.status !== "running";
-  return svg("path", {
-    class: `follows${frozen ? " frozen" : ""}`,
-    d: `M${start.x} ${start.y}L${end.x} ${end.y}`,
-    "marker-end": "url(#head-tip)",
-  });
+function sum(side, { x, y }) {
+  const { width, height } = SUM;
+  return svg("g", { class: `sum ${sideClass(side)}`, transform: `translate(${x} ${y})` },
+    svg("rect", { x: -width / 2, y: -height / 2, width, height, rx: height / 2 }),
+    svg("text", { y: 4.5 }, sumWords(side)));
 }
 
-// Returns the votes of the latest round: [{from, to, granted, preVote, reason, time}].
-function votesOf(moment) {
-  const rounds = [];
-  for (const { name, votedAt, cast, received } of moment.members) {
-    for (const vote of cast?.votes ?? []) rounds.push({ ...vote, ...roundOf(cast, votedAt), from: name, to: vote.member });
-    for (const vote of received?.votes ?? []) rounds.push({ ...vote, ...roundOf(received, votedAt), from: vote.member, to: name });
+// Draws the link between two members: cut, as an arrow from a follower to its leader, or as a faint line.
+function link([one, other], places, cuts, voted) {
+  const names = [one.name, other.name];
+  const line = (from, to) => between(places.get(from.name), places.get(to.name), 0);
+  if (isCut(cuts.links, names)) {
+    if (cuts.sides.some(({ members }) => members.includes(one.name) !== members.includes(other.name))) return null;
+    const { x, y } = along(...line(one, other), 0.5);
+    return svg("g", { class: "cut", "data-link": JSON.stringify(names) },
+      svg("title", {}, `The link between ${list(names)} is cut. Click to mend it.`),
+      svg("path", { d: pathThrough(line(one, other)) }),
+      svg("circle", { cx: x, cy: y, r: 12 }),
+      svg("text", { x, y: y + 5 }, "✕"));
   }
-  const known = moment.leader ? rounds.filter((vote) => vote.term <= moment.leader.term) : rounds;
-  const newest = Math.max(0, ...known.map((vote) => vote.order));
-  const drawn = new Map();
-  for (const vote of known) {
-    if (vote.order === newest && vote.from !== vote.to) drawn.set(`${vote.from} ${vote.to}`, vote);
-  }
-  return [...drawn.values()];
+  const follows = (from, to) => from.status === "running" && from.leader === to.name;
+  const [from, to] = follows(one, other) ? [one, other] : [other, one];
+  if (!follows(from, to)) return isCut(voted, names) ? null : svg("path", { class: "link", d: pathThrough(line(from, to)) });
+  return svg("path", { class: "follows", d: pathThrough(line(from, to)), "marker-end": "url(#head-tip)" });
 }
 
-function roundOf({ term, preVote }, time) {
-  return { term, preVote, time, order: term * 2 + (preVote ? 0 : 1) };
-}
-
-function voteArrow(vote, places, now) {
+function voteArrow(vote, places) {
   const from = places.get(vote.from);
   const to = places.get(vote.to);
   if (!from || !to) return null;
-  const { start, end, tag } = between(from, to, 12);
+  const [start, end] = between(from, to, 14);
+  const tag = along(start, end, 0.42);
   const kind = vote.granted ? "granted" : "refused";
-  const words = `${vote.granted ? "✓" : "✗"} ${vote.preVote ? "pre-vote" : "vote"}`;
+  const name = vote.preVote ? "pre-vote" : "vote";
+  const words = `${vote.granted ? "✓" : "✗"}${distance(start, end) > 110 ? ` ${name}` : ""}`;
   const width = words.length * 7.4 + 12;
-  return svg("g", { class: `ballot${now - vote.time > OLD_MS ? " old" : ""}` },
-    svg("title", {}, vote.granted ? `${vote.from} voted for ${vote.to} in term ${vote.term}`
-      : `${vote.from} refused to vote for ${vote.to} in term ${vote.term}: ${vote.reason}`),
+  return svg("g", { class: "ballot" },
+    svg("title", {}, vote.granted ? `${vote.from} gave its ${name} to ${vote.to} for term ${vote.term}`
+      : `${vote.from} refused its ${name} to ${vote.to} for term ${vote.term}: ${vote.reason}`),
     svg("path", {
       class: `vote ${kind}${vote.preVote ? " pre" : ""}`,
-      d: `M${start.x} ${start.y}L${end.x} ${end.y}`,
+      d: pathThrough([start, end]),
       "marker-end": `url(#head-${kind})`,
     }),
     svg("rect", { class: `tag ${kind}`, x: tag.x - width / 2, y: tag.y - 10, width, height: 20, rx: 10 }),
@@ -129,47 +136,37 @@ function voteArrow(vote, places, now) {
 
 const SIGNS = { leader: "★", down: "✕", paused: "❚❚" };
 
-function node(member, place, total) {
+function node(member, place, moment) {
   const { x, y, size } = place;
   const { status, role } = member;
   const what = status === "running" ? role || "starting" : status;
   const sign = SIGNS[status] ?? SIGNS[role];
-  const words = `${sign ? `${sign} ` : ""}${roleWords(member)}`;
-  const letter = Math.min(size * 0.26, (size * 2.7) / words.length); // so that the text fits into the node
-  return svg("g", { class: `node ${what} ${termClass(member.term)}`, transform: `translate(${x} ${y})` },
-    what === "leader" ? svg("circle", { class: "halo", r: size + 6 }) : null,
-    what === "learner" ? svg("rect", { class: "body", x: -size, y: -size, width: 2 * size, height: 2 * size, rx: 10 })
-      : svg("circle", { class: "body", r: size }),
-    svg("text", { class: "name", y: -size * 0.28, "font-size": size * 0.42 }, member.name),
-    svg("text", { class: "role", y: size * 0.12, "font-size": letter }, words),
-    svg("text", { class: "term", y: size * 0.48, "font-size": size * 0.25 }, member.term ? `term ${member.term}` : ""),
-    ...beside(place, besides(member, total)),
+  const silent = status === "running" && role && !member.answers;
+  const words = silent ? "no answer" : `${sign ? `${sign} ` : ""}${roleWords(member)}`;
+  const name = member.name.length > 16 ? `${member.name.slice(0, 7)}…${member.name.slice(-8)}` : member.name;
+  const below = !member.term ? "" : status === "paused" && role === "leader" ? `led term ${member.term}` : `term ${member.term}`;
+  // The size of the letters makes a text fit into the node.
+  const text = (kind, line, height, most, room) => svg("text", { class: kind, y: size * height,
+    "font-size": Math.min(most, (size * room) / Math.max(1, line.length)).toFixed(1) }, line);
+  return svg("g", { class: `node ${what} ${termClass(member.term)}`, transform: `translate(${x} ${y})`, "data-node": member.name },
+    svg("title", {}, member.name),
+    what === "leader" ? svg("circle", { class: "halo", r: size + 7 }) : null,
+    member.votes ? svg("circle", { class: "body", r: size })
+      : svg("rect", { class: "body", x: -0.88 * size, y: -0.88 * size, width: 1.76 * size, height: 1.76 * size, rx: 0.5 * size }),
+    text("name", name, -0.22, size * 0.44, 2.5),
+    text("role", words, 0.16, Math.max(11, size * 0.23), 2.8),
+    text("term", below, 0.48, Math.max(9.5, size * 0.2), 2.5),
+    stands(member) && member.received ? tally(member.received, moment.quorum, size) : null,
   );
 }
 
-// Places lines of text on the outer side of the node, where there are no arrows.
-function beside({ x, size, isAbove, isCentred }, lines) {
-  const isRight = x > WIDTH / 2;
-  const out = Math.min(size + 26, (isRight ? WIDTH - x : x) - 4);
-  const [name, from, first] = isCentred ? ["beside starts", size + 10, isAbove ? -0.8 * size : 0.6 * size]
-    : [`beside ${isRight ? "ends" : "starts"}`, isRight ? out : -out,
-      isAbove ? -size - 13 - LINE * (lines.length - 1) : size + 19];
-  return lines.map((line, index) => svg("text", { class: name, x: from, y: first + LINE * index, "font-size": 12 }, line));
-}
-
-function besides(member, total) {
-  const { status, role, received } = member;
-  if (status === "down") return [];
-  if (status === "paused") return role ? ["frozen as", role] : [];
-  if (role === "candidate" || role === "pre-candidate") {
-    const votes = received.votes.filter((vote) => vote.granted).length;
-    return received.needed ? [`has ${votes} of`, `${received.needed} needed`] : [];
-  }
-  // Not the number of votes received: the leader stops counting at a quorum, while arrows also show later votes.
-  if (role === "leader" && total > 1 && received?.term === member.term) {
-    return [`needed ${received.needed} of`, `${total} votes,`, "own included"];
-  }
-  return member.answers ? [] : ["no answer"];
+// Draws a dot for each vote that a candidate needs, filled if it has the vote.
+function tally(received, quorum, size) {
+  const votes = received.votes.filter((vote) => vote.granted).length;
+  return svg("g", { class: "tally" },
+    svg("title", {}, `has ${votes} of ${quorum} needed`),
+    ...Array.from({ length: quorum }, (_, index) => svg("circle", { class: index < votes ? "has" : "",
+      cx: (index - (quorum - 1) / 2) * size * 0.22, cy: size * 0.7, r: size * 0.07 })));
 }
 
 function description(moment) {
@@ -177,5 +174,8 @@ function description(moment) {
     const leader = roleWords(member) === "follower" ? ` of ${member.leader}` : "";
     return `${member.name} is ${roleWords(member)}${leader}`;
   });
-  return `${leaderWords(moment)}; ${quorumWords(moment)}. ${each.join("; ")}.`;
+  const { links, sides } = moment.cuts;
+  const cuts = sides.length > 1 ? sides.map((side) => ` ${list(side.members)}: ${sumWords(side)}.`)
+    : links.map((names) => ` The link between ${list(names)} is cut.`);
+  return `${leaderWords(moment)}; ${quorumWords(moment)}. ${each.join("; ")}.${cuts.join("")}`;
 }

@@ -5,31 +5,38 @@
 // its last put or get), `begun` (its start time), `written` (number of the writer's acknowledged writes since the
 // last step), and `now` (the current state of the cluster).
 
+import { list } from "./words.js";
+
 const kill = (member) => ({ command: "kill", member });
 const pause = (member) => ({ command: "pause", member });
 const resume = (member) => ({ command: "resume", member });
 const restart = (member) => ({ command: "restart", member });
-const put = (key, value, member = "any") => ({ operation: "put", key, value, member, serializable: false });
-const get = (key, member = "any", serializable = false) => ({ operation: "get", key, value: "", member, serializable });
+export const put = (key, value, member = "any") => ({ operation: "put", key, value, member, serializable: false });
+export const get = (key, member = "any", serializable = false) => ({ operation: "get", key, value: "", member, serializable });
 const write = (on) => ({ write: on });
 
-const list = (names) => (names.length < 2 ? names.join("") : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`);
-const of = (moment, name) => moment.members.find((member) => member.name === name);
-const leads = ({ leader }) => `${leader.name} leads in term ${leader.term}`;
+export const of = (moment, name) => moment.members.find((member) => member.name === name);
+export const leads = ({ leader }) => `${leader.name} leads in term ${leader.term}`;
 
 // Results that several steps expect.
 const anotherLeader = (moment, c) => moment.leader && moment.leader.term > c.term && leads(moment);
-const everybodyFollows = (moment) =>
+export const everybodyFollows = (moment) =>
   moment.leader && moment.alive === moment.total
   && moment.members.every((member) => member.leader === moment.leader.name) && `all follow ${moment.leader.name}`;
-const acknowledged = (_moment, c) => c.answer?.ok && `acknowledged: ${c.answer.detail}`;
-const refused = (_moment, c) => c.answer && !c.answer.ok && `failed: ${c.answer.text}`;
-const answers = (value) => (_moment, c) => c.answer?.ok && c.answer.text === value && `the answer is ${value}`;
+export const acknowledged = (_moment, c) => c.answer?.ok && `acknowledged: ${c.answer.detail}`;
+export const refused = (_moment, c) => c.answer && !c.answer.ok && `failed: ${c.answer.text}`;
+export const answers = (value) => (_moment, c) => c.answer?.ok && c.answer.text === value && `the answer is ${value}`;
+export const leftUncommitted = (key) => (moment, c) => {
+  const { log } = of(moment, c.leader);
+  const entry = log?.entries.find((each) => each.key === key && each.index > log.commit);
+  return entry && refused(moment, c) && `no OK, and entry ${entry.index} of term ${entry.term} is not committed`;
+};
 
 export const scenarios = [
   {
     title: "Kill the leader",
     needs: 3,
+    uses: ["kill", "restart", "writer"],
     about: "The leader crashes. How long are writes unavailable, and how is the next leader chosen?",
     steps: [
       {
@@ -64,6 +71,7 @@ export const scenarios = [
   {
     title: "Lose the quorum",
     needs: 3,
+    uses: ["kill", "restart", "key"],
     about: "Without a majority of the members, nothing can be committed. What still works?",
     steps: [
       {
@@ -116,12 +124,13 @@ export const scenarios = [
   {
     title: "A paused leader",
     needs: 3,
+    uses: ["pause", "resume", "key"],
     about: "A process that hangs is harder to detect than one that crashes, because its connections stay open.",
     steps: [
       {
         say: (c) => `Pause the leader, ${c.leader}.`,
         run: (c) => [pause(c.leader)],
-        expect: "Nothing happens for an election timeout. Then another member becomes leader.",
+        expect: "The heartbeats stop, and the timers run down. The member whose timer ends first stands for election.",
         why: "No connection was closed, so the members only notice missing heartbeats. Each has a random timeout, so "
           + "that usually one of them starts an election before the others.",
         seen: anotherLeader,
@@ -129,8 +138,8 @@ export const scenarios = [
       {
         say: (c) => `Write through the paused ${c.leader}.`,
         run: (c) => [put("colour", "ice", c.leader)],
-        expect: "No answer within five seconds. The picture shows it as paused, still leader of the old term.",
-        why: "The operating system still accepts connections for it. Clients have to use a timeout.",
+        expect: "No answer. The picture shows it as paused, still leader of the old term.",
+        why: "A paused process neither answers nor refuses. Only its own timeout tells a client to try another member.",
         seen: refused,
       },
       {
@@ -147,6 +156,8 @@ export const scenarios = [
   {
     title: "A write that reached a minority",
     needs: 3,
+    uses: ["pause", "kill", "restart", "key"],
+    hurried: true,
     about: "A leader appends a write to its log and crashes before any other member has it. Is the write lost?",
     steps: [
       {
@@ -158,9 +169,9 @@ export const scenarios = [
       {
         say: (c) => `Pause ${list(c.others)}, and immediately write through the leader, ${c.leader}.`,
         run: (c) => [...c.others.map(pause), put("colour", "lost", c.leader)],
-        expect: "No answer within five seconds: the entry is in one log only, so it is not committed.",
+        expect: "No OK. The entry is in one log only, with a dashed border: not committed.",
         why: "A timeout does not mean failure: if the others had resumed in time, the write would have been committed.",
-        seen: refused,
+        seen: leftUncommitted("colour"),
       },
       {
         say: () => "Kill all members. The paused ones lose the messages that they have not read.",
@@ -193,6 +204,7 @@ export const scenarios = [
   {
     title: "A stale serializable read",
     needs: 3,
+    uses: ["pause", "resume", "kill", "restart", "key"],
     about: "A partitioned member answers serializable reads from its local data, which may be stale.",
     steps: [
       {
@@ -253,6 +265,7 @@ export const scenarios = [
   {
     title: "Restart everything",
     needs: 1,
+    uses: ["kill", "restart", "key"],
     about: "All members crash at the same time. Is the data safe?",
     steps: [
       {

@@ -1,6 +1,7 @@
 // The shell commands that are equivalent to the buttons.
 
-import { etcdctlLine } from "./words.js";
+import { etcdctlLine, quote } from "./words.js";
+import { lineOfSource } from "./preparation.js";
 
 export const NOTE = "The equivalent commands for a terminal:";
 export const scenarios = []; // those that only this source has
@@ -13,18 +14,26 @@ export function commandLines(command, member, cluster) {
 }
 
 function plainLine(command, member, cluster) {
-  if (command === "restart") return cluster.members.get(member.name).start;
-  return member.pid ? `kill ${SIGNALS[command]} ${member.pid}` : null;
+  if (command === "restart") return cluster.members.get(member?.name)?.start;
+  return member?.pid && SIGNALS[command] ? `kill ${SIGNALS[command]} ${member.pid}` : null;
 }
 
 function clusterLine(command, name, cluster) {
-  return `miniraft cluster ${command} ${name}${cluster.arguments}`;
+  return lineOfSource(cluster, command, name) || `miniraft cluster ${command}${name ? ` ${quote(name)}` : ""}${cluster.arguments}`;
+}
+
+function networkLine({ post, body }, cluster) {
+  const groups = body?.groups?.map((names) => quote(names.join(","))).join(" ");
+  const command = post === "/heal" ? "heal" : post === "/partition" && groups ? "partition" : "";
+  if (!command) return "";
+  const line = cluster.commands[command] ?? `miniraft cluster ${command}${groups ? " {groups}" : ""}${cluster.arguments}`;
+  return line.replace("{groups}", () => groups);
 }
 
 // Returns the shell command for an action of a scenario.
 export function actionLine(what, moment, cluster) {
   if (what.operation) return etcdctlLine(what, cluster);
-  if (what.post) return "";
+  if (what.post) return networkLine(what, cluster);
   if (!what.command) {
     return what.write ? "while sleep 1; do etcdctl-py put counter $((n+=1)); done" : "Ctrl-C";
   }
@@ -34,4 +43,4 @@ export function actionLine(what, moment, cluster) {
   return plain ? `${plain}   # or ${line}` : line;
 }
 
-export const processWords = (member) => (member.pid ? `pid ${member.pid}` : "no process");
+export const processWords = (member) => (member.pid ? `pid ${member.pid}` : "");

@@ -2,14 +2,14 @@
 // requests. Dragging selects an earlier moment.
 
 import { clock, roleWords, termClass } from "./words.js";
-import { svg } from "./dom.js";
+import { setDrawing, svg } from "./dom.js";
 import { eventWords } from "./picture.js";
 
-const LEFT = 46;
+const LEFT = 56;
 const RIGHT = 14;
 const FLAGS = 26;
-const LANE = 30;
-const WRITES = 34;
+const LANE = 24;
+const WRITES = 42;
 const AXIS = 20;
 const LABEL = 76; // width of a time on the axis
 const SNAP = 5; // pixels within which a click selects an event
@@ -42,20 +42,27 @@ export class Timeline {
     this.history = history;
     const within = (record) => record.time >= from && record.time <= until;
     const events = history.events.filter(within);
-    const marks = events.filter((event) => event.action);
-    const lanes = history.names.map((name, index) => {
+    const isMember = (band) => band.status !== "unknown" && band.until > from && band.from < until;
+    const present = history.listed(Infinity).map(({ name }) => name);
+    this.names = history.names.filter((name) => present.includes(name) || this.#bandsOf(name).some(isMember));
+    const marks = events.filter((event) => GLYPHS[event.action] && this.names.includes(event.member));
+    const lanes = this.names.map((name, index) => {
       const marked = marks.filter((event) => event.member === name).map((event) => this.x(event.time));
       return this.#lane(name, FLAGS + index * LANE, { from, until: Math.min(until, now), marked });
     });
-    const top = FLAGS + history.names.length * LANE;
+    const top = FLAGS + this.names.length * LANE;
     const height = top + WRITES + AXIS;
     this.drawing.setAttribute("viewBox", `0 0 ${width} ${height}`);
     this.drawing.setAttribute("height", height);
-    this.drawing.replaceChildren(
+    setDrawing(
+      this.drawing,
       hatch(),
+      ...this.#partitions(history, from, Math.min(until, now), top),
       ...lanes,
       ...this.#flags(events, top, width),
       ...marks.map((event) => this.#mark(event)),
+      ...this.#changes(events, top),
+      this.#entries(events, top),
       this.#writes(history.requests.filter(within), top),
       ...this.#axis(from, until, top + WRITES),
       this.#cursor(now, top + WRITES),
@@ -66,7 +73,7 @@ export class Timeline {
   #lane(name, y, part) {
     const bands = this.#bandsOf(name).filter((band) => band.until > part.from && band.from < part.until);
     return svg("g", { class: "lane" },
-      svg("text", { class: "label", x: 4, y: y + LANE / 2 + 5 }, name),
+      svg("text", { class: "label", x: 4, y: y + LANE / 2 + 5 }, name.length > 6 ? `…${name.slice(-5)}` : name),
       ...bands.map((band) => this.#band(band, y, part)));
   }
 
@@ -83,7 +90,7 @@ export class Timeline {
     const left = this.x(Math.max(band.from, from));
     const width = Math.max(1.5, this.x(Math.min(band.until, until)) - left);
     const what = band.status === "running" ? band.role || "starting" : band.status;
-    const thin = what === "leader" ? 0 : what === "down" ? 11 : 5;
+    const thin = what === "leader" ? 0 : what === "down" ? 8 : 2;
     const words = bandWords(band);
     const inset = marked.some((x) => Math.abs(x - left) < 14) ? 15 : 6; // leaves space for a mark
     const place = { x: left, y: y + 3 + thin, width, height: LANE - 6 - 2 * thin };
@@ -111,8 +118,39 @@ export class Timeline {
     });
   }
 
+  // Shades the times during which links were cut.
+  #partitions(history, from, until, bottom) {
+    return (history.others.get("cuts") ?? []).map((cuts, index, all) => {
+      const [left, right] = [Math.max(from, cuts.time), Math.min(until, all[index + 1]?.time ?? until)].map(this.x);
+      if (!cuts.links.length || right <= left) return null;
+      const words = cuts.sides.length > 1 ? cuts.sides.map((side) => side.members.join(",")).join(" | ") : "links cut";
+      return svg("rect", { class: "split", x: left, y: FLAGS - 3, width: right - left, height: bottom - FLAGS + 6 },
+        svg("title", {}, `${clock(cuts.time)} ${words}`));
+    });
+  }
+
+  // Marks changes of the member list, and restores.
+  #changes(events, bottom) {
+    return events.filter(({ category }) => category === "membership" || category === "restore").map((event) => {
+      const x = this.x(event.time);
+      return svg("g", { class: `change ${event.category}` },
+        svg("title", {}, `${clock(event.time)} ${event.member} ${event.text}`),
+        svg("path", { d: `M${x} ${FLAGS}V${bottom}l-4 4 4 4 4-4-4-4` }),
+        event.category === "restore" ? svg("text", { x: x - 8, y: bottom + 10 }, "restored") : null);
+    });
+  }
+
+  // Marks the writes of all clients.
+  #entries(events, y) {
+    const byPlace = new Map(events.filter(({ category }) => category === "write").map((event) => [Math.round(this.x(event.time) / 3), event]));
+    return svg("g", { class: "lane" },
+      svg("text", { class: "label small", x: 4, y: y + 12 }, "all writes"),
+      ...[...byPlace.values()].map((event) => svg("rect", { class: "written", x: this.x(event.time) - 1, y: y + 4, width: 2.5, height: 9 },
+        svg("title", {}, `${clock(event.time)} ${event.member} ${event.text}`))));
+  }
+
   #mark(event) {
-    const y = FLAGS + this.history.names.indexOf(event.member) * LANE + LANE / 2;
+    const y = FLAGS + this.names.indexOf(event.member) * LANE + LANE / 2;
     return svg("g", { class: `mark ${event.action}`, transform: `translate(${this.x(event.time)} ${y})` },
       svg("title", {}, `${clock(event.time)} ${event.member} ${event.text}`),
       svg("circle", { r: 9 }),
@@ -132,12 +170,12 @@ export class Timeline {
       const title = svg("title", {}, `${clock(request.time)} ${request.member} ${eventWords(request)}`);
       const kind = request.operation === "put" ? "put" : "get";
       return request.ok
-        ? svg("g", { class: `request ok ${kind}` }, title, svg("circle", { cx: x, cy: y + 10, r: 3.5 }))
-        : svg("g", { class: `request refused ${kind}` }, title, svg("path", { d: `M${x - 4} ${y + 20}l8 8m0-8-8 8` }));
+        ? svg("g", { class: `request ok ${kind}` }, title, svg("circle", { cx: x, cy: y + 22, r: 3.5 }))
+        : svg("g", { class: `request refused ${kind}` }, title, svg("path", { d: `M${x - 4} ${y + 30}l8 8m0-8-8 8` }));
     });
     return svg("g", { class: "lane" },
-      svg("text", { class: "label small", x: 4, y: y + 14 }, "acked"),
-      svg("text", { class: "label small", x: 4, y: y + 28 }, "refused"),
+      svg("text", { class: "label small", x: 4, y: y + 25 }, "acked"),
+      svg("text", { class: "label small", x: 4, y: y + 38 }, "refused"),
       ...dots);
   }
 

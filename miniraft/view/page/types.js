@@ -3,7 +3,7 @@
 
 /** @typedef {{name: string, id: string, url: string, learner: boolean, started: boolean}} Listed */
 /** @typedef {{member: string, granted: boolean, reason: string}} Vote */
-/** @typedef {{term: number, preVote: boolean, needed: number, votes: Vote[]}} Round */
+/** @typedef {{term: number, preVote: boolean, needed: number, votes: Vote[], time: number}} Round */
 /** @typedef {{index: number, term: number, operation: string, key: string, origin: string}} Entry */
 /** @typedef {{members: string[], voters: number, total: number, needs: number}} Side */
 /** @typedef {{time: number, links: [string, string][], sides: Side[]}} Cuts */
@@ -59,7 +59,9 @@
  * @property {boolean} [answers]
  * @property {number | null} [pid]
  * @property {Report | null} [report]
- * @property {number} [votedAt]
+ * @property {boolean} [heard] by another member, though the source cannot reach it
+ * @property {string} [why] it last stood: "timeout", "disconnected" or "transfer"
+ * @property {number} [silenceMs] before it last stood
  * @property {Round} [cast]
  * @property {Round} [received]
  * @property {Pulse} [pulse]
@@ -141,6 +143,7 @@
  * @property {number} needs the least number of members
  * @property {number} [size] the exact number of members; the page adds or removes some first
  * @property {string[]} [uses] what the source must be able to do, as in `Cluster.can`
+ * @property {boolean} [hurried] the source must do it itself, as there is no time to type a command
  * @property {(moment: Moment, history: import("./history.js").History) => string} [ready] why it cannot start yet, or ""
  * @property {Action[]} [repair] what makes it ready
  * @property {Step[]} steps

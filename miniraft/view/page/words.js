@@ -1,5 +1,7 @@
 // Formats times, sizes, quorums, roles and etcdctl commands.
 
+import { quoteInvisible, visible } from "./text.js";
+
 export function clock(time) {
   const date = new Date(time);
   const two = (number) => String(number).padStart(2, "0");
@@ -7,16 +9,22 @@ export function clock(time) {
   return `${two(date.getHours())}:${two(date.getMinutes())}:${two(date.getSeconds())}.${thousandths}`;
 }
 
+export const seconds = (ms) => (ms < 1000 ? `${Math.round(ms)} ms` : `${(ms / 1000).toFixed(1)} s`);
+
+export const list = (names) => (names.length < 2 ? names.join("") : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`);
+
 export function size(bytes) {
   if (bytes < 1024) return `${bytes} B`;
   if (bytes < 1024 ** 2) return `${Math.round(bytes / 1024)} KiB`;
   return `${(bytes / 1024 ** 2).toFixed(1)} MiB`;
 }
 
-export function quorumWords({ alive, total, quorum, canLose }) {
+export function quorumWords({ alive, total, quorum, canLose, cuts }) {
   const lose = canLose >= 0 ? `can lose ${canLose}` : "quorum lost: no writes";
+  const sides = cuts.sides.map((side) => side.members.length).sort((one, other) => other - one);
+  const split = sides.length > 1 ? [`split ${sides.join(" + ")}`] : [];
   // Non-breaking spaces keep each word together with its number.
-  return [`alive ${alive}/${total}`, `quorum ${quorum}`, lose].map((part) => part.replaceAll(" ", "\u00a0")).join(", ");
+  return [`alive ${alive}/${total}`, ...split, `quorum ${quorum}`, lose].map((part) => part.replaceAll(" ", "\u00a0")).join(", ");
 }
 
 export function leaderWords({ leader, term }) {
@@ -37,6 +45,7 @@ export const termClass = (term) => (term ? `t${term % 6}` : "no-term");
 
 // Quotes a word for the shell, if necessary.
 export function quote(word) {
+  if (visible(word) !== word) return quoteInvisible(word);
   return /^[A-Za-z0-9_@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
 }
 

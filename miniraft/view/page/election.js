@@ -1,0 +1,102 @@
+// What the picture tells of an election: the timers before it, its votes, and why it was held.
+
+import { list, seconds } from "./words.js";
+
+/** @import { History } from "./history.js" */
+/** @import { Member, Moment, Round, Vote } from "./types.js" */
+
+/**
+ * @typedef {object} Ballot
+ * @property {string} from the voter
+ * @property {string} to the candidate
+ * @property {boolean} granted
+ * @property {string} reason
+ * @property {boolean} preVote
+ * @property {number} term
+ * @property {number} time
+ */
+
+export const HEARD_MS = 450; // a member that was silent for longer has missed several heartbeats
+const STALE_MS = 2500; // an older pulse says nothing about the present
+
+/** @type {(member: Member) => boolean} */
+export const stands = ({ status, role }) => status === "running" && (role === "candidate" || role === "pre-candidate");
+
+/**
+ * Returns what is left of a member's election timer, or null if it has none that runs.
+ * @param {Member} member
+ * @param {History} history
+ * @param {number} time
+ * @returns {{remainingMs: number, runsDown: boolean} | null}
+ */
+export function timerOf({ name, pulse, status, role }, history, time) {
+  if (!pulse?.timer || status !== "running" || role === "leader" || time - pulse.time > STALE_MS) return null;
+  const { remainingMs, lengthMs } = pulse.timer;
+  let passedMs = Math.max(0, time - pulse.time);
+  if (history.messages.known) {
+    const heard = history.messages.lastFromLeader(name, pulse.time, time);
+    if (heard) passedMs = time - heard - (lengthMs - remainingMs);
+  } else if (lengthMs - remainingMs + passedMs < HEARD_MS) {
+    passedMs = 0; // heartbeats come more often than pulses
+  }
+  const left = Math.max(0, remainingMs - passedMs);
+  return { remainingMs: left, runsDown: lengthMs - left >= HEARD_MS };
+}
+
+/**
+ * Returns the votes of the latest round among those cast after `since`.
+ * @param {Moment} moment
+ * @param {number} since
+ * @returns {Ballot[]}
+ */
+export function ballotsOf(moment, since) {
+  /** @type {(round: Round, vote: Vote, from: string, to: string) => Ballot} */
+  const ballot = ({ term, preVote, time }, { granted, reason }, from, to) => {
+    return { from, to, granted, reason, term, preVote, time };
+  };
+  const all = moment.members.flatMap(({ name, cast, received }) => [
+    ...(cast?.votes.map((vote) => ballot(cast, vote, name, vote.member)) ?? []),
+    ...(received?.votes.map((vote) => ballot(received, vote, vote.member, name)) ?? []),
+  ]);
+  const recent = all.filter(({ from, to, time }) => from !== to && time >= since);
+  /** @type {(vote: Ballot) => number} */
+  const order = ({ term, preVote }) => term * 2 + (preVote ? 0 : 1);
+  // Members that are cut off keep asking for pre-votes; that does not hide the election that the others have held.
+  const won = recent.filter((vote) => vote.term <= (moment.leader?.term ?? Infinity));
+  const shown = won.length ? won : recent;
+  const newest = Math.max(...shown.map(order));
+  const latest = shown.filter((vote) => order(vote) === newest);
+  return [...new Map(latest.map((vote) => [`${vote.from} ${vote.to}`, vote])).values()];
+}
+
+/** @param {Member} member */
+function cause({ why, silenceMs }) {
+  if (why === "disconnected") return "the leader's connection closed";
+  if (why === "transfer") return "the leader asked it to take over";
+  if (why !== "timeout") return "";
+  return `its timer ran out${silenceMs ? ` after ${seconds(silenceMs)} without a leader` : ""}`;
+}
+
+/**
+ * Says why the leader leads, or why there is none.
+ * @param {Moment} moment
+ */
+export function whyWords({ leader, members, total, quorum, canLose, cuts }) {
+  if (leader) {
+    if (total === 1) return `${leader.name} is the only voter, and so a majority by itself.`;
+    const { name, received, term } = leader;
+    if (received?.term !== term || received.preVote) return "";
+    const voters = received.votes.filter((vote) => vote.granted && vote.member !== name).map((vote) => vote.member);
+    const votes = voters.length ? `its own vote and ${voters.length > 1 ? "those" : "that"} of ${list(voters)}` : "";
+    const stood = cause(leader) ? `stood because ${cause(leader)}. It ` : "";
+    return `${name} ${stood}won with ${votes || "its own vote"}: ${received.needed} needed.`;
+  }
+  if (!members.length) return "No member has answered yet.";
+  if (canLose < 0) {
+    const reach = cuts.sides.length ? "no side has" : "there are not";
+    return `A leader needs ${quorum} of ${total} votes, and ${reach} that many members running.`;
+  }
+  const candidate = members.find(stands);
+  if (candidate && cause(candidate)) return `${candidate.name} asks for votes because ${cause(candidate)}.`;
+  return members.some((member) => member.pulse?.timer) ? "The member whose timer runs out first will stand." : "";
+}

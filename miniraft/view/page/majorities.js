@@ -1,0 +1,221 @@
+// The scenarios about majorities: partitions, and a cluster that grows. See scenarios.js for their form.
+
+import { HEAL, partition } from "./network.js";
+import { acknowledged, answers, everybodyFollows, get, leads, leftUncommitted, of, put, refused } from "./scenarios.js";
+import { entryAt } from "./way.js";
+import { list } from "./words.js";
+
+/** @import { Known, Moment, Scenario, Step } from "./types.js" */
+
+/**
+ * Returns the leader of the scenario's start with its neighbours in the picture, and the other members.
+ * @param {Known} c
+ * @param {number} count
+ */
+function sides({ all, leader }, count) {
+  const first = all.indexOf(leader);
+  const near = all.filter((_, index) => (index - first + all.length) % all.length < count);
+  return [near, all.filter((name) => !near.includes(name))];
+}
+
+/** @type {(c: Known) => string[][]} */
+const minorityAndMajority = (c) => sides(c, Math.floor((c.all.length - 1) / 2));
+
+/** @type {(moment: Moment, c: Known) => string | false} */
+const majorityLeads = (moment, c) => minorityAndMajority(c)[1].includes(moment.leader?.name ?? "") && leads(moment);
+
+/** @type {(moment: Moment) => string | false} */
+function logsAgree(moment) {
+  const ends = moment.members.map(({ log }) => log && log.commit === log.last && log.entries.at(-1));
+  const [end] = ends;
+  if (!end || !everybodyFollows(moment)) return false;
+  const same = ends.every((other) => other && other.index === end.index && other.term === end.term);
+  return same && `all logs end with entry ${end.index} of term ${end.term}`;
+}
+
+/** @type {(total: number) => (moment: Moment) => string | false} */
+const grownTo = (total) => (moment) =>
+  moment.total === total &&
+  logsAgree(moment) &&
+  `${total} members, quorum ${moment.quorum}, can lose ${moment.canLose}`;
+
+/** @type {Step} */
+const WRITE_FIRST = {
+  say: () => "Write a key while all members are connected.",
+  run: () => [put("colour", "blue")],
+  expect: "OK, and one more entry in every log.",
+  seen: acknowledged,
+};
+
+/** @type {Scenario[]} */
+export const majorities = [
+  {
+    title: "Split five members 3 + 2",
+    needs: 5,
+    size: 5,
+    uses: ["partition", "key"],
+    about: "The network breaks, and every member keeps running. Which side may go on?",
+    steps: [
+      WRITE_FIRST,
+      {
+        say: (c) => `Split ${list(sides(c, 2)[0])}, with the leader, from ${list(sides(c, 2)[1])}.`,
+        run: (c) => [partition(sides(c, 2))],
+        expect: "The timers of the three run down, and they elect one of them. The old leader steps down.",
+        why: "Three of five are a majority, with or without the old leader. Two of five are not.",
+        seen: (moment, c) => of(moment, c.leader).role !== "leader" && majorityLeads(moment, c),
+      },
+      {
+        say: (c) => `Write through ${sides(c, 2)[1][0]}, one of the three.`,
+        run: (c) => [put("colour", "green", sides(c, 2)[1][0])],
+        expect: "OK. Three logs grow, and two do not.",
+        seen: acknowledged,
+      },
+      {
+        say: (c) => `Write through ${c.leader}, one of the two.`,
+        run: (c) => [put("other", "red", c.leader)],
+        expect: "No OK: this side has no leader.",
+        why: "The two keep asking for pre-votes and get two of the three that they need, so their term does not rise.",
+        seen: refused,
+      },
+      {
+        say: () => "Heal the network.",
+        run: () => [HEAL],
+        expect: "The two follow the new leader, and receive what they missed.",
+        seen: logsAgree,
+      },
+      {
+        say: (c) => `Read from ${c.leader}.`,
+        run: (c) => [get("colour", c.leader)],
+        expect: "green: what the majority wrote.",
+        seen: answers("green"),
+      },
+    ],
+  },
+  {
+    title: "Split four members 2 + 2",
+    needs: 4,
+    size: 4,
+    uses: ["partition", "key"],
+    about: "Is a fourth member better than three? All four keep running, and the network breaks in the middle.",
+    steps: [
+      WRITE_FIRST,
+      {
+        say: (c) => `Split ${list(sides(c, 2)[0])} from ${list(sides(c, 2)[1])}.`,
+        run: (c) => [partition(sides(c, 2))],
+        expect: "Each side has 2 of 4 and needs 3. The leader steps down, and nobody takes its place.",
+        why: "If half were enough, both sides could elect a leader. An odd number cannot be split into equal halves.",
+        seen: (moment) => moment.cuts.sides.length === 2 && !moment.leader && "no leader on either side",
+      },
+      {
+        say: (c) => `Write through ${c.leader}.`,
+        run: (c) => [put("colour", "red", c.leader)],
+        expect: "No OK.",
+        seen: refused,
+      },
+      {
+        say: (c) => `Write through ${sides(c, 2)[1][0]}, on the other side.`,
+        run: (c) => [put("colour", "green", sides(c, 2)[1][0])],
+        expect: "No OK here either, although every member is running.",
+        seen: refused,
+      },
+      {
+        say: () => "Heal the network.",
+        run: () => [HEAL],
+        expect: "They elect a leader.",
+        why: "Four members can lose one, as three can. The fourth only adds a way to fail.",
+        seen: logsAgree,
+      },
+    ],
+  },
+  {
+    title: "A leader is cut off",
+    needs: 3,
+    uses: ["partition", "key"],
+    about: "A leader does not notice at once that it is left with a minority. What becomes of a write that it accepts?",
+    steps: [
+      WRITE_FIRST,
+      {
+        say: (c) => `Cut ${list(minorityAndMajority(c)[0])} off, and immediately write through ${c.leader}.`,
+        run: (c) => [partition(minorityAndMajority(c)), put("lost", "yes", c.leader)],
+        expect: "No OK. The entry “lost” is in its log with a dashed border: not committed.",
+        why: "It leads for another election timeout, and appends the entry. No majority confirms it. If the write came too late for that, restart the scenario.",
+        seen: leftUncommitted("lost"),
+      },
+      {
+        say: () => "Compare the logs.",
+        run: () => [],
+        expect: "The majority has a new leader, and another entry at the same index.",
+        why: "A new leader begins its term with an empty entry.",
+        seen: (moment, c) => {
+          const index = (of(moment, c.leader).log?.commit ?? 0) + 1;
+          const [old, present] = [of(moment, c.leader), moment.leader].map((one) => one && entryAt(one, index));
+          const differ = old && present && majorityLeads(moment, c) && old.term !== present.term;
+          return differ && `entry ${index} is of term ${old.term} on one side, of term ${present.term} on the other`;
+        },
+      },
+      {
+        say: (c) => `Write through ${minorityAndMajority(c)[1][0]}, in the majority.`,
+        run: (c) => [put("colour", "green", minorityAndMajority(c)[1][0])],
+        expect: "OK.",
+        seen: acknowledged,
+      },
+      {
+        say: () => "Heal the network.",
+        run: () => [HEAL],
+        expect: "The entry “lost” is overwritten with the new leader's.",
+        why: "Where logs differ, the leader's log is right. No client was told that this write had succeeded.",
+        seen: (moment, c) =>
+          !moment.members.some(({ log }) => log?.entries.some(({ key, term }) => key === "lost" && term === c.term)) &&
+          logsAgree(moment),
+      },
+    ],
+  },
+  {
+    title: "Grow from one to three",
+    needs: 1,
+    size: 1,
+    uses: ["add", "kill", "restart", "key"],
+    hurried: true,
+    about: "Members join one at a time, and each changes the majority. When does the cluster become safer?",
+    steps: [
+      {
+        say: () => "Write a key to the only member.",
+        run: () => [put("colour", "blue")],
+        expect: "OK: one of one is a majority.",
+        seen: acknowledged,
+      },
+      {
+        say: () => "Add a second member.",
+        run: () => [{ command: "add", member: "" }],
+        expect: "It receives the log. The quorum is 2, so the cluster still cannot lose a member.",
+        why: "Two members are worse than one: the failure of either stops all writes.",
+        seen: grownTo(2),
+      },
+      {
+        say: () => "Add a third.",
+        run: () => [{ command: "add", member: "" }],
+        expect: "The quorum stays 2. Now the cluster can lose one.",
+        why: "The list of members is changed by an entry in the log, so all agree on who counts.",
+        seen: grownTo(3),
+      },
+      {
+        say: (c) => `Kill the first member, ${c.leader}.`,
+        run: (c) => [{ command: "kill", member: c.leader }],
+        expect: "One of the new members leads.",
+        seen: (moment, c) => moment.leader && moment.leader.name !== c.leader && leads(moment),
+      },
+      {
+        say: () => "Read.",
+        run: () => [get("colour")],
+        expect: "blue, from members that did not exist when it was written.",
+        seen: answers("blue"),
+      },
+      {
+        say: (c) => `Start ${c.leader} again.`,
+        run: (c) => [{ command: "restart", member: c.leader }],
+        expect: "It follows the new leader.",
+        seen: logsAgree,
+      },
+    ],
+  },
+];

@@ -1,0 +1,149 @@
+// The layer above the picture for what moves: election timers and messages. It draws often only while something moves.
+
+import { setAttributes, svg, syncChildren } from "./dom.js";
+import { timerOf } from "./election.js";
+import { flightOf, Replay } from "./flights.js";
+import { along, between, pathThrough, RIM } from "./ring.js";
+import { WayLine, wayOf } from "./way.js";
+import { termClass } from "./words.js";
+
+/** @import { Flight } from "./flights.js" */
+/** @import { History } from "./history.js" */
+/** @import { Place, Places } from "./ring.js" */
+/** @import { Member } from "./types.js" */
+
+/**
+ * What to draw.
+ * @typedef {object} Scene
+ * @property {History} history
+ * @property {Places} places
+ * @property {number} time
+ * @property {boolean} live
+ * @property {number} since nothing earlier is shown
+ */
+
+const FRAME_MS = 33;
+const REST_MS = 250;
+const LOST_AT = 0.5; // the part of its way that a lost message travels
+/** @type {Record<string, string>} */
+const SIGNS = { ask: "?", granted: "✓", refused: "✗" };
+
+export const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
+
+export class Motion {
+  #replay = new Replay();
+  /** @type {Map<string, SVGElement>} */
+  #parts = new Map();
+  /** @type {Map<string, Flight>} */
+  #flights = new Map();
+  #timer = 0;
+  #drawnTime = 0;
+  #inSight = true;
+
+  /**
+   * @param {SVGSVGElement} layer
+   * @param {HTMLElement} wayLine
+   * @param {() => Scene} scene
+   */
+  constructor(layer, wayLine, scene) {
+    this.layer = layer;
+    this.wayLine = new WayLine(wayLine);
+    this.scene = scene;
+    new IntersectionObserver((changes) => {
+      this.#inSight = changes.at(-1)?.isIntersecting ?? true;
+    }).observe(layer);
+  }
+
+  /** Draws now, and from then on as often as needed. */
+  draw() {
+    clearTimeout(this.#timer);
+    const { history, places, time, live, since } = this.scene();
+    const moment = history.at(live ? Infinity : time);
+    const animated = live && this.#inSight && !document.hidden && !reducedMotion.matches;
+    const replayed = animated && !history.messages.known;
+    if (!replayed) this.#replay.reset();
+    const flights = replayed
+      ? this.#replay.advance(moment, history, time)
+      : history.messages.underWay(time).map(flightOf);
+    this.#flights = new Map(flights.map((flight) => [flight.id, flight]));
+
+    /** @type {Map<string, SVGElement>} */
+    const parts = new Map();
+    let moves = flights.length > 0 || this.#replay.station < Infinity;
+    for (const member of moment.members) {
+      const [place, timer] = [places.get(member.name), timerOf(member, history, time)];
+      if (!place || !timer) continue;
+      const id = `timer ${member.name}`;
+      parts.set(id, this.#arc(id, member, place, timer.remainingMs / history.longestTimerMs, timer.runsDown));
+      moves ||= timer.runsDown;
+    }
+    for (const flight of flights) {
+      const [from, to] = [places.get(flight.from), places.get(flight.to)];
+      if (from && to) parts.set(flight.id, this.#flight(flight, from, to, time));
+    }
+    this.#parts = parts;
+    syncChildren(this.layer, [...parts.values()]);
+
+    const written = history.latest("written", moment.time);
+    const way = written && written.time >= since ? wayOf(written.entry, moment, history) : null;
+    this.wayLine.update(way, moment, this.#replay.station);
+
+    const soon = animated && moves && time !== this.#drawnTime; // the playground's time may stand still
+    this.#drawnTime = time;
+    if (live) this.#timer = setTimeout(() => this.draw(), soon ? FRAME_MS : REST_MS);
+  }
+
+  /**
+   * All arcs have one scale, so the shortest belongs to the member that will stand first.
+   * @type {(id: string, member: Member, place: Place, part: number, runsDown: boolean) => SVGElement}
+   */
+  #arc(id, { name, term }, { x, y, size }, part, runsDown) {
+    const arc = this.#parts.get(id) ?? svg("circle", { pathLength: 100, "data-timer": name });
+    return setAttributes(arc, {
+      class: `timer ${termClass(term)}${runsDown ? " runs-down" : ""}`,
+      r: (size + RIM / 2 + 1).toFixed(1),
+      transform: `translate(${x.toFixed(1)} ${y.toFixed(1)}) rotate(-90)`,
+      "stroke-dasharray": `${(100 * part).toFixed(1)} 100`,
+    });
+  }
+
+  /** @type {(flight: Flight, from: Place, to: Place, time: number) => SVGElement} */
+  #flight(flight, from, to, time) {
+    const group = this.#parts.get(flight.id) ?? this.#newFlight(flight);
+    const [start, end] = between(from, to, flight.message ? 9 : 0);
+    const part = (time - flight.time) / (flight.arrives - flight.time);
+    const gone = flight.lost && (part >= LOST_AT || Boolean(flight.message));
+    const at = along(start, end, flight.lost ? Math.min(part, LOST_AT) : part);
+    const [trail, body] = group.children;
+    const tail = along(start, at, flight.kind === "heartbeat" || flight.message ? 0.8 : 0);
+    setAttributes(trail, { d: pathThrough([tail, at]) });
+    setAttributes(body, { transform: `translate(${at.x.toFixed(1)} ${at.y.toFixed(1)})` });
+    const delayed = flight.message?.fate === "delayed";
+    return setAttributes(group, { class: `flight ${flight.kind}${gone ? " lost" : ""}${delayed ? " delayed" : ""}` });
+  }
+
+  /** @type {(flight: Flight) => SVGElement} */
+  #newFlight({ id, kind, message }) {
+    const radius = kind in SIGNS ? 10 : kind === "entry" ? 8 : 5.5;
+    const shape = { x: -radius, y: -radius, width: 2 * radius, height: 2 * radius, rx: kind === "entry" ? 3 : radius };
+    const body = svg(
+      "g",
+      {},
+      svg("rect", shape),
+      svg("text", { y: 4.5 }, SIGNS[kind]),
+      svg("path", { class: "cross", d: "M-5-5 5 5M5-5-5 5" }),
+    );
+    if (message) {
+      const open = () => {
+        const detail = this.#flights.get(id)?.message ?? message;
+        document.dispatchEvent(new CustomEvent("miniraft:message", { detail }));
+      };
+      const words = `${message.type} from ${message.from} to ${message.to}`;
+      setAttributes(body, { role: "button", tabindex: 0, "aria-label": words, "data-message": message.id });
+      body.append(svg("title", {}, words), svg("circle", { class: "target", r: 14 }));
+      body.addEventListener("click", open);
+      body.addEventListener("keydown", (/** @type {KeyboardEvent} */ { key }) => key === "Enter" && open());
+    }
+    return svg("g", {}, svg("path", { class: "trail" }), body);
+  }
+}
