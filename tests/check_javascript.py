@@ -12,7 +12,7 @@ from pathlib import Path
 ROOT = Path(__file__).parents[1]
 # These have no types, and are not checked. Add no file to this list.
 UNCHECKED = {
-    "documentation/snapshot.mjs",
+    "miniraft/playground/snapshot.mjs",
     *(
         f"miniraft/playground/page/{name}"
         for name in ("connection.js", "shell.js", "start.mjs", "tab.js", "worker.js")
