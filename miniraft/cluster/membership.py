@@ -80,7 +80,10 @@ class Change:
     def _newcomer(self, text: str) -> MemberLayout:
         """Chooses name and ports. A member that is waiting to be started or promoted comes first."""
         layout, listed = self._supervisor.layout, self._model.members
-        voters = {one.name for one in listed if one.client_urls and not one.is_learner}
+        running = {name for name, process in self._supervisor.processes.items() if process.alive}
+        voters = {
+            one.name for one in listed if (one.client_urls or one.name in running) and not one.is_learner
+        }
         free = [one for one in layout.places() if one.name not in voters]
         waiting = [one for one in listed if one.name not in voters]
         for one in waiting:
@@ -110,18 +113,13 @@ class Change:
         view = self._supervisor.view()
         others = [one for one in view.members if one.is_listed and one.name != member.name]
         for other in others:
-            listed = next(one for one in self._model.members if one.name == other.name)
-            if other.is_learner or not listed.client_urls:
-                is_foreign = listed.client_urls and other.name not in self._supervisor.processes
-                how = (
-                    f"etcdctl-py member promote {listed.id:x}"
-                    if is_foreign
-                    else f"miniraft cluster add {other.name}"
-                )
-                raise ClusterError(
-                    f"{other.name} has not fully joined yet; remove it, or finish that first: {how}"
-                )
             process = self._supervisor.processes.get(other.name)
+            if other.is_learner or not (other.has_started or process):
+                is_foreign = other.has_started and not process
+                how = "etcdctl-py member promote" if is_foreign else f"miniraft cluster add {other.name}"
+                raise ClusterError(
+                    f"{other.name} has not fully joined; remove it, or finish that first: {how}"
+                )
             if (process.state != "running") if process else not other.is_alive:
                 how = "resume" if other.state == "paused" else "restart" if process else "start"
                 raise ClusterError(

@@ -29,6 +29,7 @@ SLOW_RETRY_SECONDS = 5.0  # at most, where nothing has ever answered, or a passw
 POLL_SECONDS = 0.25
 POLLS_PER_ATTEMPT = 120  # to observe, since a member may be upgraded or a permission granted
 MAX_FOLLOWED = 64  # URLs from the member list
+_ATTEMPTS = 3
 _DENIED = (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED)
 
 
@@ -45,7 +46,13 @@ class Target:
         self.name = ""  # of the member that last answered there
         self.is_live = False
         self.failure: RpcFailure | None = None  # of the last attempt
+        self.failures = 0  # in a row
         self.task: asyncio.Task[None] | None = None
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether it is known what is there. One failure says little, on a busy machine."""
+        return (bool(self.name) and self.failure is None) or self.is_refused or self.failures >= _ATTEMPTS
 
     @property
     def is_refused(self) -> bool:
@@ -183,12 +190,13 @@ class Follower:
     def _take(self, target: Target, response: observer_pb2.ObserveResponse, *, is_first: bool) -> None:
         is_back = target.name and target.failure
         target.name = self._model.observed(response, self._source.now_ms(), target.url, is_first=is_first)
-        target.is_live, target.failure = True, None
+        target.is_live, target.failure, target.failures = True, None, 0
         if is_back and not self._model.is_expected(target.url):
             self._source.say(target.name, "answers again")
 
     def _lose(self, target: Target, failure: RpcFailure) -> None:
         was_live, target.is_live, target.failure = target.is_live, False, failure
+        target.failures += 1
         if was_live:
             self._model.silent(target.name, self._source.now_ms())
         if target.is_refused:
@@ -197,7 +205,7 @@ class Follower:
             pass  # the source knows what became of its process
         elif was_live:
             self._source.say(target.name, "does not answer", "problem")
-        elif not target.name:
+        elif not target.name and target.is_settled:
             name = self._model.name_of(target.member_id)
             advice = "; if it has another address from here, add that to --endpoints" if name else ""
             text = f"cannot reach {target.url}: {failure.message}{advice}"

@@ -194,6 +194,7 @@ class Model:
             track.changed_ms / 1000,
             is_learner=listed is not None and listed.is_learner,
             is_listed=listed is not None or not self.members,
+            has_started=listed is None or bool(listed.client_urls),
             is_heard=listed is not None and not (track.number or track.state) and self._is_heard(listed.id),
         )
 

@@ -49,7 +49,8 @@ def _word(text: str) -> str:
 def agrees(view: ClusterView) -> bool:
     """Returns whether all voters are alive, and all that answer report the same leader."""
     leaders = {member.leader for member in view.members if member.is_listed and member.answer}
-    return view.alive == view.voters and len(leaders) == 1 and view.leader is not None
+    have_started = all(member.has_started for member in view.members if member.is_voter)
+    return have_started and view.alive == view.voters and len(leaders) == 1 and view.leader is not None
 
 
 class PlainOutput:

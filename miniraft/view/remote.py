@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from miniraft.view.caller import Access
 
-LOOK_SECONDS = 15.0  # for each member to answer or fail once, even on a busy machine
+LOOK_SECONDS = 30.0  # for each member to answer or fail, even on a busy machine
 _COMPOSE_WORDS = {"kill": "kill", "stop": "stop", "pause": "pause", "resume": "unpause", "restart": "start"}
 
 
@@ -52,7 +52,7 @@ class Remote(LiveSource):
         return {"etcdctl": f"{self._compose} exec view etcdctl-py"} if self._compose else {}
 
     async def look(self, *, may_wait: bool) -> None:
-        """Waits until every member that can be found has answered or failed once.
+        """Waits until every member that can be found has answered or failed.
 
         Raises ClusterError if none has answered, unless `may_wait` and that may pass by itself.
         """
@@ -60,7 +60,7 @@ class Remote(LiveSource):
         while time.monotonic() < until:
             self.advance()
             self.follower.discover()
-            if all(target.name or target.failure for target in targets.values()):
+            if all(target.is_settled for target in targets.values()):
                 break
             await asyncio.sleep(0.02)
         given = [targets[url] for url in self._urls]

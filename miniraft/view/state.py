@@ -44,6 +44,7 @@ class MemberView(NamedTuple):
     is_learner: bool = False
     is_listed: bool = True  # in the cluster's member list; a process may outlive its removal
     is_heard: bool = False  # the viewer has never reached it, but another member hears from it
+    has_started: bool = True  # whether the member list has its client URLs, as it must before it serves
 
     @property
     def is_voter(self) -> bool:

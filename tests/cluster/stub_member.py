@@ -74,7 +74,9 @@ async def refuse(_call):
 
 async def send_members(call):
     await call.read()
-    members = [Member(ID=number, name=name) for number, (name, _) in enumerate(PEERS, 1)]
+    members = [
+        Member(ID=number, name=name, clientURLs=["unix://stub"]) for number, (name, _) in enumerate(PEERS, 1)
+    ]
     call.send_message(MemberListResponse(members=members).SerializeToString())
 
 

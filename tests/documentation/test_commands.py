@@ -83,7 +83,12 @@ def test_a_whole_page(clone, page):
 
 @pytest.mark.parametrize(
     ("page", "section"),
-    [*sections("docs/client.md"), *sections("docs/members.md"), *sections("docs/certificates.md")],
+    [
+        *sections("docs/client.md"),
+        *sections("docs/members.md"),
+        *sections("docs/certificates.md"),
+        *sections("docs/view.md"),
+    ],
 )
 def test_an_independent_section(clone, page, section):
     run_page(clone, page, section)

@@ -33,14 +33,14 @@ def miniraft(folder, *words, check=True):
 
 
 class Running:
-    """A `miniraft cluster` process whose output goes to a file."""
+    """A process of `miniraft cluster` or `miniraft view`, whose output goes to a file."""
 
-    def __init__(self, folder, *words):
+    def __init__(self, folder, *words, command="cluster"):
         self.folder = folder
         self.output = folder / f"output-{time.monotonic_ns()}.txt"
         with self.output.open("wb") as output:
             self.process = subprocess.Popen(
-                [sys.executable, "-m", "miniraft", "cluster", *words],
+                [sys.executable, "-m", "miniraft", command, *words],
                 cwd=folder,
                 env=ENVIRONMENT,
                 stdin=subprocess.DEVNULL,
@@ -69,8 +69,8 @@ class Running:
 
 
 @contextlib.contextmanager
-def running(folder, *words):
-    cluster = Running(folder, *words)
+def running(folder, *words, command="cluster"):
+    cluster = Running(folder, *words, command=command)
     try:
         yield cluster
     finally:

@@ -18,6 +18,7 @@ from miniraft.view.requests import (
     KeyRequest,
     read_action,
     read_key_request,
+    read_partition,
     read_writer_switch,
     why_refused,
     why_silent,
@@ -64,6 +65,27 @@ def test_only_the_page_itself_is_answered(method, headers, status):
     assert refused(method, headers) == status
 
 
+@pytest.mark.parametrize(
+    ("host", "origin", "status"),
+    [
+        ("127.0.0.1:9000", "http://127.0.0.1:9000", None),
+        ("localhost", None, None),
+        ("[::1]:9000", "http://[::1]:9000", None),
+        ("192.0.2.7:2378", "http://192.0.2.7:2378", None),
+        ("127.0.0.1:9000", "http://127.0.0.1:3000", 403),
+        ("127.0.0.1:9000", "http://127.0.0.1:2378", 403),
+        ("evil.example:9000", "http://evil.example:9000", 421),
+        ("127.0.0.1.evil.example", None, 421),
+        ("1.2.3:9000", None, 421),
+        ("127.0.0.1:9000; script-src *", None, 421),
+    ],
+)
+def test_behind_a_forwarded_port_any_address_is_answered_but_no_other_site(host, origin, status):
+    headers = {"Host": host} | ({"Origin": origin} if origin else {})
+    found = refusal("GET", headers, 2378, "secret", is_anywhere=True)
+    assert (found and found.status) == status
+
+
 def test_a_refusal_says_what_to_do():
     found = refusal("GET", {"Host": "evil.example"}, 2378, "secret")
     assert found.text == "this server is not 'evil.example'; open http://127.0.0.1:2378/"
@@ -102,6 +124,11 @@ KEY = {"operation": "put", "key": "k", "value": "v", "member": "any"}
         (read_action, {}, '"command" is missing or not a string'),
         (read_action, {"command": "kill", "member": 1}, '"member" is missing or not a string'),
         (read_action, {"command": "k" * 21, "member": "n1"}, "has 21 bytes; send at most 20"),
+        (read_partition, {}, '"groups" is missing'),
+        (read_partition, {"groups": ["n1"]}, "send a list of names"),
+        (read_partition, {"groups": [[1]]}, "send a string"),
+        (read_partition, {"link": ["n1"], "cut": True}, "the names of two members"),
+        (read_partition, {"link": ["n1", "n2"]}, '"cut" is missing'),
         (read_writer_switch, {"on": "yes", "member": "n1"}, "send true or false"),
         (read_key_request, KEY | {"operation": "delete"}, "unknown operation 'delete'; send put or get"),
         (read_key_request, KEY | {"key": ""}, "the key is empty"),
