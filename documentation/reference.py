@@ -16,7 +16,8 @@ from etcdctl_py import options
 from etcdctl_py.cli import ROOT as ETCDCTL
 from etcdctl_py.command import Group
 from miniraft.certs.__main__ import command as certs_command
-from miniraft.cluster.command import command as cluster_command
+from miniraft.cluster.command import extended
+from miniraft.lab.extension import Kubernetes
 from miniraft.migrate.etcdutl.commands import ROOT as ETCDUTL
 from miniraft.playground.command import command as playground_command
 from miniraft.server.config.settings import FLAGS, SECTIONS
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 VARIABLES = {
     "NO_COLOR": "If set, turns off colours in the log and in the live view of `miniraft cluster`.",
     "TERM": "`dumb` turns off colours in the log.",
+    "MINIRAFT_KUBERNETES": "The folder of kube-apiserver, kubectl and the others, if not on the PATH.",
     "NOTIFY_SOCKET": "Set by systemd for `Type=notify`: the member reports there when it is ready.",
     "SSLKEYLOGFILE": "A file to which clients append their TLS secrets, for a packet analyser.",
     "PYTHONSAFEPATH": "Set for the simulator's workers, so that they import no file of the user's.",
@@ -154,7 +156,7 @@ def _click_command(path: str, command: click.Command, heading: str) -> Iterator[
 def cluster() -> Iterator[str]:
     """`miniraft cluster`, `miniraft gateway` and `miniraft-certs`."""
     yield "# Local clusters, gateway, certificates\n"
-    yield from _click_command("miniraft cluster", cluster_command, "##")
+    yield from _click_command("miniraft cluster", extended([Kubernetes()]), "##")
     yield from _click_command("miniraft view", view_command, "##")
     yield from _click_command("miniraft playground", playground_command, "##")
     yield from _click_command("miniraft gateway", gateway_command, "##")

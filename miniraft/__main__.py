@@ -36,8 +36,9 @@ def _run(words: list[str]) -> int:
     if words[:1] == ["cluster"]:
         gc.set_threshold(100_000)  # rare collections: most objects belong to imported modules
         from miniraft.cluster.command import main as cluster_main
+        from miniraft.lab.extension import Kubernetes
 
-        return cluster_main(words[1:])
+        return cluster_main(words[1:], [Kubernetes()])
     if words[:1] == ["playground"]:
         from miniraft.playground.command import main as playground_main
 

@@ -243,7 +243,8 @@ def env(context: click.Context, member: str | None, data_dir: str | None) -> Non
     for extension in _extensions(context):
         variables |= extension.environment(layout)
     for name, value in variables.items():
-        click.echo(f"export {name}={shlex.quote(value)}")
+        before = '"$PATH":' if name == "PATH" else ""
+        click.echo(f"export {name}={before}{shlex.quote(value)}")
 
 
 @command.command()

@@ -32,7 +32,7 @@ class Extension:
         return None
 
     def environment(self, layout: ClusterLayout) -> dict[str, str]:
-        """Returns further variables for `miniraft cluster env`."""
+        """Returns further variables for `miniraft cluster env`. PATH is appended to the shell's."""
         return {}
 
     def wipe(self, layout: ClusterLayout) -> None:

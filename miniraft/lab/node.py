@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from miniraft.certs import CertificateError
 from miniraft.cluster.layout import HOST, ClusterError
 from miniraft.lab import pki
+from miniraft.lab.plan import kubectl_environment
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -49,6 +50,11 @@ class Node(NamedTuple):
     port: int
 
     @property
+    def name(self) -> str:
+        """The node's name, which is that of its folder."""
+        return self.folder.name
+
+    @property
     def url(self) -> str:
         """The URL of the node's API server."""
         return f"https://{HOST}:{self.port}"
@@ -66,7 +72,7 @@ class Node(NamedTuple):
     @property
     def kubectl_environment(self) -> dict[str, str]:
         """The variables with which kubectl uses this cluster, and writes nothing to ~/.kube."""
-        return {"KUBECONFIG": str(self.kubeconfig), "KUBECACHEDIR": str(self.folder / "cache")}
+        return kubectl_environment(self.folder)
 
     @property
     def environment(self) -> dict[str, str]:

@@ -85,6 +85,14 @@ def write_kubeconfig(file: Path, pki: Path, server: str, user: str, group: str =
     Folder(file.parent).write(file.name, yaml.safe_dump(document).encode(), KEY_MODE, replace=True)
 
 
+def write_client(path: Path, pki: Path, user: str) -> None:
+    """Writes USER.crt and USER.key for one more administrator into a folder. Raises CertificateError."""
+    folder, issuer, key = Folder(path), _issuer(Folder(pki), "ca"), new_key()
+    certificate = make_leaf(user, (), CLIENT_USAGES, key, issuer, _DAYS, organization="system:masters")
+    folder.write_key(f"{user}.key", key, replace=True)
+    folder.write_certificate(f"{user}.crt", certificate, replace=True)
+
+
 def _create_shared_files(folder: Folder) -> None:
     for name in (*_AUTHORITIES, "sa"):
         if not folder.exists(f"{name}.key"):

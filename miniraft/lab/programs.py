@@ -25,10 +25,16 @@ class Programs(NamedTuple):
     haproxy: Path | None
 
 
+def named_folder(given: Path | None = None) -> Path | None:
+    """Returns the given folder or else $MINIRAFT_KUBERNETES, as an absolute path."""
+    named = given or os.environ.get(PROGRAMS_VARIABLE)
+    return Path(named).absolute() if named else None
+
+
 def find_programs(folder: Path | None = None) -> Programs:
     """Looks in `folder` or else in $MINIRAFT_KUBERNETES, then on the PATH. Raises ClusterError."""
-    named = folder or os.environ.get(PROGRAMS_VARIABLE)
-    if named and not Path(named).is_dir():
+    named = named_folder(folder)
+    if named and not named.is_dir():
         source = "--programs" if folder else PROGRAMS_VARIABLE
         raise ClusterError(f"{named} is not a folder; set {source} to the folder that has kube-apiserver")
     folders = [*([str(named)] if named else []), *os.get_exec_path()]

@@ -1,7 +1,10 @@
 """The programs of Kubernetes, for the tests in tests/kubernetes/."""
 
+import subprocess
+
 from miniraft.cluster.layout import ClusterError
 from miniraft.lab.programs import find_programs
+from tests.support.local_cluster import status
 from tests.support.requirements import require
 
 # Three API servers that start on a busy machine
@@ -15,3 +18,18 @@ def require_kubernetes():
     except ClusterError as error:
         remedy = str(error)
     return require(False, "Kubernetes", remedy)
+
+
+def components(folder):
+    """Returns the state of each component of the cluster that was started in a folder, by its name."""
+    plane = status(folder)["kubernetes"]
+    of_nodes = {
+        f"{node['name']}/{kind}": one for node in plane["nodes"] for kind, one in node["components"].items()
+    }
+    return of_nodes | {"balancer": plane["balancer"]}
+
+
+def is_running(pid):
+    """Whether a process exists, other than as a zombie."""
+    state = subprocess.run(["ps", "-o", "stat=", "-p", str(pid)], capture_output=True, text=True).stdout
+    return state.strip()[:1] not in ("", "Z")

@@ -1,0 +1,208 @@
+"""Runs a control plane with a local cluster: keeps it running, reports, and carries out commands."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from miniraft.cluster.extension import Running
+from miniraft.cluster.fork_server import ForkServer
+from miniraft.cluster.layout import ClusterError, as_typed
+from miniraft.cluster.member_process import COMMANDS, DONE
+from miniraft.lab import state as states
+from miniraft.lab.component import LAUNCHER, applies
+from miniraft.lab.monitor import Monitor
+from miniraft.lab.plan import API_SERVER, BALANCER, COMPONENTS, CONTROLLER_MANAGER, TOPOLOGIES
+from miniraft.lab.plane import Plane
+from miniraft.lab.requests import Requests
+
+if TYPE_CHECKING:
+    from miniraft.cluster.layout import ClusterLayout
+    from miniraft.cluster.supervisor import Supervisor
+    from miniraft.lab.component import Component
+    from miniraft.lab.node import Node
+    from miniraft.lab.plan import Plan
+    from miniraft.lab.programs import Programs
+    from miniraft.lab.state import PlaneState
+
+TICK_SECONDS = 0.25
+ACTIVE = "active"  # as a target: the node of the active controller-manager
+WHOLE = "control-plane"  # as a target: all nodes and the load balancer
+
+
+class ControlPlane(Running):
+    """A control plane on the members of `miniraft cluster`."""
+
+    name = "kubernetes"
+    modules = ("/lab/module.js",)
+    _host: Supervisor
+
+    def __init__(self, plan: Plan, programs: Programs, layout: ClusterLayout) -> None:
+        """Writes all files. Raises ClusterError."""
+        self._forks: ForkServer | None = ForkServer(LAUNCHER)
+        try:
+            self._plane = Plane(plan, programs, layout, self._forks)
+        except BaseException:
+            self._forks.close()
+            raise
+        self._monitor = Monitor(self._plane)
+        self._requests = Requests(self._plane)
+        self._locks = {one.name: asyncio.Lock() for one in self._plane.all_components()}
+        self._tasks: list[asyncio.Task[None]] = []
+        self._reported: PlaneState | None = None
+        self._highest_revision = 0
+        self.files = {f"/lab/{file.name}": file for file in Path(__file__).with_name("page").iterdir()}
+        self.posts = {"/kubernetes/kubectl": self._requests.kubectl, "/kubernetes/key": self._requests.key}
+
+    async def start(self, host: Supervisor) -> None:
+        self._host = host
+        host.commands["topology"] = host.commands["kill"].replace(" kill ", " topology ", 1)
+        if self._plane.programs.haproxy is None:
+            host.say(BALANCER, "is miniraft gateway, which checks no health: haproxy was not found")
+        self._tasks = [asyncio.create_task(self._tick_regularly()), asyncio.create_task(self._monitor.run())]
+
+    async def shut_down(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        self.kill_all()  # components keep nothing, and an API server takes a minute to stop
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def kill_all(self) -> None:
+        self._requests.close()
+        forks, self._forks = self._forks, None
+        if forks:
+            forks.close()
+
+    def lines(self) -> list[str]:
+        return states.table(self._monitor.state(), time.time() * 1000)
+
+    def status(self) -> Any:
+        more = {"kubeconfig": str(self._plane.nodes[0].kubeconfig), "revision": self._highest_revision}
+        return states.as_json(self._monitor.state()) | more
+
+    # Keeping it running ----------------------------------------------------------------------
+    async def _tick_regularly(self) -> None:
+        plane = self._plane
+        while True:
+            plane.layout = self._host.layout
+            self._highest_revision = max(self._highest_revision, self._host.view().revision)
+            self._keep_running(plane.balancer, may_begin=True)
+            for node, own in plane.components.items():
+                for kind, component in own.items():
+                    self._keep_running(
+                        component, may_begin=kind == API_SERVER or self._monitor.is_ready(node)
+                    )
+            self._report()
+            await asyncio.sleep(TICK_SECONDS)
+
+    def _keep_running(self, component: Component, *, may_begin: bool) -> None:
+        try:
+            problem = component.keep_running(may_begin=may_begin)
+        except ClusterError as error:
+            problem = f"cannot be started: {error}"
+        if problem:
+            self._say(component.name, problem, "problem")
+
+    def _say(self, target: str, text: str, kind: str) -> None:
+        node, _, part = target.partition("/")
+        self._host.say(node, f"{part} {text}".lstrip(), kind)
+
+    def _report(self) -> None:
+        """Tells the terminal and the page what has changed."""
+        host, before, state = self._host, self._reported, self._monitor.state()
+        self._reported = state
+        # Leases change every second, and so have a small record of their own.
+        if before is None or before.leases != state.leases:
+            host.record({"kind": "leases", "leases": states.as_record(state.leases)})
+        if before is None or before._replace(leases=state.leases) != state:
+            host.record({"kind": "kubernetes"} | states.as_record(state._replace(leases={})))
+        if before is None or states.status_line(before) != states.status_line(state):
+            host.line(states.status_line(state))
+        for name, text in states.changes(before or state, state):
+            host.say(name, text)
+        if state.has_started and not (before and before.has_started):
+            kubeconfig = as_typed(self._plane.nodes[0].kubeconfig)
+            host.line(f"kubernetes ready server={state.url} kubeconfig={kubeconfig}")
+            host.say("kubernetes", "is ready for kubectl")
+
+    # Commands --------------------------------------------------------------------------------
+    def owns(self, command: str, target: str) -> bool:
+        is_ours = target in (ACTIVE, WHOLE, BALANCER, *COMPONENTS) or target.startswith("node")
+        return command == "topology" or (command in COMMANDS and is_ours)
+
+    async def execute(self, command: str, target: str) -> str:
+        if self._forks is None:
+            raise ClusterError("the cluster is stopping")
+        try:
+            if command == "topology":
+                return await self._use_topology(target)
+            if target == WHOLE:
+                return await self._for_all(command, self._plane.nodes, [self._plane.balancer], target)
+            if one := next((one for one in self._plane.all_components() if one.name == target), None):
+                return await self._for_one(command, one)
+            node = self._find_node(target)
+            return await self._for_all(command, [node], [], node.name)
+        finally:
+            self._report()
+
+    def _find_node(self, target: str) -> Node:
+        name = self._monitor.state().active(CONTROLLER_MANAGER) if target == ACTIVE else target
+        nodes = {node.name: node for node in self._plane.nodes}
+        if not name:
+            raise ClusterError(f"no controller-manager is active; give a node: {', '.join(nodes)}")
+        if name not in nodes:
+            parts = ", ".join(f"node1/{kind}" for kind in COMPONENTS)
+            raise ClusterError(
+                f"there is no {target!r}; use a node ({', '.join(nodes)}), a component of one ({parts}), "
+                f"{ACTIVE}, {BALANCER} or {WHOLE}"
+            )
+        return nodes[name]
+
+    async def _for_one(self, command: str, component: Component) -> str:
+        async with self._locks[component.name]:
+            before = component.pid
+            await component.execute(command)
+        pid = component.pid or before
+        done = f"{DONE[command]}: pid {pid}" if pid else DONE[command]
+        self._say(component.name, done, "action")
+        return f"{component.name} {done}"
+
+    async def _for_all(self, command: str, nodes: list[Node], more: list[Component], target: str) -> str:
+        """Carries out a command for everything on the nodes at once, if it applies."""
+        plane, processes = self._plane, self._host.processes
+        members = [name for name in map(plane.member_on, nodes) if name in processes]
+        components = [*more, *(one for node in nodes for one in plane.components[node].values())]
+        work = [
+            self._host.execute(command, name) for name in members if applies(command, processes[name].state)
+        ]
+        work += [self._for_one(command, one) for one in components if applies(command, one.state)]
+        results = await asyncio.gather(*work, return_exceptions=True)
+        for result in results:
+            if isinstance(result, BaseException) and not isinstance(result, ClusterError):
+                raise result
+        text = "\n".join(map(str, results))
+        if any(isinstance(result, ClusterError) for result in results):
+            raise ClusterError(text)
+        return text or f"nothing to {command} in {target}"
+
+    async def _use_topology(self, topology: str) -> str:
+        plane = self._plane
+        if topology not in TOPOLOGIES:
+            raise ClusterError(f"there is no topology {topology!r}; use {' or '.join(TOPOLOGIES)}")
+        if topology == plane.plan.topology:
+            return f"the topology is already {topology}"
+        plane.change_topology(topology)
+        self._host.say("kubernetes", f"changes to the {topology} topology", "action")
+        servers = [own[API_SERVER] for own in plane.components.values() if own[API_SERVER].pid]
+        for command in ("kill", "restart"):
+            for server in servers:
+                async with self._locks[server.name]:
+                    with contextlib.suppress(ClusterError):  # ended meanwhile
+                        await server.execute(command)
+        return "\n".join(
+            f"{node.name}/{API_SERVER} --etcd-servers={','.join(plane.etcd_of(node).urls)}"
+            for node in plane.nodes
+        )

@@ -1,0 +1,145 @@
+"""What Kubernetes adds to the command line of `miniraft cluster`. Heavy modules are imported late."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from miniraft.cluster.extension import Extension
+from miniraft.cluster.layout import DEFAULT_FOLDER, FOLDER_VARIABLE, ClusterError
+from miniraft.lab import plan as plans
+from miniraft.lab.programs import PROGRAMS_VARIABLE, find_programs, named_folder
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from miniraft.cluster.extension import Running
+    from miniraft.cluster.layout import ClusterLayout
+    from miniraft.lab.programs import Programs
+
+REVISION_MARGIN = 1_000_000  # more than is written between the question and the end of a restore
+
+
+@click.command()
+@click.argument("name", type=click.Choice(plans.TOPOLOGIES))
+@click.option("--data-dir", help=f"The cluster's folder.  [default: ${FOLDER_VARIABLE}, or {DEFAULT_FOLDER}]")
+@click.pass_context
+def topology(context: click.Context, name: str, data_dir: str | None) -> None:
+    """Change the topology of the running Kubernetes, which restarts its API servers."""
+    from miniraft.cluster.control import ask
+
+    folder = Path(data_dir or context.find_root().params["data_dir"] or DEFAULT_FOLDER)
+    if "kubernetes" not in ask(folder, "status")["status"]:
+        raise ClusterError("this cluster runs without Kubernetes; stop it, and start it with --kubernetes")
+    click.echo(ask(folder, "topology", name)["message"])
+
+
+class Kubernetes(Extension):
+    """`miniraft cluster --kubernetes`. A start without options continues with those of the last one."""
+
+    commands = (topology,)
+    options = (
+        click.Option(
+            ["--kubernetes/--no-kubernetes"],
+            default=None,
+            help="Run a Kubernetes control plane on the members, with a node for each. Commands such as kill "
+            "then also take node1, node1/scheduler, active, balancer and control-plane.  "
+            "[default: as at the last start]",
+        ),
+        click.Option(
+            ["--topology"],
+            type=click.Choice(plans.TOPOLOGIES),
+            help="stacked: each node has a member, the only one that its API server uses. external: the "
+            "members are on no node, and each API server uses all.  [default: stacked]",
+        ),
+        click.Option(
+            ["--programs"],
+            type=click.Path(path_type=Path),
+            metavar="FOLDER",
+            help=f"Where kube-apiserver and the others are.  [default: ${PROGRAMS_VARIABLE}, or the PATH]",
+        ),
+        click.Option(
+            ["--kubernetes-port"],
+            type=int,
+            help="Port of the load balancer; the API servers and HAProxy's page take the next ones.  "
+            f"[default: {plans.DEFAULT_PORT}, or {plans.PORT_OFFSET} above --base-port]",
+        ),
+    )
+
+    def check(self, values: Mapping[str, Any]) -> None:
+        given = [name for name in ("topology", "programs", "kubernetes_port") if values[name] is not None]
+        if given and values["kubernetes"] is False:
+            raise ClusterError(f"--{given[0].replace('_', '-')} contradicts --no-kubernetes; leave one out")
+        if given or values["kubernetes"]:
+            common = click.get_current_context().params
+            folder = plans.folder_in(Path(common["data_dir"] or DEFAULT_FOLDER))
+            _find(values["programs"], None if common["fresh"] else plans.load(folder))
+
+    def prepare(self, layout: ClusterLayout, values: Mapping[str, Any]) -> Running | None:
+        saved = plans.load(plans.folder_in(layout.folder))
+        is_asked_for = any(values[name] is not None for name in ("topology", "programs", "kubernetes_port"))
+        is_on = values["kubernetes"]
+        if is_on is None:
+            is_on = is_asked_for or bool(saved and saved.is_on)
+        if not is_on:
+            if saved and saved.is_on:
+                plans.save(saved._replace(is_on=False))
+            return None
+        from miniraft.lab.control_plane import ControlPlane
+
+        plan = saved or plans.Plan(plans.folder_in(layout.folder), plans.default_port(layout))
+        programs, port = _find(values["programs"], saved), values["kubernetes_port"]
+        plan = plan._replace(
+            port=plan.port if port is None else port,
+            topology=values["topology"] or plan.topology,
+            programs=named_folder(values["programs"]) or plan.programs,
+            is_on=True,
+        )
+        plans.check_ports(plan, layout)
+        plans.save(plan)
+        return ControlPlane(plan, programs, layout)
+
+    def environment(self, layout: ClusterLayout) -> dict[str, str]:
+        plan = plans.load(plans.folder_in(layout.folder))
+        if plan is None or not plan.is_on:
+            return {}
+        variables = plans.kubectl_environment(plan.node_folder(1))
+        if plan.programs and shutil.which("kubectl") is None:
+            variables["PATH"] = str(plan.programs)
+        return variables
+
+    def wipe(self, layout: ClusterLayout) -> None:
+        if plans.exists(plans.folder_in(layout.folder)):  # otherwise, a folder of this name is the user's
+            shutil.rmtree(plans.folder_in(layout.folder), ignore_errors=True)
+
+    def log_file(self, layout: ClusterLayout, name: str) -> Path | None:
+        if name != plans.BALANCER and not name.startswith("node"):
+            return None
+        plan = plans.load(plans.folder_in(layout.folder))
+        if plan is None:
+            return None
+        node, _, part = name.partition("/")
+        if name != plans.BALANCER and not (node[4:].isdecimal() and part in (*plans.COMPONENTS, "audit")):
+            parts = ", ".join(f"node1/{kind}" for kind in (*plans.COMPONENTS, "audit"))
+            raise ClusterError(f"there is no log {name!r}; use a name like {parts}")
+        return plan.log_file(name)
+
+    def restore_flags(self, layout: ClusterLayout) -> list[str]:
+        """The caches of running API servers notice a restore only if the revision does not go back."""
+        from miniraft.cluster.control import ask, is_running
+
+        running = (
+            ask(layout.folder, "status")["status"].get("kubernetes") if is_running(layout.folder) else None
+        )
+        if not running:
+            return []
+        return [f"--bump-revision={running['revision'] + REVISION_MARGIN}", "--mark-compacted"]
+
+
+def _find(given: Path | None, saved: plans.Plan | None) -> Programs:
+    """Finds the programs in the folder that is named now, or else in that of the last start."""
+    last = saved.programs if saved and saved.programs and saved.programs.is_dir() else None
+    return find_programs(given or (None if named_folder() else last))
