@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 __all__ = ["KEPT", "EventLog", "LogTail", "moment", "parse_line", "to_event"]  # the first two have moved
 
 READ_BYTES = 1 << 18  # at a time, from one log
+QUIET_SECONDS = 30  # after a warning, until one of its kind is shown again
 MAX_TEXT = 1000  # characters of one, enough for why a member cannot start and what to do
 
 _SERIOUS = ("error", "dpanic", "panic", "fatal")
@@ -31,6 +32,7 @@ class LogTail:
         self.member = member
         self.file = file
         self.raft_lines = 0
+        self._quiet_until: dict[str, float] = {}  # by kind of warning
         self._position = file.stat().st_size if file.exists() else 0  # skip existing lines
         self._rest = b""
 
@@ -50,7 +52,18 @@ class LogTail:
         found = (parse_line(self.member, line) for line in lines)
         events = [item for item in found if item is not None]
         self.raft_lines += sum(item.kind == "election" for item in events)
-        return [item for item in events if item.kind != "election"]  # the member tells those as typed events
+        # Elections are left out, because the member tells them as typed events.
+        return [
+            item for item in events if item.kind == "problem" or (item.kind == "event" and self._is_new(item))
+        ]
+
+    def _is_new(self, warning: Event) -> bool:
+        now, kind = datetime.fromisoformat(warning.time).timestamp(), warning.text.partition("=")[0]
+        self._quiet_until = {other: until for other, until in self._quiet_until.items() if until > now}
+        if kind in self._quiet_until:
+            return False
+        self._quiet_until[kind] = now + QUIET_SECONDS
+        return True
 
 
 def parse_line(member: str, line: bytes) -> Event | None:

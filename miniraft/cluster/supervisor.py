@@ -57,7 +57,6 @@ class Supervisor(LiveSource):
         self._forks = forks
         self._tails: dict[str, LogTail] = {}
         self._problems: dict[str, str] = {}  # the last in the log of each member's latest process
-        self._warnings: dict[str, str] = {}  # the last of each member
         self._exits_told: dict[str, float] = {}  # by when the process had started
         self._reading: asyncio.Task[None] | None = None
         self._locks = {member.name: asyncio.Lock() for member in (*layout.places(), *layout.members)}
@@ -230,22 +229,25 @@ class Supervisor(LiveSource):
                     f"{name} was not started by this command; if it has never run, this starts it: "
                     f"miniraft cluster add {name}"
                 )
+            had_data = self.layout.data_folder(self.layout.member(name)).exists()
             done = f"{DONE[command]}: {await _do(command, process)}"
         self.model.note(Event(moment(process.changed_at), name, done, "action"))
         if command == "restart":
             self._problems.pop(name, None)
-            self._warnings.pop(name, None)
         self.advance()
         if command == "restart":
-            await self._check_start(process)
+            await self._check_start(process, had_data=had_data)
         return f"{name} {done}"
 
-    async def _check_start(self, process: MemberProcess) -> None:
-        """Waits until Raft runs in the new process. Raises ClusterError if the process has exited."""
+    async def _check_start(self, process: MemberProcess, *, had_data: bool) -> None:
+        """Waits until Raft runs in the new process. Raises ClusterError if the process has exited.
+
+        Without data, it may yet learn from the others that it was wiped, so it must have found a leader.
+        """
         name, pid, tail = process.name, process.pid, self._tails[process.name]
         self._read_logs()
-        before, until = tail.raft_lines, time.monotonic() + START_SECONDS
-        while process.pid == pid and tail.raft_lines == before and time.monotonic() < until:
+        before, until = tail.raft_lines, time.monotonic() + (START_SECONDS if had_data else ELECTION_SECONDS)
+        while process.pid == pid and not (had_data and tail.raft_lines > before) and time.monotonic() < until:
             if (state := self.model.state_of(name)) and state.leader:
                 break
             await asyncio.sleep(EXIT_POLL_SECONDS)
@@ -331,9 +333,7 @@ class Supervisor(LiveSource):
     def _read_logs(self) -> None:
         for name, tail in self._tails.items():
             for event in tail.read():
-                if event.kind == "problem" or self._warnings.get(name) != event.text:  # not a repetition
-                    self.model.note(event)
-                self._warnings[name] = event.text
+                self.model.note(event)
                 if event.kind == "problem" and event.time >= moment(self.processes[name].started_at):
                     self._problems[name] = event.text
 

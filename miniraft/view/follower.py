@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
@@ -18,6 +17,7 @@ from miniraft.view.caller import NEEDS_LOGIN
 from miniraft.view.track import from_status
 
 if TYPE_CHECKING:
+    from miniraft.client.transport import Stream
     from miniraft.view.caller import Caller
     from miniraft.view.cutter import Cutter
     from miniraft.view.source import Source
@@ -137,25 +137,25 @@ class Follower:
                 raise
             return
         try:
-            is_first, heard_at = True, time.monotonic()
+            is_first = True
             while message is not None:
                 response = observer_pb2.ObserveResponse.FromString(message)
                 name = self._identify(target, response.state)
                 if await self._cutter.catch_up(name, target.url, response.state):
                     return  # what the stream holds is from before that
                 self._take(target, response, is_first=is_first)
-                is_first, heard_at = False, time.monotonic()
-                while True:
-                    try:
-                        message = await stream.receive(SILENT_SECONDS)
-                        break
-                    except TimeoutError as error:
-                        self._lose(target, _as_failure(error))
-                        if time.monotonic() > heard_at + GIVE_UP_SECONDS:
-                            raise
+                is_first, message = False, await self._receive(target, stream)
         finally:
             stream.cancel()
         raise ConnectionFailure(Code.UNAVAILABLE, "it is stopping")
+
+    async def _receive(self, target: Target, stream: Stream) -> bytes | None:
+        # Two waits, so that a stall of the viewer itself is not taken for the member's silence
+        for _ in range(2):
+            with contextlib.suppress(TimeoutError):
+                return await stream.receive(SILENT_SECONDS / 2)
+        self._lose(target, _as_failure(TimeoutError()))
+        return await stream.receive(GIVE_UP_SECONDS)
 
     async def _poll(self, target: Target, why: str) -> None:
         call, url = self._caller.call, target.url

@@ -31,6 +31,7 @@ _COLUMNS = (  # with their least widths; all but the last fit into 80 characters
     ("client URL", 22),
     ("pid", 7),
 )
+_MAX_WRITES = 5  # lines, so that steady writes do not push out an election
 _RESET = "\x1b[0m"
 _BOLD = "\x1b[1m"
 _DIM = "\x1b[2m"
@@ -75,7 +76,8 @@ def render(
     prompt, *rest = _wrapped(f"> {typed}{'  ' + message if message else ''}", width)
     foot = ["", *(paint(part, _DIM) for line in help_ for part in _wrapped(line, width)), prompt, *rest]
     room = max(0, height - len(head) - len(foot))
-    shown = list(view.events[-room:]) if room else []
+    earlier_writes = set([event for event in view.events if event.kind == "write"][:-_MAX_WRITES])
+    shown = [event for event in view.events if event not in earlier_writes][-room:] if room else []
     events = [_event_line(event, width, paint) for event in shown]
     events.extend([""] * (room - len(events)))
     lines = [*head, *events, *foot]

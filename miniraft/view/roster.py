@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.raft.quorum import majority
@@ -38,6 +39,7 @@ def safe_name(name: str) -> str:
     return printable(name)[:MAX_NAME]
 
 
+@lru_cache(maxsize=256)
 def by_name(name: str) -> list[tuple[str, int]]:
     """The key that sorts n2 before n10."""
     return [(text, int(digits or -1)) for text, digits in re.findall(r"([^0-9]*)([0-9]*)", name)]

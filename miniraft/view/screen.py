@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from miniraft.view.state import Event
 
 KEYS = {"k": "kill", "s": "stop", "p": "pause", "c": "resume", "r": "restart"}
-REDRAW_SECONDS = 0.06
+REDRAW_SECONDS = 0.08
 _ENTER = "\x1b[?1049h\x1b[?25l"  # alternate screen, cursor hidden
 _LEAVE = "\x1b[?25h\x1b[?1049l"
 _MAX_TYPED = 40
@@ -170,7 +170,9 @@ class Screen:
 
     async def _execute(self, command: str, member: str) -> None:
         try:
-            self._message = await carry_out(self._source, command, member)
+            result = await carry_out(self._source, command, member)
+            # A partition is shown above the members, for as long as it lasts.
+            self._message = "" if command in ("partition", "heal") else result
         except ClusterError as error:
             self._message = str(error)
         self.changed([])

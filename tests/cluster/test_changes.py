@@ -113,7 +113,7 @@ async def test_a_wiped_member_is_replaced_as_its_advice_says(tmp_path):
         old_id = supervisor.model.members[1].id
         await supervisor.execute("kill", "n2")
         shutil.rmtree(tmp_path / "n2")
-        with contextlib.suppress(ClusterError):  # it may find out only after its start
+        with contextlib.suppress(ClusterError):  # on a busy machine, it finds out only later
             await supervisor.execute("restart", "n2")
         await told(supervisor, "problem", "miniraft cluster replace n2")
 

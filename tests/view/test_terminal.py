@@ -134,6 +134,7 @@ def test_stray_keys_do_not_block_a_command():
 
 def test_a_line_is_a_command_too():
     assert typed("kill n2\n")[0] == [("kill", "n2")]
+    assert typed("partition n1,s2 q3\n")[0] == [("partition", "n1,s2 q3")]
     assert typed("resume n1\r")[0] == [("resume", "n1")]
     assert typed("pausx\x7fe n1\n")[0] == [("pause", "n1")]
     assert typed("\n")[0] == []
@@ -189,6 +190,30 @@ def test_logs_are_merged_by_time(tmp_path):
     events.add(tails[1].read())
     assert [item.text for item in events.newest_last()] == ["one", "two", "late", "three"]
     assert tails[0].read() == [], "an incomplete line is held back"
+
+
+def test_a_warning_that_repeats_is_shown_twice_a_minute_but_every_error(tmp_path):
+    tail = LogTail("n1", tmp_path / "n1.log")
+    entries = [
+        line(message, level, f"2026-01-01T00:00:{second:02}Z", took=second)
+        for second in range(0, 60, 10)
+        for message, level in (("slow", "warn"), ("broken", "error"))
+    ]
+    tail.file.write_bytes(b"\n".join(entries) + b"\n")
+    texts = [event.text for event in tail.read()]
+    assert [text for text in texts if text.startswith("slow")] == ["slow took=0", "slow took=30"]
+    assert len(texts) == 2 + 6
+
+
+def test_steady_writes_do_not_push_out_other_events():
+    writes = (Event(f"2026-01-02T03:05:{n:02}Z", "n1", f"put {n}", "write") for n in range(60))
+    text = "\n".join(render(VIEW._replace(events=(*VIEW.events, *writes)), 80, 24, colour=False))
+    assert ("thing 39" in text, "put 54" in text, "put 55" in text, "put 59" in text) == (
+        True,
+        False,
+        True,
+        True,
+    )
 
 
 def test_existing_log_lines_are_skipped_and_a_truncated_log_is_reread(tmp_path):
