@@ -160,13 +160,13 @@ class Cluster:
                 raise RuntimeError(f"{self.name} m{number} ended with {process.returncode}:\n{log[-2000:]}")
 
     def post(
-        self, member: int, path: str, body: dict[str, Any], timeout_seconds: float = 5.0
+        self, member: int, path: str, body: dict[str, Any], timeout_seconds: float = 5.0, token: str = ""
     ) -> dict[str, Any]:
         """Calls a member's JSON API. Raises OSError on failure."""
         request = urllib.request.Request(
             f"http://127.0.0.1:{self.ports[member].json}{path}",
             data=json.dumps(body).encode(),
-            headers={"Content-Type": "application/json"},
+            headers={"Content-Type": "application/json"} | ({"Authorization": token} if token else {}),
         )
         with urllib.request.urlopen(request, timeout=timeout_seconds) as response:
             answer: dict[str, Any] = json.load(response)

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from benchmarks.http2_client import OK, Connection, DeadlineBlocks, framed, header_block
 from benchmarks.loads import KEY, VALUE, Outcome, percentile
+from benchmarks.settings import LEASE
 from miniraft.pb.rpc_pb2 import (
     Compare,
     LeaseGrantRequest,
@@ -149,27 +150,30 @@ class Transactions(Ranges):
     """
 
     path = "/etcdserverpb.KV/Txn"
+    folder, value, lease = b"/registry/leases", OBJECT, 0
 
     def start(self) -> None:
         """See Generator."""
-        self._keys = {
-            one: b"/registry/leases/node-%d" % number for number, one in enumerate(self.connections)
-        }
+        self._keys = {one: b"%b/node-%d" % (self.folder, n) for n, one in enumerate(self.connections)}
         self._revisions = dict.fromkeys(self.connections, 0)
         super().start()
 
     def _request(self, connection: Connection) -> bytes:
         key = self._keys[connection]
         seen = Compare(target=Compare.MOD, key=key, mod_revision=self._revisions[connection])
-        put = RequestOp(request_put=PutRequest(key=key, value=OBJECT))
         get = RequestOp(request_range=RangeRequest(key=key))
-        return framed(TxnRequest(compare=[seen], success=[put], failure=[get]).SerializeToString())
+        change = self._change(key, self._revisions[connection])
+        return framed(TxnRequest(compare=[seen], success=[change], failure=[get]).SerializeToString())
+
+    def _change(self, key: bytes, revision: int) -> RequestOp:  # noqa: ARG002 - for deletes
+        return RequestOp(request_put=PutRequest(key=key, value=self.value, lease=self.lease))
 
     def on_message(self, connection: Connection, stream: Stream, message: bytes) -> None:
         """See Generator."""
         answer = TxnResponse.FromString(message)
         if answer.succeeded:
-            self._revisions[connection] = answer.header.revision
+            is_deleted = answer.responses[0].HasField("response_delete_range")
+            self._revisions[connection] = 0 if is_deleted else answer.header.revision
         else:
             self._revisions[connection] = answer.responses[0].response_range.kvs[0].mod_revision
             stream.tag = FAILED_PRECONDITION
@@ -177,6 +181,27 @@ class Transactions(Ranges):
     def on_end(self, connection: Connection, stream: Stream, status: int) -> None:
         """See Generator."""
         super().on_end(connection, stream, status or stream.tag)
+
+
+class LargeUpdates(Transactions):
+    """Updates of objects of the size of a pod."""
+
+    folder, value = b"/registry/pods", b"v" * 6000
+
+
+class LeasedUpdates(Transactions):
+    """Updates of objects that expire, such as events."""
+
+    folder, lease = b"/registry/events", LEASE
+
+
+class Deletes(Transactions):
+    """Creates and deletes an object in turn."""
+
+    folder = b"/registry/secrets"
+
+    def _change(self, key: bytes, revision: int) -> RequestOp:
+        return RequestOp(request_delete_range={"key": key}) if revision else super()._change(key, revision)
 
 
 class Watches(Generator):
@@ -311,6 +336,9 @@ class KeepAlivesOnOneStream(KeepAlives):
 WORKLOADS: dict[str, type[Generator]] = {
     "ranges": Ranges,
     "transactions": Transactions,
+    "large updates": LargeUpdates,
+    "updates with a lease": LeasedUpdates,
+    "deletes": Deletes,
     "watches": Watches,
     "keep-alives": KeepAlives,
     "keep-alives on one stream": KeepAlivesOnOneStream,

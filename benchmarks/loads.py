@@ -7,19 +7,21 @@ import json
 import re
 import sys
 from abc import ABC, abstractmethod
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
+from benchmarks import settings
+from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest, TxnRequest
 
 if TYPE_CHECKING:
     from collections import Counter
-    from collections.abc import Sequence
+    from collections.abc import Callable, Mapping, Sequence
+    from contextlib import AbstractContextManager
     from pathlib import Path
 
     from google.protobuf.message import Message
 
-    from benchmarks.clusters import Ports
+    from benchmarks.clusters import Cluster, Ports
 
 KEY = b"benchmark-key"
 VALUE = b"v" * 64
@@ -64,6 +66,8 @@ class Load(ABC):
     streams: int = 1  # requests in flight on each connection
     through_follower: bool = False
     raises_revision: bool = False  # whether each successful request adds a revision
+    needs: Callable[[Cluster, int], AbstractContextManager[dict[str, str]]] = settings.nothing
+    metadata: Mapping[str, str] = field(default_factory=dict)  # what `needs` has yielded
 
     # Output lines that start and end the measurement; if empty, the whole run is measured.
     begins: str = ""
@@ -102,6 +106,7 @@ class H2load(Load):
             f"-d{body}",
             "-Hcontent-type: application/grpc",
             "-Hte: trailers",
+            *(f"-H{name}: {value}" for name, value in self.metadata.items()),
             f"--log-file={folder / 'log'}",
             origin + self.path,
         ]
@@ -182,6 +187,17 @@ class Generated(Load):
         return Outcome(**json.loads(run.output.splitlines()[-1]))
 
 
+@dataclass(frozen=True, kw_only=True)
+class Bursts(Generated):
+    """See benchmarks/bursts.py."""
+
+    workload: str = "bursts"
+
+    def command(self, ports: Ports, seconds: float, folder: Path) -> list[str]:  # noqa: ARG002
+        """See Load."""
+        return [sys.executable, "-m", "benchmarks.bursts", str(ports.grpc), str(seconds)]
+
+
 def _find(pattern: str, output: str) -> re.Match[str]:
     found = re.search(pattern, output)
     if found is None:
@@ -200,7 +216,7 @@ def percentile(ordered: Sequence[float], fraction: float) -> float:
 
 
 SIZES = {"1 client": (1, 1), "16 clients": (16, 1), "100×10": (100, 10)}  # connections, streams on each
-PUT, RANGE = "/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range"
+PUT, RANGE, TXN = "/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range", "/etcdserverpb.KV/Txn"
 
 
 def _calls(name: str, path: str, message: Message, *, tls: bool = False) -> list[Load]:
@@ -216,6 +232,57 @@ def _calls(name: str, path: str, message: Message, *, tls: bool = False) -> list
             raises_revision=path == PUT,
         )
         for size, (connections, streams) in SIZES.items()
+    ]
+
+
+def _other_shapes() -> list[Load]:
+    """Returns the requests that programs send besides plain puts and gets, each from 16 clients."""
+    listed = RangeRequest(key=settings.LISTED, range_end=settings.LISTED_END)
+    put = PutRequest(key=KEY, value=VALUE)
+    mixed = TxnRequest(
+        success=[{"request_put": put}, {"request_delete_range": {"key": b"other"}}, {"request_range": listed}]
+    )
+    repeated = (
+        (
+            "put with a lease",
+            PUT,
+            PutRequest(key=b"leased", value=VALUE, lease=settings.LEASE),
+            settings.a_lease,
+        ),
+        ("put with prev_kv", PUT, PutRequest(key=KEY, value=VALUE, prev_kv=True), settings.nothing),
+        ("put as a user", PUT, put, settings.a_user),
+        ("get as a user", RANGE, RangeRequest(key=KEY), settings.a_user),
+        ("get with a limit", RANGE, RangeRequest(key=KEY, limit=1), settings.nothing),
+        ("prefix of 20", RANGE, listed, settings.keys_to_list),
+        ("put + delete + list", TXN, mixed, settings.keys_to_list),
+    )
+    generated = (
+        ("update of 6 KB", "large updates", settings.nothing),
+        ("update with a lease", "updates with a lease", settings.a_lease),
+        ("create + delete by transaction", "deletes", settings.nothing),
+    )
+    return [
+        *(
+            H2load(
+                name=f"16 clients, {name}",
+                connections=16,
+                path=path,
+                message=message.SerializeToString(),
+                raises_revision=path != RANGE,
+                needs=needs,
+            )
+            for name, path, message, needs in repeated
+        ),
+        *(
+            Generated(
+                name=f"16 clients, {name}",
+                connections=16,
+                workload=workload,
+                raises_revision=True,
+                needs=needs,
+            )
+            for name, workload, needs in generated
+        ),
     ]
 
 
@@ -246,7 +313,9 @@ def all_loads() -> list[Load]:
         Generated(
             name="transaction, 16 clients", connections=16, workload="transactions", raises_revision=True
         ),
+        *_other_shapes(),
         Generated(name="events to 1,000 watchers", connections=100, streams=10, workload="watches"),
+        Bursts(name="2,000 puts to 500 watches"),
         Generated(name="lease keep-alives, one stream", workload="keep-alives on one stream"),
         Generated(name="lease keep-alives, 100×10", connections=100, streams=10, workload="keep-alives"),
         Wrk(

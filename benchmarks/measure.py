@@ -6,6 +6,7 @@ import subprocess
 import tempfile
 import threading
 import time
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -46,10 +47,12 @@ def measure(load: Load, cluster: Cluster, members: Sequence[int], idle: float, s
     member = (leader + 1) % 3 if load.through_follower else leader
     with tempfile.TemporaryDirectory(prefix="benchmark-load-") as name:
         folder = Path(name)
-        command = load.command(cluster.ports[member], seconds, folder)
-        revision, calls = cluster.revision(), cluster.calls(member)
-        output, usage, client = _observe(load, command, members, seconds)
-        outcome = load.outcome(Run(output, folder, cluster.calls(member) - calls))
+        revision = cluster.revision()
+        with load.needs(cluster, member) as metadata:
+            command = replace(load, metadata=metadata).command(cluster.ports[member], seconds, folder)
+            calls = cluster.calls(member)
+            output, usage, client = _observe(load, command, members, seconds)
+            outcome = load.outcome(Run(output, folder, cluster.calls(member) - calls))
     if load.raises_revision:
         outcome = outcome.without(outcome.succeeded - (cluster.revision() - revision))
     cpu = sum(usage.processes[member] for member in cluster.process_ids()) - idle * usage.elapsed_seconds

@@ -93,4 +93,4 @@ def test_rows_are_selected_by_parts_of_their_names():
     assert len(set(names)) == len(names) == 26
     assert choose(names, None) == names
     assert choose(names, ["tls PUT, 100x10", "JSON"]) == ["JSON put 64", "JSON range 64", "TLS put, 100×10"]
-    assert choose(names, ["delete"]) == []
+    assert choose(names, ["defragment"]) == []

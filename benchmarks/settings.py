@@ -1,0 +1,62 @@
+"""What a load needs in the cluster while it runs. Each yields the metadata that its calls have to send."""
+
+from __future__ import annotations
+
+import base64
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from benchmarks.clusters import Cluster
+
+LEASE = 1 << 40  # above those of the keep-alives
+LISTED, LISTED_END, LISTED_KEYS = b"/listed/", b"/listed0", 20
+
+
+@contextmanager
+def nothing(_cluster: Cluster, _member: int) -> Iterator[dict[str, str]]:
+    """For loads that need no preparation."""
+    yield {}
+
+
+@contextmanager
+def a_lease(cluster: Cluster, member: int) -> Iterator[dict[str, str]]:
+    """The lease LEASE."""
+    cluster.post(member, "/v3/lease/grant", {"ID": str(LEASE), "TTL": "3600"})
+    try:
+        yield {}
+    finally:
+        cluster.post(member, "/v3/lease/revoke", {"ID": str(LEASE)})
+
+
+@contextmanager
+def keys_to_list(cluster: Cluster, member: int) -> Iterator[dict[str, str]]:
+    """LISTED_KEYS keys of 512 bytes under LISTED."""
+    for number in range(LISTED_KEYS):
+        cluster.put(member, LISTED + b"%02d" % number, b"v" * 512)
+    yield {}
+
+
+@contextmanager
+def a_user(cluster: Cluster, member: int) -> Iterator[dict[str, str]]:
+    """Authentication, and a user who is not root and may write all keys."""
+
+    def post(path: str, token: str = "", **body: object) -> str:
+        return str(cluster.post(member, f"/v3/auth/{path}", body, 60.0, token).get("token"))
+
+    zero = base64.b64encode(b"\0").decode()
+    for name in ("root", "writer"):
+        post("user/add", name=name, password="secret")
+        post("role/add", name=name)
+        post("user/grant", user=name, role=name)
+    post("role/grant", name="writer", perm={"permType": "READWRITE", "key": zero, "range_end": zero})
+    post("enable")
+    try:
+        yield {"token": post("authenticate", name="writer", password="secret")}
+    finally:
+        post("disable", post("authenticate", name="root", password="secret"))
+        for name in ("root", "writer"):
+            post("user/delete", name=name)
+            post("role/delete", role=name)
