@@ -252,3 +252,28 @@ def test_ten_thousand_watches_do_not_slow_down_writes(api):
     print(f"200 puts took {alone * 1000:.1f} ms alone, {watched * 1000:.1f} ms with 10,000 watches")
     assert watched < 10 * alone + 0.01
     until(lambda: api.watches("watcher_count") == 0)
+
+
+@pytest.mark.parametrize("api", [{"limits": Limits(max_request_bytes=20_000)}], indirect=True)
+@pytest.mark.parametrize("puts", [3, 700])
+def test_watches_that_replay_the_same_history_each_get_what_they_asked_for(api, puts):
+    for number in range(puts):
+        api.put(b"a", b"%01000d" % number)
+    kinds = [{}, {"prev_kv": True}, {"fragment": True}] * 2
+    wanted = [b"%01000d" % number for number in range(puts)]
+    with own_channel(api) as channel:
+        requests = [
+            rpc.WatchRequest(create_request={"key": b"a", "start_revision": 2, **kind}) for kind in kinds
+        ]
+        call = channel.stream_stream(WATCH, rpc.WatchRequest.SerializeToString, rpc.WatchResponse.FromString)
+        responses, events = call(iter(requests)), [[] for _ in kinds]
+        while sum(map(len, events)) < puts * len(kinds):
+            response = next(responses)
+            events[response.watch_id] += response.events
+            assert "fragment" not in kinds[response.watch_id] or response.ByteSize() < 20_000 + 512 * 1024
+        responses.cancel()
+    for kind, got in zip(kinds, events, strict=True):
+        assert [event.kv.value for event in got] == wanted
+        assert [event.prev_kv.value for event in got[1:]] == (
+            wanted[:-1] if "prev_kv" in kind else [b""] * (puts - 1)
+        )
