@@ -85,6 +85,7 @@ class Member:
         metadata = WalMetadata(first.cluster_id, first.member_id)
         log = RecoveredLog(metadata, HardState(1, 0, 1), first.snapshot, [])
         self.random = Random(number)
+        self.due: list[Callable[[], None]] = []
         self.member = restore_member(config, log, store, self.random, number << 48, 0)
         self.api = ClientApi(Service(self.member, self), Metrics())  # type: ignore[arg-type]  # partial
         self.encoder = MessageEncoder()
@@ -97,7 +98,9 @@ class Member:
         """See Host. Does nothing, because Trio drains all members."""
 
     def call_later(self, delay_ms: int, callback: Callable[[], None]) -> None:
-        """See Host. Never called back, because the clock stands still."""
+        """See Host. The clock stands still, so only callbacks without a delay are called."""
+        if not delay_ms:
+            self.due.append(callback)
 
 
 class Trio:
@@ -153,6 +156,9 @@ class Trio:
     def _drain(self, one: Member) -> bool:
         who = "leader" if one is self.leader else "follower"
         end = self.times.end
+        due, one.due = one.due, []
+        for callback in due:
+            callback()
         effects = one.member.drain()
         end(f"{who}: Raft and the state machine")
         for reply in effects.replies:
@@ -165,7 +171,7 @@ class Trio:
             end(f"{who}: log record")
             effects.messages += one.member.persisted(effects.persist.sequence)
         self._send(one, effects, who)
-        return bool(effects.persist or effects.messages or effects.replies)
+        return bool(effects.persist or effects.messages or effects.replies or one.due)
 
     def _send(self, one: Member, effects: Effects, who: str) -> None:
         pieces: dict[int, list[bytes]] = {}

@@ -28,6 +28,7 @@ Result = TypeVar("Result")
 Write = TypeVar("Write", PutRequest, DeleteRangeRequest, TxnRequest)
 
 _PAIRS_AND_RESPONSE = 2  # copies of a result that is encoded only when it is complete
+_FEW_KEYS = 16
 _BUSY_BYTES = 8 * STEP_BYTES
 
 
@@ -83,10 +84,20 @@ async def reserve_for_write(
             authorize(authorization, caller, request)
         except EtcdError:
             return  # nothing is read for this caller; the verdict that counts is that of the entry's apply
+    if call.claim is None and _are_small_gets(call.service.member.keyspace, ranges):
+        return
     size_bytes = await _measure(call, ranges)
     if size_bytes > _PAIRS_AND_RESPONSE * SMALL_RESPONSE_BYTES or call.claim is not None:
         call.reserve(size_bytes)
         call.context.memory.settle(call, size_bytes)  # other calls need not wait for the commit
+
+
+def _are_small_gets(keyspace: Keyspace, ranges: Sequence[RangeRequest]) -> bool:
+    """Whether the ranges are a few single keys whose response needs no reservation, even as JSON."""
+    keys = [one.key for one in ranges if not (one.range_end or one.revision)]
+    return len(keys) == len(ranges) <= _FEW_KEYS and not keyspace.gets_more_than(
+        keys, SMALL_RESPONSE_BYTES // 2
+    )
 
 
 def _ranges(request: RangeRequest | PutRequest | DeleteRangeRequest | TxnRequest) -> Iterator[RangeRequest]:
