@@ -77,7 +77,7 @@ proto: $(VENV)/installed-dev
 
 # Builds build/site. Fails on a broken link and on a flag, command or metric without a description.
 docs: $(VENV)/installed-dev
-	$(BIN)/python -m documentation.build
+	$(BIN)/python -m docs.tools.build
 
 # Builds build/playground, static files for any web server, and serves it on 127.0.0.1. To change the port: ARGS=2387
 playground: $(VENV)/installed-playground

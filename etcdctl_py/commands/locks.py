@@ -11,8 +11,8 @@ from etcdctl_py.commands.keys import show_pairs, show_range_fields
 from etcdctl_py.console import to_bytes
 from etcdctl_py.failure import CommandError, SilentExit, bad_arguments
 from etcdctl_py.flags import number, switch
+from miniraft.client import LeaseExpiredError, rpcs
 from miniraft.client import messages as pb
-from miniraft.client import rpcs
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -49,7 +49,7 @@ def lock(call: Invocation) -> None:
         show(answer)
         call.console.flush()
         place.wait_lost()
-        raise CommandError("session expired", notes=("The lock was lost because its lease ended.",))
+        raise CommandError("session expired", notes=_why_lost(place))
 
 
 @command(
@@ -75,15 +75,21 @@ def elect(call: Invocation) -> None:
             show(answer)
             call.console.flush()
             leadership.wait_lost()
-            raise CommandError(
-                "elect: session expired", notes=("The leadership was lost because its lease ended.",)
-            )
+            raise CommandError("elect: session expired", notes=_why_lost(leadership))
     else:
         with suppress(KeyboardInterrupt), call.cluster.explaining(), election.observe() as leaders:
             for leader in leaders:
                 answer = call.send(rpcs.RANGE, pb.RangeRequest(key=leader.key), limited=False)
                 show(pb.RangeResponse(header=answer.header, kvs=answer.kvs))
                 call.console.flush()
+
+
+def _why_lost(place: Place[Sync]) -> tuple[str, ...]:
+    try:
+        place.check()
+    except LeaseExpiredError as error:
+        return (f"{error}.",)
+    return ()
 
 
 @contextmanager

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from documentation import build, reference
+from docs.tools import build, reference
 from tests.support.requirements import require
 
 ROOT = Path(__file__).parents[2]

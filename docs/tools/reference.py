@@ -180,7 +180,7 @@ def metrics() -> Iterator[str]:
 
 def environment() -> Iterator[str]:
     """All environment variables that the programs read."""
-    root = Path(__file__).parents[1]
+    root = Path(__file__).parents[2]
     texts = [path.read_text() for source in _SOURCES for path in (root / source).rglob("*.py")]
     asked = {found[1] or found[2] for text in texts for found in _ASKED.finditer(text)}
     for name in asked - VARIABLES.keys():

@@ -1,6 +1,6 @@
 """Builds the site in `build/site`, from `docs/` and from reference pages that are generated from the code.
 
-    python -m documentation.build
+    python -m docs.tools.build
 
 Exits with 1 on a broken link, and on a flag, command, metric or variable without a description.
 """
@@ -13,10 +13,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-from documentation.reference import PAGES, Undescribed
+from docs.tools.reference import PAGES, Undescribed
 from miniraft.playground.build import build as build_playground
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 PREPARED = ROOT / "build" / "docs"
 # Pages outside `docs/`, where code hosts expect them.
 ELSEWHERE = {"CONTRIBUTING.md": "contributing.md"}
@@ -35,7 +35,7 @@ def with_links_inside(text: str) -> str:
 def prepare() -> None:
     """Collects all pages in PREPARED. Raises Undescribed."""
     shutil.rmtree(PREPARED, ignore_errors=True)
-    shutil.copytree(ROOT / "docs", PREPARED)
+    shutil.copytree(ROOT / "docs", PREPARED, ignore=shutil.ignore_patterns("tools"))
     for source, page in ELSEWHERE.items():
         (PREPARED / page).write_text((ROOT / source).read_text().replace("](docs/", "]("))
     for file in PREPARED.glob("*.md"):

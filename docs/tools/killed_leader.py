@@ -1,6 +1,6 @@
 """Creates docs/killed-leader.svg, an animation of a real cluster that loses its leader.
 
-    python -m documentation.killed_leader          needs playwright and chromium
+    python -m docs.tools.killed_leader          needs playwright and chromium
 
 Starts a cluster, and kills and restarts its leader. Then it steps through the events on the cluster's web
 page and uses the picture of each event as a frame. The animation is slower than the election, which takes
@@ -24,7 +24,7 @@ from playwright.sync_api import sync_playwright
 if TYPE_CHECKING:
     from playwright.sync_api import Page
 
-TARGET = Path(__file__).parents[1] / "docs" / "killed-leader.svg"
+TARGET = Path(__file__).parents[2] / "docs" / "killed-leader.svg"
 BASE_PORT = 14001
 PATIENCE_MS = 60_000
 WIDTH, PICTURE_HEIGHT = 520, 350
