@@ -61,6 +61,8 @@ class Supervisor(LiveSource):
         self._reading: asyncio.Task[None] | None = None
         self._locks = {member.name: asyncio.Lock() for member in (*layout.places(), *layout.members)}
         self._changing = asyncio.Lock()
+        self._change: asyncio.Future[str] | None = None
+        self._is_stopping = False
         for member in layout.members:
             self._declare(member)
         self.model.names_by_peer_url = {layout.peer_url(member): member.name for member in layout.places()}
@@ -93,6 +95,9 @@ class Supervisor(LiveSource):
 
     async def shut_down(self) -> None:
         """Stops the extensions, all members and the monitoring. A member that takes too long is killed."""
+        self._is_stopping = True
+        if self._change:  # it would take the stop for a failed join, which it could no longer undo
+            self._change.cancel()
         try:
             for extension in self.extensions:
                 await extension.shut_down()
@@ -163,7 +168,13 @@ class Supervisor(LiveSource):
     async def change(self, command: str, text: str, report: Callable[[str], None]) -> str:
         """Carries out one of CHANGES, see `Change`. One runs at a time."""
         async with self._changing:
-            return await Change(self, report).execute(command, text)
+            self._change = change = asyncio.ensure_future(Change(self, report).execute(command, text))
+            if self._is_stopping:
+                change.cancel()
+            await asyncio.wait({change})
+            if change.cancelled():
+                raise ClusterError("the cluster is stopping; after its next start, add finishes a join")
+            return change.result()
 
     async def execute(self, command: str, name: str) -> str:
         """Carries out a command for a member or an extension, and returns the result. Raises ClusterError.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from google.protobuf.message import DecodeError
 
@@ -17,6 +17,8 @@ from miniraft.view.caller import NEEDS_LOGIN
 from miniraft.view.track import from_status
 
 if TYPE_CHECKING:
+    from collections.abc import Coroutine
+
     from miniraft.client.transport import Stream
     from miniraft.view.caller import Caller
     from miniraft.view.cutter import Cutter
@@ -78,7 +80,7 @@ class Follower:
         """Starts to follow a URL."""
         self.unfollow(url)
         target = self.targets[url] = Target(url, member_id)
-        target.task = asyncio.get_running_loop().create_task(self._follow(target))
+        target.task = in_background(self._follow(target))
 
     def unfollow(self, url: str) -> None:
         """Stops following a URL."""
@@ -215,6 +217,19 @@ class Follower:
         if (name, key or text) not in self._said:
             self._said.add((name, key or text))
             self._source.say(name, text, kind)
+
+
+def in_background(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    """Starts work that runs until it is cancelled. A failure is printed at once: it would freeze the view."""
+
+    def report(task: asyncio.Task[None]) -> None:
+        if not task.cancelled():
+            context = {"message": "a part of the view has failed", "exception": task.exception()}
+            task.get_loop().call_exception_handler(context)
+
+    task = asyncio.get_running_loop().create_task(work)
+    task.add_done_callback(report)
+    return task
 
 
 def explained(failure: RpcFailure) -> str:

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import time
 from typing import TYPE_CHECKING
 
 from miniraft.client.transport import RpcFailure
 from miniraft.view.caller import NEEDS_LOGIN, Caller
 from miniraft.view.cutter import Cutter
-from miniraft.view.follower import Follower
+from miniraft.view.follower import Follower, in_background
 from miniraft.view.member_client import MemberClient
 from miniraft.view.model import Model
 from miniraft.view.requests import refused_answer
@@ -41,7 +40,7 @@ class LiveSource(Source):
 
     async def start(self) -> None:
         """Starts to advance the model regularly."""
-        self._advancing = asyncio.get_running_loop().create_task(self._advance_regularly())
+        self._advancing = in_background(self._advance_regularly())
 
     async def shut_down(self) -> None:
         """Closes all connections."""
@@ -50,8 +49,7 @@ class LiveSource(Source):
         self._client.close()
         if self._advancing:
             self._advancing.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await self._advancing
+            await asyncio.wait({self._advancing})
 
     async def cut(self, links: Links) -> None:
         await self.cutter.cut(links)

@@ -47,6 +47,7 @@ class Model:
         self._recorded: dict[tuple[str, str], tuple[float, Record]] = {}  # the last of each kind and member
         self._latest: tuple[State, float] | None = None  # of the member that had applied most, and when
         self._writes: Writes | None = None
+        self._guessed_term = 0  # of the last election that only a status showed
         self._is_told_links = False
         self._reported: tuple[Links, float] = (frozenset(), 0.0)  # by the members, and since when
 
@@ -87,6 +88,11 @@ class Model:
         if response.missed_events:
             self._say(now_ms, track.name, f"{response.missed_events} events were missed", "event")
         for told in track.take(response, now_ms, is_first=is_first):
+            if told.step and told.step.what == "elected" and not track.is_detailed:
+                leader = self._tracks.get(told.member)
+                if told.step.term == self._guessed_term or (leader and leader.is_detailed):
+                    continue  # another member's status has shown it, or the leader tells it
+                self._guessed_term = told.step.term
             self._order.add(told, now_ms)
         return track.name
 

@@ -33,7 +33,8 @@ class Remote(LiveSource):
             self.commands = {
                 name: f"{self._compose} {word} {{name}}" for name, word in _COMPOSE_WORDS.items()
             }
-        self.commands |= {"partition": f"{view} partition {{groups}}", "heal": f"{view} heal"}
+        self._process_commands = self.commands
+        self._network_commands = {"partition": f"{view} partition {{groups}}", "heal": f"{view} heal"}
         self.can = ("key", "writer")
 
     async def start(self) -> None:
@@ -46,6 +47,7 @@ class Remote(LiveSource):
         if states:
             allowed = any(state.allows_partitions for state in states)
             self.can = ("partition", "key", "writer") if allowed else ("key", "writer")
+            self.commands = self._process_commands | (self._network_commands if allowed else {})
         super().advance()
 
     def facts(self) -> dict[str, Any]:

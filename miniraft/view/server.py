@@ -2,7 +2,6 @@
 
 GET  /        the page; GET /NAME its scripts, styles and icon
 GET  /stream  WebSocket: first {"type": "hello"} with the whole state, then each change
-GET  /health  whether this server runs, for a container's health check
 POST /NAME    a request of the page
 
 A POST that repeats the Idempotency-Key of a recent one gets the same response, and is not carried out again.
@@ -79,7 +78,6 @@ class PageServer:
         for path in self._files:
             application.router.add_get(path, self._file)
         application.router.add_get("/stream", self._stream)
-        application.router.add_get("/health", _health)
         for path in self._session.posts:
             application.router.add_post(path, self._once(partial(self._post, path)))
         return application
@@ -197,10 +195,6 @@ class PageServer:
             self._writes.add(task)
             task.add_done_callback(self._writes.discard)
             await asyncio.sleep(PERIOD_SECONDS)
-
-
-async def _health(_request: web.Request) -> web.StreamResponse:
-    return _reply(200, ok=True, message="the view runs")
 
 
 def _reply(status: int, *, ok: bool, message: str) -> web.Response:

@@ -90,19 +90,21 @@ class Track:
         for event in response.events:
             if event.uptime_us > known_us:
                 self._last_event_us = event.uptime_us
-                yield Told(self._place(event.uptime_us), self.name, *self._sentences.of(event))
+                yield Told(
+                    min(self._place(event.uptime_us), self.state_ms), self.name, *self._sentences.of(event)
+                )
 
     def _guessed(self, earlier: pb.State | None, state: pb.State) -> Iterator[Told]:
         """Yields what two statuses show of an election."""
         if earlier is None or (earlier.leader, earlier.term) == (state.leader, state.term):
             return
         term, leader = state.term, self._name_of(state.leader)
-        if state.role == pb.LEADER:
-            yield Told(self.state_ms, self.name, f"elected leader of term {term}", Step("elected", term))
-        elif leader:
+        if leader:  # its followers may be asked before it is
+            yield Told(self.state_ms, leader, f"elected leader of term {term}", Step("elected", term))
+        if leader and state.role != pb.LEADER:
             text = f"follows {leader}, leader of term {term}"
             yield Told(self.state_ms, self.name, text, Step("follows", term, other=leader))
-        elif earlier.leader:
+        elif earlier.leader and not leader:
             yield Told(self.state_ms, self.name, f"has no leader in term {term}", Step("leaderless", term))
 
     def fall_silent(self, now_ms: float) -> None:

@@ -184,6 +184,22 @@ async def test_members_that_a_client_adds_and_removes_count_and_can_be_started(t
         assert [member.name for member in supervisor.view().members] == ["n1"]
 
 
+@async_test
+async def test_a_join_that_a_stop_interrupts_is_finished_by_the_next_add(tmp_path):
+    async with cluster(tmp_path, 1) as supervisor:
+        started = asyncio.Event()
+        adding = asyncio.create_task(
+            supervisor.change("add", "", lambda step: step.startswith("miniraft ") and started.set())
+        )
+        await started.wait()
+    with pytest.raises(ClusterError, match="the cluster is stopping"):
+        await adding
+    async with cluster(tmp_path) as supervisor:
+        assert supervisor.view().member("n2").is_learner
+        assert "n2 is a voter: alive" in await supervisor.execute("add", "")
+        assert supervisor.view().voters == 2
+
+
 def cut_by(supervisor, name):
     state = supervisor.model.state_of(name)
     return state and sorted(member.name for member in state.members if member.is_cut)

@@ -126,6 +126,15 @@ def test_a_late_viewer_sees_the_last_election_at_its_time_and_only_once():
     assert (process["state"], process["started"], process["time"]) == ("running", START_MS, START_MS + 20_000)
 
 
+def test_an_election_that_only_statuses_show_is_told_once_and_first():
+    viewer = Viewer()
+    viewer.hears(1, 2, 3, start_id=0)
+    for number in (3, 2):
+        viewer.waits()
+        viewer.hears(number, start_id=0, uptime_us=0, term=3, leader=2)
+    assert viewer.said("election") == ["n2 elected leader of term 3", "n3 follows n2, leader of term 3"]
+
+
 def test_pre_votes_without_end_are_told_once_but_drawn_each_time(viewer):
     for round_ in range(1, 6):
         started = {"pre_vote": True, "silence_ms": 1500 * round_, "reason": "timeout"}
