@@ -51,6 +51,10 @@ def _run(words: list[str]) -> int:
         from miniraft.server.gateway import main as gateway_main
 
         return gateway_main(words[1:])
+    if words[:1] == ["drill"]:
+        from miniraft.lab.drills.command import main as drill_main
+
+        return drill_main(words[1:])
     if words[:1] == ["grpc-proxy"]:
         sys.stderr.write(
             "miniraft grpc-proxy: not supported; "

@@ -27,6 +27,7 @@ nav:
   - Start: index.md
   - Tutorials:
       - Your first cluster: first-cluster.md
+      - Drills for the CKA exam: drills.md
       - An etcd in your tests: testing.md
   - How to:
       - Guide: guide.md

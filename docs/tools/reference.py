@@ -17,6 +17,7 @@ from etcdctl_py.cli import ROOT as ETCDCTL
 from etcdctl_py.command import Group
 from miniraft.certs.__main__ import command as certs_command
 from miniraft.cluster.command import extended
+from miniraft.lab.drills.command import command as drill_command
 from miniraft.lab.extension import Kubernetes
 from miniraft.migrate.etcdutl.commands import ROOT as ETCDUTL
 from miniraft.playground.command import command as playground_command
@@ -159,6 +160,7 @@ def cluster() -> Iterator[str]:
     yield from _click_command("miniraft cluster", extended([Kubernetes()]), "##")
     yield from _click_command("miniraft view", view_command, "##")
     yield from _click_command("miniraft playground", playground_command, "##")
+    yield from _click_command("miniraft drill", drill_command, "##")
     yield from _click_command("miniraft gateway", gateway_command, "##")
     yield from _click_command("miniraft-certs", certs_command, "##")
 

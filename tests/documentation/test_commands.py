@@ -76,7 +76,7 @@ def sections(page):
     return [(page, section) for section in dict.fromkeys(found) if section]
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/first-cluster.md", "docs/guide.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/first-cluster.md", "docs/guide.md", "docs/drills.md"])
 def test_a_whole_page(clone, page):
     run_page(clone, page)
 

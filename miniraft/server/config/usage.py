@@ -29,6 +29,9 @@ Usage:
   miniraft view [--endpoints URLS]
     Watch any running cluster, in the terminal and as a page (miniraft view --help).
 
+  miniraft drill
+    Practise for the CKA exam: backup, restore, lost members (miniraft drill --help).
+
   miniraft --config-file FILE
     Read the settings from a YAML file; other flags and the environment are ignored.
 

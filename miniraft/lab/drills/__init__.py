@@ -1,0 +1,1 @@
+"""`miniraft drill`: exercises on a local cluster whose members are started from static pod manifests."""

@@ -1,0 +1,137 @@
+"""What a drill consists of, and the steps from which it prepares its cluster."""
+
+from __future__ import annotations
+
+import importlib
+import inspect
+import pkgutil
+import secrets
+import shutil
+from abc import ABC, abstractmethod
+from typing import TYPE_CHECKING, ClassVar
+
+from miniraft.cluster.layout import ClusterError
+from miniraft.lab.drills import control, exercises
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+    from pathlib import Path
+
+    from miniraft.lab.drills.judge import Judge
+    from miniraft.lab.drills.site import EtcdNode, Site
+
+# What a small cluster would keep, in fewer words
+_SAMPLE_KEYS = (
+    *(f"/registry/namespaces/{name}" for name in ("default", "kube-system", "shop")),
+    *(f"/registry/deployments/shop/{name}" for name in ("cart", "payments", "web")),
+    *(f"/registry/secrets/shop/{name}" for name in ("database", "tls")),
+    "/registry/configmaps/shop/settings",
+)
+
+
+class Drill(ABC):
+    """An exercise. Each command makes a new instance, so `prepare` leaves its notes in `site.facts`.
+
+    The texts may be indented as a whole. Their paths are relative to the drill's folder.
+    """
+
+    title: ClassVar[str]
+    order: ClassVar[int]  # in the list, easy ones first
+    node_count: ClassVar[int] = 1
+    needs_kubernetes: ClassVar[bool] = False
+
+    def __init__(self, site: Site, judge: Judge, progress: Callable[[str], None]) -> None:
+        self.site = site
+        self.judge = judge
+        self.progress = progress
+        self.nodes = site.nodes
+        self.cp1 = site.nodes[0]
+
+    @abstractmethod
+    def prepare(self) -> None:
+        """Brings about the state that the task describes. The nodes have certificates, and nothing else."""
+
+    @abstractmethod
+    def task(self) -> str:
+        """Returns what is to be done, without saying how."""
+
+    @abstractmethod
+    def hints(self) -> list[str]:
+        """Returns hints that give away more and more."""
+
+    @abstractmethod
+    def solution(self) -> str:
+        """Returns a shell script that solves the task."""
+
+    @abstractmethod
+    def check(self) -> str:
+        """Judges the state without changing it. Returns what was achieved, or raises Unsolved."""
+
+    # For preparations --------------------------------------------------------------------------
+    def start_cluster(self, members: Sequence[EtcdNode], more_flags: Mapping[str, object] = {}) -> None:
+        """Gives each node a manifest, and waits until they serve as one cluster."""
+        self.progress(f"starting etcd on {', '.join(node.name for node in members)}")
+        for node in members:
+            self.write_manifest(node.manifest, node, members, more_flags)
+        self.judge.expect_serving(members)
+
+    def write_manifest(
+        self, file: Path, node: EtcdNode, members: Sequence[EtcdNode], more_flags: Mapping[str, object] = {}
+    ) -> None:
+        """Writes the manifest with which `node` is one of `members`."""
+        from miniraft.lab.drills.manifest import manifest_text
+
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(manifest_text(node, members, more_flags), encoding="utf-8")
+
+    def put_keys(self, names: Sequence[str] = _SAMPLE_KEYS) -> None:
+        """Writes values that cannot be guessed through cp1, and notes them for `Judge.lost_keys`."""
+        client = self.judge.client(self.cp1).idempotent()
+        for name in names:
+            value = f'{{"name":"{name.rpartition("/")[2]}","uid":"{secrets.token_hex(8)}"}}'
+            client.put(name, value)
+            self.site.facts.setdefault("keys", {})[name] = value
+
+    def save_snapshot(self, file: Path) -> None:
+        """Saves a snapshot of cp1."""
+        self.progress("saving a snapshot")
+        file.parent.mkdir(parents=True, exist_ok=True)
+        with file.open("wb") as saved, self.judge.client(self.cp1).maintenance.snapshot() as chunks:
+            saved.writelines(chunks)
+
+    def destroy(self, *nodes: EtcdNode) -> None:
+        """Lets nodes vanish with their disks, while the cluster still lists their members."""
+        self.progress(f"destroying {', '.join(node.name for node in nodes)}")
+        for node in nodes:
+            node.manifest.unlink()
+        control.ask(self.site)
+        for node in nodes:
+            shutil.rmtree(node.root)
+
+    # For texts ---------------------------------------------------------------------------------
+    def exports(self, *nodes: EtcdNode) -> str:
+        """Returns the shell command with which etcdctl reaches these members, in one line."""
+        pki = self.site.short(nodes[0].pki)
+        return (
+            f"export ETCDCTL_ENDPOINTS={','.join(node.client_url for node in nodes)} "
+            f"ETCDCTL_CACERT={pki}/ca.crt ETCDCTL_CERT={pki}/server.crt ETCDCTL_KEY={pki}/server.key"
+        )
+
+
+def all_drills() -> dict[str, type[Drill]]:
+    """Returns the drills by name, in their order."""
+    found = {}
+    for entry in pkgutil.iter_modules(exercises.__path__):
+        module = importlib.import_module(f"{exercises.__name__}.{entry.name}")
+        for _, kind in inspect.getmembers(module, inspect.isclass):
+            if issubclass(kind, Drill) and kind.__module__ == module.__name__:
+                found[entry.name.replace("_", "-")] = kind
+    return dict(sorted(found.items(), key=lambda item: item[1].order))
+
+
+def find_drill(name: str) -> type[Drill]:
+    """Returns the drill of a name. Raises ClusterError."""
+    drills = all_drills()
+    if name not in drills:
+        raise ClusterError(f"there is no drill {name!r}; use one of {', '.join(drills)}")
+    return drills[name]

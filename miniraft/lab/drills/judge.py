@@ -1,0 +1,204 @@
+"""Looks at a drill's cluster for the checks, and says what is wrong with it."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import TYPE_CHECKING
+
+from miniraft.client import Client, prefix, rpcs
+from miniraft.client import messages as pb
+from miniraft.client.certificates import TlsFiles, make_context
+from miniraft.client.transport import RpcFailure
+from miniraft.errors import EtcdError
+from miniraft.lab.drills import control
+from miniraft.lab.drills.logs import last_words
+from miniraft.lab.drills.pki import server_certificate_problem
+from miniraft.lab.drills.pod import ManifestError, read_pod
+from miniraft.pb.observer_pb2 import ObserveResponse, State
+from miniraft.raft.quorum import majority
+from miniraft.view.caller import Access, Caller
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from miniraft.lab.drills.control import ContainerStatus
+    from miniraft.lab.drills.pod import Pod
+    from miniraft.lab.drills.site import EtcdNode, Site
+
+WAIT_SECONDS = 60.0  # for what may still come right by itself
+_ATTEMPT_SECONDS = 2.0
+_PAUSE_SECONDS = 0.2
+_QUIET_SECONDS = 3.0
+
+
+class Unsolved(Exception):
+    """The task is not done. The message says what is missing."""
+
+
+class NotYet(Unsolved):
+    """Something is missing that may come by itself, such as a leader. `details` is for when it does not."""
+
+    def __init__(self, summary: str, details: str = "") -> None:
+        super().__init__(f"{summary}: {details}" if details else summary)
+        self.summary = summary
+
+
+class Judge:
+    """Has its own copy of the certificates, so that it works whatever became of the nodes'."""
+
+    def __init__(self, site: Site, progress: Callable[[str], None]) -> None:
+        self._site = site
+        self._progress = progress
+        pki = site.private / "pki"
+        self._files = (pki / "ca.crt", pki / "client.crt", pki / "client.key")
+        self._clients: dict[str, Client] = {}
+
+    def client(self, node: EtcdNode) -> Client:
+        """Returns a client for one member."""
+        if node.name not in self._clients:
+            cacert, cert, key = self._files
+            self._clients[node.name] = Client(
+                node.client_url, cacert=cacert, cert=cert, key=key, timeout=WAIT_SECONDS
+            )
+        return self._clients[node.name]
+
+    def close(self) -> None:
+        """Closes the clients."""
+        for client in self._clients.values():
+            client.close()
+
+    def wait_for(self, attempt: Callable[[], object], seconds: float = WAIT_SECONDS) -> None:
+        """Repeats `attempt` while it raises NotYet, and shows why. Raises Unsolved."""
+        began = shown = time.monotonic()
+        while True:
+            try:
+                attempt()
+            except NotYet as reason:
+                if time.monotonic() > began + seconds:
+                    raise
+                if time.monotonic() > shown + _QUIET_SECONDS:
+                    shown = time.monotonic() + _QUIET_SECONDS
+                    left = began + seconds - time.monotonic()
+                    self._progress(f"{reason.summary}; waiting up to {left:.0f} s more")
+                time.sleep(_PAUSE_SECONDS)
+            else:
+                return
+
+    def containers(self) -> dict[str, ContainerStatus]:
+        """Returns the state of all containers."""
+        return control.ask(self._site)
+
+    def pod(self, node: EtcdNode) -> Pod:
+        """Returns the pod that the kubelet runs on a node. Raises Unsolved if there is none."""
+        return self._pod(node, self.containers()[node.name])
+
+    def _pod(self, node: EtcdNode, status: ContainerStatus) -> Pod:
+        folder = self._site.short(node.manifest.parent)
+        if not status.manifest:
+            reason = next(iter(status.warnings), f"{folder} has no manifest")
+            raise Unsolved(f"etcd does not run on {node.name}: {reason}.")
+        if status.hidden:
+            raise Unsolved(
+                f"On {node.name}, {status.manifest} is used in place of {status.hidden}. The kubelet reads "
+                f"every file in {folder}, so keep copies elsewhere."
+            )
+        try:
+            content = node.manifest.with_name(status.manifest).read_bytes()
+            return read_pod(content, self._site.folder, self._site.scratch(node.name))
+        except (OSError, ManifestError):
+            raise Unsolved(f"The manifest of {node.name} has just changed; check again.") from None
+
+    def expect_serving(self, nodes: Sequence[EtcdNode]) -> None:
+        """Waits until each member serves, and would after a restart. Raises Unsolved."""
+        before = control.ask(self._site, retry=True)
+        for node in nodes:
+            self._expect_sound(node, self._pod(node, before[node.name]))
+
+        def attempt() -> None:
+            containers = self.containers()
+            for node in nodes:
+                self._expect_running(node, containers[node.name], before[node.name])
+            for node in nodes:
+                self._expect_answer(node, containers)
+
+        self.wait_for(attempt)
+
+    def _expect_sound(self, node: EtcdNode, pod: Pod) -> None:
+        if pod.unmounted:
+            flag = pod.unmounted[0]
+            effect = (
+                "begins with an empty directory inside its container, at every start"
+                if flag.endswith("-dir")
+                else "does not see that file from inside its container"
+            )
+            raise Unsolved(
+                f"On {node.name}, --{flag}={pod.flags[flag]} is in no volume, so etcd {effect}. The flag "
+                "must name a place under a mountPath; that volume's hostPath says where it is on the node."
+            )
+        if not (pod.flags.get("trusted-ca-file") and pod.flags.get("cert-file")):
+            raise Unsolved(f"etcd on {node.name} must keep its --cert-file and --trusted-ca-file.")
+        if node.client_url not in pod.flags.get("listen-client-urls", ()):
+            raise Unsolved(f"Clients expect {node.name} at {node.client_url}; see --listen-client-urls.")
+        file = pod.host_paths["cert-file"]
+        if problem := server_certificate_problem(self._site, file):
+            raise Unsolved(f"The server certificate {self._site.short(file)} {problem}.")
+
+    def _expect_running(self, node: EtcdNode, status: ContainerStatus, before: ContainerStatus) -> None:
+        if status.state == control.FAILING or status.exits > before.exits:
+            words = last_words(self._site, node.name)
+            raise Unsolved(f"etcd on {node.name} {status.error}" + (f": {words}" if words else "."))
+
+    def _expect_answer(self, node: EtcdNode, containers: Mapping[str, ContainerStatus]) -> None:
+        client = self.client(node).within(_ATTEMPT_SECONDS)
+        try:
+            state = asyncio.run(self._observe(node))
+            self._expect_majority(node, state, containers)
+            is_learner = any(member.is_learner and member.id == state.member_id for member in state.members)
+            client.get("health", serializable=is_learner)
+        except (EtcdError, RpcFailure, TimeoutError) as error:
+            details = f"{error}. The end of its log: {last_words(self._site, node.name)}"
+            raise NotYet(f"etcd on {node.name} does not serve", details) from None
+
+    async def _observe(self, node: EtcdNode) -> State:
+        """Asks as a viewer, because a member that has had no leader since its start answers nobody else."""
+        caller = Caller(Access(TlsFiles(self._files, make_context)))
+        try:
+            _, message = await caller.observe(node.client_url)
+            return ObserveResponse.FromString(message or b"").state
+        finally:
+            await caller.close()
+
+    def _expect_majority(
+        self, node: EtcdNode, state: State, containers: Mapping[str, ContainerStatus]
+    ) -> None:
+        voters = [member for member in state.members if not member.is_learner]
+        stopped = {one.peer_url for one in self._site.nodes if containers[one.name].state == control.ABSENT}
+        running = sum(stopped.isdisjoint(member.peer_urls) for member in voters)
+        if voters and running < majority(len(voters)):
+            raise Unsolved(
+                f"etcd on {node.name} has no majority, so it accepts no writes: of {len(voters)} voting "
+                f"members it needs {majority(len(voters))}, but has only {running} running."
+            )
+
+    def members(self, node: EtcdNode) -> list[pb.Member]:
+        """Returns the members that one of them knows of, with or without a majority."""
+        return list(self.client(node).call(rpcs.MEMBER_LIST, pb.MemberListRequest()).members)
+
+    def lost_keys(self, node: EtcdNode) -> list[str]:
+        """Returns the keys of `Drill.put_keys` that a member lacks, or has with another value."""
+        found = {pair.key: pair.value for pair in self.client(node).get_range(prefix("/registry/"))}
+        return self.missing_from(found)
+
+    def missing_from(self, pairs: Mapping[bytes, bytes]) -> list[str]:
+        """Returns the keys of `Drill.put_keys` that are not among these pairs, with their values."""
+        keys: dict[str, str] = self._site.facts["keys"]
+        return [key for key, value in keys.items() if pairs.get(key.encode()) != value.encode()]
+
+    def expect_keys(self, node: EtcdNode, advice: str = "") -> None:
+        """Raises Unsolved if a member has lost keys."""
+        if lost := self.lost_keys(node):
+            raise Unsolved(
+                f"{node.name} lacks {len(lost)} of the cluster's keys, such as {lost[0]}. "
+                + (advice or f"If they are gone, begin again: miniraft drill start {self._site.drill}")
+            )

@@ -1,0 +1,48 @@
+"""Reads a container's log as its owner would see it."""
+
+from __future__ import annotations
+
+import json
+from collections import deque
+from datetime import datetime
+from typing import TYPE_CHECKING
+
+from miniraft.lab.drills.control import NOTE
+from miniraft.server.log import Event, console_line
+
+if TYPE_CHECKING:
+    from miniraft.lab.drills.site import Site
+
+
+def last_lines(site: Site, name: str, count: int) -> list[str]:
+    """Returns the end of a log in readable form, with the paths that the container sees."""
+    try:
+        with site.log_file(name).open(encoding="utf-8", errors="replace") as log:
+            lines = deque(log, count)
+    except FileNotFoundError:
+        return []
+    return [_readable(line.rstrip("\n")).replace(str(site.scratch(name)), "") for line in lines]
+
+
+def last_words(site: Site, name: str) -> str:
+    """Returns the last line that a container wrote in its latest run."""
+    for line in reversed(last_lines(site, name, 10)):
+        if f"{NOTE}starting" in line or f"{NOTE}the container cannot start" in line:
+            break
+        if NOTE not in line:
+            return line
+    return ""
+
+
+def _readable(line: str) -> str:
+    try:
+        fields = json.loads(line)
+        time, level, message = (
+            datetime.fromisoformat(fields.pop("ts")),
+            fields.pop("level"),
+            fields.pop("msg"),
+        )
+        fields.pop("caller", None)
+        return console_line(time, Event(level, message, fields))
+    except (ValueError, KeyError, TypeError, AttributeError):
+        return line

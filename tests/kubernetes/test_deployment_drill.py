@@ -1,0 +1,29 @@
+"""The drill `deployment`, with two wrong solutions and then the right one."""
+
+import pytest
+
+from tests.support.drills import started
+from tests.support.kubernetes import require_kubernetes
+
+
+@pytest.mark.timeout(1200)
+def test_deployment(tmp_path, monkeypatch):
+    require_kubernetes()
+    home = tmp_path / "home"
+    home.mkdir()
+    monkeypatch.setenv("HOME", str(home))
+    with started("deployment", tmp_path) as learner:
+        learner.told("etcd has no Deployment")
+        learner.shell("kubectl create deployment web --image=nginx --replicas=3")
+        learner.told("not the one that was deleted")
+        learner.shell("kubectl delete deployment web")
+
+        learner.shell("etcdutl snapshot restore cp1/opt/backup/etcd.db --data-dir cp1/var/lib/etcd-plain")
+        data = learner.nodes["cp1"].data
+        with learner.edited((f" path: {data}", f" path: {data}-plain")):
+            learner.told("the API server's cache", "restart kube-apiserver")
+
+        learner.follow_the_solution()
+        learner.solved()
+        assert learner.shell("kubectl get pods").count("Pending") == 3
+    assert list(home.iterdir()) == []

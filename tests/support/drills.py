@@ -1,0 +1,107 @@
+"""A learner at a drill's terminal."""
+
+import contextlib
+import os
+import re
+import subprocess
+import sys
+
+from click.testing import CliRunner
+
+from miniraft.lab.drills import control
+from miniraft.lab.drills.command import command
+from miniraft.lab.drills.site import load
+from tests.support.free_ports import free_ports
+
+TIMEOUT_SECONDS = 500
+MANIFEST = "cp1/etc/kubernetes/manifests/etcd.yaml"
+_MAX_PORTS = 16
+_TOO_BUSY = re.compile(r"no answer|deadline exceeded|timed out")
+
+
+def run_drill(*words, **options):
+    """Runs `miniraft drill` as a process."""
+    program = [sys.executable, "-m", "miniraft", "drill", *map(str, words)]
+    return subprocess.run(program, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, **options)
+
+
+@contextlib.contextmanager
+def started(name, tmp_path, tools=None):
+    """Starts a drill and yields its Learner. `tools`: a folder with the real etcdctl and etcdutl."""
+    folder = tmp_path.resolve() / "my drill"
+    try:
+        done = run_drill("start", name, "--data-dir", folder, "--base-port", free_ports(_MAX_PORTS)[0])
+        assert done.returncode == 0, done.stderr
+        yield Learner(folder, tools)
+    finally:
+        control.stop_kubelet(folder)
+
+
+class Learner:
+    """Types in the drill's folder. `drill` runs in this process, which saves half a second each time."""
+
+    def __init__(self, folder, tools):
+        self.folder = folder
+        self.site = load(folder)
+        self.nodes = {node.name: node for node in self.site.nodes}
+        self._path = os.pathsep.join(map(str, (tools or self.site.tools, os.environ["PATH"])))
+
+    def drill(self, *words, code=0):
+        done = CliRunner().invoke(command, [*words, "--data-dir", str(self.folder)], catch_exceptions=False)
+        assert done.exit_code == code, done.output
+        return done.output
+
+    def solved(self):
+        assert "Solved." in self.drill("check")
+
+    def told(self, *texts):
+        """Expects that the check fails, and says this."""
+        said = self.drill("check", code=1).partition("Not solved.")[2]
+        assert [text for text in texts if text not in said] == [], said
+
+    def shell(self, script, *, refused=""):
+        """Runs a script. `refused`: a pattern for the output with which it must fail."""
+        for _ in range(5):
+            done = subprocess.run(
+                ["bash", "-e", "-c", self.drill("env") + script],
+                cwd=self.folder,
+                env=os.environ | {"PATH": self._path, "ETCDCTL_COMMAND_TIMEOUT": "120s"},
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+                timeout=TIMEOUT_SECONDS,
+            )
+            if refused or not (done.returncode and _TOO_BUSY.search(done.stdout)):
+                break
+        assert bool(done.returncode) == bool(refused), done.stdout
+        assert re.search(refused, done.stdout), done.stdout
+        return done.stdout
+
+    def etcdctl(self, words, node="cp1"):
+        pki = f"{node}/etc/kubernetes/pki/etcd"
+        return self.shell(
+            f"etcdctl --endpoints={self.nodes[node].client_url} --cacert={pki}/ca.crt "
+            f"--cert={pki}/healthcheck-client.crt --key={pki}/healthcheck-client.key {words}"
+        )
+
+    def member_id(self, name):
+        return re.search(rf"^(\w+), started, {name},", self.etcdctl("member list"), re.MULTILINE)[1]
+
+    def follow_the_solution(self):
+        self.shell(self.drill("solution"))
+
+    @contextlib.contextmanager
+    def edited(self, *changes, file=MANIFEST):
+        """Replaces texts in a file, given as pairs, for a while."""
+        path = self.folder / file
+        original = text = path.read_text()
+        for old, new in changes:
+            assert old in text
+            text = text.replace(old, new)
+        path.write_text(text)
+        yield
+        path.write_text(original)
+        control.ask(self.site)
+
+    def container(self, name="cp1"):
+        return control.ask(self.site)[name]
