@@ -116,18 +116,23 @@ class _Ticket(Lease[Any]):
 
     async def _guard(self, revision: int) -> None:
         """Watches the key, which existed at `revision`. If that fails, the renewals still check it."""
+        is_current = True
         with suppress(EtcdError):
-            while not await self._over.wait(_GUARD_DELAY_SECONDS):
+            while not await self._over.wait(_GUARD_DELAY_SECONDS) and self._state in RENEWED:
                 with suppress(UnavailableError):
+                    if not is_current:
+                        revision = await self._look_up(self._connection)
+                    is_current = False
                     if await self._wait_for_deletion(self.key, revision, None):
                         self._end(Event.KEY_DELETION)
-                    elif self._state in RENEWED:
-                        revision = await self._look_up(self._connection)
 
     async def _wait_for_deletion(self, name: bytes, revision: int, timeout: float | None) -> bool:
-        """Returns whether a key was seen to be deleted after `revision`. Returns early if the ticket ends."""
+        """Returns whether a key was seen to be deleted after `revision`.
+
+        Returns early if the ticket ends, and after an interruption: a restore removes keys without an event.
+        """
         watch: Watch[Any] = Watch(self._connection, key(name), start=revision + 1, puts=False)
-        self._watch = watch
+        self._watch, watch._on_resumed = watch, watch._stop
         try:
             return self._state in RENEWED and bool(await watch._read(timeout))
         except (TimeoutError, CompactedError):

@@ -64,22 +64,6 @@ class _WholeHistory(History):
         return self.pairs == {pair.key: pair for pair in found}
 
 
-class _CopyWatch(Watch[Any]):
-    """A watch that also tells when an interruption is over."""
-
-    def __init__(self, connection: Connection, history: History, resumed: Callable[[], None]) -> None:
-        super().__init__(connection, history._keys, start=history.revision + 1)
-        self._history = history
-        self._opened = True  # the range was read, so it waits for a member like a watch that resumes
-        self._on_resumed = resumed
-
-    def _resumed(self) -> None:
-        was_interrupted = bool(self.trouble)
-        super()._resumed()
-        if was_interrupted:
-            self._on_resumed()
-
-
 class Copy:
     """All pairs of a range at one revision, kept up to date by a watch.
 
@@ -116,7 +100,9 @@ class Copy:
         history = _WholeHistory(self._keys, {pair.key: pair for pair in map(to_pair, found.kvs)})
         history.begin(found.header)
         self._connection = self._connection._replace(in_background=True, wait_for_ready=True)  # from now on
-        self.watch = _CopyWatch(self._connection, history, self._changed)
+        watch: Watch[Any] = Watch(self._connection, self._keys, start=history.revision + 1)
+        watch._continue(history, self._changed)
+        self.watch = watch
         earlier = self.revision
         # Otherwise `wait_for(earlier + 1)` ends anyway, or has nothing to report.
         is_back = history.revision < earlier or (history.revision == earlier and history.pairs != self.pairs)

@@ -19,6 +19,8 @@ from miniraft.client.transport import RpcFailure
 from miniraft.errors import Code
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from miniraft.client.connection import Connection
     from miniraft.client.retry import Retry
     from miniraft.client.transport import Stream
@@ -102,6 +104,7 @@ class ResumingFeed(Feed[Mode, Item]):
         self._endpoint = self._token = ""
         self._retry: Retry | None = None  # set while the watch is interrupted
         self._problem = ""  # the last one, while the watch is interrupted
+        self._on_resumed: Callable[[], None] | None = None  # called when an interruption is over
         self._opened = self._closed = False
 
     def _accept(self, response: pb.WatchResponse) -> None:
@@ -192,7 +195,10 @@ class ResumingFeed(Feed[Mode, Item]):
         self._resumed()
 
     def _resumed(self) -> None:
+        was_interrupted = bool(self.trouble)
         self._retry, self._problem = None, ""
+        if was_interrupted and self._on_resumed is not None:
+            self._on_resumed()
 
     async def _receive(self, connection: Connection, timeout: float) -> pb.WatchResponse:
         """Returns the next response, on a new stream if there is none. Raises RpcFailure, TimeoutError."""
@@ -291,6 +297,10 @@ class Watch(ResumingFeed[Mode, Event]):
         events = tuple(self._ready)
         self._ready.clear()
         return events
+
+    def _continue(self, history: History, on_resumed: Callable[[], None]) -> None:
+        """Takes up a history that was just read. Its first stream then counts as one that resumes."""
+        self._history, self._on_resumed, self._opened = history, on_resumed, True
 
     async def _start(self, connection: Connection) -> None:
         if not self._create.start_revision:
