@@ -354,6 +354,6 @@ def _inode(port, to):
 
 async def _copy(reader, writer):
     with contextlib.closing(writer):
-        while data := await reader.read(65536):
+        while (data := await reader.read(65536)) and not writer.is_closing():
             writer.write(data)
             await writer.drain()

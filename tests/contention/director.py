@@ -57,7 +57,8 @@ class Director:
                 with self._holder() as holder:
                     getattr(self, fault)(holder)
                 self.faults[fault] += 1
-                self._wait_for("held")
+                for _ in range(self.random.randint(1, 8)):  # holders that only their own timers interrupt
+                    self._wait_for("held")
             report(self.summary())
             if not goes_on():
                 return self._finish()
