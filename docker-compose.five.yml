@@ -11,6 +11,9 @@ x-five: &five
   ETCD_INITIAL_CLUSTER_TOKEN: miniraft-five
 
 services:
+  view:
+    environment:
+      ETCDCTL_ENDPOINTS: https://n1:2379,https://n2:2379,https://n3:2379,https://n4:2379,https://n5:2379
   n1:
     environment: *five
   n2:

@@ -1,18 +1,21 @@
 # Three members with TLS for clients and peers.
 #
-#   docker compose up -d --wait            start
+#   docker compose up -d --wait            start; the page is at http://127.0.0.1:2378
 #   docker compose exec n1 etcdctl-py put a b
 #   docker compose logs -f                 watch the elections
 #   docker compose kill n1                 or `docker kill`; if n1 led, another member takes over
 #   docker compose start n1                n1 catches up
+#   docker compose exec view miniraft view partition n1 n2,n3
+#   docker compose exec view miniraft view heal
 #   docker compose down                    keeps the data; `down -v` deletes it
 #
 # Five members, with separate data; all other commands stay the same:
 #
 #   docker compose -f docker-compose.yml -f docker-compose.five.yml up -d --wait
 #
-# On the host, n1 listens on https://127.0.0.1:23791, n2 on 23792 and so on; PORT_N1, PORT_N2, ... change the ports.
-# A second clone, in a folder with a different name, runs a separate cluster and needs different ports.
+# On the host, n1 listens on https://127.0.0.1:23791, n2 on 23792 and so on; PORT_N1, PORT_N2, ... change the ports,
+# and PORT_VIEW that of the page. A second clone, in a folder with a different name, runs a separate cluster and needs
+# different ports.
 
 x-member: &member
   image: miniraft  # built by the service `certs`
@@ -25,7 +28,13 @@ x-member: &member
     certs:
       condition: service_completed_successfully
 
+x-client: &client
+  ETCDCTL_CACERT: /certs/ca.crt
+  ETCDCTL_CERT: /certs/client.crt
+  ETCDCTL_KEY: /certs/client.key
+
 x-environment: &environment
+  <<: *client
   ETCD_DATA_DIR: /var/lib/miniraft/data
   ETCD_INITIAL_CLUSTER: n1=https://n1:2380,n2=https://n2:2380,n3=https://n3:2380
   ETCD_INITIAL_CLUSTER_STATE: new
@@ -38,14 +47,12 @@ x-environment: &environment
   ETCD_PEER_TRUSTED_CA_FILE: /certs/peer-ca.crt
   ETCD_PEER_CLIENT_CERT_AUTH: "true"
   ETCD_LOG_FORMAT: console
+  ETCD_ALLOW_PARTITIONS: "true"  # lets the page split the network; remove it if the cluster has real work
   # In ms. Longer than the default, because containers on one busy machine may delay a leader's heartbeats. A killed
   # leader is still replaced at once, because its connections close.
   ETCD_ELECTION_TIMEOUT: "3000"
   # Lets etcdctl-py run without flags inside a container, against the member in that container.
   ETCDCTL_ENDPOINTS: https://localhost:2379
-  ETCDCTL_CACERT: /certs/ca.crt
-  ETCDCTL_CERT: /certs/client.crt
-  ETCDCTL_KEY: /certs/client.key
 
 services:
   # Creates missing certificates and exits. Delete the volume `certs` to get new ones.
@@ -53,11 +60,26 @@ services:
     image: miniraft
     build: .
     pull_policy: build  # on each `up`, because another clone may have built an image with this name
-    command: miniraft-certs --out /certs --member n1 --member n2 --member n3 --member n4 --member n5
+    command: miniraft-certs --quiet --out /certs --member n1 --member n2 --member n3 --member n4 --member n5
     healthcheck:
       disable: true
     volumes:
       - certs:/certs
+
+  # The page. Whoever reaches it acts with the client's certificate, so publish it on 127.0.0.1 only.
+  view:
+    <<: *member
+    # Its lines would repeat those of the members; its errors still reach the log.
+    command: sh -c "exec miniraft view --plain --listen 0.0.0.0:2378 --compose >/dev/null"
+    environment:
+      <<: *client
+      ETCDCTL_ENDPOINTS: https://n1:2379,https://n2:2379,https://n3:2379
+    healthcheck:
+      test: ["CMD", "bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/2378"]
+    ports:
+      - "127.0.0.1:${PORT_VIEW:-2378}:2378"
+    volumes:
+      - certs:/certs:ro
 
   n1:
     <<: *member

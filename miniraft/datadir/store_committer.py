@@ -154,13 +154,15 @@ class StoreCommitter:
     async def _read(self, work: Callable[[], Result]) -> Result:
         reading = asyncio.ensure_future(asyncio.to_thread(work))
         self._reads.add(reading)
-        reading.add_done_callback(self._reads.discard)
-        try:
-            return await asyncio.shield(reading)  # a thread cannot be stopped
-        except StoreDamaged as error:
+        reading.add_done_callback(self._read_ended)
+        return await asyncio.shield(reading)  # a thread cannot be stopped
+
+    def _read_ended(self, reading: asyncio.Future[Any]) -> None:
+        """Notes damage even if the caller no longer waits."""
+        self._reads.discard(reading)
+        if not reading.cancelled() and isinstance(error := reading.exception(), StoreDamaged):
             self.store.failure = error
             self.schedule()
-            raise
 
     async def _wait_for_reads(self) -> None:
         await asyncio.gather(*self._reads, return_exceptions=True)

@@ -116,6 +116,7 @@ async def _restart(config: ServerConfig, folder: DataDirectory, tls: TlsOptions)
         "info",
         "restarting from the data directory: --initial-cluster, --initial-cluster-state and "
         "--initial-cluster-token are ignored",
+        brief=f"restarting from the data in {folder.root}; the --initial-cluster flags are ignored",
         data_dir=str(folder.root),
         cluster_id=format_id(cluster_id),
         member_id=format_id(member_id),
@@ -165,9 +166,11 @@ async def _form_cluster(
     await asyncio.to_thread(store.commit_now)
     metadata = WalMetadata(first.cluster_id, first.member_id)
     wal = await asyncio.to_thread(folder.create_log, metadata, first.snapshot, identity)
+    names = ", ".join(sorted(member.name or format_id(member.id) for member in first.members))
     log.event(
         "info",
         "forming a new cluster",
+        brief=f"forming a new cluster {format_id(first.cluster_id)} of {names}",
         cluster_id=format_id(first.cluster_id),
         member_id=format_id(first.member_id),
         members={member.name or format_id(member.id): ",".join(member.peer_urls) for member in first.members},

@@ -44,7 +44,7 @@ class Delays:
         else:
             reason = f"the member was busy for {computed_ms} ms"
         message = f"event loop stalled {late_ms} ms, heartbeats were late: {reason}"
-        log.event("warn", message, late_ms=late_ms, computed_ms=computed_ms)
+        log.event("warn", message, brief=message, late_ms=late_ms, computed_ms=computed_ms)
 
     def sync_took(self, seconds: float) -> None:
         """Called with the time a sync of the log has taken."""

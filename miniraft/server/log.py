@@ -4,8 +4,8 @@
 
 The JSON has the format of etcd's logger, zap: `level`, `ts` in UTC, `logger` if given, `caller`, `msg`,
 then the fields in the order given, with hyphens for underscores. So tools that parse etcd's log also parse
-this one. Events about elections have `logger="raft"`: a terminal shows them in colour, and
-`miniraft cluster` merges those of all members.
+this one. Events about elections have `logger="raft"`, and a terminal shows them in colour. An event whose
+fields only repeat its message, or are for programs, has a `brief` sentence that the console shows instead.
 
 All events go through Python's `logging`, under the name `miniraft`; messages of libraries are formatted the
 same way. Nothing is written until `configure` is called: a member embedded in another program leaves the
@@ -46,16 +46,17 @@ class Event(NamedTuple):
     level: str
     message: str
     fields: dict[str, Any]
+    brief: str = ""
 
     def __str__(self) -> str:
         return _text(self, "", "")
 
 
 # Logging ------------------------------------------------------------------------------------
-def event(level: str, message: str, **fields: Any) -> None:
+def event(level: str, message: str, *, brief: str = "", **fields: Any) -> None:
     """Logs one event. `level` is one of LEVELS; `fatal` does not end the process, the caller must."""
     if _logger.isEnabledFor(LEVELS[level]):
-        _logger.log(LEVELS[level], Event(level, message, fields), stacklevel=2)
+        _logger.log(LEVELS[level], Event(level, message, fields, brief), stacklevel=2)
 
 
 # Configuration ------------------------------------------------------------------------------
@@ -125,7 +126,7 @@ class JsonLines(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """See logging.Formatter."""
-        level, message, fields = _event_of(record)
+        level, message, fields, _ = _event_of(record)
         folder, _, file = record.pathname.rpartition(os.sep)
         line: dict[str, Any] = {"level": level, "ts": f"{_time(record):%Y-%m-%dT%H:%M:%S.%fZ}"}
         if "logger" in fields:
@@ -157,6 +158,8 @@ def console_line(time: datetime, event: Event, *, coloured: bool = False) -> str
         field_colour = _DIM
     clock = f"{time.astimezone():%H:%M:%S.%f}"[:-3]
     level = _painted(f"{event.level.upper():5}", level_colour)
+    if event.brief:
+        event = Event(event.level, event.brief, {})
     return f"{clock} {level} {_text(event, message_colour, field_colour)}"
 
 

@@ -13,8 +13,9 @@ from miniraft.member.effects import AlarmChanged, CompactionDue, CompactionFinis
 from miniraft.member.identity import format_id
 from miniraft.member.membership import voters_of
 from miniraft.raft.narration import Narrator
+from miniraft.raft.observation import ElectionStarted, LeaderChanged, SteppedDown, VoteCast, VoteReceived
 from miniraft.raft.quorum import majority
-from miniraft.raft.state import ConfigChangeKind
+from miniraft.raft.state import ConfigChangeKind, Role
 from miniraft.server import log
 from miniraft.server.log import Event
 
@@ -39,15 +40,24 @@ class Reporter:
         self._service = service
         self._figures = figures
         self._cut_off: frozenset[int] = frozenset()
+        self._election_level = "info"
         self._quota_watch = QuotaWatch(service.member.limits.effective_quota_bytes)
 
     def observations(self, observations: Sequence[Observation]) -> None:
         """Logs what Raft has done."""
         service = self._service
         now_ms, own_name = service.host.now_ms(), service.name_of(service.member.member_id)
+        before = None
         for observation in observations:
             level, message, fields = self.narrator.describe(observation, now_ms)
-            log.event(level, message, logger="raft", member=own_name, **fields)
+            if isinstance(observation, ElectionStarted):
+                self._election_level = level
+            elif isinstance(observation, VoteReceived) and observation.pre_vote:
+                level = self._election_level  # rounds that repeat are logged less and less often
+            if _is_detail(observation, before, service.member.member_id):
+                level = "debug"
+            log.event(level, message, brief=message, logger="raft", member=own_name, **fields)
+            before = observation
 
     def note(self, note: Note) -> None:
         """Logs and counts a change of the cluster."""
@@ -57,7 +67,8 @@ class Reporter:
         elif isinstance(note, MembersChanged) and note.kind == ConfigChangeKind.PROMOTE:
             service.member.figures.learner_promotions += service.leads
         event = describe_note(note, service.name_of, service.revision)
-        log.event(event.level, event.message, logger="cluster", **event.fields)
+        brief = event.message if isinstance(note, MembersChanged | AlarmChanged) else ""
+        log.event(event.level, event.message, brief=brief, logger="cluster", **event.fields)
 
     def cut(self, member_ids: frozenset[int]) -> None:
         """Logs a change of the peers that are cut off."""
@@ -76,6 +87,18 @@ class Reporter:
         store, revision = self._service.member.store, self._service.revision
         if warning := self._quota_watch.check(store.size_bytes(), store.size_in_use_bytes(), revision):
             log.event(warning.level, warning.message, **warning.fields)
+
+
+def _is_detail(seen: Observation, before: Observation | None, own_id: int) -> bool:
+    """Whether another line, of this member or of the candidate, says as much."""
+    if isinstance(seen, VoteReceived):
+        return seen.voter == own_id
+    if isinstance(seen, VoteCast):
+        return seen.pre_vote
+    if isinstance(seen, SteppedDown):
+        return seen.role == Role.PRE_CANDIDATE
+    is_lost = isinstance(seen, LeaderChanged) and not seen.leader
+    return is_lost and isinstance(before, ElectionStarted | SteppedDown)
 
 
 # The disk -------------------------------------------------------------------------------------

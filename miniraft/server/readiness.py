@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 from miniraft.member import remedies
 from miniraft.member.moving import find_move
@@ -23,7 +24,8 @@ if TYPE_CHECKING:
 
 MOVED = "the member list has another peer address for this member, at which the others look for it"
 _POLL_SECONDS = 0.01
-_LOG_INTERVAL_SECONDS = 5.0
+_FIRST_LOG_SECONDS, _MAX_LOG_PAUSE_SECONDS = 5.0, 600.0  # the same line is repeated less and less often
+_PATIENCE_SECONDS = 30.0  # until the console shows what to do about a lost majority, which is drastic
 # A member alone with a new directory waits this long for the call of a cluster that misses it.
 _ALONE_SECONDS = 2 * MAX_PAUSE_WHILE_DOWN_SECONDS
 _WAIT_FOR_PEERS_SECONDS = 5.0
@@ -49,15 +51,19 @@ async def wait_until_ready(node: Node, config: ServerConfig, *, has_known_addres
     `has_known_address`: False if the peer port was chosen just now, so that no cluster can expect it there.
     """
     began = time.monotonic()
-    log_at = began + _LOG_INTERVAL_SECONDS
+    check_at = repeat_at = began + _FIRST_LOG_SECONDS
+    logged = None
     is_expected = has_known_address and node.member.recognition.may_be_expected
     ready_at = began + _ALONE_SECONDS * is_expected
     while not node.stopped.done():
         if is_ready(node, config) and time.monotonic() >= ready_at:
             return True
-        if time.monotonic() >= log_at:
-            log_at += _LOG_INTERVAL_SECONDS
-            await _log_missing(node, config)
+        if (now := time.monotonic()) >= check_at:
+            check_at = now + _FIRST_LOG_SECONDS
+            line = await _describe_wait(node, config, is_long=now - began >= _PATIENCE_SECONDS)
+            if line != logged or now >= repeat_at:
+                logged, repeat_at = line, now + min(3 * (now - began), _MAX_LOG_PAUSE_SECONDS)
+                log.event(line.level, line.message, brief=line.brief, **line.fields)
         await asyncio.sleep(_POLL_SECONDS)
     return False
 
@@ -77,15 +83,23 @@ async def warn_of_move(member: Member, config: ServerConfig) -> None:
 
 
 async def _remedy_for_move(member: Member, config: ServerConfig) -> str:
-    """Returns an empty string also if the member list only has another name for the advertised address."""
+    """Returns an empty string also if the member list only has another name for the advertised address, or
+    may have: a member that is cut off from DNS cannot tell."""
     move, own = find_own_move(member, config), member.cluster.member(member.member_id)
     if move is None or own is None:
         return ""
     match = await find_match(config.initial_advertise_peer_urls, [own.peer_urls])
-    return "; ".join(move.commands) if match.position is None else ""
+    if match.position is not None or not match.unresolved.keys().isdisjoint(_hosts(config)):
+        return ""
+    return "; ".join(move.commands)
 
 
-async def _log_missing(node: Node, config: ServerConfig) -> None:
+def _hosts(config: ServerConfig) -> list[str]:
+    return [urlsplit(url).hostname or "" for url in config.initial_advertise_peer_urls]
+
+
+async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> log.Event:
+    """Returns what the member waits for. `is_long`: it has waited for a while."""
     voters = node.member.raft.config.voters
     quorum = majority(len(voters))
     connected = [
@@ -97,7 +111,7 @@ async def _log_missing(node: Node, config: ServerConfig) -> None:
         if voter != node.member.member_id and node.connected_since_ms(voter) is None
     ]
     reached = len(connected) + (node.member.member_id in voters)
-    advice = {}
+    advice, is_fix_shown = {}, True
     if not voters:
         message = "waiting for the leader to send this new member its data"
     elif reached < quorum:
@@ -107,15 +121,21 @@ async def _log_missing(node: Node, config: ServerConfig) -> None:
         if any(map(node.transport.is_cut, voters)):
             advice = {"fix": "links are cut on request: heal the partition"}
         elif node.member.recognition.directory.is_established:
+            is_fix_shown = is_long
             advice = {
                 "fix": f"start the missing members or restore the network to them; {remedies.LOST_MAJORITY}"
             }
     else:
         message = "waiting for a leader, and for this member's client URLs to be registered"
     if missing and (fix := await _remedy_for_move(node.member, config)):
-        message, advice = MOVED, {"fix": fix}
+        message, advice, is_fix_shown = MOVED, {"fix": fix}, True
     leader = f"{node.member.raft.leader:x}"
-    log.event("warn", message, connected=connected, missing=missing, leader=leader, **advice)
+    brief = message + (f" (missing: {', '.join(sorted(missing))})" if missing else "")
+    if advice and is_fix_shown:
+        brief += f"; {advice['fix']}"
+    return log.Event(
+        "warn", message, {"connected": connected, "missing": missing, "leader": leader, **advice}, brief
+    )
 
 
 async def shorten_first_election(node: Node) -> None:

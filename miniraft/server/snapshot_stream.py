@@ -228,4 +228,5 @@ async def _read(descriptor: int, starts: range, digest: hashlib._Hash) -> list[b
         return await asyncio.shield(reading)
     except asyncio.CancelledError:
         await asyncio.wait([reading])
+        reading.exception()  # or asyncio would log it
         raise

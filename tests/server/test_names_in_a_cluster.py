@@ -102,6 +102,9 @@ def test_a_member_joins_under_a_name_that_resolves_late_and_has_not_moved(
 
             await readiness.warn_of_move(member, cluster.config("m2"))
             assert readiness.MOVED not in caplog.text
+            unknown = (url.replace("127.0.0.1", "unknown.test"),)  # as if it were cut off from DNS
+            await readiness.warn_of_move(member, cluster.config("m2", initial_advertise_peer_urls=unknown))
+            assert readiness.MOVED not in caplog.text
             elsewhere = (url.replace("127.0.0.1", "127.0.0.2"),)
             await readiness.warn_of_move(member, cluster.config("m2", initial_advertise_peer_urls=elsewhere))
             assert readiness.MOVED in caplog.text

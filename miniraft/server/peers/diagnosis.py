@@ -21,8 +21,11 @@ from miniraft.urls import parse_url
 _PROBE_TIMEOUT_SECONDS = 2.0
 
 
-async def explain_failure(url: str, failure: Exception, tls: TlsOptions) -> str:
-    """Returns one sentence that says why `url` could not be reached or did not answer."""
+async def explain_failure(url: str, failure: Exception, tls: TlsOptions, *, has_worked: bool = False) -> str:
+    """Returns one sentence that says why `url` could not be reached or did not answer.
+
+    `has_worked`: the member has answered there before, so the URL is not to blame.
+    """
     try:
         _, host, port, *_ = parse_url(url.rstrip("/"))
     except ValueError as error:
@@ -37,22 +40,30 @@ async def explain_failure(url: str, failure: Exception, tls: TlsOptions) -> str:
         return f"{url} answered with an error: {failure.message or failure.code.name}"
     if isinstance(failure, HandshakeRefused):
         return f"the certificate of {url} is not allowed for a member: {failure}"
-    if isinstance(failure, FileNotFoundError):
-        return f"{url} does not exist: its member does not listen yet, or runs in another folder"
-    if isinstance(failure, ConnectionRefusedError):
-        return f"{url} refuses connections: nothing listens there yet, or the URL has the wrong port"
-    if isinstance(failure, socket.gaierror):
-        return f"{host} does not resolve to an address: correct the peer URL or the DNS record ({failure})"
+    if isinstance(failure, ConnectionRefusedError | FileNotFoundError | socket.gaierror):
+        return _explain_absence(url, host, failure, has_worked=has_worked)
     if url.startswith("https:") and not isinstance(failure, TimeoutError):
         explained = await asyncio.to_thread(_explain_tls, url, host, port, tls)
         if explained:
             return explained
-    elif isinstance(failure, ConnectionError):
+    elif isinstance(failure, ConnectionError) and not has_worked:
         return (
             f"{url} closed the connection immediately: it may expect TLS (then the peer URL must be "
             f"https://{host}:{port}), or it is not a miniraft member ({describe_tls_error(failure)})"
         )
     return f"{url} cannot be reached: {describe_tls_error(failure)}"
+
+
+def _explain_absence(url: str, host: str, failure: OSError, *, has_worked: bool) -> str:
+    if isinstance(failure, socket.gaierror):
+        if has_worked:
+            return f"{host} no longer resolves: it is down, or the network or DNS is"
+        return f"{host} does not resolve ({failure.strerror}): it is down, or its URL or DNS record is wrong"
+    if has_worked:
+        return f"nothing listens at {url} any more"
+    if isinstance(failure, FileNotFoundError):
+        return f"{url} does not exist: its member does not listen yet, or runs in another folder"
+    return f"{url} refuses connections: nothing listens there yet, or the URL has the wrong port"
 
 
 def _explain_tls(url: str, host: str, port: int, tls: TlsOptions) -> str:

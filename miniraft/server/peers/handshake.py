@@ -227,12 +227,25 @@ async def check_certificate(tls: TlsOptions, caller: Caller) -> None:
     if wrong_name := tls.name_rules.name_refusal(names):
         raise Refused(RefusalKind.CERTIFICATE, wrong_name)
     if tls.checks_source and not await _covers_source(names, caller.host):
+        if unknown := await _unresolved(names):
+            raise Refused(
+                RefusalKind.CERTIFICATE,
+                f"peer IP {caller.host} is not covered by its certificate as long as {unknown} does not "
+                "resolve: wait for DNS, or issue it with that IP",
+            )
         raise Refused(
             RefusalKind.CERTIFICATE,
             f"peer IP {caller.host} is not covered by its certificate, which names [{names}]: issue it with "
             f"IP:{caller.host}, or with a DNS name that resolves to it, or start the called member with "
             f"--peer-skip-client-san-verification",
         )
+
+
+async def _unresolved(names: CertificateNames) -> str:
+    """Returns a name that has no address now, as while a container joins or leaves its network, or ""."""
+    hosts = [name for name in names.dns_names if not name.startswith("*.")]
+    found = await asyncio.gather(*map(addresses_of, hosts))
+    return next((host for host, addresses in zip(hosts, found, strict=True) if not addresses), "")
 
 
 async def _covers_source(names: CertificateNames, source: str) -> bool:

@@ -64,7 +64,8 @@ MAX_PAUSE_WHILE_DOWN_SECONDS = 0.2
 _MAX_EARLY_BYTES = 4 * 1024 * 1024  # buffered while connecting
 _MAX_BUFFERED_BYTES = 64 * 1024 * 1024  # buffered while the peer does not read
 _ECHO_SECONDS = 1.0  # between two measurements of the round trip
-_LOG_AGAIN_SECONDS = 30.0
+_DIAGNOSE_AGAIN_SECONDS = 30.0  # the diagnosis is expensive
+_LOG_AGAIN_SECONDS = 600.0  # the same failure
 
 
 class PeerLink:
@@ -97,7 +98,8 @@ class PeerLink:
         self._wake = asyncio.Event()
         self._dialled = asyncio.Event()
         self._reason = "no connection has been attempted yet"  # why there is no connection
-        self._logged_at = -math.inf
+        self._logged_at = self._diagnosed_at = -math.inf
+        self._working_url = ""  # of the last stream
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer-{peer.id:x}")
 
     def close(self) -> asyncio.Task[None]:
@@ -126,6 +128,10 @@ class PeerLink:
     def name(self) -> str:
         """The peer's name and id, for messages."""
         return describe_member(self.peer.id, self.peer.name)
+
+    @property
+    def _short_name(self) -> str:
+        return self.peer.name or self.name
 
     # Messages -------------------------------------------------------------------------------
     def add(self, message: Message, encoder: MessageEncoder) -> None:
@@ -261,7 +267,7 @@ class PeerLink:
         self.connected_at = time.monotonic()
         self.statistics.is_connected = True
         self._backoff_seconds = _INITIAL_BACKOFF_SECONDS
-        self._logged_at = -math.inf
+        self._logged_at, self._working_url = -math.inf, url
         self._log("info", "connected to peer", url)
         self.flush()
         measuring = asyncio.get_running_loop().create_task(self._measure(stream))
@@ -316,7 +322,10 @@ class PeerLink:
         if self.is_cut_by_peer:
             self._reason = str(failure)
             if not was_cut:
-                log.event("warn", "peer has cut the link on request", logger="peer", peer=self.name)
+                brief = f"{self._short_name} has cut the link on request"
+                log.event(
+                    "warn", "peer has cut the link on request", brief=brief, logger="peer", peer=self.name
+                )
         elif isinstance(failure, Refused):
             level = "debug" if failure.kind in TRANSIENT else "error"
             self._log(level, "peer refused the connection", url, error=failure.message)
@@ -326,8 +335,9 @@ class PeerLink:
                 self._events.on_removed(self.peer.id, failure.message)
         elif was_connected:
             self._log("warn", "lost connection to peer", url, error=str(failure))
-        elif time.monotonic() - self._logged_at >= _LOG_AGAIN_SECONDS:  # the diagnosis is expensive
-            explanation = await explain_failure(url, failure, self._tls)
+        elif time.monotonic() - self._diagnosed_at >= _DIAGNOSE_AGAIN_SECONDS:
+            has_worked = url == self._working_url
+            explanation = await explain_failure(url, failure, self._tls, has_worked=has_worked)
             self._log("warn", "cannot connect to peer, retrying", url, error=explanation)
 
     def _believes_earlier_release(self, url: str) -> bool:
@@ -338,8 +348,10 @@ class PeerLink:
     def _log(self, level: str, message: str, url: str, **fields: str) -> None:
         """Writes a log line, unless the same one was written recently."""
         reason, now = fields.get("error", ""), time.monotonic()
+        self._diagnosed_at = now
         if reason != self._reason or now - self._logged_at >= _LOG_AGAIN_SECONDS:
             self._reason, self._logged_at = reason, now
             if not self.peer.peer_urls:
                 level = "debug"  # not in the member list: anyone can cause many of these
-            log.event(level, message, logger="peer", peer=self.name, url=url, **fields)
+            brief = message.replace("peer", self._short_name) + (f": {reason}" if reason else "")
+            log.event(level, message, brief=brief, logger="peer", peer=self.name, url=url, **fields)

@@ -306,7 +306,7 @@ class PeerTransport:
         finally:
             statistics.snapshots_sending -= 1
             # In a thread, because removing a large file takes time.
-            asyncio.get_running_loop().run_in_executor(None, lambda: path.unlink(missing_ok=True))
+            asyncio.get_running_loop().run_in_executor(None, _remove, path)
             if is_sent:
                 statistics.snapshots_sent += 1
                 statistics.snapshot_send_seconds.observe(time.monotonic() - began)
@@ -339,3 +339,10 @@ class PeerTransport:
                 if connection is not None:
                     connection.close()
         return False
+
+
+def _remove(path: Path) -> None:
+    try:
+        path.unlink(missing_ok=True)
+    except OSError as error:
+        log.event("warn", "cannot remove a snapshot that was sent", file=str(path), error=error.strerror)
