@@ -1,10 +1,11 @@
-"""The cluster of docker-compose.yml: the commands of docs/docker.md, and paused, isolated and killed members.
+"""The cluster of docker-compose.yml: the commands of docs/docker.md, its page, and members that fail.
 
 All in one file, so that the image is built only once. Containers are slow to start, so all tests except that
 of docs/docker.md share five members.
 """
 
 import json
+import re
 import subprocess
 import threading
 import time
@@ -12,6 +13,7 @@ import time
 import pytest
 
 from tests.documentation.clones import ENVIRONMENT, make_clone, type_in
+from tests.support.browser import running_browser, wait_for_text
 from tests.support.compose import ComposeCluster, NotAcknowledged, require_docker
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
@@ -64,8 +66,9 @@ class Writer(threading.Thread):
 def test_the_commands_of_the_docker_documentation(tmp_path):
     """Runs them in a clone with a user's environment variables and free ports."""
     require_docker()
-    port = free_ports(5)[0]
+    port = free_ports(6)[0]
     environment = ENVIRONMENT | {f"PORT_N{number}": str(port + number - 1) for number in range(1, 6)}
+    environment["PORT_VIEW"] = str(port + 5)
     clone = tmp_path / "miniraft-documentation"
     make_clone(clone)
 
@@ -91,6 +94,7 @@ def cluster(tmp_path_factory):
         "miniraft-test",
         ["docker-compose.yml", "docker-compose.five.yml"],
         {f"n{number}": 12390 + number for number in range(1, 6)},
+        12390,
         tmp_path_factory.mktemp("certs"),
     )
     cluster.destroy()
@@ -107,6 +111,83 @@ def healthy(cluster):
     cluster.resume()
     cluster.wait_leader()
     return cluster
+
+
+def test_the_page_shows_a_killed_leader_and_a_split_of_five(healthy):
+    with running_browser() as browser:
+        page = browser.new_page(viewport={"width": 1400, "height": 1000})
+        page.set_default_timeout(2000 * PATIENCE_SECONDS)
+        until(lambda: _opens(page, healthy.page_url), "the page")
+        wait_for_text(page, "#quorum", "alive 5/5, quorum 3, can lose 2")
+
+        old = healthy.wait_leader()
+        healthy.compose("kill", old)
+        others = [name for name in healthy.members if name != old]
+
+        def shows_new_leader():
+            new, words = healthy.leader(others), page.inner_text("body")
+            return new and f"{new} leads in term" in words and f"{new} stood because" in words
+
+        until(shows_new_leader, lambda: page.inner_text("body"))
+        wait_for_text(page, "#quorum", "alive 4/5, quorum 3, can lose 1")
+        assert "docker compose kill" in page.inner_text("body")
+        healthy.resume()
+        wait_for_text(page, "#quorum", "alive 5/5")
+
+        leader = healthy.wait_leader()
+        second, *three = (name for name in healthy.members if name != leader)
+        page.get_by_text("Cut the network by name").click()
+        for name in (leader, second):
+            page.locator("#chosen").get_by_label(name).check()
+        page.get_by_role("button", name="split these off").click()
+        try:
+            wait_for_text(page, "#stage", "2 of 5, needs 3")
+            wait_for_text(page, "#stage", "3 of 5, needs 3")
+            for name in (leader, second):
+                with pytest.raises(NotAcknowledged):
+                    healthy.put(name, "two", "1", timeout_seconds=3)
+            for name in three:
+                healthy.put_soon([name], "three", name)
+            assert [healthy.get(name, "three", serializable=True) for name in (leader, second)] == [
+                None,
+                None,
+            ]
+            assert healthy.get(three[0], "two") is None
+            page.get_by_role("button", name="heal", exact=True).click()
+            until(lambda: "needs 3" not in page.inner_text("#picture"), "the sums to vanish")
+        except BaseException:
+            for name in healthy.members:  # for the other tests
+                healthy.call(name, "/v3/observer/cut", {})
+            raise
+        for name in healthy.members:
+            until(lambda name=name: _has(healthy, name, "three", three[-1]), f"{name} to catch up")
+
+        def logs_agree():
+            rows = page.locator("#logs tbody tr").evaluate_all(_ENTRIES)
+            return len(rows) == 5 and rows.count(rows[0]) == 5 and all("applied" in one for one in rows[0])
+
+        until(logs_agree, lambda: page.inner_text("#logs"))
+
+
+# What each cell of "Logs compared" says, without the member's name
+_ENTRIES = (
+    "rows => rows.map(row => [...row.querySelectorAll('td')].map(cell => cell.title.replace(/^n\\d/, '')))"
+)
+
+
+def _opens(page, url):
+    from playwright.sync_api import Error
+
+    try:
+        return page.goto(url).ok
+    except Error:
+        return False
+
+
+def test_ports_are_published_on_loopback_only_and_no_container_controls_docker(cluster):
+    services = json.loads(cluster.compose("config", "--format", "json").stdout)["services"].values()
+    assert [port["host_ip"] for service in services for port in service.get("ports", ())] == ["127.0.0.1"] * 6
+    assert {volume["type"] for service in services for volume in service["volumes"]} == {"volume"}
 
 
 def test_a_paused_leader_is_replaced_and_rejoins(healthy):
@@ -134,6 +215,10 @@ def test_an_isolated_leader_catches_up_after_reconnecting(healthy):
         until(lambda: healthy.docker(*inside, check=False).stdout == "1\n", f"{leader} to catch up")
     # Docker may not restore the member's published port, so check the others. The next test recreates all.
     writer.check_nothing_lost(others)
+    log = healthy.compose("logs", "--no-color").stdout
+    assert not re.findall(
+        r".*(?:never retrieved|Traceback|Errno|member update|issue it with IP:|old copy).*", log
+    )
 
 
 def test_killing_and_recreating_all_containers_loses_no_write(cluster):
@@ -155,6 +240,7 @@ def test_five_members_tolerate_two_failures_and_report_no_leader_after_three(hea
     log = healthy.compose("logs", "--no-color", successor).stdout
     assert "standing for election" in log
     assert "received the vote" in log
+    assert not re.findall(r".*(?:vote|election|leader of term).*=.*", log)
 
     healthy.docker("kill", healthy.container(alive[0]))
     until(lambda: healthy.leader(alive[1:]) is None, "the loss to be noticed")

@@ -86,6 +86,30 @@ def test_a_peer_that_was_reached_is_reported_once_and_its_url_not_blamed(tmp_pat
     asyncio.run(scenario())
 
 
+def test_a_hello_that_was_overtaken_is_not_reported_as_an_old_copy(tmp_path, lines, monkeypatch):
+    async def scenario():
+        async with TestCluster(tmp_path, allow_partitions=True) as cluster:
+            one, other = cluster.servers["m1"].node, cluster.servers["m2"].node
+            own_id, local = one.member.member_id, one.transport.local
+            await eventually(lambda: other.member.cluster.member(own_id).held_index)
+            await eventually(lambda: one.connected_since_ms(other.member.member_id))
+            stale = [local.hello(other.member.member_id)]
+            stale[0].introduction.last_index = 0
+            hello = type(local).hello
+
+            def first_stale(self, receiver_id, call_key=b""):
+                is_next = stale and self is local and call_key and receiver_id == other.member.member_id
+                return stale.pop() if is_next else hello(self, receiver_id, call_key)
+
+            monkeypatch.setattr(type(local), "hello", first_stale)
+            one.cut([other.member.member_id])
+            one.cut([])
+            await eventually(lambda: not stale and one.connected_since_ms(other.member.member_id))
+
+    asyncio.run(scenario())
+    assert not [line for line in lines() if "old copy" in line]
+
+
 @pytest.mark.parametrize("is_cut", [True, False])
 def test_a_member_without_a_majority_is_told_to_force_a_cluster_only_late_and_never_if_cut(tmp_path, is_cut):
     async def scenario():

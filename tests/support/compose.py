@@ -43,16 +43,18 @@ class ComposeCluster:
     Docker's health checks are disabled, because they would use more processor time than the members.
     """
 
-    def __init__(self, project, files, ports, folder):
+    def __init__(self, project, files, ports, page_port, folder):
         self.project = project
         override = folder / "no-healthchecks.json"
-        services = {name: {"healthcheck": {"disable": True}} for name in ports}
+        services = {name: {"healthcheck": {"disable": True}} for name in (*ports, "view")}
         override.write_text(json.dumps({"services": services}))
         self.files = [*(ROOT / file for file in files), override]
         self.ports = ports  # member name -> port on 127.0.0.1
         self.folder = folder
         self.environment = dict(os.environ)
         self.environment.update({f"PORT_{name.upper()}": str(port) for name, port in ports.items()})
+        self.environment["PORT_VIEW"] = str(page_port)
+        self.page_url = f"http://127.0.0.1:{page_port}/"
         self.context = None
 
     @property

@@ -65,6 +65,7 @@ _MAX_ABUSE: Final = 1000  # between two calls of `advance`
 _PING: Final = b"miniraft"
 _HEADERS_TIMEOUT_MS: Final = 10_000  # for a complete preface or field block
 _UNUSUAL_HEADERS: Final = END_HEADERS | PADDED | HAS_PRIORITY
+CONNECTION_LOST: Final = "the connection was lost"
 
 
 class Http2Settings(NamedTuple):
@@ -160,7 +161,7 @@ class Http2Connection(Sender):
 
     def lost(self) -> None:
         """The socket was closed."""
-        self.end("the connection was lost")
+        self.end(CONNECTION_LOST)
 
     def advance(self, now_ms: int) -> None:
         """Advances the monotonic clock: sends pings and applies timeouts."""

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import DecodeError
 
 from miniraft.errors import Code
+from miniraft.http.http2.connection import CONNECTION_LOST
 from miniraft.member.host import PeerUnreachableError
 from miniraft.pb import peer_pb2
 from miniraft.server import log
@@ -83,7 +84,7 @@ class PeerLink:
         self.claimed_urls: tuple[str, ...] = ()  # from the peer's own Hello
         self.statistics = statistics
         self.connected_at = 0.0  # monotonic time; 0: not connected
-        self.is_cut_by_peer = False
+        self.refusal: RefusalKind | None = None  # that ended the last attempt
         self._local = local
         self._events = events
         self._tls = tls
@@ -263,7 +264,7 @@ class PeerLink:
     async def _run_stream(self, stream: Call, url: str) -> None:
         """Uses the stream for messages until it ends."""
         stream.connection.allow_messages(MEMBER_MESSAGE_BYTES)
-        self._stream, self.is_cut_by_peer = stream, False
+        self._stream, self.refusal = stream, None
         self.connected_at = time.monotonic()
         self.statistics.is_connected = True
         self._backoff_seconds = _INITIAL_BACKOFF_SECONDS
@@ -317,18 +318,19 @@ class PeerLink:
         if self._local.recognition is not None:
             is_starting = isinstance(failure, Refused) and failure.kind is RefusalKind.NOT_READY
             self._local.recognition.note_starting(self.peer.id, is_starting=is_starting)
-        was_cut = self.is_cut_by_peer
-        self.is_cut_by_peer = isinstance(failure, Refused) and failure.kind is RefusalKind.CUT
-        if self.is_cut_by_peer:
+        earlier, self.refusal = self.refusal, failure.kind if isinstance(failure, Refused) else None
+        if self.refusal is RefusalKind.CUT:
             self._reason = str(failure)
-            if not was_cut:
+            if earlier is not RefusalKind.CUT:
                 brief = f"{self._short_name} has cut the link on request"
                 log.event(
                     "warn", "peer has cut the link on request", brief=brief, logger="peer", peer=self.name
                 )
         elif isinstance(failure, Refused):
-            level = "debug" if failure.kind in TRANSIENT else "error"
-            self._log(level, "peer refused the connection", url, error=failure.message)
+            # A Hello that was slow to arrive looks like that of an old copy, but only once.
+            if failure.kind is not RefusalKind.OLD_COPY or earlier is RefusalKind.OLD_COPY:
+                level = "debug" if failure.kind in TRANSIENT else "error"
+                self._log(level, "peer refused the connection", url, error=failure.message)
             if peer := introductions.in_metadata(failure.metadata):
                 self._meet(peer, url)
             elif failure.kind is RefusalKind.REMOVED_MEMBER and self._believes_earlier_release(url):
@@ -353,5 +355,6 @@ class PeerLink:
             self._reason, self._logged_at = reason, now
             if not self.peer.peer_urls:
                 level = "debug"  # not in the member list: anyone can cause many of these
-            brief = message.replace("peer", self._short_name) + (f": {reason}" if reason else "")
+            is_telling = reason not in ("", CONNECTION_LOST)
+            brief = message.replace("peer", self._short_name) + (f": {reason}" if is_telling else "")
             log.event(level, message, brief=brief, logger="peer", peer=self.name, url=url, **fields)

@@ -147,7 +147,8 @@ class PeerServer(Application):
     def _log_refusal(self, refusal: Refused, host: str) -> None:
         """Logs a refusal, rate-limited so that callers cannot flood the log."""
         level, now = "debug", time.monotonic()
-        if refusal.kind not in TRANSIENT:
+        # An old copy stops and says so itself, and a Hello that was slow to arrive only looks like one.
+        if refusal.kind not in TRANSIENT and refusal.kind is not RefusalKind.OLD_COPY:
             if now - self._logged_at < _LOG_INTERVAL_SECONDS:
                 return
             level, self._logged_at = "warn", now

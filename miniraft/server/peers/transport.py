@@ -162,7 +162,7 @@ class PeerTransport:
     def is_cut(self, member_id: int) -> bool:
         """Whether either end has cut the link to a peer."""
         link = self._links.get(member_id)
-        return member_id in self._cut_off or (link is not None and link.is_cut_by_peer)
+        return member_id in self._cut_off or (link is not None and link.refusal is RefusalKind.CUT)
 
     def _on_turned_away(self, member_id: int, verdict: Verdict) -> None:
         if verdict.difference is Difference.REMOVED:
