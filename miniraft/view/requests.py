@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from miniraft.client.keyspace import KeyValue
     from miniraft.view.state import ClusterView
 
+MAX_SEQUENCE = 16  # requests
 ANY = "any"  # any member that accepts the connection, like a client with all endpoints
 MAX_NAME_BYTES = 512
 MAX_KEY_BYTES = 1024
@@ -108,6 +109,23 @@ def read_writer_switch(body: bytes) -> WriterSwitch:
     """Parses {"on", "member"}. Raises BadRequest."""
     document = _object(body)
     return WriterSwitch(_flag(document, "on"), _text(document, "member", MAX_NAME_BYTES))
+
+
+def read_sequence(body: bytes) -> list[tuple[str, bytes]]:
+    """Parses {"requests": [{"path", "body"}]}, and each of the bodies. Raises BadRequest."""
+    readers = {"/member": read_action, "/partition": read_partition, "/key": read_key_request}
+    listed = _object(body).get("requests")
+    if not isinstance(listed, list) or not 0 < len(listed) <= MAX_SEQUENCE:
+        raise BadRequest(f'"requests" is missing or not a list of 1 to {MAX_SEQUENCE}; send one')
+    sequence = []
+    for request in listed:
+        path = _text(request, "path", 20) if isinstance(request, dict) else ""
+        if path not in readers:
+            raise BadRequest(f'a request has no valid "path"; send one of {", ".join(readers)}')
+        each = json.dumps(request.get("body")).encode()
+        readers[path](each)
+        sequence.append((path, each))
+    return sequence
 
 
 def _object(body: bytes) -> dict[str, Any]:

@@ -18,6 +18,8 @@ From the page:
 /heal       {}
 /key        {operation, key, value, member, serializable}: put or get
 /writer     {on, member}: start or stop writing once a second
+/sequence   {requests: [{path, body}]}: some of the above, one after the other, for a scenario that must be
+            faster than an election timeout. Ends at one that is refused. The answer is that of the last.
 """
 
 from __future__ import annotations
@@ -51,6 +53,7 @@ class Session:
             "/heal": self._heal,
             "/key": self._key,
             "/writer": self._switch_writer,
+            "/sequence": self._sequence,
         } | source.posts
         self._source = source
         self._members = Members(source.view, source.exchange, lambda: source.now_ms() / 1000)
@@ -119,6 +122,10 @@ class Session:
 
     async def _key(self, body: bytes) -> dict[str, Any]:
         return (await self._ask(requests.read_key_request(body), writer=False))._asdict()
+
+    async def _sequence(self, body: bytes) -> dict[str, Any]:
+        answers = [await self.post(path, each) for path, each in requests.read_sequence(body)]
+        return answers[-1]
 
     async def _switch_writer(self, body: bytes) -> dict[str, Any]:
         switch = requests.read_writer_switch(body)

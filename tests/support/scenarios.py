@@ -32,12 +32,15 @@ def prepare_scenario(page, title):
 def run_step(page, index):
     """Returns what the page has observed after a step, or None if the step has failed."""
     step = page.locator(".steps > li").nth(index)
+    step.locator("button:enabled").wait_for()
     for _ in range(ATTEMPTS):
         step.locator("button").evaluate("(button) => button.click()")
         step.and_(page.locator(":not(.to-do)")).wait_for()
         step.and_(page.locator(".seen, .failed")).wait_for()
         if step.and_(page.locator(".seen")).count():
             return step.locator("p.seen").inner_text()
+        if step.locator("button").is_disabled():
+            break
     return None
 
 
@@ -50,7 +53,6 @@ def run_scenario(page, title):
             prepare_scenario(page, title)
             seen = []
             while len(seen) < page.locator(".steps > li").count() and None not in seen:
-                page.locator(".steps > li.next button:enabled").wait_for()
                 seen.append(run_step(page, len(seen)))
             if None not in seen:
                 return seen

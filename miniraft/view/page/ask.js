@@ -57,13 +57,15 @@ export class Ask {
     return post("/writer", { on, member: byId("target").value });
   }
 
-  async send(request) {
+  // `before`: actions that the source carries out immediately before the request.
+  async send({ before, ...request }) {
     const line = etcdctlLine(request, this.cluster);
     const place = html("span", { class: "waiting" }, "waiting for an answer …");
     const item = html("li", {}, html("code", {}, line), place);
     this.answers.prepend(item);
     while (this.answers.children.length > KEPT) this.answers.lastElementChild.remove();
-    const answer = await post("/key", request);
+    const first = before?.map(({ command, member, post: path, body }) => (path ? { path, body } : { path: "/member", body: { command, member } }));
+    const answer = await (first ? post("/sequence", { requests: [...first, { path: "/key", body: request }] }) : post("/key", request));
     const words = answer.text ?? answer.message;
     const how = answer.took_ms === undefined ? "" : ` ${answer.member}, ${answer.took_ms} ms${answer.detail ? `, ${answer.detail}` : ""}`;
     item.className = answer.ok ? "ok" : "refused";

@@ -16,7 +16,7 @@ import { list, seconds } from "./words.js";
  * @property {number} time
  */
 
-export const HEARD_MS = 450; // a member that was silent for longer has missed several heartbeats
+export const HEARD_MS = 300; // a member that has heard nothing for longer has missed heartbeats
 const STALE_MS = 2500; // an older pulse says nothing about the present
 
 /** @type {(member: Member) => boolean} */
@@ -36,8 +36,8 @@ export function timerOf({ name, pulse, status, role }, history, time) {
   if (history.messages.known) {
     const heard = history.messages.lastFromLeader(name, pulse.time, time);
     if (heard) passedMs = time - heard - (lengthMs - remainingMs);
-  } else if (lengthMs - remainingMs + passedMs < HEARD_MS) {
-    passedMs = 0; // heartbeats come more often than pulses
+  } else if (lengthMs - remainingMs < HEARD_MS) {
+    passedMs = 0; // heartbeats come more often than pulses, and a late pulse is no sign that they have stopped
   }
   const left = Math.max(0, remainingMs - passedMs);
   return { remainingMs: left, runsDown: lengthMs - left >= HEARD_MS };

@@ -112,8 +112,9 @@ export class Guide {
     const step = this.steps[index];
     known.answer = undefined;
     known.doneAt = now();
-    const actions = step.left ?? step.step.run(this.#allKnown());
+    let actions = step.left ?? step.step.run(this.#allKnown());
     known.acted ||= actions.some((what) => what.command || what.post);
+    if (step.step.tooLate && !step.left) actions = [{ ...actions.at(-1), before: actions.slice(0, -1) }];
     step.state = "running";
     this.#redraw();
     const { answer, left } = await this.#carryOutAll(actions, () => known === this.known);
@@ -145,7 +146,7 @@ export class Guide {
       const result = await this.carryOut(action);
       if (result.typed && !(await this.#effectOf(action))) break;
       if (action.operation || action.post) answer = result;
-      if (!result.ok && !action.operation) return { answer: result, left: actions.slice(index) };
+      if (!result.ok && !(action.operation && result.text)) return { answer: result, left: actions.slice(index) };
     }
     return { answer, left: null };
   }
@@ -186,7 +187,9 @@ class StepView {
   finish(actions, answer, left) {
     this.left = left;
     this.state = left || actions.at(-1)?.operation ? "failed" : "done";
-    this.failure = `${left ? "" : "not as expected: "}${answer?.text ?? answer?.message}`;
+    this.isFinal = !left && !answer?.ok && Boolean(this.step.tooLate);
+    this.failure = this.isFinal ? `${this.step.tooLate} Restart the scenario.`
+      : `${left ? "" : "not as expected: "}${answer?.text ?? answer?.message}`;
   }
 
   check(known) {
@@ -205,9 +208,9 @@ class StepView {
     }
     const waiting = typed ? `… waiting for you to type: ${actionLine(typed, known.now, cluster)}` : "";
     setText(this.seen, { running: waiting, done: "… not observed yet", failed: `✗ ${this.failure}`, seen: `✓ ${this.found}` }[state]);
-    const again = state === "failed" || (state === "done" && Boolean(step.again));
+    const again = (state === "failed" && !this.isFinal) || (state === "done" && Boolean(step.again));
     this.button.disabled = !usable || !(again || (next && state === "to do"));
-    setText(this.button, again ? "again" : state === "to do" ? "do it" : "…");
+    setText(this.button, again ? "again" : { "to do": "do it", failed: "failed" }[state] ?? "…");
     setClass(this.root, `${state.replace(" ", "-")}${next ? " next" : ""}`);
   }
 

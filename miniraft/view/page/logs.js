@@ -41,7 +41,8 @@ const fromStatus = (report) => report && { commit: report.committed, applied: re
 // Returns the latest indexes. An uncommitted entry that was left behind keeps its column, however far the others are.
 function indexesOf(rows, columns) {
   const logs = rows.flatMap(({ log }) => log ?? []);
-  const newest = Math.max(columns, ...logs.map(({ last }) => last));
+  const oldest = logs.length ? Math.min(...logs.map(({ entries }) => entries[0]?.index ?? 1)) : 1;
+  const newest = Math.max(oldest + columns - 1, ...logs.map(({ last }) => last));
   const indexes = new Set(logs.filter(({ last, commit }) => last > commit).map(({ commit }) => commit + 1).slice(0, 2));
   for (let index = newest; indexes.size < columns; index -= 1) indexes.add(index);
   return [...indexes].sort((one, other) => one - other);

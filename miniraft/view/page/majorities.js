@@ -50,6 +50,50 @@ const WRITE_FIRST = {
 /** @type {Scenario[]} */
 export const majorities = [
   {
+    title: "A leader is cut off",
+    needs: 3,
+    uses: ["partition", "key"],
+    about: "A leader does not notice at once that it is left with a minority. What becomes of a write that it accepts?",
+    steps: [
+      WRITE_FIRST,
+      {
+        say: (c) => `Cut ${list(minorityAndMajority(c)[0])} off, and immediately write through ${c.leader}.`,
+        run: (c) => [partition(minorityAndMajority(c)), put("lost", "yes", c.leader)],
+        expect: "No OK. The entry “lost” is in its log with a dashed border: not committed.",
+        why: "It leads for another election timeout, and appends the entry. No majority confirms it.",
+        tooLate: "The leader had stepped down before the write reached it.",
+        seen: leftUncommitted("lost"),
+      },
+      {
+        say: () => "Compare the logs.",
+        run: () => [],
+        expect: "The majority has a new leader, and another entry at the same index.",
+        why: "A new leader begins its term with an empty entry.",
+        seen: (moment, c) => {
+          const index = (of(moment, c.leader).log?.commit ?? 0) + 1;
+          const [old, present] = [of(moment, c.leader), moment.leader].map((one) => one && entryAt(one, index));
+          const differ = old && present && majorityLeads(moment, c) && old.term !== present.term;
+          return differ && `entry ${index} is of term ${old.term} on one side, of term ${present.term} on the other`;
+        },
+      },
+      {
+        say: (c) => `Write through ${minorityAndMajority(c)[1][0]}, in the majority.`,
+        run: (c) => [put("colour", "green", minorityAndMajority(c)[1][0])],
+        expect: "OK.",
+        seen: acknowledged,
+      },
+      {
+        say: () => "Heal the network.",
+        run: () => [HEAL],
+        expect: "The entry “lost” is overwritten with the new leader's.",
+        why: "Where logs differ, the leader's log is right. No client was told that this write had succeeded.",
+        seen: (moment, c) =>
+          !moment.members.some(({ log }) => log?.entries.some(({ key, term }) => key === "lost" && term === c.term)) &&
+          logsAgree(moment),
+      },
+    ],
+  },
+  {
     title: "Split five members 3 + 2",
     needs: 5,
     size: 5,
@@ -124,49 +168,6 @@ export const majorities = [
         expect: "They elect a leader.",
         why: "Four members can lose one, as three can. The fourth only adds a way to fail.",
         seen: logsAgree,
-      },
-    ],
-  },
-  {
-    title: "A leader is cut off",
-    needs: 3,
-    uses: ["partition", "key"],
-    about: "A leader does not notice at once that it is left with a minority. What becomes of a write that it accepts?",
-    steps: [
-      WRITE_FIRST,
-      {
-        say: (c) => `Cut ${list(minorityAndMajority(c)[0])} off, and immediately write through ${c.leader}.`,
-        run: (c) => [partition(minorityAndMajority(c)), put("lost", "yes", c.leader)],
-        expect: "No OK. The entry “lost” is in its log with a dashed border: not committed.",
-        why: "It leads for another election timeout, and appends the entry. No majority confirms it. If the write came too late for that, restart the scenario.",
-        seen: leftUncommitted("lost"),
-      },
-      {
-        say: () => "Compare the logs.",
-        run: () => [],
-        expect: "The majority has a new leader, and another entry at the same index.",
-        why: "A new leader begins its term with an empty entry.",
-        seen: (moment, c) => {
-          const index = (of(moment, c.leader).log?.commit ?? 0) + 1;
-          const [old, present] = [of(moment, c.leader), moment.leader].map((one) => one && entryAt(one, index));
-          const differ = old && present && majorityLeads(moment, c) && old.term !== present.term;
-          return differ && `entry ${index} is of term ${old.term} on one side, of term ${present.term} on the other`;
-        },
-      },
-      {
-        say: (c) => `Write through ${minorityAndMajority(c)[1][0]}, in the majority.`,
-        run: (c) => [put("colour", "green", minorityAndMajority(c)[1][0])],
-        expect: "OK.",
-        seen: acknowledged,
-      },
-      {
-        say: () => "Heal the network.",
-        run: () => [HEAL],
-        expect: "The entry “lost” is overwritten with the new leader's.",
-        why: "Where logs differ, the leader's log is right. No client was told that this write had succeeded.",
-        seen: (moment, c) =>
-          !moment.members.some(({ log }) => log?.entries.some(({ key, term }) => key === "lost" && term === c.term)) &&
-          logsAgree(moment),
       },
     ],
   },

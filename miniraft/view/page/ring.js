@@ -140,7 +140,7 @@ export function sumPlaces(places, sides, width, height) {
       1000 * [...places.values()].reduce((sum, place) => sum + Math.max(0, place.size + 2 - gap(at, place)), 0) +
       9000 * taken.filter(({ x, y }) => Math.abs(at.x - x) < SUM.width && Math.abs(at.y - y) < SUM.height).length +
       distance(at, middle) -
-      1.5 * distance(at, { x: width / 2, y: height / 2 });
+      2.5 * distance(at, { x: width / 2, y: height / 2 });
     const choices = own.flatMap(({ x, y, size }) =>
       [0, -0.5, 0.5, -1, 1].flatMap((shift) =>
         [-1, 1].map((way) => ({

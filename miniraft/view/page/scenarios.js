@@ -149,7 +149,7 @@ export const scenarios = [
         why: "Every message has its sender's term. Two members may both act as leader, but never in the same term, and "
           + "only the one with the higher term can commit entries.",
         seen: (moment, c) => of(moment, c.leader).role === "follower" && of(moment, c.leader).term > c.term
-          && `${c.leader} follows ${of(moment, c.leader).leader}`,
+          && of(moment, c.leader).leader && `${c.leader} follows ${of(moment, c.leader).leader}`,
       },
     ],
   },
@@ -171,6 +171,7 @@ export const scenarios = [
         run: (c) => [...c.others.map(pause), put("colour", "lost", c.leader)],
         expect: "No OK. The entry is in one log only, with a dashed border: not committed.",
         why: "A timeout does not mean failure: if the others had resumed in time, the write would have been committed.",
+        tooLate: "The leader had stepped down before the write reached it.",
         seen: leftUncommitted("colour"),
       },
       {

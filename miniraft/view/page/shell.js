@@ -38,7 +38,7 @@ export function actionLine(what, moment, cluster) {
     return what.write ? "while sleep 1; do etcdctl-py put counter $((n+=1)); done" : "Ctrl-C";
   }
   const member = moment.members.find((each) => each.name === what.member);
-  const plain = what.command === "restart" ? null : plainLine(what.command, member, cluster);
+  const plain = what.command === "restart" || !cluster.can.includes(what.command) ? null : plainLine(what.command, member, cluster);
   const line = clusterLine(what.command, what.member, cluster);
   return plain ? `${plain}   # or ${line}` : line;
 }

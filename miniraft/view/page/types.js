@@ -131,6 +131,7 @@
  * @property {(known: Known) => string} say
  * @property {(known: Known) => Action[]} run
  * @property {string | ((known: Known) => string)} expect
+ * @property {string} [tooLate] for a step whose last action, a put, races the cluster: what to say if it loses
  * @property {boolean} [again] whether it may be repeated until its result is seen
  * @property {string} [why]
  * @property {(moment: Moment, known: Known) => string | false | null | undefined} [seen] a text, once it has happened

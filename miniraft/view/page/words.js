@@ -53,7 +53,9 @@ export function etcdctlLine({ operation, key, value, member, serializable }, clu
   const url = cluster.members.get(member)?.url;
   const words = [cluster.etcdctl, operation];
   // Not --endpoints: etcdctl refuses it if the variable is also set, as `miniraft cluster env` does.
-  if (url) words.unshift(`ETCDCTL_ENDPOINTS=${url}`);
+  const variable = url && `ETCDCTL_ENDPOINTS=${quote(url)}`;
+  if (url && cluster.source === "compose") words[0] = words[0].replace(" exec ", () => ` exec -e ${variable} `);
+  else if (url) words.unshift(variable);
   if (serializable) words.push("--consistency=s");
   if (key.startsWith("-") || value?.startsWith("-")) words.push("--");
   words.push(quote(key));

@@ -1,0 +1,40 @@
+"""Makes docs/cluster-page.png: five real members, of which the leader has been cut off with a minority.
+
+python -m tests.cluster.page_picture
+"""
+
+import tempfile
+from pathlib import Path
+
+from tests.support.browser import running_browser
+from tests.support.free_ports import free_ports
+from tests.support.local_cluster import ROOT, running
+from tests.support.scenarios import ATTEMPTS, prepare_scenario, run_step
+
+FILE = ROOT / "docs" / "cluster-page.png"
+
+
+def take(page, url):
+    page.set_default_timeout(120_000)
+    page.goto(url)
+    for _ in range(ATTEMPTS):
+        prepare_scenario(page, "A leader is cut off")
+        if all(run_step(page, index) for index in range(4)):  # all but the healing
+            page.locator("#way .passed", has_text="answers").wait_for()
+            page.screenshot(path=FILE)
+            return
+    raise SystemExit(f"the scenario failed; try again on a quiet machine\n{page.inner_text('#guide')}")
+
+
+def main():
+    words = ("--nodes", "5", "--base-port", str(free_ports(11)[0] + 1))
+    with tempfile.TemporaryDirectory() as folder, running(Path(folder), *words) as cluster:
+        url = cluster.wait_for("^web url=").partition("=")[2]
+        cluster.wait_for("^ready ")
+        with running_browser() as browser:
+            take(browser.new_page(viewport={"width": 1400, "height": 920}, device_scale_factor=1.5), url)
+        cluster.stop()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,272 @@
+"""The page's picture on a real cluster: timers, writes, partitions, and members that come and go."""
+
+import contextlib
+import re
+import subprocess
+
+import pytest
+
+from tests.support.browser import running_browser, wait_for_text
+from tests.support.free_ports import free_ports
+from tests.support.local_cluster import miniraft, running
+from tests.support.scenarios import prepare_scenario, run_step, titles
+
+PATIENCE_MS = 90_000
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    words = ("--nodes", "3", "--no-tls", "--base-port", str(free_ports(11)[0] + 1))
+    with running(tmp_path_factory.mktemp("picture"), *words) as cluster:
+        cluster.url = cluster.wait_for("^web url=").partition("=")[2]
+        cluster.wait_for("^ready ")
+        yield cluster
+        assert cluster.stop() == 0
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with running_browser() as browser:
+        yield browser
+
+
+@contextlib.contextmanager
+def opened(cluster, browser, **options):
+    """The page, once all members are up and connected."""
+    with contextlib.closing(
+        browser.new_page(**({"viewport": {"width": 1300, "height": 800}} | options))
+    ) as page:
+        page.set_default_timeout(PATIENCE_MS)
+        errors = []
+        page.on("pageerror", lambda error: errors.append(str(error)))
+        page.goto(cluster.url)
+        prepare_scenario(page, "Kill the leader")
+        yield page
+        assert errors == []
+
+
+@pytest.fixture
+def page(cluster, browser):
+    with opened(cluster, browser) as page:
+        yield page
+
+
+def leader(page):
+    return wait_for_text(page, "#leads", "leads in term").split()[0]
+
+
+def centre(page, name):
+    script = """(name) => {
+        const body = document.querySelector(`[data-node=${name}] .body`);
+        const { x, y, width, height } = body.getBoundingClientRect();
+        return [x + width / 2, y + height / 2];
+    }"""
+    return page.evaluate(script, name)
+
+
+def line_below_the_top_member(page, *, whole):
+    """From the left of the triangle to its right, or only to its middle."""
+    (middle, top), (right, bottom), (left, _) = (centre(page, name) for name in ("n1", "n2", "n3"))
+    return [(x, (top + bottom) / 2) for x in (left, (left + middle) / 2, right if whole else middle)]
+
+
+def drag(page, line):
+    page.mouse.move(*line[0])
+    page.mouse.down()
+    for point in line[1:]:
+        page.mouse.move(*point)
+    page.mouse.up()
+
+
+def put(page, key, value="1", member="any"):
+    """Puts until it is acknowledged: a busy machine may cause an election."""
+    page.locator("#key").fill(key)
+    page.locator("#value").fill(value)
+    page.locator("#target").select_option(member)
+    for _ in range(5):
+        page.locator("#put").click()
+        if page.locator("#answers li").first.locator("b").inner_text() == "✓ OK":
+            return
+    pytest.fail(page.locator("#answers").inner_text())
+
+
+def test_a_line_splits_the_cluster_and_each_side_shows_its_sum(page):
+    drag(page, line_below_the_top_member(page, whole=True))
+    wait_for_text(page, "#picture-words", "n1: 1 of 3, needs 2.")
+    assert sorted(page.locator("#picture .sum").all_text_contents()) == ["1 of 3, needs 2", "2 of 3, needs 2"]
+    wait_for_text(page, "#quorum-words", "alive 3/3, split 2 + 1, quorum 2, can lose 0")
+    page.locator("[data-timer=n1].runs-down").wait_for(state="attached")
+    page.locator("#lanes .split").wait_for(state="attached")
+    page.locator("#heal").click()
+    wait_for_text(page, "#quorum-words", "alive 3/3, quorum 2, can lose 1")
+    assert page.locator("#picture .sum").count() == 0
+
+
+def test_a_short_line_cuts_one_link_and_a_click_mends_it(page):
+    drag(page, line_below_the_top_member(page, whole=False))
+    wait_for_text(page, "#picture-words", "The link between n1 and n3 is cut.")
+    assert page.locator("#picture .cut").count() == 1
+    assert page.locator("#picture .sum").count() == 0
+    page.locator("#picture .cut").click()
+    page.locator("#heal").wait_for(state="hidden")
+
+
+def test_a_finger_draws_a_line(cluster, browser):
+    with opened(cluster, browser, viewport={"width": 390, "height": 844}, has_touch=True) as page:
+        page.locator("#draw").tap()
+        session = page.context.new_cdp_session(page)
+        for index, (x, y) in enumerate(line_below_the_top_member(page, whole=True)):
+            touch = {"type": "touchMove" if index else "touchStart", "touchPoints": [{"x": x, "y": y}]}
+            session.send("Input.dispatchTouchEvent", touch)
+        session.send("Input.dispatchTouchEvent", {"type": "touchEnd", "touchPoints": []})
+        wait_for_text(page, "#picture-words", "n1: 1 of 3, needs 2.")
+
+
+def test_the_keyboard_cuts_a_link_and_splits(page):
+    page.locator(".network summary").press("Enter")
+    for name in ("n2", "n3"):
+        page.locator(f"#chosen [name={name}]").press("Space")
+    page.locator("#link").press("Enter")
+    wait_for_text(page, "#link", "mend their link")
+    page.locator("#split").press("Enter")
+    page.wait_for_function("() => document.querySelectorAll('#picture .sum').length === 3")
+    wait_for_text(page, "#why", "A leader needs 2 of 3 votes, and no side has that many members running.")
+    wait_for_text(page, "#quorum-words", "split 1 + 1 + 1, quorum 2, quorum lost")
+
+
+def test_a_write_is_followed_from_a_follower_into_every_log(page):
+    follower = "n2" if leader(page) == "n1" else "n1"
+    put(page, "followed", member=follower)
+    way = rf"followed{follower} receives it.*appends entry.*3 of 3 have it: committed{follower} answers"
+    wait_for_text(page, "#way", re.compile(way))
+    index = re.search(r"entry (\d+)", page.locator("#way li").nth(1).inner_text())[1]
+    for name in ("n1", "n2", "n3"):
+        cell = page.locator(f"[data-log={name}] td.applied[title*='index {index}:']")
+        assert re.fullmatch(r"T\d+followed", cell.text_content())
+    page.locator("#lanes .written").first.wait_for(state="attached")
+
+
+SEEN_FLYING = """() => {
+    window.flown = new Set();
+    const layer = document.getElementById("motion");
+    const note = () => layer.querySelectorAll(".flight").forEach((one) => flown.add(one.classList[1]));
+    new MutationObserver(note).observe(layer, { childList: true });
+}"""
+
+
+def test_messages_move_unless_the_user_prefers_less_motion(page):
+    page.emulate_media(reduced_motion="reduce")
+    page.locator("#motion .flight").first.wait_for(state="detached")
+    page.evaluate(SEEN_FLYING)
+    put(page, "still")
+    wait_for_text(page, "#way", re.compile("put still.*answers"))
+    assert page.evaluate("() => [...flown]") == []
+    page.emulate_media(reduced_motion="no-preference")
+    page.wait_for_function("() => flown.has('heartbeat')")
+    page.locator("#writer").click()
+    page.wait_for_function("() => flown.has('entry') && flown.has('ack')")
+    page.locator("#writer").click()
+    wait_for_text(page, "#writer", "write once a second")
+
+
+OUT_OF_ORDER = """(selector) => {
+    const line = [...document.querySelectorAll(selector)].at(-1);
+    const walker = document.createTreeWalker(line, NodeFilter.SHOW_TEXT);
+    const boxes = [];
+    while (walker.nextNode()) for (const { 0: word, index } of walker.currentNode.data.matchAll(/\\S+/g)) {
+        const range = new Range();
+        range.setStart(walker.currentNode, index);
+        range.setEnd(walker.currentNode, index + word.length);
+        boxes.push({ word, box: range.getClientRects()[0] });
+    }
+    const isBefore = (box, last) => box.left < last.left && Math.abs(box.top - last.top) < 5;
+    return boxes.filter(({ box }, at) => at && isBefore(box, boxes[at - 1].box)).map(({ word }) => word);
+}"""
+
+
+@pytest.mark.parametrize(
+    "key", ["a\u202eb", "it's\u2067\\", "\u05d0\u05d1"], ids=["override", "isolate", "Hebrew"]
+)
+def test_a_key_does_not_reorder_the_words_around_it(page, key):
+    put(page, key, "12 \u202e34")
+    wait_for_text(page, "#events li.request", re.compile(f"put {re.escape(key[0])}.* 12 .u202e34: OK"))
+    assert page.evaluate(OUT_OF_ORDER, "#events li.request .what") == []
+    assert not re.search("[\u202e\u2067]", page.content())
+    words = page.locator("#ask-put").text_content().partition(" put ")[2]
+    typed = subprocess.run(["bash", "-c", f"printf '%s|' {words}"], capture_output=True, check=True)
+    assert typed.stdout.decode() == f"{key}|12 \u202e34|"
+
+
+def test_a_step_that_fails_says_so_and_can_be_repeated(page):
+    prepare_scenario(page, "A paused leader")
+    refusal = {"status": 409, "json": {"ok": False, "message": "it cannot be paused"}}
+    page.route("**/member", lambda route: route.fulfill(**refusal))
+    assert run_step(page, 0) is None
+    assert page.locator(".steps > li.failed p.seen").inner_text() == "✗ it cannot be paused"
+    assert page.locator(".steps > li").nth(1).locator("button").is_disabled()
+    page.unroute("**/member")
+    assert "leads in term" in run_step(page, 0)
+
+
+LEFT_AFTER_CHOOSING = """async (killed) => {
+    const drawn = () => new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)));
+    const leads = new RegExp(`^(?!${killed}).* leads in`);
+    while (!leads.test(document.getElementById("leads").textContent)) await drawn();
+    const shown = () => [...document.querySelectorAll(".ballot, #way code")].map((one) => one.textContent);
+    const before = shown();
+    document.getElementById("scenario").dispatchEvent(new Event("change"));
+    await drawn();
+    return [before, shown().filter((words) => before.includes(words))];
+}"""
+
+
+def test_votes_and_writes_of_a_scenario_are_gone_when_the_next_is_chosen(page):
+    put(page, "earlier")
+    first = leader(page)
+    page.locator(f"[data-member={first}] [data-command=kill]").click()
+    # Votes fade after a few seconds, so the page is asked as soon as it shows them.
+    before, left = page.evaluate(LEFT_AFTER_CHOOSING, first)
+    assert "put earlier" in before
+    assert left == []
+
+
+# Makes the source say that it cannot kill or start a member itself, as under Compose.
+ONLY_COMMANDS = """
+const parse = JSON.parse;
+const only = { can: ["key", "writer"], commands: { kill: "kill it {name}", restart: "start it {name}" } };
+JSON.parse = (text) => (parse(text)?.type === "hello" ? { ...parse(text), ...only } : parse(text));
+"""
+
+
+def test_a_scenario_waits_for_a_command_that_has_to_be_typed(cluster, browser):
+    with opened(cluster, browser) as page:
+        page.add_init_script(ONLY_COMMANDS)
+        page.reload()
+        prepare_scenario(page, "Kill the leader")
+        assert "A paused leader" not in titles(page)
+        assert page.locator("[data-member=n1] button").all_inner_texts() == ["kill -9", "start"]
+        run_step(page, 0)
+        page.locator(".steps > li.next button").click()
+        name = wait_for_text(page, ".steps > li.running p.seen", "waiting for you to type: kill it ").split()[
+            -1
+        ]
+        assert page.locator("#result code").inner_text() == f"kill it {name}"
+        miniraft(cluster.folder, "kill", name)
+        wait_for_text(page, ".steps > li:nth-child(2) p.seen", "leads in term")
+        assert page.locator("#result").is_hidden()
+        page.locator("#writer").click()
+        wait_for_text(page, "#writer", "write once a second")
+
+
+def test_members_come_and_go_without_a_reload(page):
+    page.evaluate("() => { window.notReloaded = true; }")
+    page.locator("#add").click()
+    wait_for_text(page, "#quorum-words", "alive 4/4, quorum 3, can lose 1")
+    wait_for_text(page, "#result", "member add")
+    put(page, "new", member="n4")
+    page.locator("[data-node=n4]").click()
+    page.locator("#menu [data-command=remove]").click()
+    wait_for_text(page, "#quorum-words", "alive 3/3, quorum 2, can lose 1")
+    assert page.locator("[data-node=n4], [data-member=n4], [data-log=n4], option[value=n4]").count() == 0
+    assert page.locator("#lanes .lane", has_text="n4").count() == 1, "its past stays"
+    assert page.evaluate("() => window.notReloaded")

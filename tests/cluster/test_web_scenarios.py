@@ -1,0 +1,56 @@
+"""Every scenario of the page, unattended, on real processes. One cluster grows and shrinks for them."""
+
+import re
+
+import pytest
+
+from tests.support.browser import running_browser
+from tests.support.free_ports import free_ports
+from tests.support.local_cluster import running
+from tests.support.scenarios import run_scenario, titles
+
+AGREE = r"all logs end with entry \d+ of term \d+"
+# In the order that needs the fewest changes of size, with what the page has to observe on the way.
+SCENARIOS = {
+    "Grow from one to three": [
+        "2 members, quorum 2, can lose 0",
+        "3 members, quorum 2, can lose 1",
+        "is blue",
+    ],
+    "Kill the leader": [r"n\d leads in term", "all follow"],
+    "Lose the quorum": ["no leader", "failed: ", "is blue", "all follow"],
+    "A paused leader": ["failed: ", r"n\d follows n\d"],
+    "A write that reached a minority": ["is not committed", "is blue", "dropped entries"],
+    "A stale serializable read": ["is old", "failed: ", "is new"],
+    "Restart everything": ["none alive", "is yes"],
+    "A leader is cut off": ["is not committed", r"of term \d+ on one side, of term \d+ on the other", AGREE],
+    "Split five members 3 + 2": ["leads in term", "acknowledged", "failed: ", AGREE, "is green"],
+    "Split four members 2 + 2": ["no leader on either side", "failed: ", "failed: ", AGREE],
+}
+
+
+@pytest.fixture(scope="module")
+def page(tmp_path_factory):
+    words = ("--nodes", "1", "--no-tls", "--base-port", str(free_ports(15)[0] + 1))
+    with running(tmp_path_factory.mktemp("scenarios"), *words) as cluster, running_browser() as browser:
+        url = cluster.wait_for("^web url=").partition("=")[2]
+        cluster.wait_for("^ready ")
+        page = browser.new_page(viewport={"width": 1000, "height": 500})
+        page.set_default_timeout(120_000)
+        errors = []
+        page.on("pageerror", lambda error: errors.append(str(error)))
+        page.goto(url)
+        yield page
+        assert cluster.stop() == 0
+        assert errors == []
+
+
+def test_every_scenario_is_tested(page):
+    assert sorted(titles(page)) == sorted(SCENARIOS)
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("title", SCENARIOS)
+def test_a_scenario_has_its_expected_results(page, title):
+    seen = "\n".join(run_scenario(page, title))
+    assert re.search(".*".join(SCENARIOS[title]), seen, re.DOTALL), seen
