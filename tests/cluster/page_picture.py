@@ -17,6 +17,9 @@ FILE = ROOT / "docs" / "cluster-page.png"
 def take(page, url):
     page.set_default_timeout(120_000)
     page.goto(url)
+    page.get_by_text("Filter", exact=True).click()
+    page.get_by_label("other events").uncheck()  # such as warnings about a busy machine
+    page.get_by_text("Filter", exact=True).click()
     for _ in range(ATTEMPTS):
         prepare_scenario(page, "A leader is cut off")
         if all(run_step(page, index) for index in range(4)):  # all but the healing
@@ -32,7 +35,7 @@ def main():
         url = cluster.wait_for("^web url=").partition("=")[2]
         cluster.wait_for("^ready ")
         with running_browser() as browser:
-            take(browser.new_page(viewport={"width": 1400, "height": 920}, device_scale_factor=1.5), url)
+            take(browser.new_page(viewport={"width": 1400, "height": 920}), url)
         cluster.stop()
 
 

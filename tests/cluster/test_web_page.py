@@ -33,7 +33,7 @@ def browser():
 @pytest.fixture(scope="module")
 def tab(browser):
     """One tab for all tests: opening a tab takes as long as loading the page."""
-    return browser.new_page()
+    return browser.new_page(reduced_motion="reduce")
 
 
 @pytest.fixture

@@ -33,9 +33,8 @@ def browser():
 @contextlib.contextmanager
 def opened(cluster, browser, **options):
     """The page, once all members are up and connected."""
-    with contextlib.closing(
-        browser.new_page(**({"viewport": {"width": 1300, "height": 800}} | options))
-    ) as page:
+    options = {"viewport": {"width": 1300, "height": 800}, "reduced_motion": "reduce"} | options
+    with contextlib.closing(browser.new_page(**options)) as page:
         page.set_default_timeout(PATIENCE_MS)
         errors = []
         page.on("pageerror", lambda error: errors.append(str(error)))
@@ -155,8 +154,6 @@ SEEN_FLYING = """() => {
 
 
 def test_messages_move_unless_the_user_prefers_less_motion(page):
-    page.emulate_media(reduced_motion="reduce")
-    page.locator("#motion .flight").first.wait_for(state="detached")
     page.evaluate(SEEN_FLYING)
     put(page, "still")
     wait_for_text(page, "#way", re.compile("put still.*answers"))
@@ -268,5 +265,5 @@ def test_members_come_and_go_without_a_reload(page):
     page.locator("#menu [data-command=remove]").click()
     wait_for_text(page, "#quorum-words", "alive 3/3, quorum 2, can lose 1")
     assert page.locator("[data-node=n4], [data-member=n4], [data-log=n4], option[value=n4]").count() == 0
-    assert page.locator("#lanes .lane", has_text="n4").count() == 1, "its past stays"
+    assert page.locator("#lanes .label", has_text="n4").count() == 1, "its past stays"
     assert page.evaluate("() => window.notReloaded")

@@ -35,7 +35,7 @@ def page(tmp_path_factory):
     with running(tmp_path_factory.mktemp("scenarios"), *words) as cluster, running_browser() as browser:
         url = cluster.wait_for("^web url=").partition("=")[2]
         cluster.wait_for("^ready ")
-        page = browser.new_page(viewport={"width": 1000, "height": 500})
+        page = browser.new_page(viewport={"width": 1000, "height": 500}, reduced_motion="reduce")
         page.set_default_timeout(120_000)
         errors = []
         page.on("pageerror", lambda error: errors.append(str(error)))

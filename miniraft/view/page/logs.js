@@ -60,12 +60,14 @@ function line(member, indexes, leader) {
     const title = `${name}, index ${index}: ${what}${WORDS[kind]}${differs ? ", differs from the leader's" : ""}`;
     return html("td", { class: `cell ${kind} ${termClass(entry?.term)}${differs ? " differs" : ""}`, title, "aria-label": title },
       entry && html("b", {}, `T${entry.term}`),
-      entry && html("span", { class: entry.key ? "key" : "" }, entry.key ? shortKey(entry.key) : entry.operation));
+      entry && html("span", { class: entry.key ? "key" : "" }, entry.key ? shortKey(entry.key) : shortOperation(entry.operation)));
   });
   const note = answers ? "" : log ? "last known state" : "no answer yet";
   return html("tr", { class: answers ? "" : "old", "data-log": name },
     html("th", { scope: "row", title: `${name} ${note}`.trim() }, `${name}${name === leader?.name ? " ★" : ""}`), ...cells);
 }
+
+const shortOperation = (words) => (words.length > 12 ? words.slice(0, 12).replace(/ \S*$/, "") : words);
 
 // Keys that are paths differ at their ends.
 const shortKey = (key) => (key.length > 9 && /\/./.test(key) ? `…${key.slice(key.lastIndexOf("/", key.length - 2))}` : key);
