@@ -103,9 +103,8 @@ class Change:
         member = found[0]
         for one in waiting if member not in layout.members else ():
             port = layout.port_in(one.peer_urls[0]) if one.peer_urls and not one.client_urls else None
-            if port and all(
-                one.name != place.name for place in free
-            ):  # added by hand, with a port of its own
+            if port and all(one.name != place.name for place in free):
+                # It was added by hand, with a port of its own.
                 return member._replace(peer_port=port)
         return member
 
@@ -143,28 +142,30 @@ class Change:
             raise ClusterError(f"{name} is the last member that this command runs; add another first")
         if is_new:
             self._check_can_join(member)
+        if is_new and was_own:
+            self._check_is_removed(name)
         self._prepare(member)
+        if is_new or not was_own:
+            await self._retire(member)  # whatever is left of an earlier member of this name
         if is_new:
             self._report(f"etcdctl-py member add {name} --learner --peer-urls={peer_url}")
             request = rpc_pb2.MemberAddRequest(peerURLs=[peer_url], isLearner=True)
             await self._ask(rpcs.MEMBER_ADD, request, name, lambda: self._listed_at(peer_url) is not None)
         try:
-            await self._start(member, has_data=was_own and not is_new)
+            await self._start(member)
             await self._promote(peer_url, name)
         except ClusterError as error:
             if was_own and not is_new:
                 raise
+            if is_new and (learner := self._listed_at(peer_url)):
+                await self._remove_from_list(learner)  # if that fails too, the next add goes on from here
             await supervisor.drop(name)
             shutil.rmtree(supervisor.layout.data_folder(member), ignore_errors=True)
-            if is_new and (learner := self._listed_at(peer_url)):
-                await self._remove_from_list(learner)
             left = "which was undone" if is_new else "and stays in the member list"
             raise ClusterError(f"{name} could not join, {left}: {error}") from None
 
-    async def _start(self, member: MemberLayout, *, has_data: bool) -> None:
+    async def _start(self, member: MemberLayout) -> None:
         supervisor, name = self._supervisor, member.name
-        if not has_data:
-            await self._retire(member)
         peer_url = supervisor.layout.peer_url(member)
         peers = ",".join(
             f"{name if url == peer_url else one.name}={url}"
@@ -205,7 +206,8 @@ class Change:
     async def _leave(self, name: str) -> None:
         listed = next((one for one in self._model.members if one.name == name), None)
         if listed is None:
-            return  # by etcdctl; only its process and data remain
+            self._check_is_removed(name)  # by etcdctl; only its process and data remain
+            return
         view = self._supervisor.view()
         others = [one for one in view.members if one.is_voter and one.name != name]
         running = sum(one.state == "running" or one.is_alive for one in others)
@@ -219,6 +221,11 @@ class Change:
         if view.leader and view.leader.name == name:
             await self._hand_over(view.leader, others)
         await self._remove_from_list(listed)
+
+    def _check_is_removed(self, name: str) -> None:
+        """Only a leader's member list shows that; another member may just not know of it yet."""
+        if self._supervisor.view().leader is None:
+            raise ClusterError(f"without a leader it is not certain that {name} was removed; restart all")
 
     async def _hand_over(self, leader: MemberView, others: list[MemberView]) -> None:
         """Spares the cluster an election timeout without a leader. If that fails, it elects one as usual."""
@@ -283,10 +290,8 @@ class Change:
         until, why, is_told = time.monotonic() + PATIENCE_SECONDS, "", False
         while not is_done():
             view = self._supervisor.view()
-            if (
-                sum(one.is_voter and (one.state == "running" or one.is_alive) for one in view.members)
-                < view.quorum
-            ):
+            running = [one for one in view.members if one.state == "running" or one.is_alive]
+            if sum(one.is_voter for one in running) < view.quorum:
                 raise ClusterError(f"members change only with a majority ({quorum_words(view)}); restart all")
             if time.monotonic() > until:
                 raise ClusterError(f"the cluster refused: {why or 'it has no leader'}; see its events")

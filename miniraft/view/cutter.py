@@ -42,13 +42,12 @@ class Cutter:
             self._check(members, links, stays=stays)
             able = [member for member in members if self._can_tell(member.name)]
             failures = await asyncio.gather(*(self._tell_member(member, links) for member in able))
-            for member, failure in zip(able, failures, strict=True):
-                if failure and not _may_pass(failure):
-                    await asyncio.gather(*(self._tell_member(member, before) for member in able))
-                    raise ClusterError(
-                        f"nothing was changed, because {member.name} refused: {failure.message}"
-                    )
             told = [member.name for member, failure in zip(able, failures, strict=True) if not failure]
+            is_enough = stays or all(one in told or other in told for one, other in links)
+            for member, failure in zip(able, failures, strict=True):
+                if failure and not (_may_pass(failure) and is_enough):
+                    await asyncio.gather(*(self._tell_member(member, before) for member in able))
+                    raise ClusterError(f"the change was taken back; {member.name}: {failure.message}")
             self.behind = {member.name for member in members if not self._model.state_of(member.name)}
             self.behind |= {member.name for member in able if member.name not in told}
             until = time.monotonic() + CONFIRM_SECONDS
@@ -67,10 +66,9 @@ class Cutter:
         if name not in self.behind:
             return False
         async with self._changing:
-            is_due = state.allows_partitions and self._cut_in(state) != self._ids(
-                name, state, self._model.links
-            )
-            failure = await self._tell(name, url, state, self._model.links) if is_due else None
+            links = self._model.links
+            is_due = state.allows_partitions and self._cut_in(state) != self._ids(name, state, links)
+            failure = await self._tell(name, url, state, links) if is_due else None
             if failure and _may_pass(failure):
                 raise failure
             self.behind.discard(name)

@@ -236,10 +236,8 @@ class Model:
         name, state, time_ms = track.name, track.state, track.state_ms
         if member.state == "running" and (track.answers or track.is_silent):
             record = records.answer_record(member, time_ms)
-            before, answer = (
-                self._recorded.get(("answer", name), (0.0, {}))[1].get("answer"),
-                record["answer"],
-            )
+            _, last = self._recorded.get(("answer", name), (0.0, {}))
+            before, answer = last.get("answer"), record["answer"]
             is_minor = before and answer and all(before[key] == answer[key] for key in ("term", "leader"))
             self._record(record, now_ms, RECORD_INTERVAL_MS if is_minor else 0)
         if state is None or member.answer is None or not track.is_detailed:
@@ -284,9 +282,7 @@ class Model:
         )
         if latest is None:
             self._begin(state, now_ms)
-        elif origin != _origin(latest) and (
-            (state.start_id and latest.start_id) or origin[0] != latest.cluster_id
-        ):
+        elif _has_other_history(state, latest):
             self._begin(state, now_ms, was_restored=True)
         elif state.applied_index < latest.applied_index:
             if state.role != LEADER or state.applied_index < state.last_index:
@@ -351,6 +347,11 @@ class Model:
 
     def _say(self, time_ms: float, member: str, text: str, kind: str) -> None:
         self.note(Event(moment(time_ms / 1000), member, text, kind))
+
+
+def _has_other_history(state: State, earlier: State) -> bool:
+    tell_lineage = state.start_id and earlier.start_id  # a status has none
+    return state.cluster_id != earlier.cluster_id or (bool(tell_lineage) and state.lineage != earlier.lineage)
 
 
 def _origin(state: State) -> tuple[int, str]:
