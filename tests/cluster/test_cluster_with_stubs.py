@@ -85,7 +85,8 @@ async def test_pause_resume_and_stop_with_tls(folder):
         await supervisor.execute("resume", "n3")
         await eventually(lambda: all_alive(supervisor), "the resumed member answers")
         await supervisor.execute("restart", "n2")
-        assert supervisor.view().members[1].answer is None, "the old process's status is discarded"
+        n2 = supervisor.view().members[1]  # the new process may have answered already
+        assert n2.answer is None or n2.asked_at >= n2.started_at, "the old process's status is discarded"
         await eventually(lambda: all_alive(supervisor), "the restarted member answers")
         with pytest.raises(ClusterError, match="not paused"):
             await supervisor.execute("resume", "n3")

@@ -205,6 +205,16 @@ def test_a_leader_that_falls_silent_no_longer_counts(viewer):
     assert len(viewer.records("answer", "n1")) == 2, "the same answer again, from the new process"
 
 
+def test_a_new_process_has_no_status_until_it_answers():
+    viewer = Viewer()
+    viewer.model.expect("n1", "http://n1:2379")
+    viewer.model.process("n1", "running", 100, START_MS, START_MS)
+    viewer.hears(1)
+    assert viewer.waits().member("n1").role == "leader"
+    viewer.model.process("n1", "running", 101, START_MS + viewer.ms, START_MS + viewer.ms)
+    assert viewer.waits().member("n1").answer is None
+
+
 def applied(index, revision, *entries):
     log = [
         pb.Entry(index=place, term=2, operation=operation, key=key, origin=3)
