@@ -209,8 +209,12 @@ class Lease(Handle[Mode]):
         return bool(self._term.ttl) and not self._is_stranger
 
     async def _close(self) -> None:
-        if self._release():
-            await self._connection.finish(self._revoke)
+        try:
+            if self._release():
+                await self._connection.finish(self._revoke)
+        except BaseException:
+            self._abandon()  # if it was interrupted before the release
+            raise
 
     def _abandon(self) -> None:
         """Releases the lease, and revokes it in the background."""

@@ -191,14 +191,20 @@ class Place(Handle[Mode]):
     async def _open(self) -> None:
         if self._ticket._state in IN_USE:  # a second lease would replace the first, which would never end
             raise ValueError(f"{self.name!r} is already in use: make a new one for each thread or task")
+        try:
+            await self._acquire()
+        except BaseException:
+            self._ticket._abandon()  # if giving up was interrupted too
+            raise
+
+    async def _acquire(self) -> None:
         timeout, now = self._timeout, self._connection.runtime.now
         deadline = math.inf if timeout is None else now() + timeout
         # A timeout of 0 asks for one try, however long the requests take.
         connection = self._connection.limited(timeout + GRACE_SECONDS if timeout and timeout > 0 else None)
         try:
             await self._queue_up(connection, deadline)
-        except GeneratorExit:
-            self._ticket._abandon()
+        except GeneratorExit:  # it must not wait any more
             raise
         except BaseException as error:
             is_late = connection.deadline < math.inf and now() >= deadline

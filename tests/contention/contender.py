@@ -11,6 +11,7 @@ It is careless on purpose: it writes without looking at `lock.lost`, and again a
 
 import asyncio
 import contextlib
+import importlib
 import inspect
 import json
 import os
@@ -227,6 +228,7 @@ class WithAsyncio(Contender):
 
 if __name__ == "__main__":
     kind, *arguments = sys.argv[1:]
+    importlib.import_module("miniraft.pb.rpc_pb2")  # protobuf cannot be imported again after an interrupt
     if kind == "threads":
         WithThreads(*arguments).run_blocking()
     else:

@@ -78,13 +78,15 @@ class Director:
     def close_client(self, holder):
         self._signal(signal.SIGTERM, holder["process"], self._any())
 
-    def fork(self, holder):
-        self._wait_for("forked", lambda: self._signal(signal.SIGUSR1, holder["process"]))
+    def fork(self, _):
+        """The holder forks now, the others when it is their turn."""
+        self._wait_for("forked", lambda: self._signal(signal.SIGUSR1, *self.processes))
 
     def pause(self, holder):
         """Until another process has the lock."""
         paused = holder["process"], self._any()
-        self._wait_for("held", lambda: self._signal(signal.SIGSTOP, *paused))
+        self._signal(signal.SIGSTOP, *paused)
+        self._wait_for("held", (self.folder / "stay").unlink)  # the next holder may be there already
         self._signal(signal.SIGCONT, *paused)
 
     def kill_holder(self, holder):
@@ -141,7 +143,7 @@ class Director:
         try:
             yield self._wait_for("stays", lambda: file.write_text(order), order=order)
         finally:
-            file.unlink()
+            file.unlink(missing_ok=True)
 
     def _wait_for(self, kind, action=lambda: None, **fields):
         """Does an action and returns the next note of a kind."""
