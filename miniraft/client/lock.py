@@ -272,11 +272,11 @@ class Lock(Place[Mode]):
 
     async def _was_lost(self) -> bool:
         """Returns whether the lock was lost. It was not if our key still exists."""
-        ticket, held = self._ticket, self.held
+        ticket = self._ticket
         if ticket._state in (State.GRANTING, State.WAITING):  # another thread or task ends the wait
             return False
         try:
-            if await self._connection.limited(ticket.ttl).perform(transaction(if_=[held])):
+            if await self._connection.limited(ticket.ttl).perform(transaction(if_=[self.held])):
                 return False
         except UnavailableError:
             return self.lost
