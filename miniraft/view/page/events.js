@@ -36,8 +36,12 @@ export class EventList {
     this.filters = filters;
     this.kinds = new Set(KINDS.map(([kind]) => kind));
     this.filterVersion = 0;
+    let top = 0;
     list.addEventListener("scroll", () => {
-      this.#follows = list.scrollTop + list.clientHeight >= list.scrollHeight - 30;
+      // The event of the list's own scrolling may come after it has shrunk, so only a move upwards counts as leaving.
+      const atEnd = list.scrollTop + list.clientHeight >= list.scrollHeight - 30;
+      this.#follows = atEnd || (this.#follows && list.scrollTop >= top);
+      top = list.scrollTop;
     });
     new ResizeObserver(() => this.#follow()).observe(list);
     filters.replaceChildren(...KINDS.map(([kind, words]) => this.#filter(kind, `${SIGNS[kind]} ${words}`, this.kinds)));

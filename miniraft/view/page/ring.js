@@ -135,10 +135,12 @@ export function sumPlaces(places, sides, width, height) {
   for (const side of sides) {
     const own = side.members.flatMap((name) => places.get(name) ?? []);
     const middle = middleOf(own);
+    const onLinks = pairsOf(own).flatMap(([from, to]) => [0.35, 0.5, 0.65].map((part) => along(from, to, part)));
     /** @type {(at: Point) => number} */
     const cost = (at) =>
       1000 * [...places.values()].reduce((sum, place) => sum + Math.max(0, place.size + 2 - gap(at, place)), 0) +
       9000 * taken.filter(({ x, y }) => Math.abs(at.x - x) < SUM.width && Math.abs(at.y - y) < SUM.height).length +
+      700 * onLinks.filter((point) => gap(at, point) < 22).length +
       distance(at, middle) -
       2.5 * distance(at, { x: width / 2, y: height / 2 });
     const choices = own.flatMap(({ x, y, size }) =>
