@@ -254,6 +254,8 @@ def env(context: click.Context, member: str | None, data_dir: str | None) -> Non
 @click.pass_context
 def logs(context: click.Context, member: str, data_dir: str | None, follow: bool) -> None:
     """Print a member's log in readable form."""
+    from miniraft.server.log import readable
+
     layout = _layout(_folder(context, data_dir))
     others = (extension.log_file(layout, member) for extension in _extensions(context))
     file = next(filter(None, others), None) or layout.log_file(layout.member(member))
@@ -261,32 +263,12 @@ def logs(context: click.Context, member: str, data_dir: str | None, follow: bool
         with file.open(encoding="utf-8", errors="replace") as lines:
             while True:
                 for line in lines:
-                    click.echo(_readable(line), nl=False)
+                    click.echo(readable(line), nl=False)
                 if not follow:
                     return
                 time.sleep(FOLLOW_SECONDS)
     except FileNotFoundError:
         raise ClusterError(f"{file} does not exist: {member} was never started") from None
-
-
-def _readable(line: str) -> str:
-    """Formats a JSON line of the log for a terminal. Returns any other line unchanged."""
-    import json
-    from datetime import datetime
-
-    from miniraft.server.log import Event, console_line
-
-    try:
-        fields = json.loads(line)
-        time_, level, message = (
-            datetime.fromisoformat(fields.pop("ts")),
-            fields.pop("level"),
-            fields.pop("msg"),
-        )
-        fields.pop("caller", None)
-        return f"{console_line(time_, Event(level, message, fields))}\n"
-    except (ValueError, KeyError, TypeError, AttributeError):
-        return line
 
 
 def extended(extensions: Sequence[Extension]) -> click.Group:

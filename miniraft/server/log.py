@@ -163,6 +163,18 @@ def console_line(time: datetime, event: Event, *, coloured: bool = False) -> str
     return f"{clock} {level} {_text(event, message_colour, field_colour)}"
 
 
+def readable(line: str) -> str:
+    """Formats a JSON line of the log for a terminal. Returns any other line unchanged."""
+    try:
+        fields = json.loads(line)
+        time = datetime.fromisoformat(fields.pop("ts"))
+        level, message = fields.pop("level"), fields.pop("msg")
+        fields.pop("caller", None)
+        return f"{console_line(time, Event(level, message, fields))}\n"
+    except (ValueError, KeyError, TypeError, AttributeError):
+        return line
+
+
 def _formatter(format_name: str, stream: Any) -> logging.Formatter:
     terminal = False
     with contextlib.suppress(ValueError):  # the stream is closed

@@ -158,7 +158,16 @@ def test_maintenance(tmp_path):
         learner.follow_the_solution()
         learner.solved()
 
-        learner.etcdctl(f"member remove {learner.member_id(the_learner)}")
+        # Another right way: with five votes, any member may stop.
+        back = learner.nodes[the_learner].manifest
+        (back.parent.parent / back.name).rename(back)
+        learner.told("stop one of them")
+        learner.etcdctl(f"member promote {learner.member_id(the_learner)}", until_done=True)
+        until(lambda: "true" not in learner.etcdctl("member list", node=the_learner))
+        voter.manifest.unlink()
+        learner.solved()
+
+        learner.etcdctl(f"member remove {learner.member_id(lost)}", until_done=True)
         learner.told("A member was removed")
 
 

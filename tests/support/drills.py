@@ -77,12 +77,13 @@ class Learner:
         assert re.search(refused, done.stdout), done.stdout
         return done.stdout
 
-    def etcdctl(self, words, node="cp1"):
+    def etcdctl(self, words, node="cp1", *, until_done=False):
         pki = f"{node}/etc/kubernetes/pki/etcd"
-        return self.shell(
+        line = (
             f"etcdctl --endpoints={self.nodes[node].client_url} --cacert={pki}/ca.crt "
             f"--cert={pki}/healthcheck-client.crt --key={pki}/healthcheck-client.key {words}"
         )
+        return self.shell(f"until {line}; do sleep 1; done" if until_done else line)
 
     def member_id(self, name):
         return re.search(rf"^(\w+), started, {name},", self.etcdctl("member list"), re.MULTILINE)[1]

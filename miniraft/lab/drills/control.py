@@ -152,7 +152,7 @@ def add_program(site: Site, name: str, command: Sequence[str], environment: Mapp
 
 
 def read_programs(site: Site) -> dict[str, list[str]]:
-    """Returns the arguments of `launch.py` for each program."""
+    """Returns the arguments of `lab/launch.py` for each program."""
     try:
         return dict(json.loads((site.private / _PROGRAMS_FILE).read_text()))
     except FileNotFoundError:

@@ -102,6 +102,7 @@ class Drill(ABC):
     def destroy(self, *nodes: EtcdNode) -> None:
         """Lets nodes vanish with their disks, while the cluster still lists their members."""
         self.progress(f"destroying {', '.join(node.name for node in nodes)}")
+        self.judge.close()
         for node in nodes:
             node.manifest.unlink()
         control.ask(self.site)

@@ -64,9 +64,9 @@ class Judge:
         return self._clients[node.name]
 
     def close(self) -> None:
-        """Closes the clients."""
-        for client in self._clients.values():
-            client.close()
+        """Closes the clients so far. A member that is stopped would wait some seconds for them."""
+        while self._clients:
+            self._clients.popitem()[1].close()
 
     def wait_for(self, attempt: Callable[[], object], seconds: float = WAIT_SECONDS) -> None:
         """Repeats `attempt` while it raises NotYet, and shows why. Raises Unsolved."""
@@ -84,6 +84,11 @@ class Judge:
                 time.sleep(_PAUSE_SECONDS)
             else:
                 return
+
+    @property
+    def begin_again(self) -> str:
+        """The advice after a mistake that cannot be undone."""
+        return f"begin again: miniraft drill stop; miniraft drill start {self._site.drill}"
 
     def containers(self) -> dict[str, ContainerStatus]:
         """Returns the state of all containers."""
@@ -200,5 +205,5 @@ class Judge:
         if lost := self.lost_keys(node):
             raise Unsolved(
                 f"{node.name} lacks {len(lost)} of the cluster's keys, such as {lost[0]}. "
-                + (advice or f"If they are gone, begin again: miniraft drill start {self._site.drill}")
+                + (advice or f"If they are gone, {self.begin_again}")
             )

@@ -22,7 +22,8 @@ from typing import TYPE_CHECKING, Any
 from miniraft import system
 from miniraft.cluster.fork_server import ForkServer
 from miniraft.cluster.layout import ClusterError
-from miniraft.lab.drills import control, launch
+from miniraft.lab import launch
+from miniraft.lab.drills import control
 from miniraft.lab.drills.control import ContainerStatus
 from miniraft.lab.drills.pod import MAX_MANIFEST_BYTES, ManifestError, Pod, data_inode, read_pod
 from miniraft.lab.drills.site import load, write_json

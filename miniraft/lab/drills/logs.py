@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from collections import deque
-from datetime import datetime
 from typing import TYPE_CHECKING
 
 from miniraft.lab.drills.control import NOTE
-from miniraft.server.log import Event, console_line
+from miniraft.server.log import readable
 
 if TYPE_CHECKING:
     from miniraft.lab.drills.site import Site
@@ -21,7 +19,7 @@ def last_lines(site: Site, name: str, count: int) -> list[str]:
             lines = deque(log, count)
     except FileNotFoundError:
         return []
-    return [_readable(line.rstrip("\n")).replace(str(site.scratch(name)), "") for line in lines]
+    return [readable(line).rstrip("\n").replace(str(site.scratch(name)), "") for line in lines]
 
 
 def last_words(site: Site, name: str) -> str:
@@ -32,17 +30,3 @@ def last_words(site: Site, name: str) -> str:
         if NOTE not in line:
             return line
     return ""
-
-
-def _readable(line: str) -> str:
-    try:
-        fields = json.loads(line)
-        time, level, message = (
-            datetime.fromisoformat(fields.pop("ts")),
-            fields.pop("level"),
-            fields.pop("msg"),
-        )
-        fields.pop("caller", None)
-        return console_line(time, Event(level, message, fields))
-    except (ValueError, KeyError, TypeError, AttributeError):
-        return line

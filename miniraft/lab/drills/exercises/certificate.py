@@ -21,6 +21,7 @@ class Certificate(Drill):
         self.put_keys()
         self.progress("letting a year pass")
         expire(self.cp1, "server.crt")
+        self.judge.close()
         control.ask(self.site, restart=[self.cp1.name])
 
     def task(self) -> str:

@@ -82,7 +82,7 @@ class Maintenance(Drill):
         if len(self.judge.members(running[0])) < len(self.nodes):
             raise Unsolved(
                 "A member was removed from the cluster, which is more than stopping it: it cannot come back "
-                "with its data. Begin again: miniraft drill start maintenance"
+                f"with its data. To try once more, {self.judge.begin_again}"
             )
         if len(running) > len(self.nodes) - 2:
             raise Unsolved(
