@@ -13,6 +13,7 @@ import time
 import pytest
 
 from tests.documentation.clones import ENVIRONMENT, make_clone, type_in
+from tests.documentation.pages import blocks
 from tests.support.browser import running_browser, wait_for_text
 from tests.support.compose import ComposeCluster, NotAcknowledged, require_docker
 from tests.support.free_ports import free_ports
@@ -79,6 +80,9 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
     # With another clone's project name, `up` would replace its members and `down -v` delete their data.
     assert json.loads(compose("config", "--format", "json"))["name"] == clone.name
     try:
+        (quick_start,) = (one for one in blocks((clone / "README.md").read_text()) if one.kind == "shell")
+        (clone / "quick-start.md").write_text(f"```sh\n{quick_start.text}```\n")
+        type_in(clone, environment, "quick-start.md")
         type_in(clone, environment, "docs/docker.md")
     finally:
         compose("down", "--volumes", "--timeout", "2")
