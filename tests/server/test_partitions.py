@@ -19,6 +19,7 @@ from miniraft.pb import observer_pb2 as pb
 from miniraft.pb.rpc_pb2 import PutRequest
 from miniraft.raft.observation import ElectionStarted
 from miniraft.server.server import RunningServer, start_server
+from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, as_asyncio, get, put, single_config
 from tests.support.waiting import eventually
@@ -196,5 +197,22 @@ def test_a_member_without_a_leader_since_its_start_answers_only_viewers(tmp_path
             assert (ended.value.code, ended.value.message) == (Code.UNAVAILABLE, "etcdserver: server stopped")
             await viewer.close()
             await client.close()
+
+    asyncio.run(scenario())
+
+
+def test_a_learner_is_observed_and_tells_which_member_received_a_write(tmp_path):
+    async def scenario():
+        async with TestCluster(tmp_path, 1) as cluster:
+            cluster.peer_urls["m2"] = url = f"http://127.0.0.1:{free_port()}"
+            voter = cluster.servers["m1"]
+            await as_asyncio(voter.node.service.changes.add((url,), is_learner=True))
+            learner = await cluster.start("m2", initial_cluster_state="existing")
+            await put(voter, "a", "1")
+            await put(learner, "b", "1")
+            state = (await asyncio.to_thread(post, learner, "observer/observe", {}))["result"]["state"]
+            origins = [int(entry["origin"]) for entry in state["log"] if entry["operation"] == "put"]
+            assert origins == [voter.node.member.member_id, learner.node.member.member_id]
+            assert "election_timer" not in state
 
     asyncio.run(scenario())
