@@ -157,7 +157,7 @@ def test_the_page_shows_a_killed_leader_and_a_split_of_five(healthy):
                 None,
             ]
             assert healthy.get(three[0], "two") is None
-            page.get_by_role("button", name="heal", exact=True).click()
+            page.locator("#stage").get_by_role("button", name="heal").click()
             until(lambda: "needs 3" not in page.inner_text("#picture"), "the sums to vanish")
         except BaseException:
             for name in healthy.members:  # for the other tests
