@@ -158,7 +158,7 @@ def test_the_page_shows_a_killed_leader_and_a_split_of_five(healthy):
             ]
             assert healthy.get(three[0], "two") is None
             page.locator("#stage").get_by_role("button", name="heal").click()
-            until(lambda: "needs 3" not in page.inner_text("#picture"), "the sums to vanish")
+            until(lambda: "2 of 5, needs 3" not in page.text_content("#picture"), "the sums to vanish")
         except BaseException:
             for name in healthy.members:  # for the other tests
                 healthy.call(name, "/v3/observer/cut", {})
