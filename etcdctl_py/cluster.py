@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import time
 from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, NoReturn, TypeVar
@@ -49,6 +50,7 @@ class Cluster:
         """
         self.client = client
         self.in_this_thread = in_this_thread
+        self.sleep: Callable[[float], object] = time.sleep
         self._urls = urls
         self._options = options
 
@@ -114,7 +116,10 @@ def connect(options: Options, console: Console, prompt: str = "Password: ") -> C
         transport=transport,
         runtime=runtime,
     )
-    return Cluster(client, urls, options, in_this_thread=console.connect is not None)
+    cluster = Cluster(client, urls, options, in_this_thread=runtime is not None)
+    if runtime is not None:  # its time passes only while it waits
+        cluster.sleep = lambda seconds: runtime.run(runtime.event().wait(seconds))
+    return cluster
 
 
 def _transport(options: Options) -> SocketGrpc:

@@ -9,7 +9,7 @@ import pytest
 import etcdctl_py
 import miniraft
 
-ONLY_IN_A_BROWSER = {"miniraft.playground.worker", "miniraft.playground.page"}
+ONLY_IN_A_BROWSER = {"miniraft.playground.worker"}
 
 
 def public_methods(module):

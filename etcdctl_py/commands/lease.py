@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
@@ -139,7 +138,7 @@ def keep_alive(call: Invocation) -> None:
         call.console.flush()
         if call.flags["once"]:
             return
-        time.sleep(answer.TTL / 3)
+        call.cluster.sleep(answer.TTL / 3)
     if call.flags["once"]:
         raise CommandError("etcdserver: requested lease not found", ExitCode.BAD_CONNECTION)
     if call.output.form == "simple":

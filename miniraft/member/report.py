@@ -103,7 +103,7 @@ def _state(service: Service) -> pb.State:
         term=raft.term,
         leader=raft.leader,
         voted_for=raft.vote,
-        election_timer=_timer(service, now_ms),
+        election_timer=election_timer(service, now_ms),
         commit_index=status.commit_index,
         applied_index=status.applied_index,
         log=[_entry(entry, members) for entry in entries],
@@ -116,7 +116,8 @@ def _state(service: Service) -> pb.State:
     )
 
 
-def _timer(service: Service, now_ms: int) -> pb.Timer | None:
+def election_timer(service: Service, now_ms: int) -> pb.Timer | None:
+    """Returns the member's election timer, or None if it cannot stand."""
     raft, tick_ms = service.member.raft, service.member.config.tick_ms
     if raft.role == Role.LEADER or raft.member_id not in raft.config.voters:
         return None

@@ -1,168 +1,258 @@
-"""Members on simulated servers, with the same interface as the processes of `miniraft cluster`."""
+"""Members on simulated servers, as a source of the view.
+
+The model is told what a member observes at the moment it happens, never at a time that depends on the
+browser: requests go by the model's member list, so it is part of the run.
+"""
 
 from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from miniraft.cluster.events import moment, to_event
-from miniraft.cluster.layout import ClusterError, plan
-from miniraft.cluster.member_process import DONE, check_command
-from miniraft.cluster.view import Answer, ClusterView, Event, MemberView
-from miniraft.cluster.web.members import exchange
+from miniraft.member.report import Report, election_timer
+from miniraft.playground.membership import Change
+from miniraft.playground.network import TabNetwork, message_record
 from miniraft.sim.client_network import ClientNetwork
-from miniraft.sim.network import Network
 from miniraft.sim.options import CALM
 from miniraft.sim.server import Servers
-from miniraft.sim.world import Observer, Scheduler, Trace, World
+from miniraft.sim.world import Observer, Trace, World
 from miniraft.tasks import Future
+from miniraft.view.members import exchange
+from miniraft.view.model import Model
+from miniraft.view.source import Source
+from miniraft.view.state import ClusterError
 
 if TYPE_CHECKING:
-    from miniraft.cluster.layout import MemberLayout
-    from miniraft.cluster.web.requests import KeyAnswer, KeyRequest
-    from miniraft.playground.pace import Pace
-    from miniraft.raft.narration import Line
+    from miniraft.member.effects import Effects
+    from miniraft.member.member import Member
+    from miniraft.member.service import Service
+    from miniraft.playground.network import Flight
     from miniraft.sim.server import SimServer
+    from miniraft.sim.world import Scheduler
+    from miniraft.view.partitions import Links
+    from miniraft.view.records import Record
+    from miniraft.view.requests import KeyAnswer, KeyRequest
+    from miniraft.view.state import MemberView
 
-NODES = 3
-_OPTIONS = replace(CALM, nodes=NODES, segment_bytes=1 << 16, snapshot_count=10_000, catchup_entries=5_000)
+_OPTIONS = replace(
+    CALM,
+    delay_us=(20_000, 28_000),  # as between two regions, so that messages can be seen on their way
+    probe_interval_us=(800_000, 1_200_000),  # more would be a third of the work of going back
+    clock_drift=0.0,
+    strict_share=1.0,
+    ids_name_origin=True,
+    segment_bytes=1 << 16,
+    snapshot_count=10_000,
+    catchup_entries=5_000,
+)
+_DONE = {"kill": "killed", "stop": "stopped", "pause": "paused", "resume": "resumed", "restart": "started"}
+_CHANGES = ("add", "remove", "replace")
 _HAND_OVER_US = 1_000_000  # an election timeout, as in the server
+_ADVANCE_US = 250_000
+_PULSE_US = 250_000
 
 
 class _Shown:
-    """The state of a member's simulated process. Times are in seconds."""
+    """A member's simulated process, and what the page has been told of it."""
 
     def __init__(self, server: SimServer) -> None:
         self.server = server
         self.state = "stopped"
-        self.started_at = 0.0
-        self.changed_at = 0.0
+        self.started_ms = 0.0
+        self.report: Report | None = None
+        self.is_told = False  # whether the model has its state since the process last changed
+        self.next_pulse_us = 0
 
 
-class TabCluster(Observer):
-    """The simulated members. `events` are the events that the page has not received yet."""
+class TabCluster(Source, Observer):
+    """The simulated members. `start_ms` is the page's time at the scheduler's time 0."""
 
-    def __init__(self, scheduler: Scheduler, pace: Pace, seed: int) -> None:
-        self.layout = plan(Path("/"), NODES, None, tls=False)
-        self.events: list[Event] = []
-        self.world = World(
-            scheduler, Network(scheduler, Random(f"{seed} network"), _OPTIONS), Trace(scheduler), _OPTIONS
-        )
-        self._pace = pace
-        Servers(self.world, seed)
-        self._shown = {server.name: _Shown(server) for server in self.world.servers}
-        self._network = ClientNetwork(self.world, Random(f"{seed} page"))
+    kind = "playground"
+    can = (*_DONE, *_CHANGES, "partition", "key", "writer", "hold")
+
+    def __init__(self, scheduler: Scheduler, seed: int, members: int, start_ms: float) -> None:
+        super().__init__(Model(hold_ms=0, interval_ms=0))
+        options = replace(_OPTIONS, nodes=members)
+        self.network = TabNetwork(scheduler, Random(f"{seed} network"), options)
+        self.network.changed = self._message_changed
+        self.world = World(scheduler, self.network, Trace(scheduler), options)
+        self.servers = Servers(self.world, seed)
+        self.client = ClientNetwork(self.world, Random(f"{seed} page"))
+        # Pulses and messages, which the model does not keep. None are made before `quiet_until_us`.
+        self.passing: list[Record] = []
+        self.quiet_until_us = 0
+        self._start_ms = start_ms
+        self._shown: dict[str, _Shown] = {}
+        self._is_changing = False
         self.world.observers.append(self)
-        for shown in self._shown.values():
-            self._start(shown)
+        first = list(self.world.servers)
+        for server in first:
+            self.take_in(server)
+        for server in first:
+            self.start(server.name)
+        self._advance_regularly()
 
-    # State ------------------------------------------------------------------------------------
-    @property
-    def _now(self) -> float:
-        """The current time in seconds since the epoch."""
-        return self._pace.shown_ms / 1000
+    def now_ms(self) -> float:
+        return self._start_ms + self.world.scheduler.now_us / 1000
 
-    def view(self) -> ClusterView:
-        """Returns the current state of the cluster."""
-        return ClusterView("", tuple(map(self._member_view, self.layout.members)))
+    def facts(self) -> dict[str, Any]:
+        return {"folder": "in this tab", "etcdctl": "etcdctl"}
 
-    def _member_view(self, member: MemberLayout) -> MemberView:
-        shown = self._shown[member.name]
-        server = shown.server
-        answer = None
-        if shown.state == "running" and server.member is not None:
-            status = server.member.status()
-            answer = Answer(
-                member_id=server.member_id,
-                leader_id=status.leader,
-                term=status.term,
-                revision=server.member.keyspace.revision,
-                applied_index=status.applied_index,
-                database_bytes=status.db_size_bytes,
-                errors=tuple(status.errors),
-                commit_index=status.commit_index,
-                learner=status.is_learner,
-            )
-        return MemberView(
-            member.number,
-            member.name,
-            self.layout.client_url(member),
-            server.incarnation if server.member is not None else None,
-            shown.state,
-            answer,
-            self.world.names.get(answer.leader_id, "") if answer else "",
-            shown.started_at,
-            self._now,
-            shown.changed_at,
-        )
+    def sleep(self, duration_us: int) -> Future[None]:
+        """Returns a future that is resolved after this much of the cluster's time."""
+        future: Future[None] = Future()
+        self.world.scheduler.after(duration_us, partial(future.resolve, None))
+        return future
 
-    def narrated(self, server: SimServer, line: Line) -> None:
-        fields = {name.replace("_", "-"): value for name, value in line.fields.items()}
-        entry = {
-            "level": line.level, "ts": moment(self._now), "logger": "raft", "msg": line.message, **fields
-        }  # fmt: skip
-        event = to_event(server.name, entry)
-        if event is not None:
-            self.events.append(event)
+    # What the members tell ---------------------------------------------------------------------
+    def drained(self, server: SimServer, member: Member, effects: Effects) -> None:  # noqa: ARG002
+        shown = self._shown[server.name]
+        if shown.report is None or server.process is None:
+            return
+        if shown.report.has_news or not shown.is_told:
+            shown.is_told = True
+            self.model.observed(shown.report.next(), self.now_ms(), server.name)
+            self.advance()
+        elif self.world.scheduler.now_us >= max(self.quiet_until_us, shown.next_pulse_us):
+            shown.next_pulse_us = self.world.scheduler.now_us + _PULSE_US
+            self.passing.append(self._pulse(server.name, server.process.api.service))
+
+    def _pulse(self, name: str, service: Service) -> Record:
+        """Returns the model's record of this kind, without the cost of a whole report."""
+        clock_ms, name_of = service.host.now_ms(), self.model.name_of
+        timer = election_timer(service, clock_ms)
+        return {
+            "kind": "pulse",
+            "time": self.now_ms(),
+            "member": name,
+            "timer": timer and {"remainingMs": timer.remaining_ms, "lengthMs": timer.length_ms},
+            "silenceMs": {
+                name_of(peer): clock_ms - at_ms for peer, at_ms in service.history.heard_ms.items()
+            },
+            "match": {name_of(peer.member_id): peer.match for peer in service.member.raft.progress()},
+        }
+
+    def record_of(self, flight: Flight) -> Record:
+        """Returns the record of a message."""
+        return message_record(flight, self.world.names, self._start_ms)
+
+    def _message_changed(self, flight: Flight) -> None:
+        if self.world.scheduler.now_us >= self.quiet_until_us:
+            self.passing.append(self.record_of(flight))
+
+    def _advance_regularly(self) -> None:
+        self.world.scheduler.after(_ADVANCE_US, self._advance_regularly)
+        self.advance()
 
     def crashed(self, server: SimServer) -> None:
-        self._change(self._shown[server.name], "exited 0")  # `execute` replaces this after a command
+        if self._shown[server.name].state in ("running", "paused"):  # not by a command: it was removed
+            self._change(server.name, "exited 0")
 
-    # Commands ---------------------------------------------------------------------------------
-    async def execute(self, command: str, name: str) -> str:
-        """Carries out a command of the supervisor. Returns a text with the result. Raises ClusterError."""
-        check_command(command)
-        shown = self._shown[self.layout.member(name).name]
-        server = shown.server
-        name = server.name
-        if command != "restart" and server.member is None:
-            raise ClusterError(f"{name} is not running ({shown.state}); restart {name}")
-        if command == "kill":
-            server.crash(power_loss=False, reason="kill -9")
-            self._change(shown, "killed")
-        elif command == "pause":
-            server.pause()
-            self._change(shown, "paused")
-        elif command == "resume":
-            server.resume()
-            self._change(shown, "running")
-        else:
-            if server.member is not None:
-                await self._stop(shown)
-            if command == "restart":
-                self._start(shown)
-        done = DONE[command]
-        self.events.append(Event(moment(shown.changed_at), name, done, "action"))
-        return f"{name} {done}"
+    # Processes ---------------------------------------------------------------------------------
+    def server(self, name: str) -> SimServer | None:
+        """Returns a member's server, if it has one."""
+        return self._shown[name].server if name in self._shown else None
 
-    def _start(self, shown: _Shown) -> None:
+    def take_in(self, server: SimServer) -> None:
+        """Shows a new server."""
+        self._shown[server.name] = _Shown(server)
+        digits = server.name.removeprefix("n")
+        self.model.expect(server.name, server.name, server.url, int(digits) if digits.isdecimal() else 0)
+
+    def retire(self, name: str) -> None:
+        """Destroys the server of a member that was removed."""
+        self._shown[name].server.destroy("removed")
+        del self._shown[name]
+        self.model.forget(name)
+        self.advance()
+
+    def start(self, name: str) -> None:
+        """Starts a member that is down. Raises ClusterError."""
+        shown = self._shown[name]
         shown.server.start()
-        if shown.server.member is not None:
-            self._change(shown, "running")
-            shown.started_at = shown.changed_at
+        if shown.server.process is None:
+            raise ClusterError(f"{name} cannot start: it reaches no member that lists it; heal, or remove it")
+        shown.report, shown.started_ms = Report(shown.server.process.api.service), self.now_ms()
+        self._change(name, "running")
+
+    def _change(self, name: str, state: str) -> None:
+        shown = self._shown[name]
+        shown.state, shown.is_told = state, False
+        pid = shown.server.incarnation if state in ("running", "paused") else None
+        self.model.process(name, state, pid, shown.started_ms, self.now_ms())
 
     async def _stop(self, shown: _Shown) -> None:
         """Stops a member as SIGTERM does: a leader first transfers its leadership."""
-        server = shown.server
+        server, process = shown.server, shown.server.process
+        if process is None:
+            return
         server.resume()
-        if server.process is not None:
-            handed_over: Future[None] = Future()
-            leadership = server.process.api.service.hand_over()
-            leadership.when_done(partial(handed_over.resolve, None))
-            self.world.scheduler.after(_HAND_OVER_US, partial(handed_over.resolve, None))
-            await handed_over
+        handed_over = self.sleep(_HAND_OVER_US)
+        process.api.service.hand_over().when_done(partial(handed_over.resolve, None))
+        await handed_over
+        await self.sleep(0)  # not within the member's own step
+        if server.process is not process:
+            raise ClusterError(f"{server.name} has ended meanwhile; try again")
+        server.resume()
         server.stop()
-        self._change(shown, "stopped")
+        self._change(server.name, "stopped")
 
-    def _change(self, shown: _Shown, state: str) -> None:
-        shown.state, shown.changed_at = state, self._now
+    # Commands ----------------------------------------------------------------------------------
+    async def execute(self, command: str, name: str) -> str:
+        if command in _CHANGES:
+            return await self._change_members(command, name)
+        if command not in _DONE:
+            raise ClusterError(
+                f"there is no command {command!r}; use one of {', '.join([*_DONE, *_CHANGES])}"
+            )
+        name = self.view().member(name).name
+        if name not in self._shown:  # added with etcdctl
+            if command != "restart":
+                raise ClusterError(f"{name} has not been started; restart {name}")
+            return await self._change_members("add", name)
+        shown = self._shown[name]
+        if command != "restart" and shown.server.member is None:
+            raise ClusterError(f"{name} is not running ({shown.state}); restart {name}")
+        if command == "kill":
+            self._change(name, "killed")
+            shown.server.crash(power_loss=False, reason="kill -9")
+        elif command == "pause":
+            shown.server.pause()
+            self._change(name, "paused")
+        elif command == "resume":
+            shown.server.resume()
+            self._change(name, "running")
+        else:
+            await self._stop(shown)
+            if command == "restart":
+                self.start(name)
+        self.say(name, _DONE[command], "action")
+        self.advance()
+        return f"{name} {_DONE[command]}"
 
-    # Requests ---------------------------------------------------------------------------------
+    async def _change_members(self, command: str, name: str) -> str:
+        if self._is_changing:
+            raise ClusterError("the members are being changed already; let time run until that has ended")
+        self._is_changing = True
+        try:
+            return await Change(self).carry_out(command, name)
+        finally:
+            self._is_changing = False
+
+    async def cut(self, links: Links) -> None:
+        self.model.cut(links, self.now_ms())
+        self.cut_as_shown()
+        self.advance()
+
+    def cut_as_shown(self) -> None:
+        """Cuts the links that the model has as cut."""
+        ids = {name: shown.server.member_id for name, shown in self._shown.items()}
+        pairs = {(ids[one], ids[other]) for one, other in self.model.links if one in ids and other in ids}
+        self.network.set_cut(pairs | {(other, one) for one, other in pairs})
+
     async def exchange(
         self, member: MemberView, request: KeyRequest, _dial_timeout_seconds: float | None
     ) -> KeyAnswer:
-        """See `Exchange` in cluster/web/members.py."""
-        return await exchange(self._network, f"http://{member.name}", member.name, request)
+        return await exchange(self.client, f"http://{member.name}", member.name, request)

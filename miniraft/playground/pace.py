@@ -1,43 +1,51 @@
-"""Advances the cluster's simulated time with a clock, at the same speed or slower."""
+"""Decides how far the cluster's time may go: with the browser's clock or slower, a step, or to a goal."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from miniraft.sim.world import Scheduler
-
-# A tab that was suspended for longer does not catch up. For its cluster, that time did not pass.
-MAX_STEP_MS = 1000
+MAX_SLOWNESS = 1000
+# A tab that was busy or suspended for longer does not catch up. For its cluster, that time did not pass.
+_MAX_FRAME_MS = 200
+_SEEK_FRAME_US = 5_000_000
+STEP_US = 10_000  # less than half of a message's way
+_MAX_QUIET_STEPS = 300  # longer than an election timeout
 
 
 class Pace:
-    """Maps clock time to the cluster's time. Invariant: `_at_us` of the latter is `_at_ms` of the clock."""
+    """`limit_us` is the cluster's time at the end of the current frame."""
 
-    def __init__(self, scheduler: Scheduler, clock_ms: float) -> None:
+    def __init__(self, clock_ms: float) -> None:
+        self.limit_us = 0
         self.slowness = 1  # milliseconds of the clock per millisecond of the cluster's time
-        self._scheduler = scheduler
-        self._at_us = scheduler.now_us
-        self._at_ms = clock_ms
+        self.is_stopped = False
+        self.goal_us: int | None = None  # to be reached as fast as possible
+        self.stop_us: int | None = None  # where time stops by itself
+        self._clock_ms = clock_ms
+        self._quiet_steps = 0
 
-    @property
-    def shown_ms(self) -> float:
-        """The clock's time that corresponds to the cluster's current time."""
-        return self._at_ms + (self._scheduler.now_us - self._at_us) / 1000 * self.slowness
+    def begin_frame(self, clock_ms: float, *, must_run: bool) -> None:
+        """Moves the limit. `must_run`: at full speed, because the user could not start time again."""
+        passed_us = int(min(max(clock_ms - self._clock_ms, 0), _MAX_FRAME_MS) * 1000)
+        self._clock_ms = clock_ms
+        if self.goal_us is not None:
+            self.limit_us = min(self.goal_us, self.limit_us + _SEEK_FRAME_US)
+        elif must_run:
+            self._go_on(passed_us)
+        elif not self.is_stopped:
+            self._go_on(passed_us // self.slowness)
 
-    def advance(self, clock_ms: float) -> None:
-        """Runs all events that are due by now."""
-        behind_ms = clock_ms - self.shown_ms
-        if behind_ms > MAX_STEP_MS:
-            self._begin_again(clock_ms - MAX_STEP_MS)
-            behind_ms = MAX_STEP_MS
-        if behind_ms > 0:
-            self._scheduler.run_until(self._scheduler.now_us + int(behind_ms * 1000 / self.slowness))
+    def step(self) -> None:
+        """Stops time after one more step."""
+        self.is_stopped, self._quiet_steps = True, _MAX_QUIET_STEPS
+        self._go_on(STEP_US)
 
-    def slow_down(self, slowness: int) -> None:
-        """Changes the speed from now on; 1 is that of the clock."""
-        self._begin_again(self.shown_ms)
-        self.slowness = slowness
+    def extend_step(self, *, is_quiet: bool) -> bool:
+        """Lengthens a step while there is nothing to see. Returns whether it did."""
+        self._quiet_steps = self._quiet_steps - 1 if is_quiet and self._quiet_steps else 0
+        if self._quiet_steps:
+            self._go_on(STEP_US)
+        return self._quiet_steps > 0
 
-    def _begin_again(self, clock_ms: float) -> None:
-        self._at_us, self._at_ms = self._scheduler.now_us, clock_ms
+    def _go_on(self, duration_us: int) -> None:
+        self.limit_us += duration_us
+        if self.stop_us is not None:
+            self.limit_us = min(self.limit_us, self.stop_us)

@@ -1,128 +1,318 @@
-"""Exchanges the messages of `cluster/web/server.py` with the page, without a server."""
+"""Exchanges the messages of `view/session.py` with the page, without a server, and lets it control time.
+
+Further messages to the page:
+
+time      the clock, its pace, and the messages on their way while it is stopped
+actions   all actions of the run, when they have changed
+printed   output of the prompt; `hello` begins it anew
+notice    a text about the run
+answer    to a request, with its number
+
+Requests that are actions of the run (see `Run`): those of `view/session.py`, and
+
+/drop {id}, /delay {id, ms}    a message
+/hold {on}                     all requests for votes
+/etcdctl {line}, /interrupt    the prompt
+
+Other requests:
+
+/pace {slowness}, /stop {on}, /step
+/seek {timeUs}                 goes back or forward; later actions stay until the user makes another
+/new {members, seed}           starts a run
+/link, /open {link}            the run so far as text, and its replay
+"""
 
 from __future__ import annotations
 
 import json
+from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from miniraft.cluster.layout import ClusterError
-from miniraft.cluster.web.counted_writes import PERIOD_SECONDS, CountedWrites
-from miniraft.cluster.web.members import Members
-from miniraft.cluster.web.observer import Observer
-from miniraft.cluster.web.records import request_record
-from miniraft.cluster.web.requests import ANY, BadRequest, read_action, read_key_request, read_writer_switch
-from miniraft.playground.cluster import TabCluster
-from miniraft.playground.pace import Pace
-from miniraft.playground.prompt import Prompt
-from miniraft.sim.world import Scheduler, must_not_fail, to_us
-from miniraft.tasks import Task
+from miniraft.playground.pace import MAX_SLOWNESS, STEP_US, Pace
+from miniraft.playground.run import Answer, Run, read_field, read_number
+from miniraft.playground.script import MAX_MEMBERS, MAX_SEED, Action, Script, from_link
+from miniraft.view.requests import BadRequest
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from miniraft.cluster.web.records import Record
-    from miniraft.cluster.web.requests import KeyAnswer, KeyRequest
+_FIRST_MEMBERS = 3
+_LEAD_IN_US = 1_000_000  # a link is played from this long before its first action
+_DETAILED_US = 3_000_000  # before the goal of a seek, in which messages and pulses are recorded
+_TIME_LIMIT_US = 10_000_000  # of a command that cannot be interrupted
+_MAX_BODY_CHARACTERS = 1 << 19
+
+
+class _Abandoned(BaseException):
+    """Ends a command of a run that is being replaced."""
 
 
 class Page:
-    """A cluster, and the single page that shows it.
+    """A run, and the single page that shows it.
 
-    `send` is called with each message for the page, as JSON. `wait` is passed to `Prompt`. Times are those of
-    the browser, in milliseconds since the epoch.
+    `send` is called with each message for the page, as JSON. While a command of the prompt runs, `sleep` lets
+    a little time pass; it returns the browser's clock, and whether requests could arrive meanwhile.
+    `start_ms` is the page's time at which each run starts. Times are in milliseconds since the epoch. The
+    first run is that of `link`, else a new one with `seed`.
     """
 
-    def __init__(
-        self, send: Callable[[str], None], clock_ms: float, seed: int, wait: Callable[[], bool]
-    ) -> None:
-        self.scheduler = Scheduler()
-        self._pace = Pace(self.scheduler, clock_ms)
-        self._cluster = TabCluster(self.scheduler, self._pace, seed)
-        self._send = send
-        self._observer = Observer()
-        self._writes = CountedWrites()
-        layout = self._cluster.layout
-        self._members = Members(
-            self._cluster.view, self._cluster.exchange, lambda: self.scheduler.now_us / 1e6
-        )
-        self._prompt = Prompt(self._cluster.world, self._pace, wait, self._print)
-        self._send_message(
-            {
-                "type": "hello",
-                "folder": "in this tab",
-                "etcdctl": "etcdctl",
-                "members": [{"name": member.name, "url": member.name} for member in layout.members],
-                "writer": self._writes.state,
-                "sinceMs": 0,
-                "records": [],
-            }
-        )
-        self._write()
+    run: Run
 
-    def advance(self, clock_ms: float) -> None:
-        """Advances the cluster to the current time, and sends all changes."""
-        self._pace.advance(clock_ms)
-        events, self._cluster.events = self._cluster.events, []
-        records = self._observer.observe(self._cluster.view(), events, self._pace.shown_ms)
-        if records:
-            self._send_news(records)
+    def __init__(
+        self,
+        send: Callable[[str], None],
+        sleep: Callable[[], tuple[float, bool]],
+        clock_ms: float,
+        start_ms: float,
+        seed: int,
+        link: str = "",
+    ) -> None:
+        self._send = send
+        self._sleep = sleep
+        self._start_ms = start_ms
+        self._pace = Pace(clock_ms)
+        self._inbox: deque[tuple[int, str, str]] = deque()
+        self._unanswered: set[int] = set()
+        self._controls: dict[str, Callable[[str], Answer | None]] = {
+            "/pace": self._set_pace,
+            "/stop": self._stop,
+            "/step": lambda _: self._pace.step(),
+            "/seek": self._seek,
+            "/new": self._new,
+            "/link": lambda _: {"link": self.run.script().to_link()},
+            "/open": self._open,
+        }
+        self._wanted: Script | None = None  # replaces the run as soon as no command is running
+        self._replayed: Script | None = None  # from a link, until its end is reached
+        self._reached_us = 0  # how far this run has ever come
+        self._is_busy = self._has_failed = False
+        self._told: dict[str, Any] = {}  # the last message of each type
+        self._told_actions: list[Action] | None = None
+        self._next_record: int | None = None  # None: the page needs a `hello`
+        script = Script(seed, _FIRST_MEMBERS)
+        try:
+            script = self._replay(link) if link else script
+        except BadRequest as error:
+            self._notice(f"This is a new run, because {error}.")
+        self._replace_run(script)
 
     def receive(self, number: int, path: str, body: str) -> None:
-        """Handles a request of the page. Its answer, which may be sent later, has the same number."""
+        """Takes a request of the page, for the next frame. Its answer has the same number."""
+        self._inbox.append((number, path, body))
 
-        def done(answer: dict[str, Any], error: BaseException | None) -> None:
-            if isinstance(error, BadRequest | ClusterError):
-                answer = {"ok": False, "message": str(error)}
-            elif error is not None:
-                raise error
+    def advance(self, clock_ms: float) -> None:
+        """Runs a frame: carries out the requests, lets time pass, and sends all changes."""
+        if self._is_busy:  # a command is waiting in `sleep`, and runs the frames itself
+            return
+        self._is_busy = True
+        try:
+            self._take_controls()
+            if self._wanted is not None:
+                self._replace_run(self._wanted)
+            self._begin_frame(clock_ms, must_run=False)
+            while self._step():
+                pass
+            self._end_frame()
+        except _Abandoned:
+            pass
+        except Exception as error:  # noqa: BLE001 (the user can still go back, and report it with a link)
+            self._has_failed, self._pace.goal_us = True, None
+            self._pace.limit_us = self.run.scheduler.now_us
+            self._end_frame()
+            self._notice(f"The run has failed, which is a bug: {error!r}. Go back, or start a new run.")
+        finally:
+            self._is_busy = False
+
+    def _wait(self) -> None:
+        """Runs frames on behalf of a command, until the run has made one step."""
+        while self._wanted is None:
+            if self._step():
+                return
+            self._end_frame()
+            clock_ms, is_interruptible = self._sleep()
+            self._take_controls()
+            if self._wanted is None:
+                if not is_interruptible:
+                    self._limit_command()
+                self._begin_frame(clock_ms, must_run=not is_interruptible)
+        raise _Abandoned
+
+    def _limit_command(self) -> None:
+        run = self.run
+        is_last = run.done == len(run.actions) and self._replayed is None
+        if is_last and run.scheduler.now_us - run.prompt.started_us >= _TIME_LIMIT_US:
+            run.prompt.print("ended after 10 s, because commands cannot be interrupted in this browser\n")
+            run.act("/interrupt", "{}", lambda _: None)
+
+    # A frame -----------------------------------------------------------------------------------
+    def _take_controls(self) -> None:
+        """Carries out requests up to the next action. Those after a change of time wait for its frame."""
+        pace = self._pace
+        while self._inbox and self._inbox[0][1] in self._controls and self._wanted is None:
+            if pace.limit_us > self.run.scheduler.now_us:
+                return
+            if pace.goal_us is not None and self._inbox[0][1] == "/link":
+                return
+            number, path, body = self._inbox.popleft()
+            self._unanswered.add(number)
+            try:
+                self._answer(number, {"ok": True} | (self._controls[path](body) or {}))
+            except BadRequest as error:
+                self._answer(number, {"ok": False, "message": str(error)})
+
+    def _begin_frame(self, clock_ms: float, *, must_run: bool) -> None:
+        if self._inbox and self._inbox[0][1] not in self._controls and self._pace.goal_us is None:
+            self._act(*self._inbox.popleft())
+        if not self._has_failed:
+            self._pace.begin_frame(clock_ms, must_run=must_run)
+
+    def _act(self, number: int, path: str, body: str) -> None:
+        self._unanswered.add(number)
+        if self._has_failed:
+            self._answer(number, {"ok": False, "message": "this run has failed; go back, or start a new run"})
+        elif len(body) > _MAX_BODY_CHARACTERS:
+            self._answer(number, {"ok": False, "message": "this request is too long; shorten it"})
+        else:
+            self.run.act(path, body, partial(self._answer, number))
+            self._reached_us = self.run.scheduler.now_us
+            self._replayed = self._pace.stop_us = None
+
+    def _step(self) -> bool:
+        while not self._has_failed:
+            if self.run.step(self._pace.limit_us):
+                return True
+            if not self._pace.extend_step(is_quiet=self._is_quiet()):
+                break
+        return False
+
+    def _is_quiet(self) -> bool:
+        """Whether the page has nothing new to show, and no message is about to arrive."""
+        cluster, soon_us = self.run.cluster, self.run.scheduler.now_us + 3 * STEP_US
+        return cluster.model.history.end == self._next_record and not any(
+            flight.fate != "held" and flight.arrives_us <= soon_us
+            for flight in cluster.network.flights.values()
+        )
+
+    def _end_frame(self) -> None:
+        pace, run = self._pace, self.run
+        now_us = run.scheduler.now_us
+        self._reached_us = max(self._reached_us, now_us)
+        if now_us == pace.goal_us:
+            pace.goal_us = None
+        if pace.goal_us is None:
+            self._send_records()
+            if run.prompt.printed:
+                self._send_message({"type": "printed", "text": run.prompt.printed})
+                run.prompt.printed = ""
+        if self._replayed is not None and now_us == self._replayed.end_us:
+            is_same = run.cluster.network.fingerprint == self._replayed.fingerprint
+            self._notice(
+                "The link ends here, and the replay was exact. Go on, or go back and decide otherwise."
+                if is_same
+                else "The link ends here. It was made with other code, so this replay differs from its run."
+            )
+            self._replayed, pace.stop_us, pace.is_stopped = None, None, True
+        if run.actions != self._told_actions:
+            self._told_actions = list(run.actions)
+            actions = [{"timeUs": action.time_us, "words": action.words()} for action in run.actions]
+            self._send_message({"type": "actions", "actions": actions})
+        self._send_changed(self._time_message())
+
+    # Messages to the page ----------------------------------------------------------------------
+    def _send_records(self) -> None:
+        cluster, session = self.run.cluster, self.run.session
+        history, passing, cluster.passing = cluster.model.history, cluster.passing, []
+        records = None if self._next_record is None else history.after(self._next_record)
+        self._next_record = history.end
+        if records is None:
+            message = session.hello()
+            slow = [cluster.record_of(flight) for flight in cluster.network.flights.values()]
+            message["records"] = [*message["records"], *passing, *slow]
+            self._send_message(message)
+            self.run.prompt.printed = self.run.prompt.output
+        else:
+            self._send_changed(session.news([*records, *passing]))
+
+    def _time_message(self) -> dict[str, Any]:
+        pace, run, script = self._pace, self.run, self.run.script()
+        is_still = pace.is_stopped and pace.goal_us is None
+        return {
+            "type": "time",
+            "startMs": self._start_ms,
+            "nowUs": run.scheduler.now_us,
+            "reachedUs": self._reached_us,
+            "goalUs": pace.goal_us,
+            "stopped": pace.is_stopped or self._has_failed,
+            "slowness": pace.slowness,
+            "seed": script.seed,
+            "members": script.members,
+            "done": run.done,
+            "holdsVotes": run.cluster.network.holds_votes,
+            "isCommandRunning": run.prompt.is_running,
+            "flights": [
+                run.cluster.record_of(one) for one in run.cluster.network.flights.values() if is_still
+            ],
+        }
+
+    def _answer(self, number: int, answer: Answer) -> None:
+        if number in self._unanswered:
+            self._unanswered.remove(number)
+            if self._pace.goal_us is None and self._wanted is None:
+                self._send_records()  # so that the page has seen what the answer speaks of
             self._send_message({"type": "answer", "number": number, "answer": answer})
 
-        Task(self._answer(path, body.encode()), done)
+    def _notice(self, text: str) -> None:
+        self._send_message({"type": "notice", "text": text})
 
-    async def _answer(self, path: str, body: bytes) -> dict[str, Any]:
-        if path == "/member":
-            action = read_action(body)
-            return _done(await self._cluster.execute(action.command, action.member))
-        if path == "/key":
-            return (await self._ask(read_key_request(body), writer=False))._asdict()
-        if path == "/writer":
-            switch = read_writer_switch(body)
-            if switch.member != ANY:
-                self._cluster.layout.member(switch.member)
-            message = self._writes.switch(switch)
-            self._send_news([])
-            return _done(message)
-        if path == "/pace":
-            self._pace.slow_down(int(json.loads(body)["slowness"]))
-            return _done("")
-        if path == "/interrupt":
-            self._prompt.interrupt()
-            return _done("")
-        return {"code": self._prompt.run(json.loads(body)["line"])}
-
-    async def _ask(self, request: KeyRequest, *, writer: bool) -> KeyAnswer:
-        asked_ms = self._pace.shown_ms
-        answer = await self._members.ask(request)
-        if writer:
-            self._writes.answered(answer)
-        self._send_news([request_record(request, answer, asked_ms, writer=writer)])
-        return answer
-
-    def _write(self) -> None:
-        """Sends the writer's next write if it is on, and schedules the next call."""
-        self.scheduler.after(to_us(PERIOD_SECONDS), self._write)
-        request = self._writes.next() if self._writes.is_on else None
-        if request is not None:
-            Task(self._ask(request, writer=True), must_not_fail)
-
-    def _send_news(self, records: list[Record]) -> None:
-        self._send_message({"type": "news", "writer": self._writes.state, "records": records})
-
-    def _print(self, text: str) -> None:
-        self._send_message({"type": "printed", "text": text})
+    def _send_changed(self, message: dict[str, Any]) -> None:
+        if self._told.get(message["type"]) != message:
+            self._told[message["type"]] = message
+            self._send_message(message)
 
     def _send_message(self, message: dict[str, Any]) -> None:
         self._send(json.dumps(message))
 
+    # Controls ----------------------------------------------------------------------------------
+    def _set_pace(self, body: str) -> None:
+        self._pace.slowness = read_number(body, "slowness", 1, MAX_SLOWNESS)
 
-def _done(message: str) -> dict[str, Any]:
-    return {"ok": True, "message": message}
+    def _stop(self, body: str) -> None:
+        self._pace.is_stopped = read_field(body, "on") is True
+
+    def _seek(self, body: str) -> None:
+        goal_us = read_number(body, "timeUs", 0, self._reached_us)
+        self._pace.is_stopped, self._pace.goal_us = True, goal_us
+        if goal_us < self.run.scheduler.now_us or self._has_failed:
+            self._wanted = self.run.script(with_future=True)
+        else:
+            self.run.cluster.quiet_until_us = goal_us - _DETAILED_US
+            if self._replayed is not None:
+                self._pace.goal_us = min(goal_us, self._replayed.end_us)
+
+    def _new(self, body: str) -> None:
+        members, seed = read_number(body, "members", 1, MAX_MEMBERS), read_number(body, "seed", 0, MAX_SEED)
+        self._start(Script(seed, members), 0)
+
+    def _open(self, body: str) -> None:
+        self._replay(str(read_field(body, "link")))
+
+    def _replay(self, link: str) -> Script:
+        script = from_link(link)
+        first_us = script.actions[0].time_us if script.actions else script.end_us
+        self._start(script, max(first_us - _LEAD_IN_US, 0))
+        self._replayed, self._pace.stop_us = script, script.end_us
+        return script
+
+    def _start(self, script: Script, goal_us: int) -> None:
+        pace = self._pace
+        self._wanted, self._reached_us, self._replayed = script, script.end_us, None
+        pace.is_stopped, pace.goal_us, pace.stop_us = False, goal_us, None
+
+    def _replace_run(self, script: Script) -> None:
+        for number in sorted(self._unanswered):
+            text = "no answer, because you went back or started another run"
+            self._answer(number, {"ok": False, "message": text, "text": text, "member": "", "took_ms": 0})
+        self.run = Run(script, self._start_ms, self._wait)
+        self.run.cluster.quiet_until_us = (self._pace.goal_us or 0) - _DETAILED_US
+        self._wanted, self._next_record, self._has_failed, self._pace.limit_us = None, None, False, 0

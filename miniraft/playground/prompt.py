@@ -18,19 +18,18 @@ if TYPE_CHECKING:
     from typing import BinaryIO
 
     from miniraft.client.transport import Runtime, Transport
-    from miniraft.playground.pace import Pace
-    from miniraft.sim.world import World
+    from miniraft.playground.cluster import TabCluster
 
 _PROGRAMS = ("etcdctl", "etcdctl-py")
 _UNSUPPORTED = (ImportError, OSError, RuntimeError)  # compiled modules, files and processes, threads
-_TIME_LIMIT_MS = 10_000
+_MAX_OUTPUT_CHARACTERS = 20_000
 _NO_FILES = (
-    "snapshots need files, which a browser tab does not have; use a cluster on your machine: make cluster"
+    "snapshots need files, which a browser tab does not have; use a cluster on your machine: miniraft cluster"
 )
 
 
 class _Printed(RawIOBase):
-    """Standard output and error, which the page shows immediately."""
+    """Standard output and error."""
 
     def __init__(self, show: Callable[[str], None]) -> None:
         self._show = show
@@ -44,30 +43,41 @@ class _Printed(RawIOBase):
 
 
 class Prompt:
-    """Runs command lines, one at a time.
+    """Runs command lines, one at a time. `wait` lets the run make one step."""
 
-    `wait` lets some time pass, and returns whether messages of the page were processed meanwhile. If not, the
-    user cannot interrupt a command, so it is ended after _TIME_LIMIT_MS.
-    """
-
-    def __init__(
-        self, world: World, pace: Pace, wait: Callable[[], bool], show: Callable[[str], None]
-    ) -> None:
-        self._world = world
-        self._pace = pace
+    def __init__(self, cluster: TabCluster, wait: Callable[[], None]) -> None:
+        self.is_running = False
+        self.started_us = 0  # of the last command
+        self.output = ""  # the end of all that was typed and printed
+        self.printed = ""  # the same, since the page last took it
+        self._cluster = cluster
+        self._world = cluster.world
         self._wait = wait
         self._is_interrupted = False
-        self._end_ms = 0.0  # time limit of a command that cannot be interrupted
-        self._output = cast("BinaryIO", _Printed(show))
+        self._output = cast("BinaryIO", _Printed(self.print))
         self._random = Random("prompt")
+
+    def print(self, text: str) -> None:
+        """Adds to the output."""
+        self.output = (self.output + text)[-_MAX_OUTPUT_CHARACTERS:]
+        self.printed = (self.printed + text)[-_MAX_OUTPUT_CHARACTERS:]
 
     def run(self, text: str) -> int:
         """Runs a line such as `etcdctl get greeting` or `get greeting`. Further lines are its standard input.
 
         Variables may be set before the command, as in a shell. Returns its exit code.
         """
+        self.print(f"$ {text}\n")
+        self.is_running, self._is_interrupted, self.started_us = True, False, self._world.scheduler.now_us
+        try:
+            return self._run(text)
+        finally:
+            self.is_running = False
+
+    def _run(self, text: str) -> int:
         line, _, rest = text.partition("\n")
-        environment = {"ETCDCTL_ENDPOINTS": ",".join(f"{server.name}:2379" for server in self._world.servers)}
+        names = [member.name for member in self._cluster.view().members if member.is_voter]
+        environment = {"ETCDCTL_ENDPOINTS": ",".join(f"{name}:2379" for name in names)}
         try:
             words = shlex.split(line)
         except ValueError as error:
@@ -82,12 +92,9 @@ class Prompt:
         if any(word.startswith("--endpoints") for word in words):
             del environment["ETCDCTL_ENDPOINTS"]  # because etcdctl refuses to have both
         console = Console(BytesIO(to_bytes(rest)), self._output, self._output, environment, self._connect)
-        self._is_interrupted, self._end_ms = False, self._pace.shown_ms + _TIME_LIMIT_MS
         try:
             return int(run([to_text(word.encode()) for word in words], console))
         except KeyboardInterrupt:
-            if not self._is_interrupted:
-                self._refuse("ended after 10 s, because commands cannot be interrupted in this browser")
             return int(ExitCode.CTRL_C)
         except _UNSUPPORTED as error:
             return self._refuse(f"this command does not work in a browser: {error}")
@@ -97,8 +104,8 @@ class Prompt:
         self._is_interrupted = True
 
     def _wait_or_interrupt(self) -> None:
-        is_interruptible = self._wait()
-        if self._is_interrupted or not (is_interruptible or self._pace.shown_ms < self._end_ms):
+        self._wait()
+        if self._is_interrupted:
             raise KeyboardInterrupt
 
     def _refuse(self, reason: str) -> int:

@@ -10,23 +10,22 @@ from js import Date, Promise, setTimeout
 from pyodide.ffi import can_run_sync, run_sync
 
 from miniraft.playground.page import Page
+from miniraft.playground.script import MAX_SEED
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-_WAIT_MS = 10
+_SLEEP_MS = 30
 
 
-def begin(send: Callable[[str], None]) -> Page:
-    """Starts the cluster. The caller has to call the page's `advance` regularly."""
+def _sleep() -> tuple[float, bool]:
+    if can_run_sync():
+        run_sync(Promise.new(lambda resolve, _reject: setTimeout(resolve, _SLEEP_MS)))
+        return Date.now(), True
+    time.sleep(_SLEEP_MS / 1000)
+    return Date.now(), False
 
-    def wait() -> bool:
-        if can_run_sync():
-            run_sync(Promise.new(lambda resolve, _reject: setTimeout(resolve, _WAIT_MS)))
-            return True
-        time.sleep(_WAIT_MS / 1000)
-        page.advance(Date.now())
-        return False
 
-    page = Page(send, Date.now(), SystemRandom().randrange(1 << 32), wait)
-    return page
+def begin(send: Callable[[str], None], start_ms: float, link: str) -> Page:
+    """Returns the page's other end. The caller has to call its `advance` regularly."""
+    return Page(send, _sleep, Date.now(), start_ms, SystemRandom().randint(0, MAX_SEED), link)

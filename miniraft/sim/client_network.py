@@ -133,7 +133,8 @@ class ClientNetwork(Observer, Transport):
     def server(self, endpoint: str) -> SimServer | None:
         """The server that an endpoint names."""
         host = urlsplit(endpoint).hostname
-        return next((server for server in self._world.all_servers.values() if server.name == host), None)
+        servers = reversed(self._world.all_servers.values())  # the playground uses a name again
+        return next((server for server in servers if server.name == host), None)
 
     def crashed(self, server: SimServer) -> None:
         for connection in list(self.calls):

@@ -40,7 +40,6 @@ MAX_LATE_DELAY_US = 5_000_000  # long enough for several elections
 _SNAPSHOT_FACTOR = 20
 _LOSS_NOTICED_US = 50_000  # maximum time until a sender detects a broken stream
 _LOSS_NOTICED_SHARE = 0.3  # share of lost messages that the sender detects
-_PROBE_INTERVAL_US = (200_000, 500_000)  # between two checks of which peers are reachable
 
 
 class Network:
@@ -279,7 +278,8 @@ class Connections:
         return not (self._world.network.rejects_removed and self._member.cluster.is_removed(sender))
 
     def _probe_later(self) -> None:
-        self._process.later(self._process.random.randint(*_PROBE_INTERVAL_US), self._probe_peers)
+        delay_us = self._process.random.randint(*self._world.options.probe_interval_us)
+        self._process.later(delay_us, self._probe_peers)
 
     def _probe_peers(self) -> None:
         own_id, network = self._member.member_id, self._world.network

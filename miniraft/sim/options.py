@@ -19,6 +19,7 @@ class Options:
     late_share: float = 0.001  # messages that arrive up to several seconds late
     drop_share: float = 0.01
     duplicate_share: float = 0.01
+    probe_interval_us: tuple[int, int] = (200_000, 500_000)  # between two checks of which peers are reachable
     # Disk
     sync_us: tuple[int, int] = (100, 5_000)
     commit_us: tuple[int, int] = (1_000, 50_000)  # of the store
@@ -35,6 +36,7 @@ class Options:
     max_inflight_appends: int = 8
     quota_bytes: int = 0  # 0: etcd's default, which no run comes near
     lineage: int = 0  # not 0: the cluster was restored from a snapshot
+    ids_name_origin: bool = False  # request ids begin with 16 bits of the member id, as in `server/`
     # Clients
     clients: int = 6
     keys: int = 5

@@ -169,6 +169,8 @@ class SimServer:
         if not load_position(persistence.store).index and not peers:
             peers = self._fetch_members()
         first_request_id = (self.incarnation * _MAX_SERVERS + self._number) * _REQUEST_IDS_PER_PROCESS
+        if self._world.options.ids_name_origin:
+            first_request_id = (self.member_id & 0xFFFF) << 48 | self.incarnation << 32
         config = _config(self._world.options, setup, persistence.identity)
         member = restore_member(
             config, recovered, persistence.store, self.random, first_request_id, process.now_ms()
@@ -342,10 +344,13 @@ class Servers:
 
     def add(self, member_id: int, url: str) -> None:
         """Creates a server for an added member, and starts it after a random delay."""
-        name = f"n{len(self._world.all_servers) + 1}"
-        server = self._make(ServerSetup(name, url, self.first.cluster_id, member_id, None))
+        server = self.make_added(f"n{len(self._world.all_servers) + 1}", member_id, url)
         self._waiting.append(server)
         self._start_later(server, server.random.randint(*_START_DELAY_US))
+
+    def make_added(self, name: str, member_id: int, url: str) -> SimServer:
+        """Creates a server for an added member, without starting it."""
+        return self._make(ServerSetup(name, url, self.first.cluster_id, member_id, None))
 
     def start_all(self) -> None:
         """Starts all servers that are down and should be running."""

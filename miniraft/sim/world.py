@@ -47,6 +47,11 @@ class Scheduler:
         self._queue: list[tuple[int, int, Callable[[], None]]] = []
         self._count = 0
 
+    @property
+    def next_us(self) -> int | None:
+        """The time of the next scheduled action, if there is one."""
+        return self._queue[0][0] if self._queue else None
+
     def after(self, delay_us: int, action: Callable[[], None]) -> None:
         """Schedules `action` for `delay_us` (>= 0) from now."""
         self._count += 1

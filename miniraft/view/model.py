@@ -33,7 +33,8 @@ HEARD_MS = 1500  # a member that was silent for longer no longer counts as heard
 class Model:
     """`hold_ms`: how long to wait for what other members tell of the same moment."""
 
-    def __init__(self, hold_ms: float = HOLD_MS) -> None:
+    def __init__(self, hold_ms: float = HOLD_MS, interval_ms: float = RECORD_INTERVAL_MS) -> None:
+        self._interval_ms = interval_ms
         self.history = History()
         self.events = EventLog()
         self.members: tuple[Listed, ...] = ()  # the cluster's own list; empty until a member has told it
@@ -239,7 +240,7 @@ class Model:
             _, last = self._recorded.get(("answer", name), (0.0, {}))
             before, answer = last.get("answer"), record["answer"]
             is_minor = before and answer and all(before[key] == answer[key] for key in ("term", "leader"))
-            self._record(record, now_ms, RECORD_INTERVAL_MS if is_minor else 0)
+            self._record(record, now_ms, self._interval_ms if is_minor else 0)
         if state is None or member.answer is None or not track.is_detailed:
             return
         told = (ROLES.get(state.role, ""), state.term, member.leader)
@@ -248,7 +249,7 @@ class Model:
             self._record(records.raft_record(name, time_ms, track.raft), now_ms)
         for kind, make in (("pulse", records.pulse_record), ("log", records.log_record)):
             when_ms, last_record = self._recorded.get((kind, name), (0.0, {}))
-            if now_ms - when_ms >= RECORD_INTERVAL_MS and last_record.get("time") != time_ms:
+            if now_ms - when_ms >= self._interval_ms and last_record.get("time") != time_ms:
                 self._record(make(name, time_ms, state, self.name_of), now_ms)
 
     def _record(self, record: Record, now_ms: float, interval_ms: float = 0) -> None:

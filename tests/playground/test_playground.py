@@ -1,105 +1,12 @@
-"""The playground's cluster without a browser: the messages that its page receives.
+"""The playground's cluster without a browser: the messages that its page receives."""
 
-Only the tests advance time, so they are deterministic.
-"""
-
-import json
-import re
 import subprocess
 import sys
 
 import pytest
 
 from miniraft.playground.build import pack
-from miniraft.playground.page import Page
-
-STEP_MS = 50
-
-
-class Tab:
-    """A fake of the page's JavaScript side."""
-
-    def __init__(self, *, interruptible=True):
-        self.now_ms = 1_800_000_000_000.0
-        self.records, self.answers, self.printed = [], {}, ""
-        self.writer = {}
-        self.interruptible = interruptible
-        self.while_waiting = []  # actions of the page while etcdctl runs
-        self.page = Page(self._receive, self.now_ms, 1, self._wait)
-
-    def _receive(self, text):
-        message = json.loads(text)
-        if message["type"] == "answer":
-            self.answers[message["number"]] = message["answer"]
-        elif message["type"] == "printed":
-            self.printed += message["text"]
-        else:
-            self.writer = message["writer"]
-            self.records += message["records"]
-
-    def _wait(self):
-        if self.while_waiting and self.interruptible:
-            self.while_waiting.pop(0)()
-        self.advance(STEP_MS)
-        return self.interruptible
-
-    def advance(self, duration_ms):
-        for _ in range(0, duration_ms, STEP_MS):
-            self.now_ms += STEP_MS
-            self.page.advance(self.now_ms)
-
-    def ask(self, path, **body):
-        """Sends a request and advances time until it is answered."""
-        number = len(self.answers) + 1
-        self.page.receive(number, path, json.dumps(body))
-        self.until(lambda: number in self.answers)
-        return self.answers[number]
-
-    def do(self, command, member):
-        answer = self.ask("/member", command=command, member=member)
-        assert answer["ok"], answer
-        return answer["message"]
-
-    def put(self, value, member="any"):
-        return self.ask("/key", operation="put", key="k", value=value, member=member)
-
-    def get(self, member="any", *, serializable=False):
-        return self.ask("/key", operation="get", key="k", member=member, serializable=serializable)
-
-    def etcdctl(self, line):
-        self.printed = ""
-        return self.ask("/etcdctl", line=line)["code"], self.printed
-
-    def until(self, condition):
-        for _ in range(1000):
-            if found := condition():
-                return found
-            self.advance(STEP_MS)
-        raise AssertionError("timed out waiting for the condition")
-
-    def last(self, kind, member):
-        records = [one for one in self.records if one["kind"] == kind and one["member"] == member]
-        return records[-1] if records else None
-
-    def leader(self, other_than=""):
-        """Waits until the latest records show a leader, and returns its name."""
-
-        def leads():
-            for name in ("n1", "n2", "n3"):
-                process, answer = self.last("process", name), self.last("answer", name)
-                if (
-                    name != other_than
-                    and process
-                    and process["state"] == "running"
-                    and reports_leading(answer)
-                ):
-                    return name
-            return ""
-
-        return self.until(leads)
-
-    def events(self):
-        return [one["text"] for one in self.records if one["kind"] == "event"]
+from tests.playground.tab import Tab
 
 
 @pytest.fixture
@@ -107,14 +14,6 @@ def tab():
     tab = Tab()
     tab.leader()
     return tab
-
-
-def reports_leading(answer):
-    return answer and answer["answer"] and answer["answer"]["leads"]
-
-
-def others(*names):
-    return [name for name in ("n1", "n2", "n3") if name not in names]
 
 
 def test_a_leader_is_killed_and_comes_back_as_a_follower(tab):
@@ -125,8 +24,7 @@ def test_a_leader_is_killed_and_comes_back_as_a_follower(tab):
     second = tab.leader(other_than=first)
     assert any("the leader's connection closed" in text for text in tab.events())
     assert any(f"gave its vote to {second}" in text for text in tab.events())
-    match = re.search(r"(\d+) ms after the previous leader closed its connection", "\n".join(tab.events()))
-    assert int(match[1]) < 1000
+    assert tab.last("raft", second)["time"] - tab.last("process", first)["time"] < 1000, "no timer ran out"
     assert tab.put("three")["text"] == "OK"
     tab.do("restart", first)
     tab.until(lambda: tab.get(first, serializable=True)["text"] == "three")
@@ -134,7 +32,7 @@ def test_a_leader_is_killed_and_comes_back_as_a_follower(tab):
 
 
 def test_without_a_majority_only_serializable_reads_succeed(tab):
-    last, *rest = others()
+    last, *rest = tab.others()
     assert tab.put("kept")["ok"]
     for name in rest:
         tab.do("kill", name)
@@ -149,12 +47,12 @@ def test_without_a_majority_only_serializable_reads_succeed(tab):
 def test_entries_that_only_a_killed_leader_had_are_dropped(tab):
     """The scenario "A write that reached a minority", step by step."""
     first = tab.leader()
-    rest = others(first)
+    rest = tab.others(first)
     assert tab.put("blue")["ok"]
     for name in rest:
         tab.do("pause", name)
     assert "it is unknown whether the key was written" in tab.put("lost", first)["text"]
-    for name in others():
+    for name in tab.others():
         tab.do("kill", name)
     for name in rest:
         tab.do("restart", name)
@@ -200,9 +98,9 @@ def test_slow_motion_stretches_an_election_and_a_sleeping_tab_misses_nothing(tab
     def election_ms():
         first = tab.leader()
         tab.do("pause", first)
-        paused_ms = tab.now_ms
+        paused_ms = tab.clock_ms
         tab.leader(other_than=first)
-        took_ms = tab.now_ms - paused_ms
+        took_ms = tab.clock_ms - paused_ms
         tab.do("resume", first)
         tab.advance(1000)
         return took_ms
@@ -213,14 +111,10 @@ def test_slow_motion_stretches_an_election_and_a_sleeping_tab_misses_nothing(tab
     tab.ask("/pace", slowness=1)
     tab.advance(1000)
     leader, happened = tab.leader(), len(tab.events())
-    tab.now_ms += 3_600_000
-    tab.page.advance(tab.now_ms)
+    tab.clock_ms += 3_600_000
+    tab.page.advance(tab.clock_ms)
     tab.advance(1000)
     assert (tab.leader(), len(tab.events())) == (leader, happened)
-    tab.do("kill", leader)
-    tab.advance(STEP_MS)
-    times = [one["time"] for one in tab.records if one["kind"] == "event"]
-    assert tab.now_ms - 2 * STEP_MS <= times[-1] <= tab.now_ms, "in the browser's time"
 
 
 def test_etcdctl_reaches_the_members(tab):
@@ -235,8 +129,8 @@ def test_etcdctl_reaches_the_members(tab):
     assert table.count("true") == 1, "exactly one leader"
     assert tab.etcdctl("etcdctl endpoint health")[1].count("is healthy") == 3
     for typed, words in (
-        ("ls", "unknown command"),
-        ("etcdctl --endpoints=n1 snapshot save backup.db", "make cluster"),
+        ("cat", "unknown command"),
+        ("etcdctl --endpoints=n1 snapshot save backup.db", "miniraft cluster"),
         ("etcdctl put 'a", "quote"),
         ("etcdctl gt", "unknown command"),
     ):
@@ -250,34 +144,38 @@ def test_etcdctl_without_a_majority_times_out_in_virtual_time(tab):
     for name in ("n1", "n2"):
         tab.do("kill", name)
     tab.advance(3000)
-    before_ms = tab.now_ms
+    before_ms = tab.clock_ms
     code, output = tab.etcdctl("ETCDCTL_ENDPOINTS=n3 etcdctl put greeting hello")
     assert code != 0
     assert "deadline exceeded" in output or "no leader" in output
-    assert 4000 < tab.now_ms - before_ms < 8000
+    assert 4000 < tab.clock_ms - before_ms < 8000
 
 
 def test_a_watch_shows_what_others_write_until_it_is_interrupted(tab):
     tab.while_waiting = [
         *[lambda: None] * 20,
-        lambda: tab.page.receive(900, "/key", json.dumps(PUT)),
+        lambda: tab.send("/key", operation="put", key="k", value="news", member="any"),
         *[lambda: None] * 20,
-        lambda: tab.page.receive(901, "/interrupt", "{}"),
+        lambda: tab.send("/interrupt"),
     ]
     assert tab.etcdctl("etcdctl watch k") == (130, "PUT\nk\nnews\n")
 
 
-PUT = {"operation": "put", "key": "k", "value": "news", "member": "any"}
+def test_a_lease_is_kept_alive_in_the_clusters_time(tab):
+    lease = tab.etcdctl("etcdctl lease grant 3")[1].split()[1]
+    tab.while_waiting = [*[lambda: None] * 100, lambda: tab.send("/interrupt")]
+    assert 5 <= tab.etcdctl(f"etcdctl lease keep-alive {lease}")[1].count("keepalived") <= 6
 
 
 def test_a_watch_ends_by_itself_where_it_cannot_be_interrupted():
     tab = Tab(interruptible=False)
     tab.leader()
-    before_ms = tab.now_ms
+    tab.must("/stop", on=True)  # which nobody could undo meanwhile
+    before_ms = tab.clock_ms
     code, output = tab.etcdctl("etcdctl watch k")
     assert code == 130
     assert output.startswith("ended after 10 s")
-    assert tab.now_ms - before_ms < 12_000
+    assert tab.clock_ms - before_ms < 12_000
 
 
 STANDALONE_SCRIPT = """
@@ -285,11 +183,13 @@ import json, sys
 sys.path.insert(0, sys.argv[1])
 from miniraft.playground.page import Page
 messages = []
-page = Page(lambda text: messages.append(json.loads(text)), 0.0, 1, lambda: page.scheduler.run_next() or True)
-for now_ms in range(0, 3000, 50):
-    page.advance(now_ms)
+clock = iter(range(0, 10**9, 50))
+page = Page(lambda text: messages.append(json.loads(text)), lambda: (next(clock), True), 0.0, 0.0, 1)
+for _ in range(60):
+    page.advance(next(clock))
 for number, line in enumerate(sys.argv[2:]):
     page.receive(number, "/etcdctl", json.dumps({"line": line}))
+    page.advance(next(clock))
 print("".join(message["text"] for message in messages if message["type"] == "printed"))
 """
 

@@ -1,6 +1,7 @@
 """The playground in a real browser, served by a static file server."""
 
 import contextlib
+import filecmp
 import gzip
 import re
 import threading
@@ -12,8 +13,10 @@ import pytest
 from miniraft.playground.build import build
 from miniraft.playground.command import Files
 from tests.support.browser import running_browser, wait_for_text
+from tests.support.scenarios import run_scenario, titles
 
-TIMEOUT_MS = 120_000  # the browser compiles Python, possibly on a busy machine
+TIMEOUT_MS = 300_000  # the browser compiles Python, possibly on a busy machine
+pytestmark = pytest.mark.timeout(1800)
 LEADS = re.compile(r"^(n\d) leads in term \d+$")
 
 
@@ -24,14 +27,22 @@ def folder(tmp_path_factory):
     return folder
 
 
-@pytest.fixture(scope="module")
-def url(folder):
-    with ThreadingHTTPServer(("127.0.0.1", 0), partial(Files, directory=folder)) as server:
+@contextlib.contextmanager
+def serving(folder, handler=Files):
+    with ThreadingHTTPServer(("127.0.0.1", 0), partial(handler, directory=folder)) as server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
-        yield f"http://127.0.0.1:{server.server_port}/"
-        server.shutdown()
-        thread.join()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}/"
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+@pytest.fixture(scope="module")
+def url(folder):
+    with serving(folder) as url:
+        yield url
 
 
 @pytest.fixture(scope="module")
@@ -88,6 +99,24 @@ def test_python_starts_as_usual_where_its_memory_cannot_be_restored(url, browser
         leader(page)
 
 
+def test_the_user_names_another_pyodide(folder, browser, tmp_path):
+    class ForAnyPage(Files):
+        def end_headers(self):
+            self.send_header("Access-Control-Allow-Origin", "*")
+            super().end_headers()
+
+    build(tmp_path / "copied", str(folder / "python"))
+    assert filecmp.dircmp(folder / "python", tmp_path / "copied" / "python").left_only == []
+    with serving(folder / "python", ForAnyPage) as elsewhere:
+        build(tmp_path / "linked", elsewhere)
+        assert list((tmp_path / "linked").rglob("*.wasm")) == []
+        with serving(tmp_path / "linked") as url, contextlib.closing(browser.new_page()) as page:
+            page.set_default_timeout(TIMEOUT_MS)
+            page.goto(url)
+            leader(page)
+            assert "wasmsh" not in page.locator("body").inner_text()
+
+
 def test_an_unsupported_browser_shows_an_error(url, browser):
     with contextlib.closing(browser.new_page()) as page:
         page.set_default_timeout(TIMEOUT_MS)
@@ -134,16 +163,57 @@ def test_a_watch_runs_in_the_background_until_it_is_stopped(page):
     page.locator(".prompt button[type=submit]:enabled").wait_for()
 
 
-def test_a_scenario_leads_through_a_restart_of_everything(page):
-    page.locator("#scenario").select_option(label="Restart everything")
-    for step in range(4):
-        page.locator(".steps li").nth(step).get_by_role("button", name="do it").click()
-        wait_for_text(page, f".steps li:nth-child({step + 1}) p.seen", "✓")
-    assert page.locator(".steps p.seen").all_inner_texts()[3] == "✓ the answer is yes"
+def new_run(page, members):
+    page.locator("#size").select_option(str(members))
+    page.locator("#new-run").click()
+    wait_for_text(page, "#source-controls summary", re.compile("^Your actions: 0$"))
+    wait_for_text(page, "#quorum-words", f"alive {members}/{members}")
+    return leader(page)
+
+
+def test_a_message_is_dropped_in_hindsight_and_a_link_replays_that(page):
+    first = new_run(page, 5)
+    assert type_line(page, "put linked \u202eyes") == "$ put linked \\u202eyes\nOK\n"
+    page.locator("#step").click()
+    page.locator("#flights button").first.wait_for()
+    page.locator("#motion [data-message]").first.press("Enter")
+    wait_for_text(page, "#message", "arrives in")
+    page.locator("#stop-time").click()
+    wait_for_text(page, "#message", "has arrived")
+    page.locator("#message").get_by_role("button", name="drop").click()
+    wait_for_text(page, "#message", "lost: you dropped it")
+    page.locator("#stop-time").click()
+    page.locator(f"[data-member={first}] [data-command=kill]").click()
+    second = leader(page, other_than=first)
+    page.locator("#share").click()
+    page.locator("#run-link").wait_for()
+    link = page.locator("#run-link").input_value()
+
+    page.goto("about:blank")
+    page.goto(link)
+    wait_for_text(page, "#notice", "the replay was exact")
+    assert leader(page, other_than=first) == second
+    assert page.locator("#printed").text_content().endswith("OK\n")
+    page.locator("#source-controls summary").click()
+    page.locator("#actions li", has_text=f"kill {first}").get_by_role("button").click()
+    wait_for_text(page, "#source-controls summary", "Your actions: 2, 1 to come")
+    wait_for_text(page, "#leads", f"{first} leads")
+
+
+def test_every_scenario_runs_unattended(page):
+    assert "A split vote" in titles(page)
+    seen = {}
+    for title in titles(page):
+        page.locator("#scenario").select_option(label=title)
+        new_run(page, 5 if "five" in title else 3)
+        seen[title] = run_scenario(page, title)
+    assert seen["Restart everything"][3] == "✓ the answer is yes"
+    assert seen["A split vote"][3].startswith("✓ nobody led in term")
 
 
 def test_the_page_mentions_no_terminal_and_fits_a_narrow_window(page):
     words = page.locator("body").inner_text().lower()
+    assert "a modified build of pyodide by a third party" in words
     for absent in ("terminal", "miniraft cluster kill", "pid ", "undefined"):
         assert absent not in words
     for width in (1440, 900, 375):

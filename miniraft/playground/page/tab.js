@@ -1,5 +1,7 @@
-// Parts of the page that only the playground has: loading progress, the speed of time, and a prompt for etcdctl.
+// Parts of the page that only the playground has: loading progress, and a prompt for etcdctl. controls.js has the rest.
 
+import "./controls.js";
+import built from "./built.js";
 import { byId, html, setText } from "./dom.js";
 import { listen, post, whenFailed } from "./connection.js";
 
@@ -28,12 +30,6 @@ listen("hello", () => {
   welcome.remove();
 });
 
-// Time --------------------------------------------------------------------------------------------
-const pace = html("select", { id: "slowness", onchange: () => post("/pace", { slowness: Number(pace.value) }) },
-  html("option", { value: 1 }, "real time"), html("option", { value: 5 }, "five times slower"),
-  html("option", { value: 20 }, "twenty times slower"));
-byId("mode").before(html("label", { title: "At low speed, you can follow an election. It does not affect the members, which measure their own time" }, "time ", pace));
-
 // etcdctl -----------------------------------------------------------------------------------------
 const EXAMPLES = [
   "etcdctl put greeting hello",
@@ -46,15 +42,17 @@ const EXAMPLES = [
 const MAX_CHARACTERS = 20_000;
 const typed = []; // previous lines, for the arrow keys
 let place = 0;
+let waits = false; // for the end of a command that was typed here
 
 const printed = html("pre", { id: "printed", tabindex: 0, "aria-label": "Output of etcdctl", "aria-live": "polite" });
 const line = html("textarea", { id: "line", rows: 1, spellcheck: "false", autocapitalize: "off", autocomplete: "off",
   "aria-label": "Command line", placeholder: EXAMPLES[0] });
+const stalled = html("p", { class: "note", role: "status" });
 const run = html("button", { type: "submit" }, "run");
 const stop = html("button", { type: "button", title: "Ctrl-C", disabled: true, onclick: () => post("/interrupt", {}) }, "stop");
 
 function print(text) {
-  printed.textContent = (printed.textContent + text).slice(-MAX_CHARACTERS);
+  setText(printed, (printed.textContent + text).slice(-MAX_CHARACTERS));
   printed.scrollTop = printed.scrollHeight;
 }
 listen("printed", ({ text }) => print(text));
@@ -71,13 +69,19 @@ async function runLine() {
   typed.push(text);
   place = typed.length;
   write("");
-  print(`$ ${text}\n`);
-  run.disabled = true;
-  stop.disabled = false;
-  await post("/etcdctl", { line: text });
-  run.disabled = false;
-  stop.disabled = true;
+  waits = run.disabled = true;
+  const answer = await post("/etcdctl", { line: text });
+  if (!answer.ok) print(`${answer.message}\n`);
+  waits = run.disabled = false;
 }
+
+// A replay runs commands too.
+listen("time", ({ isCommandRunning, stopped }) => {
+  run.disabled = waits || isCommandRunning;
+  stop.disabled = !isCommandRunning;
+  setText(stalled, isCommandRunning && stopped ? "The command waits, because time is stopped." : "");
+});
+listen("hello", () => setText(printed, ""));
 
 line.addEventListener("input", () => { line.rows = line.value.split("\n").length; });
 line.addEventListener("keydown", (event) => {
@@ -102,5 +106,7 @@ document.querySelector(".timeline").after(
         example.split("\n")[0].replace("etcdctl ", "")))),
     printed,
     html("form", { onsubmit: (event) => { event.preventDefault(); runLine(); } }, html("span", { "aria-hidden": "true" }, "$"), line, run, stop),
+    stalled,
+    built.pyodide && html("p", { class: "note" }, `Python in this tab: ${built.pyodide}.`),
   ),
 );

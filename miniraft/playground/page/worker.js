@@ -28,16 +28,17 @@ async function load() {
   const code = fetchFile("code.zip").then((answer) => answer.arrayBuffer());
   // Restoring uses internals of Pyodide. If it fails, Python starts normally, which takes longer.
   const python = await (built.hasSnapshot ? restorePython(code).catch(() => startPython(code)) : startPython(code));
-  report("loading", "starting three members …");
+  report("loading", "starting the members …");
   return python;
 }
 
 const python = await load();
-const page = python.pyimport("miniraft.playground.worker").begin((message) => postMessage(message));
-const timer = setInterval(() => page.advance(Date.now()), STEP_MS);
+// Each run starts at midnight, so that the page's clock shows how long it has lasted. The worker's name is the link.
+const page = python.pyimport("miniraft.playground.worker").begin((message) => postMessage(message), new Date().setHours(0, 0, 0, 0), self.name);
 // A command may take long. If the browser supports it, Python is suspended meanwhile, without blocking the worker.
 // iPhones do not support it: see countArgumentsWith.
 const canSuspend = WebAssembly.Suspending && python._module._PyEM_CountArgsPtr;
-const receive = canSuspend ? page.receive.callPromising.bind(page.receive) : page.receive;
-addEventListener("message", ({ data }) => receive(...data));
+const advance = canSuspend ? page.advance.callPromising.bind(page.advance) : page.advance;
+const timer = setInterval(() => advance(Date.now()), STEP_MS);
+addEventListener("message", ({ data }) => page.receive(...data));
 addEventListener("error", () => clearInterval(timer));

@@ -24,7 +24,7 @@ export class Messages {
 
   /** @param {number} time */
   underWay(time) {
-    return [...this.#byId.values()].filter((message) => message.time <= time && time < message.arrives);
+    return [...this.#byId.values()].filter((message) => message.time <= time && time < (message.arrives ?? Infinity));
   }
 
   /**

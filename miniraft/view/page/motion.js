@@ -24,6 +24,7 @@ import { termClass } from "./words.js";
 
 const FRAME_MS = 33;
 const REST_MS = 250;
+const HELD_AT = 0.35; // where a message waits that the playground holds; it has no time of arrival
 const LOST_AT = 0.5; // the part of its way that a lost message travels
 /** @type {Record<string, string>} */
 const SIGNS = { ask: "?", granted: "✓", refused: "✗" };
@@ -111,7 +112,7 @@ export class Motion {
   #flight(flight, from, to, time) {
     const group = this.#parts.get(flight.id) ?? this.#newFlight(flight);
     const [start, end] = between(from, to, flight.message ? 9 : 0);
-    const part = (time - flight.time) / (flight.arrives - flight.time);
+    const part = flight.arrives ? (time - flight.time) / (flight.arrives - flight.time) : HELD_AT;
     const gone = flight.lost && (part >= LOST_AT || Boolean(flight.message));
     const at = along(start, end, flight.lost ? Math.min(part, LOST_AT) : part);
     const [trail, body] = group.children;
