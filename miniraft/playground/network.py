@@ -76,6 +76,11 @@ class TabNetwork(Network):
         flight.fate = "held"
         self.changed(flight)
 
+    def close(self, member_id: int, to: int | None = None) -> None:
+        """Closes a member's connections, which its peers notice after the messages that it has sent."""
+        shortest_us, longest_us = self._options.delay_us
+        self._scheduler.after(longest_us - shortest_us, partial(super().close, member_id, to))
+
     def set_cut(self, links: set[tuple[int, int]]) -> None:
         """Cuts these (sender, receiver) links and restores all others."""
         self._cut = links
