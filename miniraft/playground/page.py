@@ -202,9 +202,6 @@ class Page:
             pace.goal_us = None
         if pace.goal_us is None:
             self._send_records()
-            if run.prompt.printed:
-                self._send_message({"type": "printed", "text": run.prompt.printed})
-                run.prompt.printed = ""
         if self._replayed is not None and now_us == self._replayed.end_us:
             is_same = run.cluster.network.fingerprint == self._replayed.fingerprint
             self._notice(
@@ -221,7 +218,7 @@ class Page:
 
     # Messages to the page ----------------------------------------------------------------------
     def _send_records(self) -> None:
-        cluster, session = self.run.cluster, self.run.session
+        cluster, session, prompt = self.run.cluster, self.run.session, self.run.prompt
         history, passing, cluster.passing = cluster.model.history, cluster.passing, []
         records = None if self._next_record is None else history.after(self._next_record)
         self._next_record = history.end
@@ -230,9 +227,12 @@ class Page:
             slow = [cluster.record_of(flight) for flight in cluster.network.flights.values()]
             message["records"] = [*message["records"], *passing, *slow]
             self._send_message(message)
-            self.run.prompt.printed = self.run.prompt.output
+            prompt.printed = prompt.output
         else:
             self._send_changed(session.news([*records, *passing]))
+        if prompt.printed:
+            self._send_message({"type": "printed", "text": prompt.printed})
+            prompt.printed = ""
 
     def _time_message(self) -> dict[str, Any]:
         pace, run, script = self._pace, self.run, self.run.script()
