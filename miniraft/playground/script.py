@@ -40,6 +40,8 @@ class Action(NamedTuple):
 
 
 def _words(path: str, body: Any) -> str:
+    if path == "/sequence":
+        return "; ".join(_words(one["path"], one["body"]) for one in body["requests"])
     if path == "/partition" and "groups" in body:
         return "partition " + " | ".join(",".join(group) for group in body["groups"])
     if path == "/partition":

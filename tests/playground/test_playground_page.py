@@ -171,11 +171,20 @@ def new_run(page, members):
     return leader(page)
 
 
+def step_to_a_message(page):
+    """A step also ends at an event, when no message may be on its way."""
+    page.locator("#stop-time").click()
+    wait_for_text(page, "#stop-time", "run")
+    while not page.locator("#flights button").count():
+        before = page.locator("#run-time").inner_text()
+        page.locator("#step").click()
+        page.locator("#run-time").filter(has_not_text=before).wait_for()
+
+
 def test_a_message_is_dropped_in_hindsight_and_a_link_replays_that(page):
     first = new_run(page, 5)
     assert type_line(page, "put linked \u202eyes") == "$ put linked \\u202eyes\nOK\n"
-    page.locator("#step").click()
-    page.locator("#flights button").first.wait_for()
+    step_to_a_message(page)
     page.locator("#motion [data-message]").first.press("Enter")
     wait_for_text(page, "#message", "arrives in")
     page.locator("#stop-time").click()

@@ -29,6 +29,10 @@ def random_request(tab, random):
             ("/partition", {"groups": [[name]]}),
             ("/partition", {"link": [name, "n1"], "cut": True}),
             *[("/heal", {})] * 2,
+            (
+                "/sequence",
+                {"requests": [{"path": "/member", "body": {"command": "stop", "member": name}}] * 2},
+            ),
             ("/writer", {"on": random.random() < 0.5, "member": "any"}),
             ("/hold", {"on": random.random() < 0.2}),
             ("/drop", {"id": flight}),
