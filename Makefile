@@ -45,8 +45,10 @@ define pytest_and_lint
 	wait $$!; lint=$$?; cat build/lint.txt; exit $$((tests + lint))
 endef
 
+# A control plane needs the processors for itself, so its tests come last, one at a time.
 test: $(VENV)/installed-dev
-	$(call pytest_and_lint)
+	$(call pytest_and_lint,--ignore tests/kubernetes)
+	$(BIN)/pytest tests/kubernetes
 
 # These tests do not wait for other processes.
 check: WORKERS = auto

@@ -160,5 +160,6 @@ def changes(before: PlaneState, after: PlaneState) -> Iterator[tuple[str, str]]:
             yield BALANCER, f"{'uses' if new.in_rotation else 'no longer uses'} {new.name}"
     for kind, lease in after.leases.items():
         last = before.leases.get(kind)
-        if lease.node and (last is None or last.pid != lease.pid):
+        # A restore brings back the lease of a process that is gone.
+        if after.active(kind) and (last is None or last.pid != lease.pid):
             yield lease.node, f"{kind} has acquired the lease, and is active"

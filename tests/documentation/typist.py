@@ -75,6 +75,7 @@ class Shell:
         """Exits the shell."""
         self._process.stdin.close()
         self._process.wait(TIMEOUT_SECONDS)
+        self._process.stdout.close()
         self._script.unlink(missing_ok=True)
         self._script.parent.rmdir()
 

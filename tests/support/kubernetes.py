@@ -8,7 +8,7 @@ from tests.support.local_cluster import status
 from tests.support.requirements import require
 
 # Three API servers that start on a busy machine
-KUBERNETES_PATIENCE_SECONDS = 300.0
+KUBERNETES_PATIENCE_SECONDS = 600.0
 
 
 def require_kubernetes():

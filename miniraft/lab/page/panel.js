@@ -193,13 +193,13 @@ class NodeCard {
    */
   update(node, member, leases, time, usable) {
     const requests = `${node.requests} request${node.requests === 1 ? "" : "s"}`;
-    const detail = node.lastRequest ? `${requests}, last: ${node.lastRequest}` : requests;
-    this.rows.apiserver.update(node.components.apiserver, detail, usable);
+    this.rows.apiserver.update(node.components.apiserver, requests, usable);
+    this.rows.apiserver.root.title = node.lastRequest && `last request: ${node.lastRequest}`;
     for (const kind of ELECTED) {
       const lease = leases[kind];
       const held = lease?.node === node.name ? lease : undefined;
       const leftMs = held ? Math.max(0, Math.min(held.durationMs, held.renewedMs + held.durationMs - time)) : 0;
-      const words = !held ? "" : leftMs ? `lease: ${Math.ceil(leftMs / 1000)} s left` : "lease has run out";
+      const words = !held ? "" : leftMs ? `${Math.ceil(leftMs / 1000)} s left` : "expired";
       this.rows[kind].update(node.components[kind], words, usable, held && leftMs / held.durationMs);
     }
     const all = Object.values(node.components);
@@ -228,7 +228,7 @@ class Row {
     this.command = "kill";
     this.name = html("b", {}, name);
     this.role = html("span");
-    this.lease = html("progress", { max: 1, "aria-label": "what is left of the lease" });
+    this.lease = html("progress", { max: 1, title: "what is left of its lease" });
     this.detail = html("span");
     this.button = html("button", { type: "button", onclick: () => act(this.command, this.target) });
     const note = html("div", { class: "note" }, this.role, this.lease, this.detail);
@@ -247,8 +247,7 @@ class Row {
     const word = this.command === "restart" ? "start" : this.command;
     setText(this.role, role);
     setClass(this.role, `role ${tone(role)}`);
-    setText(this.detail, [detail, restarts && `restarted ${restarts}×`].filter(Boolean).join(", "));
-    this.detail.title = this.detail.textContent;
+    setText(this.detail, detail || (restarts ? `restarted ${restarts}×` : ""));
     this.lease.hidden = leaseShare === undefined;
     this.lease.value = leaseShare ?? 0;
     setClass(this.lease, role === "active" ? "good" : "bad");
