@@ -39,6 +39,10 @@ VARIABLES = {
     "TERM": "`dumb` turns off colours in the log.",
     "MINIRAFT_KUBERNETES": "The folder of kube-apiserver, kubectl and the others, if not on the PATH.",
     "NOTIFY_SOCKET": "Set by systemd for `Type=notify`: the member reports there when it is ready.",
+    "HTTPS_PROXY": "An HTTP proxy for members that a client cannot reach directly. `grpc_proxy` and"
+    " `https_proxy` take precedence; `http_proxy` is the last choice.",
+    "NO_PROXY": "Domains, addresses and networks that never go through that proxy. `no_grpc_proxy` and"
+    " `no_proxy` take precedence.",
     "SSLKEYLOGFILE": "A file to which clients append their TLS secrets, for a packet analyser.",
     "PYTHONSAFEPATH": "Set for the simulator's workers, so that they import no file of the user's.",
 }

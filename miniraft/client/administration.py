@@ -116,8 +116,9 @@ class Cluster(Part[Mode]):
         Raises RefusedError if the current leader is not among the client's endpoints.
         """
         request = pb.MoveLeaderRequest(targetID=member_id)
-        for address in self._connection.endpoints.addresses:
-            member = self._connection._replace(endpoints=Endpoints([address]))
+        connection = self._connection.limited(self._connection.timeout)
+        for address in connection.endpoints.addresses:
+            member = connection._replace(endpoints=Endpoints([address]))
             status = await member.call(rpcs.STATUS, pb.StatusRequest())
             if status.leader == status.header.member_id:
                 await member.call(rpcs.MOVE_LEADER, request)

@@ -160,9 +160,9 @@ def _connect_cause(endpoint: _Endpoint, error: OSError) -> Cause:
         )
     if isinstance(error, FileNotFoundError):
         return Cause(f"there is no socket at {where}", "Check the path in --endpoints.")
+    text = error.strerror or str(error)
     return Cause(
-        f"no connection to {where}: {(error.strerror or str(error)).lower()}",
-        "Check the address and the network.",
+        f"no connection to {where}: {text[:1].lower()}{text[1:]}", "Check the address and the network."
     )
 
 

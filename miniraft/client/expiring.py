@@ -20,17 +20,13 @@ async def put_with_ttl(connection: Connection, request: pb.PutRequest, ttl: int)
         raise ValueError("a key has one lease: give either ttl or lease")
     if ttl < 1 or ttl != int(ttl):
         raise ValueError(f"ttl must be a whole number of seconds, at least 1, not {ttl!r}")
-    deadline = connection.runtime.now() + connection.timeout
-
-    def in_time() -> Connection:
-        return connection._replace(timeout=max(deadline - connection.runtime.now(), 0.001))
-
+    connection = connection.limited(connection.timeout)
     request.lease = (await connection.call(LEASE_GRANT, pb.LeaseGrantRequest(TTL=int(ttl)))).ID
     try:
-        return await in_time().call(PUT, request)
+        return await connection.call(PUT, request)
     except (OutcomeUnknownError, UnavailableError):
         raise  # the key may have the lease, which ends by itself
     except EtcdError:
         with suppress(EtcdError):
-            await in_time().call(LEASE_REVOKE, pb.LeaseRevokeRequest(ID=request.lease))
+            await connection.call(LEASE_REVOKE, pb.LeaseRevokeRequest(ID=request.lease))
         raise

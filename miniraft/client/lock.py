@@ -258,10 +258,11 @@ class Lock(Place[Mode]):
         await self._leave(failed=False)
 
     async def _leave(self, *, failed: bool) -> None:
-        ticket = self._ticket
+        ticket, connection = self._ticket, self._connection.limited(self._connection.timeout)
         try:
-            lost = not failed and await self._was_lost()
-            await ticket._close()
+            lost = not failed and await self._was_lost(connection)
+            if ticket._release() and not await connection.finish(ticket._revoke) and not failed:
+                connection.finish_later(ticket._revoke)  # the check may have used up the time
         except BaseException:
             ticket._abandon()
             raise
@@ -270,13 +271,13 @@ class Lock(Place[Mode]):
                 f"the lock {self.name!r} was lost before it was released: {ticket._life.reason}"
             )
 
-    async def _was_lost(self) -> bool:
+    async def _was_lost(self, connection: Connection) -> bool:
         """Returns whether the lock was lost. It was not if our key still exists."""
         ticket = self._ticket
         if ticket._state in (State.GRANTING, State.WAITING):  # another thread or task ends the wait
             return False
         try:
-            if await self._connection.limited(ticket.ttl).perform(transaction(if_=[self.held])):
+            if await connection.limited(ticket.ttl).perform(transaction(if_=[self.held])):
                 return False
         except UnavailableError:
             return self.lost

@@ -1,0 +1,144 @@
+"""Every public call, disturbed at each of its waits. `calls.py` lists them, `injection.py` does it."""
+
+import gc
+import itertools
+import subprocess
+import sys
+import tempfile
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from miniraft.client import Client, ClosedError
+from tests.client.calls import CALLS, NEVER_WAIT, public_calls
+from tests.client.injection import INJECTIONS, applies
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, running_server
+
+# They only change local state, or write without waiting for an answer.
+ENDS_AT_ONCE = {
+    *(
+        f"{owner}.{method}"
+        for owner in (
+            "Mirror",
+            "Watch",
+            "WatchResponses",
+            "Observation",
+            "Responses",
+            "Scan",
+            "FolderListing",
+            "AnyClient",
+        )
+        for method in ("exit", "close")
+    ),
+    *("AnyClient.enter", "Observation.enter", "Responses.enter", "WatchResponses.ask_for_progress"),
+}
+
+
+@pytest.fixture(scope="module")
+def address(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("member")
+    with running_server(folder, *FAST_ELECTION, "--bcrypt-cost=4", program=PROGRAMS["miniraft"]()) as address:
+        yield address
+
+
+class Injector:
+    """The process of `injection.py`. It ends with a failure, and is then started again."""
+
+    def __init__(self, address):
+        self._command = [sys.executable, "-m", "tests.client.injection", address]
+        self._process = None
+
+    def count_waits(self, *words):
+        if self._process is None:
+            self._log = tempfile.TemporaryFile("w+")  # noqa: SIM115
+            pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": self._log}
+            self._process = subprocess.Popen(self._command, text=True, cwd=Path(__file__).parents[2], **pipes)
+        self._log.seek(0)
+        self._log.truncate()
+        print(*words, file=self._process.stdin, flush=True)
+        answer = self._process.stdout.readline()
+        self._log.seek(0)
+        log = self._log.read()
+        if not answer:
+            self.close()
+        if not answer or any(" at wait " not in line for line in log.splitlines()):  # such as warnings
+            pytest.fail(log, pytrace=False)
+        return int(answer)
+
+    def close(self):
+        if self._process is not None:
+            with self._log, self._process:
+                self._process.kill()
+            self._process = None
+
+
+@pytest.fixture(scope="module")
+def injector(address):
+    injector = Injector(address)
+    yield injector
+    injector.close()
+
+
+def test_every_public_call_is_listed():
+    waiting, others = public_calls()
+    listed = {name.partition("(")[0] for name in CALLS}
+    assert not waiting - listed, "add them to CALLS"
+    assert (waiting | others) - listed == NEVER_WAIT
+    assert listed <= waiting | others
+
+
+@pytest.mark.parametrize("kind", INJECTIONS)
+@pytest.mark.parametrize("call", CALLS)
+def test_at_every_wait(injector, call, kind):
+    for injection in INJECTIONS[kind]:
+        if applies(call, injection):
+            waits = injector.count_waits(kind, call, injection)
+            assert waits or call in ENDS_AT_ONCE, "no wait was found"
+
+
+def disturbed(work, disturb, step):
+    """Runs `work`, and `disturb` before one of its steps, as a signal handler would. Returns whether it did.
+
+    A step is a line of the client, or a function of the HTTP/2 below it.
+    """
+    steps = itertools.count(1)
+
+    def trace(frame, event, _):
+        module = frame.f_globals.get("__name__", "")
+        is_step = module.startswith("miniraft.http") if event == "call" else event == "line"
+        if is_step and next(steps) == step:
+            disturb()
+        return trace if module.startswith("miniraft.client") else None
+
+    earlier = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        work()
+    finally:
+        sys.settrace(earlier)
+    return next(steps) > step
+
+
+# KeyboardInterrupt can come between making a coroutine and running it, or while a socket has no owner.
+@pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore:coroutine .* was never awaited")
+@pytest.mark.parametrize("error", [ClosedError, KeyboardInterrupt])
+def test_a_signal_handler_between_any_two_steps_of_a_request(address, error):
+    def interrupt():
+        raise KeyboardInterrupt
+
+    raised = 0
+    for step in itertools.count(1):
+        with Client(address, timeout=PATIENCE_SECONDS) as client:
+            client.get("a")
+            try:
+                if not disturbed(
+                    partial(client.get, "a"), client.close if error is ClosedError else interrupt, step
+                ):
+                    break
+            except error:
+                raised += 1
+                assert error is ClosedError or client.get_range("no such key").total == 0
+    gc.collect()
+    assert raised > 50
