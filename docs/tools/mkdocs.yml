@@ -27,6 +27,7 @@ nav:
   - Start: index.md
   - Tutorials:
       - Your first cluster: first-cluster.md
+      - The playground: playground.md
       - Drills for the CKA exam: drills.md
       - An etcd in your tests: testing.md
   - How to:
@@ -35,6 +36,7 @@ nav:
       - In etcd's place: in-etcds-place.md
       - Certificates: certificates.md
       - Docker: docker.md
+      - Watch any cluster: view.md
       - The Python client: client.md
   - Reference:
       - Flags of miniraft: reference/flags.md
@@ -45,7 +47,7 @@ nav:
       - Environment variables: reference/environment.md
   - Explanation:
       - Why a majority: majority.md
-      - etcd under Kubernetes: kubernetes.md
+      - A Kubernetes control plane in HA: kubernetes.md
       - Failures and guarantees: reliability.md
       - Measurements: measurements.md
       - How miniraft is built: architecture.md

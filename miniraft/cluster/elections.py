@@ -1,4 +1,4 @@
-"""Moved to `miniraft/view/elections.py`."""
+"""Moved to `miniraft/view/elections.py`. `step_of` stays only for programs that import it."""
 
 from collections.abc import Mapping
 from typing import Any

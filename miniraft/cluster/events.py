@@ -8,7 +8,6 @@ import time
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
-from miniraft.cluster.elections import Step, step_of
 from miniraft.view.events import KEPT, EventLog, moment
 from miniraft.view.state import Event
 
@@ -87,15 +86,8 @@ def to_event(member: str, entry: dict[str, Any]) -> Event | None:
     if level in _SERIOUS:
         return Event(when, member, _text(message, entry), "problem")
     if entry.get("logger") == "raft" and level != "debug":
-        return Event(when, member, str(message)[:MAX_TEXT], "election", _step(str(message), entry))
+        return Event(when, member, str(message)[:MAX_TEXT], "election")
     return Event(when, member, _text(message, entry)) if level == "warn" else None
-
-
-def _step(message: str, entry: dict[str, Any]) -> Step | None:
-    try:
-        return step_of(message, entry)
-    except (KeyError, TypeError, ValueError):
-        return None
 
 
 def _text(message: str, entry: dict[str, Any]) -> str:

@@ -1,4 +1,4 @@
-"""Finds what has changed in a cluster, from successive views and new events."""
+"""Kept only for programs that import it: `miniraft/view/model.py` makes the records now."""
 
 from __future__ import annotations
 
