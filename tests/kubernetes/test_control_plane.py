@@ -8,7 +8,6 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.support.scenarios import run_scenario, titles
 
 from miniraft.lab.plan import PORT_OFFSET
 from tests.documentation.pages import blocks, commands, matches
@@ -18,6 +17,7 @@ from tests.support.free_ports import free_ports
 from tests.support.kubernetes import KUBERNETES_PATIENCE_SECONDS, components, is_running, require_kubernetes
 from tests.support.local_cluster import ENVIRONMENT, ROOT, miniraft, running, status
 from tests.support.requirements import require
+from tests.support.scenarios import run_scenario, titles
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.timeout(1800)
