@@ -165,8 +165,10 @@ def test_a_watch_runs_in_the_background_until_it_is_stopped(page):
 
 def new_run(page, members):
     page.locator("#size").select_option(str(members))
+    with_seed = page.locator("#run-time").get_attribute("title")
     page.locator("#new-run").click()
-    wait_for_text(page, "#source-controls summary", re.compile("^Your actions: 0$"))
+    page.locator(f'#run-time:not([title="{with_seed}"])').wait_for()
+    page.evaluate("() => new Promise(requestAnimationFrame)")  # until the new run is drawn
     wait_for_text(page, "#quorum-words", f"alive {members}/{members}")
     return leader(page)
 

@@ -52,6 +52,7 @@ def serving(folder, *words):
             yield next(filter(None, urls))[0]
         finally:
             process.terminate()
+            process.communicate()
     assert (process.returncode, os.listdir(folder)) == (0, [])  # noqa: PTH208
 
 

@@ -131,7 +131,10 @@ function show(next) {
   time = next;
   setText(stop, next.stopped ? "▶ run" : "❚❚ stop time");
   stop.setAttribute("aria-pressed", String(next.stopped));
-  if (next.seed !== before?.seed) size.value = next.members;
+  if (next.seed !== before?.seed) {
+    size.value = next.members;
+    clock.title = `Time of the run with seed ${next.seed}`;
+  }
   if (next.holdsVotes !== before?.holdsVotes) hold.checked = next.holdsVotes;
   if (!isDragging) {
     slider.max = next.reachedUs;
