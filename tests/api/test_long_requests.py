@@ -64,11 +64,13 @@ class Filled:
             return False
         self.host.timers.remove(timer)
         events = []
+        gc.disable()  # a collection would close the coroutines of earlier members, and count as calls
         sys.setprofile(lambda _frame, event, _argument: events.append(event))
         try:
             timer[1]()
         finally:
             sys.setprofile(None)
+            gc.enable()
         self.most_calls = max(self.most_calls, len(events) // 2)
         return True
 

@@ -82,7 +82,7 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
     try:
         (quick_start,) = (one for one in blocks((clone / "README.md").read_text()) if one.kind == "shell")
         (clone / "quick-start.md").write_text(f"```sh\n{quick_start.text}```\n")
-        type_in(clone, environment, "quick-start.md")
+        type_in(clone, environment, clone / "quick-start.md")
         type_in(clone, environment, "docs/docker.md")
     finally:
         compose("down", "--volumes", "--timeout", "2")
