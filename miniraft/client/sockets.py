@@ -16,7 +16,7 @@ import threading
 from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, TypeVar
-from weakref import WeakValueDictionary
+from weakref import WeakValueDictionary, finalize
 
 from miniraft.client.certificates import secure
 from miniraft.client.endpoints import connect
@@ -404,6 +404,8 @@ class _Link:
             self._would_block = (ssl.SSLWantReadError, ssl.SSLWantWriteError)
         self._socket.setblocking(False)
         keep_from_children(self._socket)
+        # A stream that is cancelled or interrupted just as it gets its connection drops it.
+        finalize(self, self._socket.close).atexit = False
         self._unwritten = b""
         self._received = self._is_waiting = self.is_closed = False
         self._users = 0
