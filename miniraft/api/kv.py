@@ -165,8 +165,6 @@ async def _serve_put(call: Call, request: rpc.PutRequest) -> bytes:
 )
 def put(state: StateMachine, request: rpc.PutRequest) -> PutResult:
     """Puts a key."""
-    if not state.is_awaited:
-        request.prev_kv = False
     return state.keyspace.put(request)
 
 
@@ -192,8 +190,6 @@ def delete_range(
     state: StateMachine, request: rpc.DeleteRangeRequest
 ) -> DeleteRangeResult | Steps[DeleteRangeResult]:
     """Deletes keys."""
-    if not state.is_awaited:
-        request.prev_kv = False
     return _begin(state.keyspace, request, state.keyspace.delete_range_in_steps(request))
 
 
@@ -277,7 +273,7 @@ async def _read_txn(call: Call, request: rpc.TxnRequest) -> TxnResult:
 )
 def txn(state: StateMachine, request: rpc.TxnRequest) -> TxnResult | Steps[TxnResult]:
     """Evaluates the comparisons and runs one of the two branches."""
-    return _begin(state.keyspace, request, state.keyspace.txn_in_steps(request, reads=state.is_awaited))
+    return _begin(state.keyspace, request, state.keyspace.txn_in_steps(request))
 
 
 async def _serve_compact(call: Call, _request: rpc.CompactionRequest) -> bytes:

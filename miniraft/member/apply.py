@@ -21,7 +21,7 @@ from miniraft.pb.log_pb2 import ConfigChange, ProposalHeader, PublishMember, Set
 from miniraft.pb.rpc_pb2 import LeaseCheckpointRequest
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Iterable, Sequence
 
     from miniraft.member.auth.authorization import Authorization
     from miniraft.member.config import Limits
@@ -51,9 +51,7 @@ class Applied(NamedTuple):
 class StateMachine:
     """The replicated state: keyspace, membership, users and alarms.
 
-    Commands are given this object. `entry_index`, `caller` and `is_awaited` are those of the entry being
-    applied. A command need not read what it would only return, unless a client of this member awaits it; its
-    changes and errors must not depend on that.
+    Commands are given this object. `entry_index` and `caller` are those of the entry being applied.
     """
 
     def __init__(
@@ -71,8 +69,6 @@ class StateMachine:
         self.authorization = authorization
         self.entry_index = 0
         self.caller = ANONYMOUS
-        self.is_awaited = True
-        self.awaits: Callable[[int], bool] = lambda _request_id: True
 
         # Side effects of the entries applied so far. `Member` resets each one after handling it.
         self.notes: list[Note] = []
@@ -136,7 +132,7 @@ class StateMachine:
                 self._check_alarms(command, request)
             if self.authorization.enabled and not is_from_leader and command.authorize is not None:
                 command.authorize(self.authorization, self.caller, request)
-            self.entry_index, self.is_awaited = entry.index, self.awaits(request_id)
+            self.entry_index = entry.index
             result = command.apply(self, request)
             if type(result) is GeneratorType:
                 return self._apply_in_steps(entry, request_id, command, request, result)

@@ -48,7 +48,6 @@ class CommittedEntries:
         self._requests = requests
         self._raft = raft
         self._machine = machine
-        machine.awaits = requests.writes.is_waiting
         self._figures = figures
         self._waiting: deque[Sequence[Entry]] = deque()
         self._steps: Steps[None] | None = None  # None: nothing is left to apply

@@ -60,9 +60,8 @@ def transactions():
 CASES = {name: (operations, text) for name, operations, text in transactions()}
 
 
-@pytest.mark.parametrize("reads", [True, False], ids=["the client's member", "another member"])
 @pytest.mark.parametrize("name", CASES)
-def test_failed_transaction_leaves_the_keyspace_unchanged_18667(name, reads):
+def test_failed_transaction_leaves_the_keyspace_unchanged_18667(name):
     store = MemoryStore()
     keyspace = Keyspace(store)
     for _ in range(WRITTEN):
@@ -72,7 +71,7 @@ def test_failed_transaction_leaves_the_keyspace_unchanged_18667(name, reads):
     operations, text = CASES[name]
     for request in (TxnRequest(success=operations), in_failure(operations)):
         with pytest.raises(EtcdError, match=text):
-            run(keyspace.txn_in_steps(request, reads=reads))
+            run(keyspace.txn_in_steps(request))
         assert (keyspace.revision, keyspace.hash_kv(0), store.pending_operations()) == before
 
 

@@ -53,18 +53,6 @@ def choose_branch(request: TxnRequest, all_hold: Callable[[list[Compare]], Steps
     return Branch(succeeded, operations)
 
 
-def only_writes(branch: Branch) -> Branch:
-    """Returns the branch without what is read only for the response. Clears `prev_kv` in its requests."""
-    operations: list[Operation] = []
-    for kind, request in branch.operations:
-        if kind == "request_txn":
-            operations.append((kind, only_writes(request)))
-        elif kind in ("request_put", "request_delete_range"):
-            request.prev_kv = False
-            operations.append((kind, request))
-    return Branch(branch.succeeded, operations)
-
-
 def reads_pair(compare: Compare) -> bool:
     """Returns whether the condition refers to a field that the index does not have."""
     return compare.target not in (_MOD, _CREATE, _VERSION)

@@ -268,13 +268,12 @@ class Keyspace:
         """
         return self._in_one_revision(lambda transaction: transaction.delete_keys(keys))
 
-    def txn_in_steps(self, request: TxnRequest, *, reads: bool = True) -> Steps[TxnResult]:
+    def txn_in_steps(self, request: TxnRequest) -> Steps[TxnResult]:
         """Evaluates the conditions, then runs one branch in one revision.
 
-        Raises the errors of its operations before anything is written. Without `reads` the errors and changes
-        are the same, but the result has no ranges and no previous pairs.
+        Raises the errors of its operations before anything is written.
         """
-        return self._in_one_revision(lambda transaction: transaction.run(request, reads=reads))
+        return self._in_one_revision(lambda transaction: transaction.run(request))
 
     def put_if(
         self, conditions: Sequence[Compare], puts: Sequence[PlainPut]

@@ -11,7 +11,6 @@ from miniraft.storage.keyspace.conditions import (
     holds_for_missing,
     holds_for_numbers,
     holds_for_pair,
-    only_writes,
     reads_pair,
 )
 from miniraft.storage.keyspace.key_index import KeyCursor, numbers_of
@@ -53,11 +52,10 @@ class Transaction:
         """The current revision for reads in the transaction: its own, once it has changed something."""
         return self.revision if self.change_count else self.revision - 1
 
-    def run(self, request: TxnRequest, *, reads: bool = True) -> Steps[TxnResult]:
+    def run(self, request: TxnRequest) -> Steps[TxnResult]:
         """Evaluates the conditions, then runs the selected branch.
 
-        Raises the errors of the branch's operations before anything is written. Without `reads`, it checks
-        the ranges but does not read them, nor previous pairs.
+        Raises the errors of the branch's operations before anything is written.
         """
         counters = self._pairs.counters
         begun = counters.operations
@@ -66,7 +64,7 @@ class Transaction:
             self._check(branch)
         finally:
             begun = counters.end_transaction(begun)
-        responses = yield from self._run_branch(branch if reads else only_writes(branch))
+        responses = yield from self._run_branch(branch)
         counters.end_transaction(begun)
         return TxnResult(self.seen_revision, branch.succeeded, responses)
 
@@ -238,10 +236,7 @@ class Transaction:
                     previous += batch
                     yield PAUSE
             self._delete(keys)
-            if request.range_end:
-                yield PAUSE
-            if len(keys) < STEP_KEYS:
-                break
+            yield PAUSE
         pairs.counters.deletes += 1
         return DeleteRangeResult(
             self.seen_revision, self.change_count - before, previous if request.prev_kv else ()

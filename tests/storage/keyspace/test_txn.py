@@ -3,7 +3,6 @@ import pytest
 from miniraft.errors import EtcdError
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.rpc_pb2 import Compare
-from miniraft.storage.steps import run
 from tests.storage.keyspace.helpers import (
     compact,
     delete_operation,
@@ -178,21 +177,3 @@ def test_a_put_that_ignores_the_value_of_a_key_deleted_just_before(keyspace):
     operations = [delete_operation(b"a", b"\0"), put_operation(b"b", ignore_value=True)]
     assert txn(keyspace, success=operations).revision == 5
     assert get(keyspace, b"b").value == b""
-
-
-def test_a_member_without_the_client_makes_the_same_changes_and_reads_nothing():
-    operations = [
-        {"request_range": {"key": b"a", "range_end": b"z"}},
-        {"request_put": {"key": b"a", "value": b"2", "prev_kv": True}},
-        {"request_txn": {"success": [{"request_delete_range": {"key": b"b", "prev_kv": True}}]}},
-    ]
-    hashes, ranges = [], []
-    for reads in (True, False):
-        keyspace = new_keyspace()
-        put(keyspace, b"a", b"1")
-        put(keyspace, b"b", b"1")
-        assert run(keyspace.txn_in_steps(rpc.TxnRequest(success=operations), reads=reads)).revision == 4
-        hashes.append(keyspace.hash_kv(0))
-        ranges.append(keyspace.counters.ranges)
-    assert hashes[0] == hashes[1]
-    assert ranges == [3, 0]
