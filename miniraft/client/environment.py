@@ -47,7 +47,7 @@ def read_settings(given: dict[str, Any]) -> Settings:
 
 
 def _text(name: str) -> str:
-    return os.environ.get("ETCDCTL_" + name, "")
+    return os.environ.get(f"ETCDCTL_{name}", "")
 
 
 def _parsed(name: str, parse: Callable[[str], Value], default: Value) -> Value:
