@@ -16,7 +16,7 @@ from miniraft.api.pieces import enclosed, joined_if_small, repeated, repeated_in
 from miniraft.pb.rpc_pb2 import ResponseHeader, WatchResponse
 from miniraft.storage.keyspace.results import DeleteRangeResult, PutResult, RangeResult, TxnResult
 from miniraft.storage.steps import PAUSE, Pace, run
-from miniraft.storage.watch.stream import Notice, SharedEvents
+from miniraft.storage.watch.stream import Notice
 from miniraft.wire import UNSIGNED, embedded, varint
 
 if TYPE_CHECKING:
@@ -222,10 +222,6 @@ class WatchResponses:
         """
         if isinstance(message, Notice):
             return ((self._headers.field(message.revision) + _notice(message),),)
-        if type(events := message.events) is SharedEvents and not self._may_split(message):
-            if events.encoded is None and not message.is_long:
-                run(self.in_steps(message))
-            return None if events.encoded is None else ((self._start(message), *events.encoded),)
         if message is not self._last:
             if message.is_long:
                 return None
@@ -233,24 +229,17 @@ class WatchResponses:
             self._last = message
         return self._last_responses
 
-    def _start(self, message: EventsMessage) -> bytes:
-        return self._headers.field(message.revision) + _watch_id(message.watch_id)
-
-    def _may_split(self, message: EventsMessage) -> bool:
-        """`size_bytes` is never less than the encoded events."""
-        return message.may_fragment and message.size_bytes + _SMALL_BYTES >= self._fragment_bytes
-
     def _responses(self, message: EventsMessage) -> Sequence[Sequence[bytes]]:
         is_small = message.size_bytes < _SMALL_BYTES
         if message.may_fragment and not is_small:
             return run(self.in_steps(message))
-        start = self._start(message)
+        start = self._headers.field(message.revision) + _watch_id(message.watch_id)
         fields = [_event(event, with_previous=message.with_previous) for event in message.events]
         return ((b"".join((start, *fields)),),) if is_small else ((start, *fields),)
 
     def in_steps(self, message: EventsMessage) -> Steps[list[list[bytes]]]:
         """Like `of`, for any message. Fragments are below the size limit, unless a single event is larger."""
-        start = self._start(message)
+        start = self._headers.field(message.revision) + _watch_id(message.watch_id)
         room_bytes = self._fragment_bytes - len(start) - len(_FRAGMENT) if message.may_fragment else math.inf
         responses, size_bytes, pace = [[start]], 0, Pace()
         fields: list[bytes] = []  # of this step, for the last response
@@ -267,11 +256,7 @@ class WatchResponses:
                 responses[-1] += joined_if_small(fields)
                 fields = []
                 yield PAUSE
-        if type(message.events) is SharedEvents and len(responses) == 1:
-            responses[0] += joined_if_small(fields) if fields else ()
-            message.events.encoded = responses[0][1:]
-        else:
-            responses[-1] += fields
+        responses[-1] += fields
         return responses
 
 

@@ -8,8 +8,7 @@ store. If a compaction removes them, the watch is cancelled instead of skipping 
 
 from __future__ import annotations
 
-from collections import deque
-from itertools import chain, filterfalse, islice
+from itertools import chain, islice
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
@@ -17,7 +16,7 @@ from miniraft.storage.keyspace.encoding import main_of, revision_key
 from miniraft.storage.steps import PAUSE
 from miniraft.storage.store import StoreDamaged
 from miniraft.storage.watch.range_tree import RangeTree
-from miniraft.storage.watch.stream import EventsMessage, SharedEvents, WatcherState, WatchEvent, WatchStream
+from miniraft.storage.watch.stream import EventsMessage, WatcherState, WatchEvent, WatchStream
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -32,9 +31,8 @@ _SYNCED: Final = WatcherState.SYNCED  # in Python 3.11, access to an enum member
 
 # Limits for one step. A large revision takes several steps, because it is never split between messages.
 _MAX_WATCHERS = 256
-_MAX_EVENTS = 2000  # events read, and events assigned to watchers that differ
+_MAX_EVENTS = 2000  # events read and events assigned to watchers
 _MAX_BYTES = 1024 * 1024
-_MAX_DELIVERIES = 4
 _MAX_STEPS_AT_ONCE = 64  # if a write causes more work than this many steps, its watchers replay it instead
 
 _EVENT_OVERHEAD_BYTES = 32
@@ -63,9 +61,6 @@ class WatchHub:
         self._synced_count = 0
         self._replaying: dict[Watcher, None] = {}  # an ordered set; the first watcher is next
         self._reading: Steps[None] | None = None  # a reading of the history that takes several steps
-        # Readings that take several steps to send. They take turns with reading, for other watchers' sake.
-        self._deliveries: deque[_Reading] = deque()
-        self._has_just_delivered = False
         self._last_message = EventsMessage(0, 0, (), False, False, 0)
 
     @property
@@ -220,7 +215,7 @@ class WatchHub:
             and last.may_fragment is watcher.may_fragment
         ):
             return last
-        size_bytes = events.size_bytes if type(events) is SharedEvents else sum(map(_size_bytes, events))
+        size_bytes = sum(map(_size_bytes, events))
         message = EventsMessage(
             watcher.watch_id, revision, events, watcher.with_previous, watcher.may_fragment, size_bytes
         )
@@ -235,19 +230,6 @@ class WatchHub:
         Watchers take turns. Those at similar positions share the reading. Returns whether there is more to
         do.
         """
-        self._has_just_delivered = bool(self._deliveries) and not self._has_just_delivered
-        if self._has_just_delivered:
-            delivery = self._deliveries.popleft()
-            if not self._deliver_some(delivery):
-                self._deliveries.append(delivery)
-        elif not self._read_step():
-            return False  # every later call of the store fails too, and its owner stops the member
-        if not self._replaying:
-            self._end_reading()  # its watchers may have been cancelled; it must not keep compactions waiting
-        return bool(self._replaying)
-
-    def _read_step(self) -> bool:
-        """Returns False if the store is damaged."""
         if self._reading is None:
             self._reading = self._keyspace.pinned(lambda: self._replay(self._next_group()))
         try:
@@ -255,11 +237,12 @@ class WatchHub:
         except StopIteration:
             self._reading = None
         except StoreDamaged:
-            return False
-        return True
+            return False  # every later call of the store fails too, and its owner stops the member
+        if not self._replaying:
+            self._end_reading()  # its watchers may have been cancelled; it must not keep compactions waiting
+        return bool(self._replaying)
 
     def _end_reading(self) -> None:
-        self._deliveries.clear()
         if self._reading is not None:
             self._reading.close()
             self._reading = None
@@ -269,32 +252,20 @@ class WatchHub:
             return
         reading = _Reading(self._keyspace, group)
         yield from reading.read()
-        while not self._deliver_some(reading):
-            if reading.took_one_step and len(self._deliveries) < _MAX_DELIVERIES:
-                self._deliveries.append(reading)
-                self._has_just_delivered = True
-                return
-            yield PAUSE
-
-    def _deliver_some(self, reading: _Reading) -> bool:
-        """Sends a step's worth of what was read; returns whether all its watchers have their events."""
         sent = 0
-        for watcher, events in list(reading.found.items()):
-            if sent and sent + len(events) > _MAX_EVENTS:
-                return False
+        for watcher in group:
+            if sent > _MAX_EVENTS:
+                sent = 0
+                yield PAUSE
             if watcher in self._replaying and watcher.next_revision <= reading.last_revision:
-                sent += len(events)
+                sent += len(reading.found.get(watcher, ()))
                 self._advance(watcher, reading)
-            else:
-                del reading.found[watcher]
-        return True
 
     def _next_group(self) -> list[Watcher]:
         """Returns the next watcher, and others that can share its reading."""
         compact_revision = self._keyspace.compact_revision
         group: list[Watcher] = []
-        served = {watcher for delivery in self._deliveries for watcher in delivery.group}
-        for watcher in list(islice(filterfalse(served.__contains__, self._replaying), _MAX_WATCHERS)):
+        for watcher in list(islice(self._replaying, _MAX_WATCHERS)):
             if watcher.state is WatcherState.ENDED:
                 continue  # a callback has cancelled it when the previous watcher was ended
             if watcher.next_revision < compact_revision:
@@ -306,7 +277,7 @@ class WatchHub:
     def _advance(self, watcher: Watcher, reading: _Reading) -> None:
         """Sends a watcher the events that were read for it, and updates its position."""
         del self._replaying[watcher]
-        events = reading.found.pop(watcher)
+        events = reading.found.pop(watcher, None)
         message = self.message(watcher, self.revision, events) if events else None
         if message is not None and not watcher.stream.accepts(message.size_bytes):
             self._join_slow(watcher)
@@ -356,24 +327,17 @@ class WatcherIndex:
 class _Reading:
     """A part of the history, read for a group of watchers.
 
-    It starts at the position of the first watcher in the group, which is the lowest one. Watchers that want
-    the same events count as one, so that their number does not make their messages shorter.
+    It starts at the position of the first watcher in the group, which is the lowest one.
     """
 
     def __init__(self, keyspace: Keyspace, group: Sequence[Watcher]) -> None:
-        self.found: dict[Watcher, SharedEvents] = {}
-        self.group = group
-        self.took_one_step = True  # so it holds little memory
+        self.found: dict[Watcher, list[WatchEvent]] = {}
         self.last_revision = 0  # the last revision that was read completely
         self._keyspace = keyspace
         self._first_revision = group[0].next_revision
         self._watchers = WatcherIndex()
-        firsts: dict[object, Watcher] = {}
         for watcher in group:
-            first = firsts.setdefault(watcher.wants, watcher)
-            if first is watcher:
-                self._watchers.add(watcher)
-            self.found[watcher] = SharedEvents() if first is watcher else self.found[first]
+            self._watchers.add(watcher)
         self._events = 0
         self._bytes = 0
 
@@ -385,7 +349,6 @@ class _Reading:
             start = self._read_some(start, last)
             if self.last_revision == 0:
                 self._events = self._bytes = 0
-                self.took_one_step = False
                 yield PAUSE
 
     def _read_some(self, start: bytes, last: int) -> bytes:
@@ -418,9 +381,7 @@ class _Reading:
             event = _event(self._keyspace, revision, change, watchers)
             self._bytes += len(event.previous or b"")
             for watcher in watchers:
-                events = self.found[watcher]
-                events.append(event)
-                events.size_bytes += event.size_bytes
+                self.found.setdefault(watcher, []).append(event)
 
 
 def _event(keyspace: Keyspace, revision: int, change: Change, watchers: Iterable[Watcher]) -> WatchEvent:

@@ -36,13 +36,6 @@ class WatchEvent:
     encoded_with_previous: bytes | None = None
 
 
-class SharedEvents(list[WatchEvent]):
-    """Events from the history, for all watchers that want the same ones. They are encoded only once."""
-
-    size_bytes = 0
-    encoded: Sequence[bytes] | None = None  # filled by the sender
-
-
 class EventsMessage(NamedTuple):
     """Events for one watcher: all those of one revision, or of several revisions while it catches up."""
 
@@ -121,11 +114,6 @@ class Watcher:
         self.next_revision = request.start_revision
         self.state = WatcherState.REPLAYING
         self.has_had_events = False  # since the last progress interval
-
-    @property
-    def wants(self) -> object:
-        """Equal for watchers that get the same events from now on."""
-        return self.key, self.end, self.keeps_puts, self.keeps_deletes, self.with_previous, self.next_revision
 
     def keeps(self, *, is_delete: bool) -> bool:
         """Returns whether the filters accept this kind of change."""

@@ -444,19 +444,3 @@ def test_the_same_revision_on_the_new_keyspace_needs_no_replay():
     put(hub._keyspace, b"a")
     client.read()
     assert len(client.seen()) == 2
-
-
-def test_equal_watches_get_messages_as_long_as_one_watch_would():
-    keyspace, hub = new_hub()
-    for _ in range(150):
-        put(keyspace, b"a")
-        delete(keyspace, b"a")
-    client = Client(hub)
-    kinds = [{}, {"filters": [rpc.WatchCreateRequest.NODELETE]}, {"start_revision": 300}]
-    for options in kinds * 50:
-        client.watch(b"a", **{"start_revision": 2} | options)
-    client.stream.cancel(0)
-    catch_up(hub, client)
-    wanted = [list(range(2, 302)), list(range(2, 302, 2)), [300, 301]] * 50
-    assert [client.revisions(watch_id) for watch_id in range(1, 150)] == wanted[1:]
-    assert sum(not isinstance(message, Notice) for message in client.messages) == 149
