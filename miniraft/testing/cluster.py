@@ -344,10 +344,11 @@ class EtcdCluster:
         return name in self._processes and self._processes[name].state == "running"
 
     def _describe(self, name: str) -> peer_pb2.DescribeReply | None:
-        """Returns a member's id, term and leader, or None if it does not respond."""
+        """Returns a member's id, term and leader, or None if it does not respond or is still starting."""
         answer = self._ask(name, _DESCRIBE, _description()())
-        if answer is not None and answer.member_id:
-            self._ids[name] = answer.member_id
+        if answer is None or not answer.member_id:
+            return None
+        self._ids[name] = answer.member_id
         return answer
 
     def _ask(self, name: str, rpc: Rpc[_Response], request: Message) -> _Response | None:

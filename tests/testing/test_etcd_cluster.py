@@ -7,6 +7,7 @@ import pytest
 
 from miniraft.client import CompactedError, InvalidRequestError, prefix
 from miniraft.client import put as put_key
+from miniraft.pb.peer_pb2 import DescribeReply
 from miniraft.testing import EtcdCluster, ServerError
 from tests.support.etcdctl import run_ours
 from tests.support.patience import PATIENCE_SECONDS
@@ -190,3 +191,13 @@ def test_a_partition_needs_no_user_and_reset_heals_it():
 def test_bad_groups_are_refused(etcd_cluster, groups, words):
     with pytest.raises(ServerError, match=words):
         etcd_cluster.partition(*groups)
+
+
+def test_members_that_are_still_starting_have_no_leader(monkeypatch):
+    """They answer before they have an id, and all agree on the leader 0."""
+    cluster = EtcdCluster()
+    try:
+        monkeypatch.setattr(cluster, "_ask", lambda name, *_: DescribeReply(member_name=name))
+        assert cluster.leader is None
+    finally:
+        cluster.close()
