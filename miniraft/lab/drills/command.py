@@ -162,7 +162,8 @@ def status(site: Site) -> None:
         state = "NodeLost" if name in lost else one.state
         click.echo(f"{name:25}{state:18}{one.exits:<10}{one.pid or '-':<9}{one.manifest or '-'}")
     for name, one in containers.items():
-        failure = [f"{one.error}. {last_words(site, name)}"] if one.state == control.FAILING else []
+        is_failing = one.state == control.FAILING
+        failure = [f"{one.error}. {last_words(site, name, of_failure=True)}"] if is_failing else []
         for text in (*one.warnings, *failure):
             click.echo(_wrapped(f"{name}: {text}"))
 

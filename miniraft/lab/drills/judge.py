@@ -151,7 +151,7 @@ class Judge:
 
     def _expect_running(self, node: EtcdNode, status: ContainerStatus, before: ContainerStatus) -> None:
         if status.state == control.FAILING or status.exits > before.exits:
-            words = last_words(self._site, node.name)
+            words = last_words(self._site, node.name, of_failure=True)
             raise Unsolved(f"etcd on {node.name} {status.error}" + (f": {words}" if words else "."))
 
     def _expect_answer(self, node: EtcdNode, containers: Mapping[str, ContainerStatus]) -> None:
