@@ -20,7 +20,6 @@ from miniraft.cluster import layout as layouts
 from miniraft.cluster.layout import as_typed
 from miniraft.errors import Code
 from miniraft.pb import rpc_pb2
-from miniraft.raft.quorum import majority
 from miniraft.view.follower import explained
 from miniraft.view.state import ClusterError, quorum_words
 
@@ -209,15 +208,7 @@ class Change:
             self._check_is_removed(name)  # by etcdctl; only its process and data remain
             return
         view = self._supervisor.view()
-        others = [one for one in view.members if one.is_voter and one.name != name]
-        running = sum(one.state == "running" or one.is_alive for one in others)
-        if not others:
-            raise ClusterError(f"{name} is the only voter; add another first, or restore a snapshot")
-        if running < majority(len(others)):
-            raise ClusterError(
-                f"without {name}, only {running} of {len(others)} voters would run, which is no majority; "
-                "restart the others first, or remove one that is down"
-            )
+        others = view.check_removal(name)
         if view.leader and view.leader.name == name:
             await self._hand_over(view.leader, others)
         await self._remove_from_list(listed)

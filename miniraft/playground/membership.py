@@ -10,7 +10,6 @@ from miniraft.client.transport import RpcFailure
 from miniraft.errors import Code, LearnerNotReady, UnhealthyCluster
 from miniraft.pb.rpc_pb2 import MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest
 from miniraft.playground.script import MAX_MEMBERS
-from miniraft.raft.quorum import majority
 from miniraft.sim.server import peer_url
 from miniraft.view.state import ClusterError, quorum_words
 
@@ -115,15 +114,7 @@ class Change:
         if not self._cluster.model.members:
             raise ClusterError("the members have not started yet; let time run")
         if listed is not None:
-            others = [one for one in view.members if one.is_voter and one.name != name]
-            running = sum(one.state == "running" for one in others)
-            if not others:
-                raise ClusterError(f"{name} is the only voter; add another first")
-            if running < majority(len(others)):
-                raise ClusterError(
-                    f"without {name}, only {running} of {len(others)} voters would run, which is no "
-                    "majority; restart the others first, or remove one that is down"
-                )
+            view.check_removal(name)
             self._lines.append(f"etcdctl member remove {listed.id:x}")
             request = MemberRemoveRequest(ID=listed.id)
             await self._ask(rpcs.MEMBER_REMOVE.path, request, name, lambda now: now is None)

@@ -114,6 +114,19 @@ class ClusterView(NamedTuple):
             raise ClusterError(f"there is no member {text!r}; {advice}")
         return found[0]
 
+    def check_removal(self, name: str) -> list[MemberView]:
+        """Returns the voters that would remain. Raises ClusterError unless a majority of them runs."""
+        others = [one for one in self.members if one.is_voter and one.name != name]
+        running = sum(one.state == "running" or one.is_alive for one in others)
+        if not others:
+            raise ClusterError(f"{name} is the only voter; add another first")
+        if running < majority(len(others)):
+            raise ClusterError(
+                f"without {name}, only {running} of {len(others)} voters would run, which is no majority; "
+                "restart the others first, or remove one that is down"
+            )
+        return others
+
     @property
     def voters(self) -> int:
         """The number of members that count for the quorum."""
