@@ -86,6 +86,32 @@ def test_a_peer_that_was_reached_is_reported_once_and_its_url_not_blamed(tmp_pat
     asyncio.run(scenario())
 
 
+def test_a_peer_that_does_not_listen_yet_is_waited_for_before_its_url_is_blamed(
+    tmp_path, caplog, monkeypatch
+):
+    caplog.set_level(logging.INFO, "miniraft")
+
+    async def scenario():
+        async with TestCluster(tmp_path, 2) as cluster:
+            await cluster.stop("m1")
+            await cluster.stop("m2")
+            caplog.clear()
+            monkeypatch.setattr(link, "_DIAGNOSE_AGAIN_SECONDS", 0)
+            server = cluster.servers["m1"] = RunningServer(cluster.config("m1"))
+            await server.prepare()
+
+            def about_m2():
+                said = ((one.levelname, log.ConsoleLines().format(one)[19:]) for one in caplog.records)
+                return [one for one in said if cluster.peer_urls["m2"] in one[1]]
+
+            await eventually(lambda: len(about_m2()) >= 2)
+            first, second = about_m2()[:2]
+            assert first == ("INFO", f"waiting for m2: nothing listens at {cluster.peer_urls['m2']} yet")
+            assert (second[0], second[1].endswith("the URL has the wrong port")) == ("WARNING", True)
+
+    asyncio.run(scenario())
+
+
 def test_a_hello_that_was_overtaken_is_not_reported_as_an_old_copy(tmp_path, lines, monkeypatch):
     async def scenario():
         async with TestCluster(tmp_path, allow_partitions=True) as cluster:

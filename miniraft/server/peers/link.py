@@ -338,6 +338,11 @@ class PeerLink:
         elif was_connected:
             self._log("warn", "lost connection to peer", url, error=str(failure))
         elif time.monotonic() - self._diagnosed_at >= _DIAGNOSE_AGAIN_SECONDS:
+            is_first = not self._working_url and self._diagnosed_at == -math.inf
+            if is_first and isinstance(failure, ConnectionRefusedError):
+                # Members that start together do not listen at the same instant. The next diagnosis warns.
+                self._log("info", "waiting for peer", url, error=f"nothing listens at {url} yet")
+                return
             has_worked = url == self._working_url
             explanation = await explain_failure(url, failure, self._tls, has_worked=has_worked)
             self._log("warn", "cannot connect to peer, retrying", url, error=explanation)
