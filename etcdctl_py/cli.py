@@ -11,6 +11,8 @@ from etcdctl_py.options import GLOBAL_FLAGS, gather
 from etcdctl_py.output import Output
 
 if TYPE_CHECKING:
+    from contextlib import AbstractContextManager
+
     from google.protobuf.message import Message
 
     from etcdctl_py.cluster import Cluster
@@ -90,10 +92,13 @@ class Invocation(Call):
         """See `Cluster.send`."""
         if not limited:
             return self.cluster.send(rpc, request, limited=False)
-        with self.console.notice_when_slow(
-            f"No response yet; timeout after {self.options['command-timeout']:g} s"
-        ):
+        with self.notice_when_slow():
             return self.cluster.send(rpc, request)
+
+    def notice_when_slow(self) -> AbstractContextManager[None]:
+        """Tells the user how long the command will wait, if a response takes long."""
+        timeout_seconds = self.options["command-timeout"]
+        return self.console.notice_when_slow(f"No response yet; timeout after {timeout_seconds:g} s")
 
     def flags_with_wrong_dash(self) -> list[str]:
         """Returns the flags of this command that became arguments because of a typographic dash."""

@@ -66,12 +66,18 @@ class Cluster:
 
         Raises CommandError, which for a failed connection has the cause.
         """
+        with self.requesting(limited=limited) as client:
+            return client.call(rpc, request)
+
+    @contextmanager
+    def requesting(self, *, limited: bool = True) -> Iterator[Client]:
+        """Yields a client with the timeout and the errors of `send`."""
         timeout_seconds = self._options["command-timeout"] if limited else math.inf
         if timeout_seconds < _SHORTEST_REQUEST_SECONDS:
             advice = "Nothing was sent: --command-timeout leaves no time. For a long wait, give it as 1h."
             raise CommandError("context deadline exceeded", notes=(advice,))
         with self.explaining():
-            return self.client.within(timeout_seconds, wait_for_ready=False).call(rpc, request)
+            yield self.client.within(timeout_seconds, wait_for_ready=False)
 
     @contextmanager
     def explaining(self) -> Iterator[None]:

@@ -12,6 +12,8 @@ from etcdctl_py.flags import FROM_KEY, PREFIX, number, string, switch
 from miniraft.client import key_range as range_from
 from miniraft.client import messages as pb
 from miniraft.client import prefix, rpcs
+from miniraft.client.expiring import send_with_ttl
+from miniraft.client.listing import folder_prefix
 from miniraft.gotext import NumberError, parse_int, quote_text
 
 if TYPE_CHECKING:
@@ -171,13 +173,10 @@ def list_folder(call: Invocation) -> None:
     if call.output.form != "simple":
         raise bad_arguments("ls is only for `--write-out=simple`", "Use: get --prefix --keys-only <folder>/")
     call.note_ignored(1)
-    folder = (
-        to_bytes(call.arguments[0]).removesuffix(separator) + separator if any(call.arguments[:1]) else b""
-    )
-    client = call.cluster.client.within(call.options["command-timeout"], wait_for_ready=False)
-    with call.cluster.explaining():
+    folder = to_bytes(call.arguments[0]) if call.arguments else b""
+    with call.cluster.requesting() as client:
         for found in (
-            client.scan(prefix(folder), revision=revision, keys_only=True)
+            client.scan(prefix(folder_prefix(folder, separator)), revision=revision, keys_only=True)
             if call.flags["recursive"]
             else client.list_folder(folder, separator=separator, revision=revision)
         ):
@@ -249,8 +248,8 @@ def _put_with_ttl(call: Invocation, request: pb.PutRequest) -> pb.PutResponse:
         raise bad_arguments(f"bad TTL {quote_text(text)}", "Give whole seconds, at least 1: --ttl=60")
     if request.lease or request.ignore_lease:
         raise bad_arguments("`--ttl` cannot be set together with `--lease` or `--ignore-lease`, choose one")
-    request.lease = call.send(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=int(text))).ID
-    return call.send(rpcs.PUT, request)
+    with call.notice_when_slow(), call.cluster.requesting() as client:
+        return send_with_ttl(client, request, int(text))
 
 
 def show_done(output: Output, answer: pb.PutResponse) -> None:

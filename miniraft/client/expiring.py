@@ -11,6 +11,7 @@ from miniraft.client.rpcs import LEASE_GRANT, LEASE_REVOKE, PUT
 from miniraft.errors import EtcdError
 
 if TYPE_CHECKING:
+    from miniraft.client.client import Client
     from miniraft.client.connection import Connection
 
 
@@ -30,3 +31,10 @@ async def put_with_ttl(connection: Connection, request: pb.PutRequest, ttl: int)
         with suppress(EtcdError):
             await connection.call(LEASE_REVOKE, pb.LeaseRevokeRequest(ID=request.lease))
         raise
+
+
+def send_with_ttl(client: Client, request: pb.PutRequest, ttl: int) -> pb.PutResponse:
+    """`put_with_ttl` for a blocking caller that needs the whole response, which `Client.put` leaves out."""
+    connection = client._connection
+    response: pb.PutResponse = connection.runtime.run(put_with_ttl(connection, request, ttl))
+    return response

@@ -98,6 +98,11 @@ class Scan(_Pages[Mode, KeyValue]):
         return page[-1].key + b"\0"
 
 
+def folder_prefix(folder: bytes, separator: bytes) -> bytes:
+    """Returns what all keys in a folder begin with, which for the root is nothing."""
+    return folder.removesuffix(separator) + separator if folder else b""
+
+
 class FolderEntry(NamedTuple):
     """A key directly in a folder, or a folder in it."""
 
@@ -115,8 +120,7 @@ class FolderListing(_Pages[Mode, FolderEntry]):
     def __init__(self, connection: Connection, folder: bytes, separator: bytes, revision: int) -> None:
         if not separator:
             raise ValueError('the separator must not be empty; to read all keys, use scan(prefix("..."))')
-        if folder and not folder.endswith(separator):
-            folder += separator
+        folder = folder_prefix(folder, separator)
         super().__init__(connection, prefix(folder), revision, keys_only=True)
         self._folder = folder
         self._separator = separator

@@ -39,3 +39,9 @@ def test_a_ttl_that_cannot_be_kept_writes_nothing(ctl):
         assert "--ttl" in ctl("put", "a", "1", *flags).error_text
     assert "lease grant" in ctl("txn", stdin=b"\nput a 1 --ttl=5\n\n\n").error_text
     assert ctl("ls").out == b""
+
+
+def test_a_refused_put_leaves_no_lease(ctl):
+    before = ctl("lease", "list").out
+    assert "key not found" in ctl("put", "missing", "--ignore-value", "--ttl=600").error_text
+    assert ctl("lease", "list").out == before
