@@ -44,7 +44,7 @@ class Stream:
         self.began = began  # on the workload's clock
         self.tag = 0  # for use by the workload
         self.window = window  # bytes that may still be sent
-        self.partial = b""  # an incomplete message
+        self.partial = bytearray()  # an incomplete message
         self.unreported = 0  # bytes received since the last WINDOW_UPDATE
 
 
@@ -97,7 +97,7 @@ class DeadlineBlocks:
     They are encoded once, until the table has the same layout as at an earlier block, and repeat from there.
     """
 
-    def __init__(self, port: int, path: str) -> None:
+    def __init__(self, port: int, path: str, timeout_seconds: int = 5) -> None:
         encoder = Encoder()
         self._blocks: list[bytes] = []
         self._repeat_from = DISTINCT_DEADLINES // 10  # by then the table is full
@@ -105,7 +105,7 @@ class DeadlineBlocks:
         while len(self._blocks) < DISTINCT_DEADLINES or self._shape(encoder) != shape:
             if len(self._blocks) == self._repeat_from:
                 shape = self._shape(encoder)
-            timeout = ("grpc-timeout", f"{4_999_999 - len(self._blocks)}u")
+            timeout = ("grpc-timeout", f"{timeout_seconds * 1_000_000 - 1 - len(self._blocks)}u")
             self._blocks.append(encoder.encode([*_headers(port, path), timeout]))
 
     @staticmethod
@@ -222,11 +222,15 @@ class Connection:
             self._out.append(_window_update(stream.number, stream.unreported))
             stream.unreported = 0
         if stream.partial:
-            payload = stream.partial + payload
+            stream.partial += payload  # in place: a page of a list arrives in thousands of frames
+            if len(stream.partial) < 5 + int.from_bytes(stream.partial[1:5], "big"):
+                return
+            payload = bytes(stream.partial)
+            stream.partial.clear()
         while len(payload) >= 5 and len(payload) >= (after := 5 + int.from_bytes(payload[1:5], "big")):
             self._workload.on_message(self, stream, payload[5:after])
             payload = payload[after:]
-        stream.partial = payload
+        stream.partial += payload
 
     def _on_headers(self, number: int, flags: int, block: bytes) -> None:
         if flags & PADDED or not flags & END_HEADERS:

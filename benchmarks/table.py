@@ -31,32 +31,33 @@ def _loads(results: Results) -> list[str]:
     rows = [
         [
             name,
-            _pair(rounds, speed),
-            _ratio(ratios(rounds, speed)),
-            _pair(rounds, lambda sample: sample.cpu_us),
-            _ratio(ratios(rounds, efficiency)),
-            _pair(rounds, lambda sample: sample.p50_ms),
-            _pair(rounds, lambda sample: sample.p99_ms),
-            _pair(rounds, lambda sample: sample.errors, sum),
+            pair_cell(rounds, speed),
+            ratio_cell(ratios(rounds, speed)),
+            pair_cell(rounds, lambda sample: sample.cpu_us),
+            ratio_cell(ratios(rounds, efficiency)),
+            pair_cell(rounds, lambda sample: sample.p50_ms),
+            pair_cell(rounds, lambda sample: sample.p99_ms),
+            pair_cell(rounds, lambda sample: sample.errors, sum),
         ]
         for name, rounds in results.loads.items()
     ]
-    return _table(heads, rows)
+    return table_lines(heads, rows)
 
 
 def _costs(results: Results) -> list[str]:
     rows = [
-        [name, _pair(rounds, float), _ratio([1 / one for one in ratios(rounds, float)])]
+        [name, pair_cell(rounds, float), ratio_cell([1 / one for one in ratios(rounds, float)])]
         for name, rounds in results.costs.items()
     ]
-    return _table(["", f"{MINIRAFT} / {ETCD}", "ratio"], rows) if rows else []
+    return table_lines(["", f"{MINIRAFT} / {ETCD}", "ratio"], rows) if rows else []
 
 
-def _table(heads: list[str], rows: Iterable[list[str]]) -> list[str]:
+def table_lines(heads: list[str], rows: Iterable[list[str]]) -> list[str]:
+    """Returns the lines of a Markdown table."""
     return [f"| {' | '.join(cells)} |" for cells in (heads, ["---"] * len(heads), *rows)]
 
 
-def _pair(
+def pair_cell(
     rounds: Iterable[Round[T]],
     value: Callable[[T], float],
     summary: Callable[[Iterable[float]], float] = statistics.median,
@@ -71,7 +72,8 @@ def short(value: float) -> str:
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
-def _ratio(values: Sequence[float]) -> str:
+def ratio_cell(values: Sequence[float]) -> str:
+    """Returns the median of the rounds' ratios, with its range."""
     if len(values) < 2:
         return "".join(f"{value:.2f}" for value in values)
     found = spread(values)

@@ -1,0 +1,1 @@
+"""The largest cluster that Kubernetes supports, as a load: `python -m benchmarks.kubernetes`."""
