@@ -35,6 +35,14 @@ def varint(value: int) -> bytes:
     return _LOW[value & _LOW_MASK] + varint(high)
 
 
+def varints(values: list[int]) -> list[bytes]:
+    """Like `varint`, for many values. Small ones need no call of a Python function."""
+    try:
+        return [_SHORT[value] for value in values]
+    except IndexError:
+        return [*map(varint, values)]
+
+
 def embedded(tag: bytes, payload: bytes) -> bytes:
     """Returns a length-delimited field: `tag` is the encoded field key."""
     return tag + varint(len(payload)) + payload

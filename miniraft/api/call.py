@@ -110,8 +110,8 @@ class Call(Holder):
 
     def header_field(self, revision: int | None = None) -> bytes:
         """Returns the encoded header field of a response, by default with the current revision."""
-        headers = self.context.headers
-        return headers.field(self.context.service.revision if revision is None else revision)
+        context = self.route.context
+        return context.headers.field(context.service.revision if revision is None else revision)
 
     def header(self, revision: int | None = None) -> ResponseHeader:
         """Returns the same header as a message. Revision 0 omits the field, as in the Cluster service."""
@@ -122,7 +122,7 @@ class Call(Holder):
 
         Raises what `Service.propose` fails with. As in etcd, NoSpace is raised once the alarm is active.
         """
-        service = self.context.service
+        service = self.route.context.service
         header = await self.proposal_header() if service.authorization.enabled else b""
         proposed = service.propose(kind, request, header)
         try:
@@ -140,7 +140,7 @@ class Call(Holder):
 
         `cost` returns the number of bytes that the request counts; it is called only near the quota.
         """
-        service = self.context.service
+        service = self.route.context.service
         if service.has_space_for(service.member.limits.max_cost_bytes):
             return
         cost_bytes = cost(request)
@@ -176,7 +176,7 @@ class Call(Holder):
 
         May wait for a token that this member does not know yet. Raises InvalidAuthToken.
         """
-        service = self.context.service
+        service = self.route.context.service
         if not service.authorization.enabled:
             return ANONYMOUS
         token = token_of(self.route.metadata)

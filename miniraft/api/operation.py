@@ -137,8 +137,6 @@ def replicated(
     is_refused_when_corrupt: bool = False,
     answer: Callable[[bytes, Result], bytes] | None = None,
     serve: Serve[Request] | None = None,
-    quick: Quick | None = None,
-    apply_plain: Callable[[StateMachine, bytes], Result | Steps[Result] | None] | None = None,
 ) -> Callable[[Callable[[StateMachine, Request], Result | Steps[Result]]], Operation]:
     """Declares an RPC that is replicated through the log. The function applies its entry: see `Command`.
 
@@ -157,10 +155,10 @@ def replicated(
         return header if answer is None else answer(header, result)
 
     def declare(apply: Callable[[StateMachine, Request], Result | Steps[Result]]) -> Operation:
-        operation = _declared(path, serve or propose, json, quick=quick)
+        operation = _declared(path, serve or propose, json)
         request = operation.request
         name = request.DESCRIPTOR.name.removesuffix("Request")
-        command = Command(kind, name, request, apply, authorize, cost, is_refused_when_corrupt, apply_plain)
+        command = Command(kind, name, request, apply, authorize, cost, is_refused_when_corrupt)
         return replace(operation, command=command)
 
     return declare

@@ -2,7 +2,19 @@
 
 from __future__ import annotations
 
-from miniraft.api import auth, cluster, election, health, kv, lease, lock, maintenance, observer, watch
+from miniraft.api import (
+    auth,
+    cluster,
+    election,
+    health,
+    kv,
+    lease,
+    lock,
+    maintenance,
+    observer,
+    range_stream,
+    watch,
+)
 from miniraft.api.auth import ASSIGN_TOKEN
 from miniraft.api.operation import Operation
 from miniraft.api.reflection import reflection_operations
@@ -30,7 +42,19 @@ _SERVICE_FILES = (
 OPERATIONS: tuple[Operation, ...] = (
     *(
         declared
-        for service in (kv, watch, lease, cluster, maintenance, auth, lock, election, health, observer)
+        for service in (
+            kv,
+            range_stream,
+            watch,
+            lease,
+            cluster,
+            maintenance,
+            auth,
+            lock,
+            election,
+            health,
+            observer,
+        )
         for declared in vars(service).values()
         if isinstance(declared, Operation)
     ),

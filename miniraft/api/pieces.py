@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.storage.steps import PAUSE, STEP_KEYS, batches
-from miniraft.wire import embedded, varint
+from miniraft.wire import embedded, varint, varints
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -36,6 +36,11 @@ def joined_if_small(pieces: list[bytes]) -> list[bytes]:
     return [b"".join(pieces)] if sum(map(len, pieces)) <= STEP_KEYS * KEY_BYTES else pieces
 
 
+def is_short(values: Sequence[bytes]) -> bool:
+    """Returns whether one step can handle these values as a single piece."""
+    return len(values) <= STEP_KEYS and sum(map(len, values)) <= STEP_KEYS * KEY_BYTES
+
+
 def enclosed(tag: bytes, message: list[bytes]) -> list[bytes]:
     """Returns a message as a field of another one."""
     if len(message) == 1:
@@ -47,11 +52,9 @@ def enclosed(tag: bytes, message: list[bytes]) -> list[bytes]:
 
 def repeated(tag: bytes, values: Sequence[bytes]) -> bytes:
     """Returns byte strings or serialized messages as a repeated field."""
-    parts = []
-    for value in values:
-        parts.append(tag)
-        parts.append(varint(len(value)))
-        parts.append(value)
+    parts = [tag] * (3 * len(values))
+    parts[1::3] = varints([*map(len, values)])
+    parts[2::3] = values
     return b"".join(parts)
 
 

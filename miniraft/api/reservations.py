@@ -15,11 +15,12 @@ from miniraft.storage.keyspace.results import RangeResult
 from miniraft.storage.steps import PAUSE, SMALL_RESPONSE_BYTES, STEP_BYTES, STEP_KEYS, Pace
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Sequence
 
     from miniraft.api.call import Call
     from miniraft.member.auth.authorization import Authorization
     from miniraft.member.auth.users import Caller
+    from miniraft.member.validation import Returning
     from miniraft.storage.keyspace.keyspace import Keyspace
     from miniraft.storage.keyspace.results import TxnResult
     from miniraft.storage.steps import Steps
@@ -28,7 +29,8 @@ Result = TypeVar("Result")
 Write = TypeVar("Write", PutRequest, DeleteRangeRequest, TxnRequest)
 
 _PAIRS_AND_RESPONSE = 2  # copies of a result that is encoded only when it is complete
-_FEW_KEYS = 16
+_FEW_RANGES = 16
+_BY_VALUE = RangeRequest.VALUE
 _BUSY_BYTES = 8 * STEP_BYTES
 
 
@@ -64,65 +66,53 @@ def reserve_for_encoding(call: Call, result: TxnResult) -> None:
             call.reserve(size_bytes + call.memory_for(size_bytes))
 
 
-async def reserve_for_sorting(call: Call, request: RangeRequest | TxnRequest) -> None:
+async def reserve_for_sorting(call: Call, returning: Sequence[Returning]) -> None:
     """Reserves memory for the ranges of a read that are sorted by value. Raises NoRoomError."""
-    ranges = [one for one in _ranges(request) if one.sort_target == RangeRequest.VALUE]
+    ranges = [_range_of(one) for one in returning if getattr(one, "sort_target", None) == _BY_VALUE]
     if ranges:
-        call.reserve(await _measure(call, ranges))
+        call.reserve(_PAIRS_AND_RESPONSE * call.memory_for(*await _measure(call, ranges)))
 
 
 async def reserve_for_write(
-    call: Call, request: Write, authorize: Callable[[Authorization, Caller, Write], None]
+    call: Call,
+    request: Write,
+    returning: Sequence[Returning],
+    authorize: Callable[[Authorization, Caller, Write], None],
 ) -> None:
-    """Reserves memory for the pairs that a write may return. Raises NoRoomError."""
-    ranges, authorization = list(_ranges(request)), call.service.authorization
-    if not ranges:
-        return
-    if authorization.enabled:
+    """Reserves memory for the pairs that a write may return, in either branch. Raises NoRoomError."""
+    service = call.route.context.service
+    if service.authorization.enabled:
         caller = await call.caller()
         try:
-            authorize(authorization, caller, request)
+            authorize(service.authorization, caller, request)
         except EtcdError:
             return  # nothing is read for this caller; the verdict that counts is that of the entry's apply
-    if call.claim is None and _are_small_gets(call.service.member.keyspace, ranges):
-        return
-    size_bytes = await _measure(call, ranges)
+    ranges = [*map(_range_of, returning)]
+    size = service.member.keyspace.preview(ranges) if len(ranges) <= _FEW_RANGES else None
+    size_bytes = _PAIRS_AND_RESPONSE * call.memory_for(*(size or await _measure(call, ranges)))
     if size_bytes > _PAIRS_AND_RESPONSE * SMALL_RESPONSE_BYTES or call.claim is not None:
         call.reserve(size_bytes)
         call.context.memory.settle(call, size_bytes)  # other calls need not wait for the commit
 
 
-def _are_small_gets(keyspace: Keyspace, ranges: Sequence[RangeRequest]) -> bool:
-    """Whether the ranges are a few single keys whose response needs no reservation, even as JSON."""
-    keys = [one.key for one in ranges if not (one.range_end or one.revision)]
-    return len(keys) == len(ranges) <= _FEW_KEYS and not keyspace.gets_more_than(
-        keys, SMALL_RESPONSE_BYTES // 2
-    )
+def _range_of(request: Returning) -> RangeRequest:
+    """Returns a request for the pairs that are in memory at some time while `request` is served."""
+    if not isinstance(request, RangeRequest):
+        return RangeRequest(key=request.key, range_end=getattr(request, "range_end", b""))
+    if request.sort_target != _BY_VALUE:
+        return request
+    return RangeRequest(key=request.key, range_end=request.range_end, revision=request.revision)
 
 
-def _ranges(request: RangeRequest | PutRequest | DeleteRangeRequest | TxnRequest) -> Iterator[RangeRequest]:
-    """Yields the ranges whose pairs a request holds or returns; for a transaction, those of both branches."""
-    if isinstance(request, TxnRequest):
-        for operation in request.success[:] + request.failure[:]:
-            if kind := operation.WhichOneof("request"):
-                yield from _ranges(getattr(operation, kind))
-    elif isinstance(request, RangeRequest):
-        if not request.count_only:
-            yield request
-    elif request.prev_kv:
-        yield RangeRequest(key=request.key, range_end=getattr(request, "range_end", b""))
-
-
-async def _measure(call: Call, ranges: Sequence[RangeRequest]) -> int:
-    size_bytes, pairs = await call.service.read_in_turns(lambda keyspace: _sizes(keyspace, ranges))
-    return _PAIRS_AND_RESPONSE * call.memory_for(size_bytes, pairs)
+async def _measure(call: Call, ranges: Sequence[RangeRequest]) -> tuple[int, int]:
+    return await call.service.read_in_turns(lambda keyspace: _sizes(keyspace, ranges))
 
 
 def _sizes(keyspace: Keyspace, ranges: Sequence[RangeRequest]) -> Steps[tuple[int, int]]:
     """Returns the size and the number of the pairs in the ranges."""
     size_bytes, count, pace = 0, 0, Pace()
     for request in ranges:
-        with closing(keyspace.preview_in_steps(_as_held(request))) as steps:
+        with closing(keyspace.preview_in_steps(request)) as steps:
             for pairs in steps:
                 read_bytes = sum(map(len, pairs))
                 size_bytes, count = size_bytes + read_bytes, count + len(pairs)
@@ -131,10 +121,3 @@ def _sizes(keyspace: Keyspace, ranges: Sequence[RangeRequest]) -> Steps[tuple[in
         if pace.ends_step(1):
             yield PAUSE
     return size_bytes, count
-
-
-def _as_held(request: RangeRequest) -> RangeRequest:
-    """Returns a request for the pairs that are in memory at some time while `request` is served."""
-    if request.sort_target != RangeRequest.VALUE:
-        return request
-    return RangeRequest(key=request.key, range_end=request.range_end, revision=request.revision)

@@ -10,9 +10,9 @@ nested Txn is present but empty.
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
-from miniraft.api.pieces import enclosed, joined_if_small, repeated, repeated_in_steps
+from miniraft.api.pieces import enclosed, is_short, joined_if_small, repeated, repeated_in_steps
 from miniraft.pb.rpc_pb2 import ResponseHeader, WatchResponse
 from miniraft.storage.keyspace.results import DeleteRangeResult, PutResult, RangeResult, TxnResult
 from miniraft.storage.steps import PAUSE, Pace, run
@@ -107,6 +107,10 @@ def range_response(header: bytes, result: RangeResult) -> bytes:
 
 def long_range_response(header: bytes, result: RangeResult, pace: Pace) -> Steps[list[bytes]]:
     """Like `range_response`, for any number of pairs."""
+    if is_short(result.kvs):
+        if pace.ends_step(len(result.kvs)):
+            yield PAUSE
+        return [range_response(header, result)]
     kvs = yield from repeated_in_steps(_KVS, result.kvs, pace)
     return joined_if_small([header, *kvs, range_response(b"", result._replace(kvs=()))])
 
@@ -133,60 +137,60 @@ def put_response(header: bytes, result: PutResult) -> bytes:
 
 def delete_range_response(header: bytes, result: DeleteRangeResult, pace: Pace) -> Steps[list[bytes]]:
     """Returns a DeleteRangeResponse."""
-    start = header + b"\x10" + varint(result.deleted) if result.deleted else header
+    start = _deleted(header, result)
     if not result.previous:
         return [start]
     return joined_if_small([start, *(yield from repeated_in_steps(_PREVIOUS_KVS, result.previous, pace))])
 
 
+def _deleted(header: bytes, result: DeleteRangeResult) -> bytes:
+    return header + b"\x10" + varint(result.deleted) if result.deleted else header
+
+
 def txn_response(header: bytes, result: TxnResult, pace: Pace) -> Steps[list[bytes]]:
     """Returns a TxnResponse."""
     pieces = [header + _SUCCEEDED if result.succeeded else header]
-    encoded, last_put = b"", None
+    last = None
     for response in result.responses:
-        if not isinstance(response, PutResult):
-            pieces += enclosed(_RESPONSES, (yield from _response_operation(response, pace)))
-            if pace.ends_step(1, len(pieces[-1])):
-                yield PAUSE
+        if response is last:  # a batch of puts has one result
+            pieces.append(pieces[-1])
             continue
-        if response != last_put:  # reuse the encoding: many puts have equal responses
-            encoded, last_put = _put_operation(response), response
-            if response.previous and pace.ends_step(1, len(encoded)):
-                yield PAUSE
-        pieces.append(encoded)
+        last = response if isinstance(response, PutResult) else None
+        if (operation := _short_operation(response)) is None:
+            pieces += enclosed(_RESPONSES, (yield from _long_operation(response, pace)))
+        else:
+            pieces.append(embedded(_RESPONSES, operation))
+        if pace.ends_step(1, len(pieces[-1])):
+            yield PAUSE
     return joined_if_small(pieces)
 
 
-def update_response(header: bytes, result: TxnResult) -> bytes | None:
-    """Fast path of `txn_response` for a transaction that has succeeded with one put; None for any other."""
-    responses = result.responses
-    if result.succeeded and len(responses) == 1 and isinstance(responses[0], PutResult):
-        return header + _SUCCEEDED + _put_operation(responses[0])
+def _short_operation(result: PutResult | RangeResult | DeleteRangeResult | TxnResult) -> bytes | None:
+    """Returns a ResponseOp, or None if it may need steps."""
+    if isinstance(result, PutResult):
+        return embedded(_RESPONSE_PUT, put_response(_nested_header(result.revision), result))
+    if isinstance(result, RangeResult) and len(result.kvs) <= 1:
+        return embedded(_RESPONSE_RANGE, range_response(_nested_header(result.revision), result))
+    if isinstance(result, DeleteRangeResult) and not result.previous:
+        return embedded(_RESPONSE_DELETE_RANGE, _deleted(_nested_header(result.revision), result))
     return None
 
 
-def _put_operation(result: PutResult) -> bytes:
-    return embedded(
-        _RESPONSES, embedded(_RESPONSE_PUT, put_response(_nested_header(result.revision), result))
-    )
-
-
-def _response_operation(
-    result: RangeResult | DeleteRangeResult | TxnResult, pace: Pace
+def _long_operation(
+    result: PutResult | RangeResult | DeleteRangeResult | TxnResult, pace: Pace
 ) -> Steps[list[bytes]]:
-    """Returns a ResponseOp."""
-    if isinstance(result, TxnResult):
-        return enclosed(_RESPONSE_TXN, (yield from txn_response(_EMPTY_HEADER, result, pace)))
+    """Returns any other ResponseOp."""
     header = _nested_header(result.revision)
+    if isinstance(result, RangeResult):
+        return enclosed(_RESPONSE_RANGE, (yield from long_range_response(header, result, pace)))
     if isinstance(result, DeleteRangeResult):
         return enclosed(_RESPONSE_DELETE_RANGE, (yield from delete_range_response(header, result, pace)))
-    if len(result.kvs) <= 1:  # fast path
-        return [embedded(_RESPONSE_RANGE, range_response(header, result))]
-    return enclosed(_RESPONSE_RANGE, (yield from long_range_response(header, result, pace)))
+    return enclosed(_RESPONSE_TXN, (yield from txn_response(_EMPTY_HEADER, cast("TxnResult", result), pace)))
 
 
 def _nested_header(revision: int) -> bytes:
-    return embedded(b"\x0a", b"\x18" + varint(revision))
+    number = varint(revision)
+    return b"\x0a%c\x18%b" % (1 + len(number), number)
 
 
 # Watches --------------------------------------------------------------------------------------

@@ -16,12 +16,12 @@ from miniraft.member.alarms import Alarms
 from miniraft.member.auth.users import ANONYMOUS, Caller
 from miniraft.member.commands import Command, RequestKind, by_kind
 from miniraft.member.effects import MembersChanged, Note, VersionAgreed
-from miniraft.member.proposals import decode_plain_put, decode_proposal, request_id_of
+from miniraft.member.proposals import decode_plain_put, request_id_of, split_proposal
 from miniraft.pb.log_pb2 import ConfigChange, ProposalHeader, PublishMember, SetClusterVersion
 from miniraft.pb.rpc_pb2 import LeaseCheckpointRequest
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from miniraft.member.auth.authorization import Authorization
     from miniraft.member.config import Limits
@@ -51,7 +51,9 @@ class Applied(NamedTuple):
 class StateMachine:
     """The replicated state: keyspace, membership, users and alarms.
 
-    Commands are given this object. `entry_index` and `caller` are those of the entry being applied.
+    Commands are given this object. `entry_index`, `caller` and `is_awaited` are those of the entry being
+    applied. A command need not read what it would only return, unless a client of this member awaits it; its
+    changes, errors and metrics must not depend on that.
     """
 
     def __init__(
@@ -69,6 +71,8 @@ class StateMachine:
         self.authorization = authorization
         self.entry_index = 0
         self.caller = ANONYMOUS
+        self.is_awaited = True
+        self.awaits: Callable[[int], bool] = lambda _request_id: True  # set by the owner
 
         # Side effects of the entries applied so far. `Member` resets each one after handling it.
         self.notes: list[Note] = []
@@ -108,18 +112,10 @@ class StateMachine:
         complete before it applies the next entry.
         """
         try:
-            request_id, kind, header, raw = decode_proposal(entry.data)
+            request_id, kind, header, raw = split_proposal(entry.data)
             command = self._commands.get(kind)
             if command is None:
                 _refuse_kind(kind)
-            if (
-                command.apply_plain is not None
-                and not (header or self._is_restricted or self.authorization.enabled)
-                and (result := command.apply_plain(self, raw)) is not None
-            ):
-                if type(result) is GeneratorType:
-                    return self._apply_in_steps(entry, request_id, command, None, result)
-                return Applied(request_id, result, None, command.name)
             request = command.request.FromString(raw)
         except Exception as error:
             raise ApplyError(f"{_place(entry)} could not be applied: {error!r}") from error
@@ -132,7 +128,7 @@ class StateMachine:
                 self._check_alarms(command, request)
             if self.authorization.enabled and not is_from_leader and command.authorize is not None:
                 command.authorize(self.authorization, self.caller, request)
-            self.entry_index = entry.index
+            self.entry_index, self.is_awaited = entry.index, self.awaits(request_id)
             result = command.apply(self, request)
             if type(result) is GeneratorType:
                 return self._apply_in_steps(entry, request_id, command, request, result)

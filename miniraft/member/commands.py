@@ -86,9 +86,6 @@ class Command:
     authorize: Callable[[Authorization, Caller, Any], None] | None
     cost: Callable[[Any], int] | None = None  # bytes counted against the quota; None: takes no space
     is_refused_when_corrupt: bool = False  # refused while a CORRUPT alarm is active
-    # Fast path: does the same as `apply` for a serialized request, or returns None if it has to be decoded.
-    # Used only if the request needs no authorization and no check of alarms or quota.
-    apply_plain: Callable[[StateMachine, bytes], Any] | None = None
 
 
 def by_kind(commands: Iterable[Command]) -> Mapping[int, Command]:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from miniraft.member.apply import Applied, ApplyError
 from miniraft.member.compaction import LogCompactor
 from miniraft.member.position import store_config, store_index, store_position
+from miniraft.member.proposals import KIND_AND_HEADER, PUT_WITHOUT_HEADER
 from miniraft.raft.entry import EntryKind
 from miniraft.raft.state import ConfigChangeKind, SnapshotMetadata
 from miniraft.storage.steps import PAUSE
@@ -48,6 +49,7 @@ class CommittedEntries:
         self._requests = requests
         self._raft = raft
         self._machine = machine
+        machine.awaits = requests.writes.is_waiting
         self._figures = figures
         self._waiting: deque[Sequence[Entry]] = deque()
         self._steps: Steps[None] | None = None  # None: nothing is left to apply
@@ -114,7 +116,9 @@ class CommittedEntries:
                 term = entry.term
                 self._log_compactor.applied(entry.index, term, self.config)
                 requests.writes.term_applied(term)
-            if puts := machine.apply_puts(entries, position):
+            if entry.data[KIND_AND_HEADER] == PUT_WITHOUT_HEADER and (
+                puts := machine.apply_puts(entries, position)
+            ):
                 position += len(puts)
                 figures.applied("Put", None, len(puts))
                 requests.writes.puts_applied(puts, machine.keyspace.revision)

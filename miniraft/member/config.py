@@ -30,7 +30,7 @@ class Limits:
     @property
     def effective_quota_bytes(self) -> int:
         """The quota in force, as reported in Status.dbSizeQuota; negative: none."""
-        return 2147483648 if self.quota_backend_bytes == 0 else self.quota_backend_bytes
+        return self.quota_backend_bytes or 2147483648
 
     @property
     def max_cost_bytes(self) -> int:

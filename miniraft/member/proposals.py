@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 
 _PREFIX = struct.Struct("<QHH")
 _PREFIX_BYTES = _PREFIX.size
-_KIND_AND_HEADER = slice(8, _PREFIX_BYTES)
-_PUT_WITHOUT_HEADER = _PREFIX.pack(0, RequestKind.PUT, 0)[_KIND_AND_HEADER]
+KIND_AND_HEADER = slice(8, _PREFIX_BYTES)
+PUT_WITHOUT_HEADER = _PREFIX.pack(0, RequestKind.PUT, 0)[KIND_AND_HEADER]
 _MAX_BATCH_BYTES = 1024 * 1024
 
 
@@ -50,18 +50,23 @@ def encode_proposal(request_id: int, kind: int, request: bytes, header: bytes = 
 
 def decode_proposal(data: bytes) -> Proposal:
     """Decodes an entry's data. Raises ValueError if it is truncated."""
+    return Proposal(*split_proposal(data))
+
+
+def split_proposal(data: bytes) -> tuple[int, int, bytes, bytes]:
+    """Like `decode_proposal`, as a plain tuple, which is built in half the time."""
     if len(data) < _PREFIX_BYTES:
         raise ValueError(f"proposal of {len(data)} bytes is shorter than its prefix")
     request_id, kind, header_length = _PREFIX.unpack_from(data)
     start = _PREFIX_BYTES + header_length
     if len(data) < start:
         raise ValueError(f"proposal header of {header_length} bytes is truncated")
-    return Proposal(request_id, kind, data[_PREFIX_BYTES:start], data[start:])
+    return request_id, kind, data[_PREFIX_BYTES:start], data[start:]
 
 
 def decode_plain_put(data: bytes) -> PlainPut | None:
     """Returns the put in an entry's data if it is a plain put without a header, else None."""
-    return plain_put(data, _PREFIX_BYTES) if data[_KIND_AND_HEADER] == _PUT_WITHOUT_HEADER else None
+    return plain_put(data, _PREFIX_BYTES) if data[KIND_AND_HEADER] == PUT_WITHOUT_HEADER else None
 
 
 def peek_proposal(data: bytes) -> tuple[int, int, memoryview]:

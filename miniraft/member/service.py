@@ -190,9 +190,9 @@ class Service:
 
     async def read_range(self, request: RangeRequest) -> RangeResult:
         """Reads a range of any size from the local keyspace. Raises Compacted, FutureRevision."""
-        if self.member.keyspace.is_small(request):
-            return self.member.keyspace.range(request)
-        return await self.read_in_turns(lambda keyspace: with_pairs(keyspace.range_in_steps(request)))
+        return self.member.keyspace.range_if_small(request) or await self.read_in_turns(
+            lambda keyspace: with_pairs(keyspace.range_in_steps(request))
+        )
 
     # Leases, whose time is kept by the leader -------------------------------------------------
     def renew_leases(self, lease_ids: Sequence[int]) -> Awaitable[LeaseAnswers]:

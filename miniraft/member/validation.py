@@ -7,7 +7,7 @@ itself ends with an exception each time, which costs more than the loop.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeAlias
 
 from miniraft.errors import (
     DuplicateKey,
@@ -25,6 +25,10 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from miniraft.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+
+    Returning: TypeAlias = RangeRequest | PutRequest | DeleteRangeRequest  # a response may contain pairs
+    # What one branch writes: the keys of its puts, its deletes, and both branches of its nested transactions
+    _Writes: TypeAlias = tuple[list[bytes], list[DeleteRangeRequest], list[Sequence["_Writes"]]]
 
 PUT_OVERHEAD_BYTES = 256  # counted against the quota for each put, in addition to key and value
 # With all its nested transactions, a transaction may be as large as this many lists of the maximum length.
@@ -61,21 +65,26 @@ def check_delete_range(request: DeleteRangeRequest) -> None:
 
 
 # Transactions ---------------------------------------------------------------------------------
-def check_txn(request: TxnRequest, max_operations: int) -> bool:
+def check_txn(request: TxnRequest, max_operations: int, returning: list[Returning] | None = None) -> bool:
     """Returns whether the transaction may write and therefore has to be replicated.
 
     `max_operations` limits each of the three lists. A nested transaction is limited to what the longest
     list around it leaves. As in etcd, a nested transaction always counts as a write, and all operations are
     checked before their overlaps. Raises TooManyOperations, DuplicateKey, and what each operation raises.
+
+    Operations that ask for pairs are added to `returning`, which saves the caller a second pass.
     """
-    may_write, _ = _check_operations(request, max_operations, _MAX_FULL_LISTS * max_operations)
-    if not may_write:
-        return False
-    for operations in (request.success[:], request.failure[:]):
-        # A single operation cannot overlap with another, unless it is a transaction itself.
-        if len(operations) > 1 or (operations and operations[0].HasField("request_txn")):
-            _collect_writes(operations)
-    return True
+    branches, _ = _check_operations(
+        request, max_operations, _MAX_FULL_LISTS * max_operations, [] if returning is None else returning
+    )
+    may_write = False
+    for writes in branches:
+        puts, deletes, nested = writes
+        if nested or len(puts) + len(deletes) > 1:  # a single put or delete cannot overlap with another
+            _collect_writes(writes)
+        if puts or deletes or nested:
+            may_write = True
+    return may_write
 
 
 def is_serializable(request: TxnRequest) -> bool:
@@ -99,8 +108,10 @@ def txn_cost(request: TxnRequest) -> int:
 
 
 # Details --------------------------------------------------------------------------------------
-def _check_operations(request: TxnRequest, max_operations: int, left: int) -> tuple[bool, int]:
-    """Returns whether any operation is not a range, and how many more the whole transaction may have."""
+def _check_operations(
+    request: TxnRequest, max_operations: int, left: int, returning: list[Returning]
+) -> tuple[Sequence[_Writes], int]:
+    """Returns what each branch writes, and how many more operations the whole transaction may have."""
     compares, success, failure = request.compare, request.success, request.failure
     lengths = len(compares), len(success), len(failure)
     longest = max(lengths)
@@ -110,21 +121,33 @@ def _check_operations(request: TxnRequest, max_operations: int, left: int) -> tu
     for compare in compares[:]:
         if not compare.key:
             raise EmptyKey
-    may_write = False
-    for operation in success[:] + failure[:]:
-        kind = operation.WhichOneof("request")
-        if kind == "request_put":
-            check_put(operation.request_put)
-        elif kind == "request_range":
-            check_range(operation.request_range)
-        elif kind == "request_delete_range":
-            check_delete_range(operation.request_delete_range)
-        elif kind == "request_txn":
-            _, left = _check_operations(operation.request_txn, max_operations - longest, left)
-        else:
-            raise KeyNotFound
-        may_write |= kind != "request_range"
-    return may_write, left
+    branches: tuple[_Writes, _Writes] = ([], [], []), ([], [], [])
+    one: Returning
+    for operations, (puts, deletes, nested) in (success, branches[0]), (failure, branches[1]):
+        for operation in operations[:]:
+            kind = operation.WhichOneof("request")
+            if kind == "request_put":
+                check_put(one := operation.request_put)
+                puts.append(one.key)
+                returns_pairs = one.prev_kv
+            elif kind == "request_range":
+                check_range(one := operation.request_range)
+                returns_pairs = not one.count_only
+            elif kind == "request_delete_range":
+                check_delete_range(one := operation.request_delete_range)
+                deletes.append(one)
+                returns_pairs = one.prev_kv
+            elif kind == "request_txn":
+                inner, left = _check_operations(
+                    operation.request_txn, max_operations - longest, left, returning
+                )
+                nested.append(inner)
+                continue
+            else:
+                raise KeyNotFound
+            if returns_pairs:
+                returning.append(one)
+    return branches, left
 
 
 def _operations_cost(operations: Sequence[RequestOp]) -> int:
@@ -138,7 +161,7 @@ def _operations_cost(operations: Sequence[RequestOp]) -> int:
     return cost
 
 
-def _collect_writes(operations: Sequence[RequestOp]) -> tuple[set[bytes], RangeSet]:
+def _collect_writes(writes: _Writes) -> tuple[set[bytes], RangeSet]:
     """Returns the keys that one branch may put and delete, including nested transactions.
 
     Raises DuplicateKey if a key may be put twice, or put and deleted. The two branches of a nested
@@ -148,19 +171,16 @@ def _collect_writes(operations: Sequence[RequestOp]) -> tuple[set[bytes], RangeS
     """
     puts: set[bytes] = set()
     deletes = RangeSet()
-    own_puts: list[bytes] = []
-    nested: list[TxnRequest] = []
-    for operation in operations:
-        kind = operation.WhichOneof("request")
-        if kind == "request_put":
-            own_puts.append(operation.request_put.key)
-        elif kind == "request_delete_range":
-            request = operation.request_delete_range
-            deletes.add(request.key, request.range_end or request.key + b"\0")
-        elif kind == "request_txn":
-            nested.append(operation.request_txn)
-    for txn in nested:
-        _collect_nested_writes(txn, puts, deletes)
+    own_puts, own_deletes, nested = writes
+    for request in own_deletes:
+        deletes.add(request.key, request.range_end or request.key + b"\0")
+    for branches in nested:
+        _collect_nested_writes(branches, puts, deletes)
+    if not (nested or own_deletes):
+        puts.update(own_puts)
+        if len(puts) < len(own_puts):
+            raise DuplicateKey
+        return puts, deletes
     for key in own_puts:
         if key in puts or key in deletes:
             raise DuplicateKey
@@ -168,9 +188,8 @@ def _collect_writes(operations: Sequence[RequestOp]) -> tuple[set[bytes], RangeS
     return puts, deletes
 
 
-def _collect_nested_writes(request: TxnRequest, puts: set[bytes], deletes: RangeSet) -> None:
-    success_puts, success_deletes = _collect_writes(request.success[:])
-    failure_puts, failure_deletes = _collect_writes(request.failure[:])
+def _collect_nested_writes(branches: Sequence[_Writes], puts: set[bytes], deletes: RangeSet) -> None:
+    (success_puts, success_deletes), (failure_puts, failure_deletes) = map(_collect_writes, branches)
     nested = success_puts | failure_puts
     if not puts.isdisjoint(nested) or any(key in deletes for key in nested):
         raise DuplicateKey

@@ -60,7 +60,8 @@ class WriteRequests:
         # By request id, oldest first: the future, whose type depends on the kind, and the start time
         self._waiting: dict[int, tuple[Future[Any], int]] = {}
         self._withdrawn: set[Future[Any]] = set()
-        self._buffer = ProposalBuffer(self._waiting.__contains__)
+        self.is_waiting: Callable[[int], bool] = self._waiting.__contains__  # by request id
+        self._buffer = ProposalBuffer(self.is_waiting)
         # Called with each membership change just before it is proposed to Raft. The change may have waited
         # for a leader or for another change and no longer be safe. An EtcdError raised here is the reply.
         self.check_change: Callable[[ConfigChange], None] = _accept_change

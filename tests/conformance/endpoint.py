@@ -5,7 +5,7 @@ from miniraft.member import validation
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.storage.keyspace.keyspace import Keyspace
-from miniraft.storage.keyspace.plain_puts import conditional_puts, plain_put
+from miniraft.storage.keyspace.plain_puts import plain_put
 from miniraft.storage.keyspace.results import DeleteRangeResult, PutResult, RangeResult
 from miniraft.storage.steps import run
 from tests.support.auth_client import Failure
@@ -43,9 +43,7 @@ class KeyspaceEndpoint:
                 return delete_range_response(run(keyspace.delete_range_in_steps(request)))
             case rpc.TxnRequest:
                 if validation.check_txn(request, MAX_TXN_OPERATIONS):
-                    puts = conditional_puts(request.SerializeToString())
-                    result = None if puts is None else keyspace.put_if(puts.conditions, puts.puts)
-                    return txn_response(result or run(keyspace.txn_in_steps(request)))
+                    return txn_response(run(keyspace.txn_in_steps(request)))
                 return txn_response(keyspace.read_only_txn(request))
             case rpc.CompactionRequest:
                 return rpc.CompactionResponse(header=header(keyspace.compact(request).revision))

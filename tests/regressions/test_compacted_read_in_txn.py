@@ -60,8 +60,9 @@ def transactions():
 CASES = {name: (operations, text) for name, operations, text in transactions()}
 
 
+@pytest.mark.parametrize("is_awaited", [True, False], ids=["the client's member", "another member"])
 @pytest.mark.parametrize("name", CASES)
-def test_failed_transaction_leaves_the_keyspace_unchanged_18667(name):
+def test_failed_transaction_leaves_the_keyspace_unchanged_18667(name, is_awaited):
     store = MemoryStore()
     keyspace = Keyspace(store)
     for _ in range(WRITTEN):
@@ -71,7 +72,7 @@ def test_failed_transaction_leaves_the_keyspace_unchanged_18667(name):
     operations, text = CASES[name]
     for request in (TxnRequest(success=operations), in_failure(operations)):
         with pytest.raises(EtcdError, match=text):
-            run(keyspace.txn_in_steps(request))
+            run(keyspace.txn_in_steps(request, is_awaited))
         assert (keyspace.revision, keyspace.hash_kv(0), store.pending_operations()) == before
 
 

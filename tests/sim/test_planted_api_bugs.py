@@ -39,7 +39,7 @@ def test_a_transaction_that_evaluates_only_its_first_comparison(monkeypatch):
         del request.compare[1:]
         return state.keyspace.txn_in_steps(request)
 
-    plant_command(monkeypatch, RequestKind.TXN, apply=txn, apply_plain=None)
+    plant_command(monkeypatch, RequestKind.TXN, apply=txn)
     expect_violation(["is at revision", "which matches none of"], first_seed=2)
 
 

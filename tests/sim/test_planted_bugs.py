@@ -263,11 +263,11 @@ def test_keyspace_that_differs_between_members(monkeypatch):
     put = Keyspace.put
     counted = []
 
-    def put_wrongly(self, request):
+    def put_wrongly(self, request, is_awaited):
         counted.append(request)
         if len(counted) % 50 == 0:
             request.value = b"wrong"
-        return put(self, request)
+        return put(self, request, is_awaited)
 
     monkeypatch.setattr(Keyspace, "put", put_wrongly)
     expect_violation(["the keyspaces of", "but the model has"], first_seed=3)

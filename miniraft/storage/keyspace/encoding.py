@@ -9,6 +9,7 @@ The value is a serialized KeyValue, with the fields in ascending order and witho
 from __future__ import annotations
 
 import struct
+from functools import lru_cache
 from itertools import repeat
 from typing import TYPE_CHECKING, Final
 
@@ -39,9 +40,14 @@ def encode_pair(
             varint(version),
             b"\x2a" + varint(len(value)) if value else b"",
             value,
-            b"\x30" + varint(lease % UNSIGNED) if lease else b"",
+            _lease_field(lease) if lease else b"",
         )
     )
+
+
+@lru_cache(maxsize=256)  # ids are long, and many keys share one
+def _lease_field(lease: int) -> bytes:
+    return b"\x30" + varint(lease % UNSIGNED)
 
 
 def encode_numbers(create_revision: int, mod_revision: int, version: int) -> bytes:

@@ -23,10 +23,10 @@ from miniraft.storage.keyspace.encoding import is_tombstone, key_of, main_of, re
 from miniraft.storage.keyspace.hashes import HashWork
 from miniraft.storage.keyspace.pairs import Pairs
 from miniraft.storage.keyspace.ranges import with_pairs
-from miniraft.storage.keyspace.results import Change, CompactionResult, PutResult, RangeResult, TxnResult
-from miniraft.storage.keyspace.transaction import Transaction, holds, is_get
+from miniraft.storage.keyspace.results import Change, CompactionResult, PutResult, RangeResult
+from miniraft.storage.keyspace.transaction import Transaction
 from miniraft.storage.leases import Lessor
-from miniraft.storage.steps import STEP_BYTES, STEP_KEYS, begin, run
+from miniraft.storage.steps import SMALL_RESPONSE_BYTES, STEP_BYTES, STEP_KEYS, run
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
 
     from miniraft.pb.rpc_pb2 import (
         CompactionRequest,
-        Compare,
         DeleteRangeRequest,
         PutRequest,
         RangeRequest,
@@ -42,10 +41,16 @@ if TYPE_CHECKING:
     )
     from miniraft.storage.keyspace.hashes import RevisionHash
     from miniraft.storage.keyspace.plain_puts import PlainPut
-    from miniraft.storage.keyspace.results import ChangeListener, DeleteRangeResult, OperationCounters
+    from miniraft.storage.keyspace.results import (
+        ChangeListener,
+        DeleteRangeResult,
+        OperationCounters,
+        TxnResult,
+    )
     from miniraft.storage.steps import Steps
     from miniraft.storage.store import Store
 
+Request = TypeVar("Request")
 Result = TypeVar("Result")
 
 SCHEDULED_COMPACTION_KEY = b"scheduledCompactRev"
@@ -127,7 +132,20 @@ class Keyspace:
 
     def range(self, request: RangeRequest) -> RangeResult:
         """Reads a range. Revisions of 0 or less mean the current one. Raises Compacted, FutureRevision."""
-        return self.get(request.key) if is_get(request) else run(with_pairs(self._range(request)))
+        return self._short_range(request) or run(with_pairs(self._range(request)))
+
+    def range_if_small(self, request: RangeRequest) -> RangeResult | None:
+        """Like `range`; returns None if the request needs `range_in_steps`."""
+        result = self._short_range(request)
+        if result is None and (not request.range_end or self.is_small(request)):
+            return self.range(request)
+        return result
+
+    def _short_range(self, request: RangeRequest) -> RangeResult | None:
+        pairs = self._pairs
+        result = pairs.short_range(request, self.revision)
+        pairs.counters.ranges += result is not None
+        return result
 
     def range_in_steps(self, request: RangeRequest) -> Steps[RangeResult]:
         """Like `range`, but yields the pairs while reading instead of including them in the result."""
@@ -149,16 +167,23 @@ class Keyspace:
         )
         return self.pinned(lambda: self._pairs.range(request, revision, current, is_counted=False))
 
-    def gets_more_than(self, keys: Sequence[bytes], size_bytes: int) -> bool:
-        """Returns whether the current pairs of some keys are larger than `size_bytes` in all."""
-        pairs = self._pairs
-        if len(keys) * pairs.largest_bytes > size_bytes:
-            for key in keys:
-                if (entry := pairs.index.find(key, self.revision)) is not None:
-                    size_bytes -= len(pairs.read(entry))
-                    if size_bytes < 0:
-                        return True
-        return False
+    def preview(self, ranges: Sequence[RangeRequest]) -> tuple[int, int] | None:
+        """Returns the size and the number of the pairs in some ranges, or None if that needs steps.
+
+        Not counted in the metrics. Single keys are not even read while all pairs are small.
+        """
+        pairs, size_bytes, count = self._pairs, 0, 0
+        are_small = len(ranges) * pairs.largest_bytes <= SMALL_RESPONSE_BYTES // 2
+        for request in ranges:
+            if are_small and not request.range_end:
+                size_bytes, count = size_bytes + pairs.largest_bytes, count + 1
+            elif (result := pairs.short_range(request, self.revision)) is None:
+                return None
+            else:
+                size_bytes, count = size_bytes + sum(map(len, result.kvs)), count + len(result.kvs)
+            if size_bytes > STEP_BYTES or count > STEP_KEYS:
+                return None
+        return size_bytes, count
 
     def read_only_txn(self, request: TxnRequest) -> TxnResult:
         """Runs a transaction whose branches contain only ranges.
@@ -172,7 +197,7 @@ class Keyspace:
         return self.pinned(lambda: self._new_transaction().read(request))
 
     def _new_transaction(self) -> Transaction:
-        return Transaction(self._pairs, self.revision + 1, self.compact_revision)
+        return Transaction(self._pairs, self.revision + 1, self.compact_revision, True, True)
 
     def pinned(self, read: Callable[[], Steps[Result]]) -> Steps[Result]:
         """Runs a read in steps, and prevents compactions from removing what existed when it started."""
@@ -209,21 +234,25 @@ class Keyspace:
             yield place, Change(key_of(pair), pair, is_tombstone(place))
 
     # Writing ----------------------------------------------------------------------------------
-    def put(self, request: PutRequest) -> PutResult:
+    # `is_awaited=False`: nobody wants the response, so what only that would contain is not read.
+    def put(self, request: PutRequest, is_awaited: bool = True) -> PutResult:
         """Writes one key. Raises LeaseNotFound, KeyNotFound (ignore_value, ignore_lease)."""
         if self._writing is not None:
             raise RuntimeError(_ANOTHER_WRITE)
-        if request.prev_kv or request.ignore_value or request.ignore_lease:
-            return self._put_with_previous(request)
         lease = request.lease
         if lease and not self.leases.exists(lease):
             raise LeaseNotFound
-        key, revision = request.key, self.revision + 1
-        pair = self._pairs.put(key, request.value, lease, revision, 0)
+        if request.ignore_value or request.ignore_lease:
+            return self._put_keeping(request)
+        pairs, key, revision, previous = self._pairs, request.key, self.revision + 1, None
+        if request.prev_kv:
+            previous = pairs.previous(key, revision, is_awaited)
+            pairs.counters.transactions += 1
+        pair = pairs.put(key, request.value, lease, revision, 0)
         self.revision = revision
         if self.on_changes is not None:
-            self.on_changes(revision, [Change(key, pair, is_delete=False)])
-        return PutResult(revision, None)
+            self.on_changes(revision, [Change(key, pair, False)])
+        return PutResult(revision, previous)
 
     def put_plain(self, put: PlainPut) -> PutResult:
         """Like `put`, for a plain put."""
@@ -247,60 +276,49 @@ class Keyspace:
         self._pairs.put_each(puts, self.revision + 1)
         self.revision += len(puts)
 
-    def _put_with_previous(self, request: PutRequest) -> PutResult:
+    def _put_keeping(self, request: PutRequest) -> PutResult:
+        """Writes a key that keeps its value or its lease."""
         transaction = self._new_transaction()
-        transaction.check_lease(request)
-        transaction.check_previous(request)
-        result = transaction.put(request)
+        transaction.check_exists(request.key)
+        previous = transaction.put(request)
         self.counters.transactions += 1
         self._end_write(transaction)
-        return result
+        return PutResult(self.revision, previous if request.prev_kv else None)
 
-    def delete_range_in_steps(self, request: DeleteRangeRequest) -> Steps[DeleteRangeResult]:
+    def delete_range_in_steps(
+        self, request: DeleteRangeRequest, is_awaited: bool = True
+    ) -> Steps[DeleteRangeResult]:
         """Deletes the keys of a range in one revision."""
-        self.counters.transactions += request.prev_kv
-        return self._in_one_revision(lambda transaction: transaction.delete_range(request))
+        self._pairs.counters.transactions += request.prev_kv
+        return self._in_one_revision(Transaction.delete_range, request, is_awaited)
 
     def delete_keys_in_steps(self, keys: Iterable[bytes]) -> Steps[DeleteRangeResult]:
         """Deletes the given keys in their order and in one revision, for instance when a lease ends.
 
         Keys that do not exist are ignored.
         """
-        return self._in_one_revision(lambda transaction: transaction.delete_keys(keys))
+        return self._in_one_revision(Transaction.delete_keys, keys, True)
 
-    def txn_in_steps(self, request: TxnRequest) -> Steps[TxnResult]:
+    def txn_in_steps(self, request: TxnRequest, is_awaited: bool = True) -> Steps[TxnResult]:
         """Evaluates the conditions, then runs one branch in one revision.
 
         Raises the errors of its operations before anything is written.
         """
-        return self._in_one_revision(lambda transaction: transaction.run(request))
+        return self._in_one_revision(Transaction.run, request, is_awaited)
 
-    def put_if(
-        self, conditions: Sequence[Compare], puts: Sequence[PlainPut]
-    ) -> TxnResult | Steps[TxnResult] | None:
-        """Fast path for a transaction that writes keys if all conditions hold, each of which is on one key.
-
-        Returns the remaining steps if one is not enough. Returns None, without any change, if a condition
-        does not hold.
-        """
-        for condition in conditions:
-            if not holds(condition, self._pairs, self.revision):
-                return None
-        self.counters.ranges += len(conditions)
-        self.counters.transactions += len(conditions) > 1
-        if len(puts) > 1:
-            return begin(self._in_one_revision(lambda transaction: transaction.put_all(puts)))
-        result = self.put_plain(puts[0])
-        return TxnResult(result.revision, True, [result])
-
-    def _in_one_revision(self, write: Callable[[Transaction], Steps[Result]]) -> Steps[Result]:
+    def _in_one_revision(
+        self, write: Callable[[Transaction, Request], Steps[Result]], request: Request, is_awaited: bool
+    ) -> Steps[Result]:
         """Runs a write in steps, which reads do not see until it is complete."""
         if self._writing is not None:
             raise RuntimeError(_ANOTHER_WRITE)
-        transaction = self._new_transaction()
+        is_watched = self.on_changes is not None
+        transaction = Transaction(
+            self._pairs, self.revision + 1, self.compact_revision, is_watched, is_awaited
+        )
         self._writing, self._store.is_changing = transaction, True
         try:
-            result = yield from write(transaction)
+            result = yield from write(transaction, request)
         except EtcdError:  # raised before the first change
             self._writing, self._store.is_changing = None, False
             raise

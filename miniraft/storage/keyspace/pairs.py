@@ -11,9 +11,9 @@ from miniraft.storage.keyspace.encoding import encode_numbers, encode_pair, enco
 from miniraft.storage.keyspace.key_index import PLACE, KeyCursor, KeyIndex
 from miniraft.storage.keyspace.key_ranges import upper_bound
 from miniraft.storage.keyspace.plain_puts import put_bytes
-from miniraft.storage.keyspace.ranges import RangeReader
+from miniraft.storage.keyspace.ranges import RangeReader, has_bounds, is_in_key_order
 from miniraft.storage.keyspace.results import OperationCounters, RangeResult
-from miniraft.storage.steps import STEP_KEYS
+from miniraft.storage.steps import STEP_BYTES, STEP_KEYS
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -81,12 +81,52 @@ class Pairs:
         entry = self.index.find(key, revision)
         return None if entry is None else self.read(entry)
 
+    def previous(self, key: bytes, revision: int, is_awaited: bool) -> bytes | None:
+        """Like `get`, for the response to a write. If nobody awaits that, the read is only counted."""
+        if is_awaited:
+            return self.get(key, revision)
+        self.counters.ranges += 1
+        return None
+
     def read(self, entry: Entry) -> bytes:
         """Returns the serialized pair of an index entry. Raises StoreDamaged."""
         pair = self.store.get(_KEY, entry[PLACE])
         if pair is None:
             raise self.store.damaged(f"revision {main_of(entry)} is missing")
         return pair
+
+    def short_range(self, request: RangeRequest, current: int) -> RangeResult | None:
+        """Reads one key, or the whole pairs of a step's worth of keys in their order, as of `current`.
+
+        Returns None for any other request. The read is not counted.
+        """
+        if request.revision or request.count_only or request.keys_only or has_bounds(request):
+            return None
+        index, key, range_end = self.index, request.key, request.range_end
+        if not range_end:
+            entry = index.find(key, current)
+            if entry is None:
+                return RangeResult(current, (), False, 0)
+            return RangeResult(current, (self.read(entry),), False, 1)
+        if index.revision > current or not is_in_key_order(request):
+            return None
+        end, limit = upper_bound(key, range_end), request.limit
+        most = min(STEP_KEYS, STEP_BYTES // (self.largest_bytes or 1))
+        is_limited = 0 < limit <= most
+        keys = index.keys(key, end, (limit if is_limited else most) + 1)
+        count = len(keys)
+        if is_limited and count > limit:
+            count = index.count(key, end)
+            del keys[limit:]
+        elif count > most:
+            return None
+        elif not keys:
+            return RangeResult(current, (), False, 0)
+        newest = index.newest
+        places = [newest[name[-1]][name][PLACE] for name in keys]
+        return RangeResult(
+            current, self.store.get_many(_KEY, places, STEP_BYTES + 1), count > len(keys), count
+        )
 
     def range(
         self, request: RangeRequest, revision: int, current: int, *, is_counted: bool = True

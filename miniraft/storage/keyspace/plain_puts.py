@@ -1,7 +1,7 @@
-"""Fast path for plain puts, which have only a key and a value: recognised by their bytes, without decoding.
+"""Plain puts, which have only a key and a value: recognised by their bytes, so that many are applied at once.
 
-Nearly all puts are plain, and decoding a message takes longer than storing the pair. The stored pair also
-starts and ends with the same bytes as the request:
+Decoding a message takes longer than storing the pair. The stored pair also starts and ends with the same
+bytes as the request:
 
     PutRequest   0a length key                                           12 length value
     KeyValue     0a length key   10 create   18 modified   20 version    2a length value
@@ -10,26 +10,22 @@ starts and ends with the same bytes as the request:
 from __future__ import annotations
 
 from functools import cache
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
-
-from google.protobuf.message import DecodeError
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from miniraft.pb.log_pb2 import Operations
 from miniraft.wire import varint
 
 if TYPE_CHECKING:
-    from miniraft.pb.rpc_pb2 import Compare
+    from miniraft.pb.rpc_pb2 import TxnRequest
 
 # The key, the encoded key field, and the value with its encoded length.
 PlainPut: TypeAlias = tuple[bytes, bytes, bytes]
 
 # Tags of fields
-_KEY: Final = 0x0A  # PutRequest.key and RangeRequest.key
-_GET: Final = 0x0A  # RequestOp.request_range
+_KEY: Final = 0x0A  # PutRequest.key
 _FIELD: Final = b"\x12"  # PutRequest.value and RequestOp.request_put
 
 _ONE_BYTE: Final = 1 << 7  # lengths below this are encoded in one byte
-_MAX_OPERATIONS: Final = 16_384  # a longer transaction must be validated before any time is spent on it
 _MAX_BYTES: Final = 1 << 12  # for larger requests, copying the bytes outweighs the gain
 
 
@@ -55,27 +51,10 @@ def plain_put(request: bytes, start: int = 0) -> PlainPut | None:
     return None
 
 
-class ConditionalPuts(NamedTuple):
-    """A transaction that contains only plain puts if its conditions hold."""
-
-    conditions: list[Compare]  # each on one key; may be empty
-    puts: list[PlainPut]  # of different keys
-    otherwise: list[bytes]  # the serialized RequestOps of the other branch, not decoded
-
-
-def conditional_puts(request: bytes) -> ConditionalPuts | None:
-    """Returns the puts and conditions of a serialized TxnRequest, or None if it contains anything else.
-
-    Also returns None for bytes that are not a TxnRequest.
-    """
-    try:
-        operations = Operations.FromString(request)
-    except DecodeError:
-        return None
-    if len(request) > _MAX_OPERATIONS and _operation_count(operations) > _MAX_OPERATIONS:
-        return None
+def plain_puts(request: TxnRequest) -> list[PlainPut] | None:
+    """Returns the puts of a transaction's first branch, or None if that contains anything else."""
     puts: list[PlainPut] = []
-    for operation in operations.success[:]:
+    for operation in Operations.FromString(request.SerializeToString()).success[:]:
         size = len(operation)
         if size >= _MAX_BYTES or not operation.startswith(start := _field_start(size)):
             return None
@@ -83,28 +62,7 @@ def conditional_puts(request: bytes) -> ConditionalPuts | None:
         if put is None:
             return None
         puts.append(put)
-    if not puts or (len(puts) > 1 and len({key for key, _, _ in puts}) < len(puts)):
-        return None
-    conditions = operations.compare[:]
-    for condition in conditions:
-        if condition.range_end or not condition.key:
-            return None
-    return ConditionalPuts(conditions, puts, operations.failure[:])
-
-
-def _operation_count(operations: Operations) -> int:
-    return len(operations.compare) + len(operations.success) + len(operations.failure)
-
-
-def is_plain_get(operation: bytes) -> bool:
-    """Returns whether a serialized RequestOp reads one key, without other options."""
-    size = len(operation)
-    return 4 < size < _ONE_BYTE and operation.startswith(bytes((_GET, size - 2, _KEY, size - 4)))
-
-
-def key_of_plain_get(operation: bytes) -> bytes:
-    """Returns the key of a serialized RequestOp for which `is_plain_get` holds."""
-    return operation[4:]
+    return puts
 
 
 def put_bytes(put: PlainPut) -> int:

@@ -37,6 +37,12 @@ def has_bounds(request: RangeRequest) -> bool:
     )
 
 
+def is_in_key_order(request: RangeRequest) -> bool:
+    """Returns whether the pairs are wanted in ascending order of their keys."""
+    return request.sort_target == _BY_KEY and request.sort_order != _DESCEND
+
+
+_BY_KEY, _DESCEND = RangeRequest.KEY, RangeRequest.DESCEND  # access to a message's class is slow
 _NO_LIMIT: Final = 1 << 48  # more keys than can exist
 # The position of each sort target in the result of `numbers_of`.
 _NUMBERS: Final = {RangeRequest.MOD: 0, RangeRequest.CREATE: 1, RangeRequest.VERSION: 2}

@@ -70,7 +70,7 @@ class Change(NamedTuple):
 
 
 # Called after each write with its main revision and its changes in order of sub revision. None means that
-# there are too many changes, and that the listener should read them from the history.
+# the listener should read them from the history: there are too many, or it came after the write had begun.
 ChangeListener: TypeAlias = Callable[[int, Sequence[Change] | None], None]
 
 
@@ -94,13 +94,3 @@ class OperationCounters:
     def operations(self) -> int:
         """The total number of puts, deletes and ranges."""
         return self.puts + self.deletes + self.ranges
-
-    def end_transaction(self, operations_before: int) -> int:
-        """Counts a transaction if there was more than one operation since `operations_before`.
-
-        Returns the current number of operations.
-        """
-        operations = self.operations
-        if operations - operations_before > 1:
-            self.transactions += 1
-        return operations

@@ -1,21 +1,20 @@
-"""Executes the operations that share one revision, for transactions and for other requests."""
+"""Executes the operations that share one revision, for transactions and for other requests.
+
+All conditions, including those of nested transactions, are evaluated before the transaction writes anything.
+(Loops over repeated fields use a slice, `[:]`, because that is faster.)
+"""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from miniraft.errors import Compacted, FutureRevision, KeyNotFound, LeaseNotFound
 from miniraft.pb.kv_pb2 import KeyValue
-from miniraft.storage.keyspace.conditions import (
-    choose_branch,
-    holds_for_missing,
-    holds_for_numbers,
-    holds_for_pair,
-    reads_pair,
-)
-from miniraft.storage.keyspace.key_index import KeyCursor, numbers_of
+from miniraft.storage.keyspace.conditions import holds_for_entry, holds_for_missing, holds_for_pair
+from miniraft.storage.keyspace.key_index import KeyCursor
 from miniraft.storage.keyspace.key_ranges import upper_bound
-from miniraft.storage.keyspace.ranges import has_bounds, read_pairs, with_pairs
+from miniraft.storage.keyspace.plain_puts import plain_puts
+from miniraft.storage.keyspace.ranges import read_pairs, with_pairs
 from miniraft.storage.keyspace.results import Change, DeleteRangeResult, PutResult, RangeResult, TxnResult
 from miniraft.storage.steps import PAUSE, STEP_KEYS, Pace, batches
 
@@ -23,12 +22,18 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from miniraft.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
-    from miniraft.storage.keyspace.conditions import Branch
     from miniraft.storage.keyspace.pairs import Pairs
     from miniraft.storage.keyspace.plain_puts import PlainPut
     from miniraft.storage.steps import Steps
 
 MAX_CHANGES: Final = 2000  # kept for the listener; if there are more, it reads them from the history
+_BATCH_PUTS: Final = 4  # from so many operations on, it pays to look for a batch of plain puts
+
+# The name of the field that is set in a RequestOp, and its message. A nested transaction has its Branch
+# instead, and a batch its plain puts. Validation refuses a RequestOp without a field.
+Operation: TypeAlias = tuple[str, Any]
+Branch: TypeAlias = tuple[bool, list[Operation]]  # whether the conditions hold, and what is to be done
+Responses: TypeAlias = list[RangeResult | PutResult | DeleteRangeResult | TxnResult]
 
 
 class Transaction:
@@ -38,13 +43,19 @@ class Transaction:
     keyspace's revision if anything has changed.
     """
 
-    def __init__(self, pairs: Pairs, revision: int, compact_revision: int) -> None:
-        """`revision` is the revision of the changes."""
+    def __init__(
+        self, pairs: Pairs, revision: int, compact_revision: int, is_watched: bool, is_awaited: bool
+    ) -> None:
+        """`revision` is the revision of the changes; they are kept in `changes` if `is_watched`.
+
+        Unless `is_awaited`, results have no pairs and no responses. All else is the same.
+        """
         self.revision = revision
         self.change_count = 0
-        self.changes: list[Change] | None = []  # None: more than MAX_CHANGES
+        self.changes: list[Change] | None = [] if is_watched else None  # also None beyond MAX_CHANGES
         self._pairs = pairs
         self._compact_revision = compact_revision
+        self._is_awaited = is_awaited
         self._pace = Pace()
 
     @property
@@ -58,15 +69,16 @@ class Transaction:
         Raises the errors of the branch's operations before anything is written.
         """
         counters = self._pairs.counters
-        begun = counters.operations
+        begun = counters.ranges
         try:
-            branch = yield from choose_branch(request, self._all_hold)
-            self._check(branch)
+            succeeded, operations = yield from self._choose(request)
+            self._check(operations)
         finally:
-            begun = counters.end_transaction(begun)
-        responses = yield from self._run_branch(branch)
-        counters.end_transaction(begun)
-        return TxnResult(self.seen_revision, branch.succeeded, responses)
+            counters.transactions += counters.ranges - begun > 1
+        begun = counters.operations
+        responses = yield from self._run_all(operations)
+        counters.transactions += counters.operations - begun > 1
+        return TxnResult(self.seen_revision, succeeded, responses)
 
     def read(self, request: TxnRequest) -> Steps[TxnResult]:
         """Like `run`, for a transaction whose branches contain only ranges.
@@ -79,27 +91,43 @@ class Transaction:
         counters = self._pairs.counters
         begun = counters.operations
         try:
-            branch = yield from choose_branch(request, self._all_hold)
-            self._check(branch)
-            responses = yield from self._run_branch(branch)
+            succeeded, operations = yield from self._choose(request)
+            self._check(operations)
+            responses = yield from self._run_all(operations)
         finally:
-            counters.end_transaction(begun)
-        return TxnResult(self.seen_revision, branch.succeeded, responses)
+            counters.transactions += counters.operations - begun > 1
+        return TxnResult(self.seen_revision, succeeded, responses)
 
     # Conditions and checks --------------------------------------------------------------------
-    def _all_hold(self, compares: list[Compare]) -> Steps[bool]:
-        pairs = self._pairs
-        for compare in compares:
+    def _choose(self, request: TxnRequest) -> Steps[Branch]:
+        """Evaluates the conditions; returns the selected branch, with those of nested transactions."""
+        pairs, succeeded = self._pairs, True
+        for compare in request.compare[:]:
             pairs.counters.ranges += 1
+            read_bytes = 0
             if compare.range_end:
-                is_true = yield from self._holds_for_all(compare)
+                holds: bool | None = yield from self._holds_for_all(compare)
             else:
-                is_true = holds(compare, pairs, self.revision - 1)
-                if self._pace.ends_step(1, pairs.largest_bytes if reads_pair(compare) else 0):
-                    yield PAUSE
-            if not is_true:
-                return False
-        return True
+                entry = pairs.index.find(compare.key, self.revision - 1)
+                holds = holds_for_entry(compare, entry)
+                if holds is None and entry is not None:
+                    holds, read_bytes = holds_for_pair(compare, pairs.read(entry)), pairs.largest_bytes
+            if self._pace.ends_step(1, read_bytes):
+                yield PAUSE
+            if not holds:
+                succeeded = False
+                break
+        unions = request.success if succeeded else request.failure
+        if succeeded and len(unions) >= _BATCH_PUTS and (puts := plain_puts(request)):
+            return True, [("batch", puts)]
+        operations: list[Operation] = []
+        for union in unions[:]:
+            if kind := union.WhichOneof("request"):
+                message = getattr(union, kind)
+                if kind == "request_txn":
+                    message = yield from self._choose(message)
+                operations.append((kind, message))
+        return succeeded, operations
 
     def _holds_for_all(self, compare: Compare) -> Steps[bool]:
         """Returns whether a condition holds for every pair of a range."""
@@ -116,31 +144,26 @@ class Transaction:
             _, entries = yield from keys.take(STEP_KEYS)
         return True
 
-    def _check(self, branch: Branch) -> None:
-        """Raises the first error that an operation of the branch would raise."""
-        for kind, request in branch.operations:
+    def _check(self, operations: list[Operation]) -> None:
+        """Raises the first error that an operation would raise."""
+        for kind, request in operations:
             if kind == "request_put":
                 # As in etcd, the order of these checks is the reverse of that for a single put.
-                self._pairs.counters.ranges += self.check_previous(request)
-                self.check_lease(request)
+                if request.ignore_value or request.ignore_lease:
+                    self.check_exists(request.key)
+                    self._pairs.counters.ranges += 1
+                if (lease := request.lease) and not self._pairs.leases.exists(lease):
+                    raise LeaseNotFound
             elif kind == "request_range":
                 self._check_revision(request.revision)
             elif kind == "request_txn":
-                self._check(request)
+                self._check(request[1])
 
-    def check_lease(self, request: PutRequest) -> None:
-        """Raises LeaseNotFound."""
-        if request.lease and not self._pairs.leases.exists(request.lease):
-            raise LeaseNotFound
-
-    def check_previous(self, request: PutRequest) -> bool:
-        """Returns whether the put keeps the previous value or lease. Raises KeyNotFound."""
-        if not (request.ignore_value or request.ignore_lease):
-            return False
-        if self._pairs.index.find(request.key, self.revision - 1) is None:
+    def check_exists(self, key: bytes) -> None:
+        """Raises KeyNotFound. For a put that keeps the previous value or lease."""
+        if self._pairs.index.find(key, self.revision - 1) is None:
             self._pairs.counters.ranges += 1
             raise KeyNotFound
-        return True
 
     def _check_revision(self, revision: int) -> None:
         """Unlike in a single range request, a negative revision counts as compacted."""
@@ -150,93 +173,97 @@ class Transaction:
             raise Compacted
 
     # Operations -------------------------------------------------------------------------------
-    def _run_branch(
-        self, branch: Branch
-    ) -> Steps[list[RangeResult | PutResult | DeleteRangeResult | TxnResult]]:
-        responses: list[RangeResult | PutResult | DeleteRangeResult | TxnResult] = []
-        got: list[bytes] = []  # by gets, in this step
-        for kind, request in branch.operations:
-            read_bytes = 0  # by an operation that has no steps of its own
+    def _run_all(self, operations: list[Operation]) -> Steps[Responses]:
+        responses: Responses = []
+        got: list[bytes] = []  # by short reads, in this step
+        for kind, request in operations:
+            keys, read_bytes = 1, 0  # of an operation that has no steps of its own
             if kind == "request_put":
-                responses.append(put := self.put(request))
-                read_bytes = self._pairs.largest_bytes if request.ignore_value else len(put.previous or b"")
-            elif kind == "request_range" and is_get(request):
-                responses.append(found := self._get(request))
-                read_bytes = sum(map(len, found.kvs))
-                got += found.kvs
-            elif kind == "request_range":
-                responses.append((yield from self._range(request)))
+                previous = self.put(request)
+                if previous is not None:
+                    read_bytes = len(previous)
+                if self._is_awaited:
+                    responses.append(PutResult(self.revision, previous if request.prev_kv else None))
             elif kind == "request_delete_range":
                 responses.append((yield from self.delete_range(request)))
+            elif kind == "request_range":
+                if not self._is_awaited:
+                    self._pairs.counters.ranges += 1
+                elif (found := self._pairs.short_range(request, self.seen_revision)) is None:
+                    responses.append((yield from self._range(request)))
+                else:
+                    self._pairs.counters.ranges += 1
+                    responses.append(found)
+                    got += found.kvs
+                    keys, read_bytes = len(found.kvs) or 1, sum(map(len, found.kvs))
             elif kind == "request_txn":
                 # etcd leaves the revision in a nested transaction's header unset.
-                nested = yield from self._run_branch(request)
-                responses.append(TxnResult(0, request.succeeded, nested))
-            if self._pace.ends_step(1, read_bytes):
+                responses.append(TxnResult(0, request[0], (yield from self._run_all(request[1]))))
+            else:
+                yield from self._put_all(request)
+                responses += [PutResult(self.revision, None)] * len(request)
+            if self._pace.ends_step(keys, read_bytes):
                 yield got
                 got = []
-        return responses
-
-    def _get(self, request: RangeRequest) -> RangeResult:
-        current = self.seen_revision
-        pair = self._pairs.get(request.key, current)
-        return RangeResult(current, () if pair is None else (pair,), False, int(pair is not None))
+        return responses if self._is_awaited else []
 
     def _range(self, request: RangeRequest) -> Steps[RangeResult]:
         current = self.seen_revision
         revision = request.revision if request.revision > 0 else current
         return (yield from with_pairs(self._pairs.range(request, revision, current)))
 
-    def put(self, request: PutRequest) -> PutResult:
-        """Writes one key."""
+    def put(self, request: PutRequest) -> bytes | None:
+        """Writes one key; returns the previous pair if that had to be read."""
+        pairs = self._pairs
         key, value, lease = request.key, request.value, request.lease
         previous: bytes | None = None
-        if request.prev_kv or request.ignore_value or request.ignore_lease:
-            previous = self._pairs.get(key, self.revision)
-            if request.ignore_value or request.ignore_lease:
-                # The key existed before the transaction. It is missing only if an open-ended delete in the
-                # same transaction removed it, which the validation of overlaps does not detect. Then both are
-                # empty.
-                kept = KeyValue.FromString(previous or b"")
-                value = kept.value if request.ignore_value else value
-                lease = kept.lease if request.ignore_lease else lease
-        pair = self._pairs.put(key, value, lease, self.revision, self.change_count)
-        self._add(Change(key, pair, is_delete=False))
-        return PutResult(self.revision, previous if request.prev_kv else None)
+        if request.ignore_value or request.ignore_lease:
+            # The key existed before the transaction. It is missing only if an open-ended delete in the same
+            # transaction removed it, which the validation of overlaps does not detect. Then both are empty.
+            previous = pairs.get(key, self.revision)
+            kept = KeyValue.FromString(previous or b"")
+            value = kept.value if request.ignore_value else value
+            lease = kept.lease if request.ignore_lease else lease
+        elif request.prev_kv:
+            previous = pairs.previous(key, self.revision, self._is_awaited)
+        self._add(key, pairs.put(key, value, lease, self.revision, self.change_count), False)
+        return previous
 
-    def put_all(self, puts: Sequence[PlainPut]) -> Steps[TxnResult]:
-        """Executes a transaction that consists only of plain puts."""
+    def _put_all(self, puts: Sequence[PlainPut]) -> Steps[None]:
         for first in range(0, len(puts), STEP_KEYS):
             batch = puts[first : first + STEP_KEYS]
-            pairs = self._pairs.put_all(batch, self.revision, first)
+            pairs = self._pairs.put_all(batch, self.revision, self.change_count)
             self.change_count += len(batch)
-            if self.changes is not None and len(puts) <= MAX_CHANGES:
-                self.changes += [
-                    Change(put[0], pair, is_delete=False) for put, pair in zip(batch, pairs, strict=True)
-                ]
-            if first + STEP_KEYS < len(puts):
+            if self.change_count > MAX_CHANGES:
+                self.changes = None
+            if self.changes is not None:
+                self.changes += [Change(put[0], pair, False) for put, pair in zip(batch, pairs, strict=True)]
+            if self._pace.ends_step(len(batch)):
                 yield PAUSE
-        if len(puts) > MAX_CHANGES:
-            self.changes = None
-        self._pairs.counters.transactions += len(puts) > 1
-        return TxnResult(self.revision, True, [PutResult(self.revision, None)] * len(puts))
 
     def delete_range(self, request: DeleteRangeRequest) -> Steps[DeleteRangeResult]:
         """Deletes the keys of a range."""
         pairs = self._pairs
         find = pairs.index.find
-        key, end = request.key, upper_bound(request.key, request.range_end)
+        key, range_end = request.key, request.range_end
+        end = upper_bound(key, range_end)
         previous: list[bytes] = []
         pairs.counters.ranges += request.prev_kv
         before = self.change_count
-        while keys := pairs.index.keys(key, end, STEP_KEYS):
-            if request.prev_kv:
+        keys = (
+            pairs.index.keys(key, end, STEP_KEYS) if range_end else [key] if find(key, self.revision) else []
+        )
+        while keys:
+            if request.prev_kv and self._is_awaited:
                 entries = [entry for name in keys if (entry := find(name, self.revision))]
                 for batch in read_pairs(pairs.store, entries):
                     previous += batch
-                    yield PAUSE
+                    if self._pace.ends_step(len(batch), sum(map(len, batch))):
+                        yield PAUSE
             self._delete(keys)
-            yield PAUSE
+            if range_end:
+                yield PAUSE
+            keys = pairs.index.keys(key, end, STEP_KEYS) if len(keys) == STEP_KEYS else []
         pairs.counters.deletes += 1
         return DeleteRangeResult(
             self.seen_revision, self.change_count - before, previous if request.prev_kv else ()
@@ -254,33 +281,11 @@ class Transaction:
 
     def _delete(self, keys: Iterable[bytes]) -> None:
         for key in keys:
-            pair = self._pairs.delete(key, self.revision, self.change_count)
-            self._add(Change(key, pair, is_delete=True))
+            self._add(key, self._pairs.delete(key, self.revision, self.change_count), True)
 
-    def _add(self, change: Change) -> None:
+    def _add(self, key: bytes, pair: bytes, is_delete: bool) -> None:
         self.change_count += 1
         if self.changes is not None:
-            self.changes.append(change)
+            self.changes.append(Change(key, pair, is_delete))
             if self.change_count > MAX_CHANGES:
                 self.changes = None
-
-
-def holds(compare: Compare, pairs: Pairs, revision: int) -> bool:
-    """Returns whether a condition on one key holds as of a revision."""
-    entry = pairs.index.find(compare.key, revision)
-    if entry is None:
-        return holds_for_missing(compare)
-    numbers = numbers_of(entry)
-    known = None if numbers is None else holds_for_numbers(compare, numbers)
-    return holds_for_pair(compare, pairs.read(entry)) if known is None else known
-
-
-def is_get(request: RangeRequest) -> bool:
-    """Returns whether the request reads the current pair of one key, without other options."""
-    return not (
-        request.range_end
-        or request.revision
-        or request.count_only
-        or request.keys_only
-        or has_bounds(request)
-    )

@@ -5,6 +5,7 @@ from hypothesis import strategies as st
 
 from miniraft.errors import EtcdError
 from miniraft.pb import rpc_pb2 as rpc
+from miniraft.storage.steps import run
 from tests.conformance.endpoint import Failure, KeyspaceEndpoint
 from tests.conformance.examples import examples
 from tests.conformance.requests import LEASES, PROLOGUE, sequences
@@ -73,3 +74,49 @@ def test_same_answers_as_the_model(requests, restart_every):
             endpoint = restart(endpoint)
     assert_same_everywhere(endpoint, model)
     assert_same_everywhere(restart(endpoint), model)
+
+
+def write(keyspace, request, is_awaited):
+    """Returns the revision after a write, or its error."""
+    try:
+        if isinstance(request, rpc.PutRequest):
+            return keyspace.put(request, is_awaited).revision
+        steps = (
+            keyspace.txn_in_steps if isinstance(request, rpc.TxnRequest) else keyspace.delete_range_in_steps
+        )
+        return run(steps(request, is_awaited)).revision
+    except EtcdError as error:
+        return error.message
+
+
+@examples(50)
+@given(sequences)
+def test_a_member_without_the_client_changes_and_counts_the_same(requests):
+    validator, asked, other = endpoints = [KeyspaceEndpoint() for _ in range(3)]
+    for endpoint in endpoints:
+        for lease in LEASES:
+            endpoint.grant_lease(lease)
+    for request in [*PROLOGUE, *requests]:
+        if isinstance(request, rpc.CompactionRequest):
+            assert asked.call(request) == other.call(request)
+        elif not isinstance(request, rpc.RangeRequest) and not is_refused_by_validation(
+            validator.call(request), request
+        ):
+            assert write(asked.keyspace, request, True) == write(other.keyspace, request, False)
+        assert asked.keyspace.counters == other.keyspace.counters
+    assert asked.keyspace.hash_kv(0) == other.keyspace.hash_kv(0)
+    assert keys_by_lease(asked.keyspace) == keys_by_lease(other.keyspace)
+
+
+def test_a_member_without_the_client_reads_no_pair(monkeypatch):
+    keyspace = KeyspaceEndpoint().keyspace
+    for key in (b"a", b"b", b"c"):
+        keyspace.put(rpc.PutRequest(key=key))
+    for method in ("get", "get_many"):
+        monkeypatch.setattr(keyspace._store, method, None)
+    put, delete = rpc.PutRequest(key=b"a", prev_kv=True), rpc.DeleteRangeRequest(key=b"b", prev_kv=True)
+    listed = {"request_range": {"key": b"a", "range_end": b"z"}}
+    txn = rpc.TxnRequest(
+        success=[listed, {"request_put": put}, {"request_delete_range": {"key": b"c", "prev_kv": True}}]
+    )
+    assert [write(keyspace, request, False) for request in (put, delete, txn)] == [5, 6, 7]

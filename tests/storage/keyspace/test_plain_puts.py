@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.storage.keyspace.encoding import encode_numbers
-from miniraft.storage.keyspace.plain_puts import conditional_puts, is_plain_get, plain_put, put_bytes
+from miniraft.storage.keyspace.plain_puts import plain_put, plain_puts, put_bytes
 from miniraft.storage.steps import run
 from tests.storage.keyspace.helpers import new_keyspace, put_operation, range_operation
 
@@ -49,29 +49,14 @@ def test_arbitrary_bytes_are_recognised_only_if_they_decode_to_the_same_put(data
             assert request.SerializeToString() == start + data
 
 
-@given(st.lists(st.tuples(KEYS, VALUES, FLAGS), max_size=3), st.binary(max_size=4))
-def test_a_txn_is_recognised_only_if_it_has_plain_puts_of_distinct_keys(operations, more):
+@given(st.lists(st.tuples(KEYS, VALUES, FLAGS), min_size=1, max_size=3))
+def test_a_txn_is_recognised_only_if_it_has_plain_puts(operations):
     request = rpc.TxnRequest(success=[put_operation(key, value, **flags) for key, value, flags in operations])
-    puts = conditional_puts(request.SerializeToString())
     each = [plain_put(operation.request_put.SerializeToString()) for operation in request.success]
-    is_each_plain = bool(each) and None not in each
     are_small = all(operation.ByteSize() < 4096 for operation in request.success)
-    are_different = len({key for key, _, _ in operations}) == len(operations)
-    assert (puts is not None) == (is_each_plain and are_small and are_different)
-    if puts is not None:
-        assert puts.puts == each
-        malformed = b"\x12" + bytes((len(more) + 7,)) + b"\x12\x05\x0a\x01k\x12\x00" + more
-        assert conditional_puts(request.SerializeToString() + malformed) is None
-
-
-def test_a_plain_get_reads_one_key_and_asks_for_nothing_else():
-    for size in (1, 60, 123):
-        key = b"k" * size
-        assert is_plain_get(range_operation(key).SerializeToString())
-        assert not is_plain_get(range_operation(key, b"z").SerializeToString())
-        assert not is_plain_get(range_operation(key, keys_only=True).SerializeToString())
-        assert not is_plain_get(put_operation(key).SerializeToString())
-    assert not is_plain_get(range_operation(b"").SerializeToString())
+    assert plain_puts(request) == (each if None not in each and are_small else None)
+    request.success.append(range_operation(b"k"))
+    assert plain_puts(request) is None
 
 
 def condition(key, **what):
@@ -79,32 +64,30 @@ def condition(key, **what):
 
 
 def transactions():
-    """Yields (request, whether its conditions hold); key 0 exists from the second one on."""
     names = [b"%05d" % number for number in range(2500)]
-    yield rpc.TxnRequest(success=[put_operation(name, b"1") for name in names[:700]]), True
-    yield rpc.TxnRequest(success=[put_operation(name, b"2") for name in names[1200:300:-1]]), True
-    yield rpc.TxnRequest(success=[put_operation(name, b"3") for name in names]), True
+    yield rpc.TxnRequest(success=[put_operation(name, b"1") for name in names[:700]])
+    yield rpc.TxnRequest(success=[put_operation(name, b"2") for name in names[1200:300:-1]])
+    yield rpc.TxnRequest(success=[put_operation(name, b"3") for name in names])
     for version in (3, 2):
         is_version = condition(names[301], target=rpc.Compare.VERSION, version=version)
         is_new = condition(b"new%d" % version, target=rpc.Compare.CREATE)
         has_value = condition(names[0], target=rpc.Compare.VALUE, value=b"3")
-        update = put_operation(names[301], b"4")
-        yield rpc.TxnRequest(compare=[is_version, is_new, has_value], success=[update]), version == 3
+        updates = [put_operation(name, b"4") for name in names[301:309]]
+        yield rpc.TxnRequest(compare=[is_version, is_new, has_value], success=updates)
+    inner = rpc.RequestOp(request_txn={"success": updates})
+    yield rpc.TxnRequest(success=[put_operation(b"before", b"5"), inner, put_operation(b"after", b"5")])
 
 
-def test_conditional_puts_do_what_the_transaction_does():
+def test_a_batch_does_what_its_puts_do_one_by_one(monkeypatch):
     one, other = new_keyspace(), new_keyspace()
     reported = {one: [], other: []}
     for keyspace, changes in reported.items():
         keyspace.on_changes = lambda *change, changes=changes: changes.append(change)
-    for request, holds in transactions():
-        puts = conditional_puts(request.SerializeToString())
-        result = one.put_if(puts.conditions, puts.puts)
-        if holds:
-            finished = result if hasattr(result, "revision") else run(result)
-            assert finished == run(other.txn_in_steps(request))
-        else:
-            assert result is None
+    for request in transactions():
+        result = run(one.txn_in_steps(request))
+        with monkeypatch.context() as patch:
+            patch.setattr("miniraft.storage.keyspace.transaction.plain_puts", lambda _: None)
+            assert result == run(other.txn_in_steps(request))
         assert one.counters == other.counters
         assert reported[one] == reported[other]
         assert one.hash_kv(0) == other.hash_kv(0)
@@ -116,7 +99,8 @@ def test_conditional_puts_do_what_the_transaction_does():
 def test_puts_that_take_several_steps_become_visible_together():
     keyspace = new_keyspace()
     request = rpc.TxnRequest(success=[put_operation(b"%05d" % number, b"v") for number in range(1200)])
-    steps = keyspace.put_if([], conditional_puts(request.SerializeToString()).puts)
+    steps = keyspace.txn_in_steps(request)
+    next(steps)
     count = rpc.RangeRequest(key=b"\0", range_end=b"\0", count_only=True)
     assert keyspace.range(count).count == 0
     run(steps)
