@@ -11,6 +11,7 @@ cluster-data/
 from __future__ import annotations
 
 import json
+import re
 import socket
 from itertools import count
 from pathlib import Path
@@ -131,6 +132,11 @@ class ClusterLayout(NamedTuple):
         """Yields the folders for a member's data from before each restore: NAME.old, NAME.old2, and so on."""
         for number in count(1):
             yield self.folder / f"{member.name}.old{number if number > 1 else ''}"
+
+    def existing_old_data_folders(self, member: MemberLayout) -> list[Path]:
+        """Returns those of `old_data_folders` that exist. The user may have deleted any of them."""
+        first = f"{member.name}.old"
+        return [one for one in self.folder.glob(f"{first}*") if re.fullmatch(r"\d*", one.name[len(first) :])]
 
     def log_file(self, member: MemberLayout) -> Path:
         """Returns the path of a member's log."""

@@ -10,7 +10,6 @@ import shlex
 import shutil
 import signal
 import sys
-from itertools import takewhile
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.cluster import layout as layouts
@@ -146,7 +145,7 @@ def _wipe(folder: Path, extensions: Sequence[Extension]) -> None:
         extension.wipe(layout)
     for member in layout.places() if layout.has_changed else layout.members:
         shutil.rmtree(layout.data_folder(member), ignore_errors=True)
-        for old in takewhile(lambda old: old.exists(), layout.old_data_folders(member)):
+        for old in layout.existing_old_data_folders(member):
             shutil.rmtree(old, ignore_errors=True)
         layout.log_file(member).unlink(missing_ok=True)
         layout.log_file(member).with_suffix(".log.old").unlink(missing_ok=True)

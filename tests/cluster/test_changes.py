@@ -102,6 +102,7 @@ async def test_one_member_grows_to_three_which_survive_a_stop_and_a_restore(tmp_
         await supervisor.execute("add", "")
         assert names(supervisor) == ["n1", "n2", "n4"]
         assert await through(supervisor, "n1", lambda client: client.get("a\u202eb").text) == "1"
+    (folder / "n1.old").rename(folder / "n1.old7")  # as if the user had deleted the earlier ones
     with locked(folder, fresh=True):
         assert {path.name for path in folder.iterdir()} == {"lock"}
 
