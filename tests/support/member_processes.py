@@ -47,6 +47,10 @@ class MemberProcess:
         self.channel = grpc.insecure_channel(self.client, options=_CHANNEL_OPTIONS)
 
     def start(self, initial_cluster, state="new", *flags):
+        if self.log_file.exists():
+            # An idle channel has not noticed that the last process is gone, and would lose one call.
+            with contextlib.suppress(grpc.RpcError):
+                self.channel.unary_unary("/tests.Nothing/Nothing")(b"", timeout=1)
         command = [
             *(*self.launcher, *self.program, "--name", self.name, "--data-dir", str(self.data)),
             *("--listen-client-urls", f"http://{self.client}", "--advertise-client-urls"),
