@@ -306,10 +306,10 @@ class UnaryCall(Call):
             context.received_bytes += len(raw)
             self.raw = raw
             served = None if endpoint.quick is None else endpoint.quick(self, raw)
-            if isinstance(served, bytes):
+            if served is not None:
                 self._answer(served)
                 return
-            coroutine = served or endpoint.serve(self, request or _parse(endpoint.operation.request, raw))
+            coroutine = endpoint.serve(self, request or _parse(endpoint.operation.request, raw))
             awaited = coroutine.send(None)
         except StopIteration as stop:
             self._answer(stop.value)

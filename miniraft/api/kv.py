@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, TypeVar
 
 from miniraft.api.operation import replicated, unary
+from miniraft.api.plain_get import READ, serve_plain_get
 from miniraft.api.reservations import reserve_for_encoding, reserve_for_sorting, reserve_for_write, reserving
 from miniraft.api.responses import (
     delete_range_response,
@@ -39,11 +40,10 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 
 _KV = "/etcdserverpb.KV/"
-_READ = "read-only range"  # the operation's name in the log if it is slow
 
 
 # Reading --------------------------------------------------------------------------------------
-@unary(_KV + "Range", json="kv/range", on_learner=True)
+@unary(_KV + "Range", json="kv/range", on_learner=True, quick=serve_plain_get)
 async def range_(call: Call, request: rpc.RangeRequest) -> bytes | list[bytes]:
     """Reads keys. A linearizable read needs a read index round; a serializable one is answered at once."""
     context = call.route.context
@@ -64,7 +64,7 @@ async def range_(call: Call, request: rpc.RangeRequest) -> bytes | list[bytes]:
         if result is None:
             return await _read_in_steps(call, request)
     finally:
-        applies.read(_READ, began)
+        applies.read(READ, began)
     return range_response(context.headers.field(result.revision), result)
 
 

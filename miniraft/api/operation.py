@@ -42,9 +42,9 @@ if TYPE_CHECKING:
     Serve = Callable[[Call, Request], Coroutine[Any, None, Answer]]
     ServeStream = Callable[[StreamCall], Coroutine[Any, None, None]]
     ServeEither = Callable[..., Coroutine[Any, None, Answer | None]]
-    # Fast path, called with the serialized request: returns the response or a coroutine for it, or None if
-    # the request has to be decoded and served normally.
-    Quick = Callable[[Call, bytes], bytes | Coroutine[Any, None, Answer] | None]
+    # Fast path, called with the serialized request: returns the response, or None if the request has to be
+    # decoded and served normally.
+    Quick = Callable[[Call, bytes], bytes | None]
 
 
 @dataclass(frozen=True, slots=True)

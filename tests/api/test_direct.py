@@ -1,6 +1,7 @@
 """In-process calls: no network, no event loop, and virtual time."""
 
 from random import Random
+from types import NoneType
 
 import pytest
 
@@ -90,6 +91,43 @@ def test_calls_are_answered_synchronously(client):
     assert [error.message for error in client.errors] == ["etcdserver: key is not provided"]
     with pytest.raises(KeyError):
         client.call("/etcdserverpb.KV/Nothing", PutRequest())
+
+
+@pytest.mark.parametrize(
+    ("raw", "fast_path_type"),
+    [
+        (b"\x0a\x01k\x38\x01", bytes),
+        (b"\x0a\x7f" + 127 * b"k" + b"\x38\x01", bytes),
+        (b"\x0a\x03k\x38\x01\x38\x01", bytes),
+        (b"\x0a\x01k", NoneType),  # linearizable
+        (b"\x0a\x03k\x38\x01", NoneType),  # these bytes are part of the key
+        (b"\x0a\x80\x01" + 128 * b"k" + b"\x38\x01", NoneType),  # two-byte lengths
+        (b"\x0a\x81\x00k", NoneType),
+        (b"\x0a\x00\x38\x01", NoneType),  # no key
+        (b"\x0a\x00", NoneType),
+        (b"\x38\x01", NoneType),
+        (b"", NoneType),
+        (b"\x0a\x01k\x38\x00", NoneType),
+        (b"\x0a\x01k\x12\x01l\x38\x01", NoneType),  # a range
+        (b"\x0a\x01k\x20\x01\x38\x01", NoneType),  # at revision 1
+        (b"\x0a\x01k\x48\x01", NoneType),  # count_only
+        (b"\x0a\x04k\x38\x01", NoneType),  # truncated
+    ],
+)
+def test_the_range_fast_path_answers_like_the_general_path(client, raw, fast_path_type):
+    for key in (b"k", 127 * b"k", 128 * b"k", b"k\x38\x01"):
+        client.put(key, b"v")
+    answers = []
+
+    def answered(response, error):
+        answers.append((response, error and (error.code, error.message)))
+
+    endpoint = client.context.endpoints[RANGE]
+    served = endpoint.quick(DirectUnaryCall(client.context, RANGE, raw, answered), raw)
+    assert type(served) is fast_path_type
+    endpoint.quick = None
+    DirectUnaryCall(client.context, RANGE, raw, answered)
+    assert answers[0] == answers[1]
 
 
 def test_a_call_that_waits_is_answered_by_the_event_that_it_waits_for(client):

@@ -245,7 +245,7 @@ class MemoryService(Service):
         def fail(_request):
             raise error
 
-        self.member.keyspace.range_if_small = fail
+        self.member.keyspace.range_if_small = self.member.keyspace.get = fail
 
     # Requests
     def propose(self, kind, request, header=b""):
