@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, cast
 from miniraft.api.pieces import enclosed, is_short, joined_if_small, repeated, repeated_in_steps
 from miniraft.pb.rpc_pb2 import ResponseHeader, WatchResponse
 from miniraft.storage.keyspace.results import DeleteRangeResult, PutResult, RangeResult, TxnResult
-from miniraft.storage.steps import PAUSE, Pace, run
+from miniraft.storage.steps import PAUSE, SMALL_RESPONSE_BYTES, Pace, run
 from miniraft.storage.watch.stream import Notice
 from miniraft.wire import UNSIGNED, embedded, varint
 
@@ -203,13 +203,14 @@ _KV = b"\x12"  # Event.kv: field 2
 _PREVIOUS_KV = b"\x1a"  # Event.prev_kv: field 3
 _MOD_REVISION = b"\x18"  # KeyValue.mod_revision: field 3
 
-_SMALL_BYTES = 1024  # below this size, copying events is faster than sending them in pieces
+_MAX_START_BYTES = 64  # of a response, before its events: header, watch id and fragment flag
 
 
 class WatchResponses:
     """Encodes one member's watch responses.
 
-    An event is encoded only once for all watches, and so is a message that several watches share.
+    An event is encoded only once for all watches, and so are the lists of events and the messages that
+    several watches share.
     """
 
     def __init__(self, headers: HeaderWriter, fragment_bytes: int) -> None:
@@ -218,6 +219,7 @@ class WatchResponses:
         self._fragment_bytes = fragment_bytes
         self._last: EventsMessage | None = None
         self._last_responses: Sequence[Sequence[bytes]] = ()
+        self._last_fields: Sequence[bytes] | None = None  # the events of `_last`, unless it was split
 
     def of(self, message: EventsMessage | Notice) -> Sequence[Sequence[bytes]] | None:
         """Returns the responses for a message, each as a list of pieces; several if it is fragmented.
@@ -234,12 +236,17 @@ class WatchResponses:
         return self._last_responses
 
     def _responses(self, message: EventsMessage) -> Sequence[Sequence[bytes]]:
-        is_small = message.size_bytes < _SMALL_BYTES
-        if message.may_fragment and not is_small:
+        watch_id, revision, events, with_previous, may_fragment, size_bytes = message
+        if may_fragment and size_bytes + _MAX_START_BYTES >= self._fragment_bytes:
+            self._last_fields = None
             return run(self.in_steps(message))
-        start = self._headers.field(message.revision) + _watch_id(message.watch_id)
-        fields = [_event(event, with_previous=message.with_previous) for event in message.events]
-        return ((b"".join((start, *fields)),),) if is_small else ((start, *fields),)
+        last, fields = self._last, self._last_fields
+        if not (fields and last and last.events is events and last.with_previous is with_previous):
+            fields = [_event(event, with_previous=with_previous) for event in events]
+            if size_bytes <= SMALL_RESPONSE_BYTES:  # larger ones must not be copied for each watch
+                fields = [b"".join(fields)]
+            self._last_fields = fields
+        return ((self._headers.field(revision) + _watch_id(watch_id), *fields),)
 
     def in_steps(self, message: EventsMessage) -> Steps[list[list[bytes]]]:
         """Like `of`, for any message. Fragments are below the size limit, unless a single event is larger."""

@@ -103,6 +103,7 @@ class _Sender:
 
     def __init__(self, call: StreamCall) -> None:
         self.watches = call.service.member.watches.open_stream(self.send)
+        self.watches.may_pause = True
         self.watches.send_at_once = self.send_at_once
         self.watches.may_hold = self._may_hold
         call.pending_bytes = self._pending_bytes

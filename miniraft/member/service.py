@@ -81,6 +81,7 @@ class Service:
         # Called each time there has been no leader for three election timeouts
         self.when_leaderless: list[Callable[[], None]] = []
         self.turns = Turns(partial(host.call_later, 0))
+        member.watches.pauses.call_later = host.call_later
         self.ticks_without_leader = 0
         self.history = History(host.now_ms)
         self.allows_partitions = settings.allows_partitions

@@ -43,6 +43,7 @@ class Options:
     think_us: tuple[int, int] = (1_000, 30_000)  # between two requests of one client
     lease_clients: int = 3
     watch_clients: int = 0
+    watch_pause_us: int = 0  # not 0: even a single watcher pauses, this long for each message
     lock_clients: int = 0
     users: tuple[str, ...] = ()  # the users that clients act as; empty: authentication stays disabled
     # Membership
@@ -151,6 +152,7 @@ def draw_options(seed: int, overrides: Overrides = Overrides()) -> Options:  # n
         value_damage_rate=sometimes(0.3, 0.5),
         mix_up_rate=sometimes(0.6, 0.5),
         lineage=random.choice((0, 0, 1)),
+        watch_pause_us=random.choice((0, 2_000, 20_000)),
     )
     given = {name: value for name, value in overrides._asdict().items() if value is not None}
     return replace(drawn, **given)

@@ -24,6 +24,7 @@ from miniraft.sim.network import Connections
 from miniraft.sim.world import Violation
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.store import StoreDamaged
+from miniraft.storage.watch.pauses import PauseRule
 from miniraft.tasks import Future, Task
 
 if TYPE_CHECKING:
@@ -86,6 +87,8 @@ class Process(Host):
         self.api = Context(service, OPERATIONS, _PROGRESS_INTERVAL_MS)
         member.watches.on_replay_due = self._schedule_replay
         member.watches.max_messages = self.random.choice(_MAX_WATCH_MESSAGES)
+        if pause_us := self._world.options.watch_pause_us:
+            member.watches.pauses.rule = PauseRule(min_messages=1, member_us=pause_us)
         self.later(self.random.randrange(self._tick_us), self._tick)
         self.wake()
 

@@ -277,3 +277,24 @@ def test_watches_that_replay_the_same_history_each_get_what_they_asked_for(api, 
         assert [event.prev_kv.value for event in got[1:]] == (
             wanted[:-1] if "prev_kv" in kind else [b""] * (puts - 1)
         )
+
+
+def test_many_watches_get_the_events_of_a_burst_together_and_each_what_it_asked_for(api):
+    def burst():
+        for number in range(20):
+            api.service.member.keyspace.put(rpc.PutRequest(key=b"a", value=b"%d" % number))
+
+    kinds = [{}, {}, {"prev_kv": True}, {"prev_kv": True, "fragment": True}] * 5
+    with watching(api) as client:
+        for kind in kinds:
+            client.create(b"a", **kind)
+        api.do(burst)  # in one turn of the event loop, so no pause ends meanwhile
+        first, rest = ([client.next() for _ in kinds] for _ in range(2))
+    assert {(response.header.revision, len(response.events)) for response in first} == {(2, 1)}
+    assert [(response.watch_id, response.header.revision) for response in rest] == [
+        (n, 21) for n in range(20)
+    ]
+    for kind, response in zip(kinds, rest, strict=True):
+        assert [(event.kv.value, event.prev_kv.value) for event in response.events] == [
+            (b"%d" % number, b"%d" % (number - 1) if kind else b"") for number in range(1, 20)
+        ]

@@ -1,13 +1,16 @@
 """The checkers find bugs planted in watches within a few seeds."""
 
+from dataclasses import replace
+
 from miniraft.sim.options import Options
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.watch import hub
 from miniraft.storage.watch.hub import WatchHub
-from miniraft.storage.watch.stream import Notice, Watcher, WatcherState, WatchStream
+from miniraft.storage.watch.stream import Notice, WatcherState, WatchStream
 from tests.sim.planted import expect_violation
 
 WATCHED = Options(safety_ms=6_000, watch_clients=6, keys=3, snapshot_count=40, catchup_entries=1)
+PAUSING = replace(WATCHED, watch_clients=12, watch_pause_us=50_000)
 
 
 def test_skipping_a_revision_when_a_watch_resumes(monkeypatch):
@@ -36,13 +39,14 @@ def test_repeating_a_revision_when_a_watch_resumes(monkeypatch):
 def test_sending_events_before_the_start_revision(monkeypatch):
     """A lagging member applies changes that the client has already received from another member."""
 
-    def push(self, watcher, revision, events):
-        if not watcher.stream.push_events(watcher, revision, events):
-            watcher.next_revision = revision
-            self._leave_synced(watcher)
-            self._join_slow(watcher)
+    push = WatchHub._push
 
-    monkeypatch.setattr(WatchHub, "_push", push)
+    def push_to_all(self, watchers, *what):
+        for watcher in watchers:
+            watcher.next_revision = 0
+        return push(self, watchers, *what)
+
+    monkeypatch.setattr(WatchHub, "_push", push_to_all)
     expect_violation(", receives", WATCHED)
 
 
@@ -56,22 +60,21 @@ def test_skipping_the_history(monkeypatch):
 
 
 def test_dropping_events_when_the_stream_is_full(monkeypatch):
-    def push(self, watcher, revision, events):
-        if revision >= watcher.next_revision:
-            watcher.stream.push_events(watcher, revision, events)
+    def send(self, watcher, events):
+        watcher.stream.push_events(watcher, events[-1].revision, events)
 
-    monkeypatch.setattr(WatchHub, "_push", push)
+    monkeypatch.setattr(WatchHub, "_send", send)
     expect_violation([", receives", "reports progress"], WATCHED, first_seed=2)
 
 
 def test_skipping_the_events_in_a_snapshot(monkeypatch):
-    def replace(self, keyspace):
+    def switch(self, keyspace):
         self._keyspace.on_changes = None
         self._keyspace = keyspace
         if self._synced_count:
             keyspace.on_changes = self._on_changes
 
-    monkeypatch.setattr(WatchHub, "replace_keyspace", replace)
+    monkeypatch.setattr(WatchHub, "replace_keyspace", switch)
     cut_off = Options(
         watch_clients=6, partition_rate=1, fault_ms=(500, 2_000), snapshot_count=5, catchup_entries=1
     )
@@ -91,6 +94,28 @@ def test_a_revision_in_two_messages(monkeypatch):
 def test_progress_ahead_of_events(monkeypatch):
     monkeypatch.setattr(WatchStream, "_is_complete", lambda self, watcher: True)
     expect_violation("reports progress up to", WATCHED, first_seed=11)
+
+
+def test_progress_ahead_of_gathered_events(monkeypatch):
+    def request_progress(self):
+        synced = [one.state is WatcherState.SYNCED for one in self.watchers.values()]
+        if synced and all(synced) and any(one.gathered for one in self.watchers.values()):
+            self._push_notice(Notice(-1, self._hub.revision))
+
+    monkeypatch.setattr(WatchStream, "request_progress", request_progress)
+    expect_violation("reports progress up to", PAUSING)
+
+
+def test_replaying_only_the_last_of_the_gathered_events(monkeypatch):
+    send = WatchHub._send
+
+    def from_the_last(self, watcher, events):
+        send(self, watcher, events)
+        if watcher.state is WatcherState.SLOW:
+            watcher.next_revision = events[-1].revision
+
+    monkeypatch.setattr(WatchHub, "_send", from_the_last)
+    expect_violation([", receives", "reports progress"], PAUSING, first_seed=5)
 
 
 def test_progress_between_the_events_of_a_revision(monkeypatch):
@@ -150,7 +175,7 @@ def test_prev_kv_left_out(monkeypatch):
 
 
 def test_ignoring_filters(monkeypatch):
-    monkeypatch.setattr(Watcher, "keeps", lambda self, *, is_delete: True)
+    monkeypatch.setattr(hub.WatcherIndex, "wanting", lambda self, change: self.watching(change.key))
     expect_violation(", receives", WATCHED)
 
 

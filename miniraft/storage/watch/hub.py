@@ -1,9 +1,10 @@
 """All watches of a member. Synced watchers receive new changes, the others replay the history.
 
-A synced watcher receives each change when it is applied. A watcher is behind if it requested an earlier
-revision, or if its stream was full when a change occurred. It then reads the history in small steps until it
-has caught up. For a slow client only its position is kept in memory, because the missed events are in the
-store. If a compaction removes them, the watch is cancelled instead of skipping events.
+A synced watcher receives each change when it is applied, or at the end of its pause (see `pauses.py`). A
+watcher is behind if it requested an earlier revision, or if its stream had no room for its events. It then
+reads the history in small steps until it has caught up. For a slow client only its position is kept in
+memory, because the missed events are in the store. If a compaction removes them, the watch is cancelled
+instead of skipping events.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 from miniraft.storage.keyspace.encoding import main_of, revision_key
 from miniraft.storage.steps import PAUSE
 from miniraft.storage.store import StoreDamaged
+from miniraft.storage.watch.pauses import MAX_GATHERED_BYTES, Pauses
 from miniraft.storage.watch.range_tree import RangeTree
 from miniraft.storage.watch.stream import EventsMessage, WatcherState, WatchEvent, WatchStream
 
@@ -37,6 +39,7 @@ _MAX_STEPS_AT_ONCE = 64  # if a write causes more work than this many steps, its
 
 _EVENT_OVERHEAD_BYTES = 32
 _size_bytes, _with_previous = attrgetter("size_bytes"), attrgetter("with_previous")
+_keeps_puts, _keeps_deletes = attrgetter("keeps_puts"), attrgetter("keeps_deletes")
 
 
 class WatchHub:
@@ -46,8 +49,9 @@ class WatchHub:
     until it returns False.
 
     Invariants: a watcher is in exactly one of `_synced`, `_replaying` and its stream's slow watchers,
-    according to its `state`; every synced watcher has received all events up to the current revision; the hub
-    listens to the keyspace's changes exactly while there are synced watchers.
+    according to its `state`; every synced watcher has received or gathered all events up to the current
+    revision, and no other watcher has gathered any; the hub listens to the keyspace's changes exactly while
+    there are synced watchers.
     """
 
     def __init__(self, keyspace: Keyspace) -> None:
@@ -55,6 +59,7 @@ class WatchHub:
         self.max_messages: int | None = None  # for new streams; None: MAX_MESSAGES
         self.event_count = 0  # sent since the start
         self.watcher_count = 0
+        self.pauses = Pauses(self.send_gathered)
         self._keyspace = keyspace
         self._streams: dict[WatchStream, None] = {}
         self._synced = WatcherIndex()
@@ -103,7 +108,8 @@ class WatchHub:
         """Makes synced watchers, by default all, read the changes from `revision` on from the history."""
         if watchers is None:
             watchers = chain.from_iterable(stream.watchers.values() for stream in self._streams)
-        for watcher in watchers:
+        for watcher in list(watchers):  # callbacks may cancel watches
+            self.send_gathered(watcher)
             if watcher.state is _SYNCED:
                 watcher.next_revision = max(watcher.next_revision, revision)
                 if watcher.next_revision <= self.revision:
@@ -127,6 +133,8 @@ class WatchHub:
         elif watcher.state is WatcherState.REPLAYING:
             del self._replaying[watcher]
         watcher.state = WatcherState.ENDED
+        if watcher.gathered:
+            watcher.gathered = []
 
     def stream_closed(self, stream: WatchStream) -> None:
         """Removes a closed stream, whose watchers have already been removed."""
@@ -162,18 +170,18 @@ class WatchHub:
             self._replay_from(revision)
         elif len(changes) == 1:
             change = changes[0]
-            watchers = self._synced.watching(change.key)
+            watchers = self._synced.wanting(change)
             if watchers:
-                events = [_event(self._keyspace, revision, change, watchers)]
-                for watcher in watchers:
-                    if watcher.keeps(is_delete=change.is_delete):
-                        self._push(watcher, revision, events)
+                event = _event(self._keyspace, revision, change, watchers)
+                self.pauses.begin(self._push(watchers, revision, [event], event.size_bytes))
         elif (found := self._events_by_watcher(revision, changes)) is None:
             for change in changes:
-                self._replay_from(revision, self._synced.watching(change.key))
+                self._replay_from(revision, self._synced.wanting(change))
         else:
+            served = []
             for watcher, events in found.items():
-                self._push(watcher, revision, events)
+                served += self._push((watcher,), revision, events, sum(map(_size_bytes, events)))
+            self.pauses.begin(served)
 
     def _events_by_watcher(
         self, revision: int, changes: Sequence[Change]
@@ -182,7 +190,7 @@ class WatchHub:
         events_left, bytes_left = _MAX_STEPS_AT_ONCE * _MAX_EVENTS, _MAX_STEPS_AT_ONCE * _MAX_BYTES
         found: dict[Watcher, list[WatchEvent]] = {}
         for change in changes:
-            watchers = self._synced.watching(change.key)
+            watchers = self._synced.wanting(change)
             if watchers:
                 event = _event(self._keyspace, revision, change, watchers)
                 events_left -= len(watchers)
@@ -190,32 +198,68 @@ class WatchHub:
                 if events_left < 0 or bytes_left < 0:
                     return None
                 for watcher in watchers:
-                    if watcher.keeps(is_delete=change.is_delete):
-                        found.setdefault(watcher, []).append(event)
+                    found.setdefault(watcher, []).append(event)
         return found
 
-    def _push(self, watcher: Watcher, revision: int, events: Sequence[WatchEvent]) -> None:
-        if revision < watcher.next_revision or watcher.state is not _SYNCED:
-            return  # it starts at a later revision, or a callback for this change has cancelled it
-        if not watcher.stream.push_events(watcher, revision, events):
-            watcher.next_revision = revision
+    def _push(
+        self, watchers: Iterable[Watcher], revision: int, events: Sequence[WatchEvent], size_bytes: int
+    ) -> list[Watcher]:
+        """Sends or gathers the events of one revision. Returns the watchers that were not pausing."""
+        served = []
+        for watcher in watchers:
+            if revision < watcher.next_revision or watcher.state is not _SYNCED:
+                continue  # it starts at a later revision, or a callback for this change has cancelled it
+            if watcher.gathered is None:
+                self._send(watcher, events)
+                served.append(watcher)
+            elif watcher.gathered_bytes + size_bytes <= MAX_GATHERED_BYTES:
+                watcher.gathered += events
+                watcher.gathered_bytes += size_bytes
+            else:
+                self._overflow(watcher, events, size_bytes)
+        return served
+
+    def _overflow(self, watcher: Watcher, events: Sequence[WatchEvent], size_bytes: int) -> None:
+        """Makes room for events by sending those gathered before; sends them too if they are large."""
+        self.send_gathered(watcher)
+        if watcher.state is not _SYNCED:
+            return
+        if size_bytes > MAX_GATHERED_BYTES:
+            self._send(watcher, events)
+        else:
+            watcher.gathered, watcher.gathered_bytes = list(events), size_bytes
+
+    def send_gathered(self, watcher: Watcher) -> None:
+        """Sends the events that a watcher has gathered, if any. Its pause continues."""
+        if events := watcher.gathered:
+            watcher.gathered, watcher.gathered_bytes = [], 0
+            self._send(watcher, events)
+
+    def _send(self, watcher: Watcher, events: Sequence[WatchEvent]) -> None:
+        """Sends the next events of a synced watcher. If there is no room, it replays them later."""
+        if not watcher.stream.push_events(watcher, events[-1].revision, events):
+            watcher.next_revision = events[0].revision
             self._leave_synced(watcher)
             self._join_slow(watcher)
 
     def message(self, watcher: Watcher, revision: int, events: Sequence[WatchEvent]) -> EventsMessage:
         """Returns the message with these events for a watcher.
 
-        The last message is reused if it is equal, which is common when many watchers receive the same change.
+        Many watchers often receive the same events in a row. They then share the list, or the whole message,
+        and with it the encoding.
         """
         last = self._last_message
-        if (
-            last.events is events
-            and last.watch_id == watcher.watch_id
-            and last.with_previous is watcher.with_previous
-            and last.may_fragment is watcher.may_fragment
-        ):
-            return last
-        size_bytes = sum(map(_size_bytes, events))
+        if last.events is events or last.events == events:
+            if (
+                last.watch_id == watcher.watch_id
+                and last.revision == revision
+                and last.with_previous is watcher.with_previous
+                and last.may_fragment is watcher.may_fragment
+            ):
+                return last
+            events, size_bytes = last.events, last.size_bytes
+        else:
+            size_bytes = sum(map(_size_bytes, events))
         message = EventsMessage(
             watcher.watch_id, revision, events, watcher.with_previous, watcher.may_fragment, size_bytes
         )
@@ -323,6 +367,11 @@ class WatcherIndex:
             self._ranges.collect(key, found)
         return found
 
+    def wanting(self, change: Change) -> list[Watcher]:
+        """Returns the watchers of a change's key whose filters accept it."""
+        found = self.watching(change.key)
+        return found and list(filter(_keeps_deletes if change.is_delete else _keeps_puts, found))
+
 
 class _Reading:
     """A part of the history, read for a group of watchers.
@@ -370,11 +419,7 @@ class _Reading:
         return start
 
     def _take(self, revision: int, change: Change) -> None:
-        watchers = [
-            watcher
-            for watcher in self._watchers.watching(change.key)
-            if revision >= watcher.next_revision and watcher.keeps(is_delete=change.is_delete)
-        ]
+        watchers = [one for one in self._watchers.wanting(change) if revision >= one.next_revision]
         self._events += 1 + len(watchers)
         self._bytes += len(change.pair)
         if watchers:

@@ -37,10 +37,10 @@ class WatchEvent:
 
 
 class EventsMessage(NamedTuple):
-    """Events for one watcher: all those of one revision, or of several revisions while it catches up."""
+    """Events for one watcher: all those of one revision, or of several after a pause or from history."""
 
     watch_id: int
-    revision: int  # for the response header: that of the events, or the current one while catching up
+    revision: int  # for the response header: that of the last event, or the current one while catching up
     events: Sequence[WatchEvent]
     with_previous: bool
     may_fragment: bool  # whether a large message may be split
@@ -80,11 +80,13 @@ class Watcher:
 
     Invariant: the stream has received all events of this watcher below `next_revision`, and none from there
     on. While the watcher is synced, `next_revision` is not updated: if it is lower than the current revision
-    + 1, that one applies instead.
+    + 1, that one applies instead, or the revision of the first event that it has gathered.
     """
 
     __slots__ = (
         "end",
+        "gathered",
+        "gathered_bytes",
         "has_had_events",
         "is_single_key",
         "keeps_deletes",
@@ -114,10 +116,8 @@ class Watcher:
         self.next_revision = request.start_revision
         self.state = WatcherState.REPLAYING
         self.has_had_events = False  # since the last progress interval
-
-    def keeps(self, *, is_delete: bool) -> bool:
-        """Returns whether the filters accept this kind of change."""
-        return self.keeps_deletes if is_delete else self.keeps_puts
+        self.gathered: list[WatchEvent] | None = None  # the events of its pause; None: it does not pause
+        self.gathered_bytes = 0
 
 
 def bounds_of(request: WatchCreateRequest) -> tuple[bytes, bytes | None]:
@@ -141,8 +141,8 @@ class WatchStream:
     covers. `on_ready` is called when the queue becomes non-empty. `send_at_once` may be set to a function
     that tries to send an event message immediately, without queueing it, and returns whether it did.
     `may_hold` may be set to a function that returns whether there is memory for events of some size; after a
-    refusal, the watcher continues once the queue is empty or `resume` is called. `max_messages` overrides
-    MAX_MESSAGES.
+    refusal, the watcher continues once the queue is empty or `resume` is called. `may_pause` may be set to
+    allow the pauses of `pauses.py`. `max_messages` overrides MAX_MESSAGES.
 
     Invariants: the queue holds at most `max_messages` event messages plus one for each watcher, and
     MAX_BYTES of events (the last message may exceed this). Each watcher that found the queue full is in
@@ -154,6 +154,7 @@ class WatchStream:
         self.watchers: dict[int, Watcher] = {}
         self.send_at_once: Callable[[EventsMessage], bool] | None = None
         self.may_hold: Callable[[int], bool] | None = None
+        self.may_pause = False
         self._hub = hub
         self._on_ready = on_ready
         self._max_messages = MAX_MESSAGES if max_messages is None else max_messages
@@ -187,13 +188,17 @@ class WatchStream:
 
     def cancel(self, watch_id: int) -> None:
         """Cancels a watch and queues the response. As in etcd, there is no response for an unknown id."""
-        watcher = self.watchers.get(watch_id)
+        if watch_id in self.watchers:
+            self._hub.send_gathered(self.watchers[watch_id])
+        watcher = self.watchers.get(watch_id)  # a callback may have ended it
         if watcher is not None:
             self._forget(watcher)
             self._push_notice(Notice(watch_id, self._hub.revision, canceled=True))
 
     def request_progress(self) -> None:
         """Queues a progress notification for the whole stream, but only if all its watches are up to date."""
+        for watcher in list(self.watchers.values()):
+            self._hub.send_gathered(watcher)
         if self.watchers and all(map(self._is_complete, self.watchers.values())):
             self._push_notice(Notice(NO_WATCH_ID, self._hub.revision))
 
@@ -337,7 +342,8 @@ class WatchStream:
 
     def _is_complete(self, watcher: Watcher) -> bool:
         """Returns whether all events of the watch up to the current revision have been pushed."""
-        return watcher.state is WatcherState.SYNCED and watcher.start_revision <= self._hub.revision
+        is_current = watcher.state is WatcherState.SYNCED and not watcher.gathered
+        return is_current and watcher.start_revision <= self._hub.revision
 
     def _forget(self, watcher: Watcher) -> None:
         del self.watchers[watcher.watch_id]

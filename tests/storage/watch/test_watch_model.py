@@ -12,9 +12,10 @@ from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.watch import hub as hub_module
 from miniraft.storage.watch import stream as stream_module
+from miniraft.storage.watch.pauses import PauseRule
 from miniraft.storage.watch.stream import WatcherState
 from tests.storage.keyspace.helpers import compact, delete_operation, put_operation, txn
-from tests.storage.watch.watching import NODELETE, NOPUT, Client, catch_up, new_hub
+from tests.storage.watch.watching import NODELETE, NOPUT, Client, Timers, catch_up, new_hub
 
 KEYS = [b"a", b"b", b"ba", b"c", b"d"]
 keys = st.sampled_from(KEYS)
@@ -52,6 +53,7 @@ class WatchMachine(RuleBasedStateMachine):
     def __init__(self):
         super().__init__()
         self.keyspace, self.hub = new_hub()
+        self.timers = Timers(self.hub)
         self.history = []  # (kind, key, value, revision)
         self.previous = {}  # (key, revision) -> value one revision earlier
         self.clients = []
@@ -64,11 +66,16 @@ class WatchMachine(RuleBasedStateMachine):
         stream_module.MAX_MESSAGES, stream_module.MAX_BYTES = 3, 500
         hub_module.MAX_REVISIONS, hub_module._MAX_WATCHERS, hub_module._MAX_EVENTS = 5, 2, 6
         self.clients = [(Client(self.hub), {}), (Client(self.hub), {})]
+        self.saved_gathered_bytes, hub_module.MAX_GATHERED_BYTES = hub_module.MAX_GATHERED_BYTES, 200
+        self.hub.pauses.rule = PauseRule(min_messages=1, member_us=1000)
+        self.clients[0][0].stream.may_pause = True
 
     def teardown(self):
         if hasattr(self, "saved"):
             stream_module.MAX_MESSAGES, stream_module.MAX_BYTES = self.saved
             hub_module.MAX_REVISIONS, hub_module._MAX_WATCHERS, hub_module._MAX_EVENTS = self.saved_steps
+            hub_module.MAX_GATHERED_BYTES = self.saved_gathered_bytes
+        self.end_pauses()
         for client, expected in self.clients:
             catch_up(self.hub, client)
             for watch_id, expectation in expected.items():
@@ -164,6 +171,10 @@ class WatchMachine(RuleBasedStateMachine):
     @rule(client_index=st.integers(0, 1))
     def request_progress(self, client_index):
         self.clients[client_index][0].stream.request_progress()
+
+    @rule()
+    def end_pauses(self):
+        self.timers.fire()
 
     @rule()
     def replay(self):

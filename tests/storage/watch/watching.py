@@ -99,3 +99,18 @@ def catch_up(hub, *clients):
         taken = [client.read() for client in clients]
         if not more and not any(taken):
             return
+
+
+class Timers:
+    """Holds the timers of a hub's pauses until the test fires them."""
+
+    def __init__(self, hub):
+        self._pending = []
+        hub.pauses.call_later = lambda *timer: self._pending.append(timer)
+
+    def fire(self):
+        """Ends the current pauses; returns their lengths in milliseconds."""
+        due, self._pending = self._pending, []
+        for _, callback in due:
+            callback()
+        return [delay_ms for delay_ms, _ in due]
