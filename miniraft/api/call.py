@@ -389,7 +389,7 @@ class StreamCall(Call):
     requests_have_ended: bool
     fault: EtcdError | None  # a malformed request after `requests`: no more are accepted
     incoming: Signal
-    on_incoming: Callable[[], None]  # called after a request, the end of requests, or a fault
+    on_incoming: Callable[[], None]  # called when requests begin to queue, after their end, or after a fault
     room: Signal  # set when the client has read enough for more to be sent
     background: Task | None  # see `run_in_background`
     shares_responses = True  # with other streams that send the same bytes
@@ -520,7 +520,8 @@ class StreamCall(Call):
         """Queues a serialized request from the client."""
         if self.fault is None:
             self.requests.append(request)
-            self.on_incoming()
+            if len(self.requests) == 1:
+                self.on_incoming()
 
     def refuse_request(self, fault: EtcdError) -> None:
         """Reports a malformed request. The call fails once the requests before it are processed."""

@@ -71,9 +71,7 @@ class GrpcStreamCall(_GrpcCall, StreamCall):
         self._open()
         self.begin()
 
-    def message_received(self, message: bytes) -> None:
-        """See GrpcServerCall."""
-        self.add_request(message)
+    message_received = StreamCall.add_request
 
     def message_rejected(self, error: EtcdError) -> None:
         self.refuse_request(error)

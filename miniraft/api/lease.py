@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.operation import replicated, stream, unary
 from miniraft.api.pieces import repeated_in_steps
-from miniraft.api.renewals import MAX_BATCH, renewal
+from miniraft.api.renewals import MAX_BATCH, renewals
 from miniraft.errors import LeaseNotFound
 from miniraft.member.commands import RequestKind
 from miniraft.pb import rpc_pb2 as rpc
@@ -107,8 +107,7 @@ async def keep_alive(call: StreamCall) -> None:
             for lease_id in lease_ids:
                 authorization.check_lease_write(caller, lease_id)
         header = call.header_field()  # with the revision before the renewal, as in `SharedRenewals`
-        renewed = zip(lease_ids, await service.renew_leases(lease_ids), strict=True)
-        call.send_all_now([header + renewal(lease_id, times) for lease_id, times in renewed])
+        call.send_all_now(renewals(header, lease_ids, await service.renew_leases(lease_ids)))
 
 
 @unary(_LEASE + "LeaseTimeToLive", json=("lease/timetolive", "kv/lease/timetolive"))

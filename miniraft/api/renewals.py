@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from miniraft.api.call import StreamCall
     from miniraft.api.responses import HeaderWriter
-    from miniraft.member.lease_deadlines import LeaseTimes
+    from miniraft.member.primary_lessor import LeaseAnswers
     from miniraft.member.service import Service
 
 # LeaseKeepAliveResponse
@@ -30,10 +30,14 @@ _parse: Final = LeaseKeepAliveRequest.FromString
 MAX_BATCH: Final = 1000  # leases per stream in a batch; a batch with as many gets no further streams
 
 
-def renewal(lease_id: int, times: LeaseTimes | None) -> bytes:
-    """Returns a LeaseKeepAliveResponse without its header."""
-    ttl = b"" if times is None else _TTL + varint(times.granted_ttl_seconds)
-    return _ID + varint(lease_id % UNSIGNED) + ttl
+def renewals(header: bytes, lease_ids: Sequence[int], answers: LeaseAnswers) -> list[bytes]:
+    """Returns a serialized LeaseKeepAliveResponse for each lease."""
+    start = header + _ID
+    ttls = {one: b"" if one is None else _TTL + varint(one.granted_ttl_seconds) for one in set(answers)}
+    return [
+        start + varint(lease_id % UNSIGNED) + ttls[one]
+        for lease_id, one in zip(lease_ids, answers, strict=True)
+    ]
 
 
 class SharedRenewals:
@@ -116,12 +120,12 @@ class SharedRenewals:
         asked: Sequence[tuple[StreamCall, int]],
         lease_ids: Sequence[int],
         header: bytes,
-        times: Sequence[LeaseTimes | None] | None,
+        times: LeaseAnswers | None,
         error: BaseException | None,
     ) -> None:
         if times is None or error is not None:  # let the coroutines retry, and report errors that remain
             times = [AWAITS_ENTRY] * len(lease_ids)
-        responses = [header + renewal(lease_id, one) for lease_id, one in zip(lease_ids, times, strict=True)]
+        responses = renewals(header, lease_ids, times)
         are_all_renewed = AWAITS_ENTRY not in times
         start = 0
         for call, end in asked:

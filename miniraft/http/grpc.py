@@ -140,7 +140,7 @@ class GrpcStream(Http2Stream):
         """Whether further messages are ignored."""
         raise NotImplementedError
 
-    def message_received(self, message: bytes) -> None:
+    def message_received(self, message: bytes, /) -> None:
         """A message arrived. It counts against the flow-control window until `message_consumed`."""
         raise NotImplementedError
 

@@ -129,12 +129,9 @@ class LeaseDeadlines:
             else:
                 timed.assume_kept_alive(now_ms)
             self._timed[lease.id] = timed
+        self.find: Callable[[int], TimedLease | None] = self._timed.get  # by id
         self._ends = DueQueue(self._timed.values(), _deadline)
         self._checkpoints = DueQueue(self._timed.values(), _checkpoint if checkpoints else lambda _: None)
-
-    def find(self, lease_id: int) -> TimedLease | None:
-        """Returns the lease with this id, or None."""
-        return self._timed.get(lease_id)
 
     def granted(self, lease: Lease, now_ms: int) -> TimedLease:
         """Adds a new lease."""

@@ -115,7 +115,9 @@ class PrimaryLessor:
         self._term = 0
         self._deadlines = LeaseDeadlines((), 0, 0)
         self._next_pass_ms = 0
-        self._restarted: list[TimedLease] = []  # granted or renewed since the last tick: see `_restart_ttls`
+        self._restarted: set[TimedLease] = (
+            set()
+        )  # granted or renewed since the last tick: see `_restart_ttls`
         self._expired: deque[TimedLease] = deque()  # to be revoked
         self._revoking: dict[int, TimedLease] = {}  # by request id
         self._renewals: list[_Renewal] = []  # that have to clear a checkpoint in the log
@@ -164,30 +166,37 @@ class PrimaryLessor:
         self._log_renewals()
 
     def _answer(self, question: LeaseQuestion, clock_ms: int) -> None:
+        found = map(self._deadlines.find, question.lease_ids)
         if question.renew:
-            question.answers = [self._renew(question, lease_id, clock_ms) for lease_id in question.lease_ids]
+            question.answers = self._renew(question, found, clock_ms)
         else:
-            found = map(self._deadlines.find, question.lease_ids)
             question.answers = [_times(timed, clock_ms) for timed in found]
         self._reply_if_complete(question)
 
-    def _renew(self, question: LeaseQuestion, lease_id: int, clock_ms: int) -> LeaseTimes | None:
-        timed = self._deadlines.find(lease_id)
-        if timed is None:
-            return None
-        if question.at_once and (timed.checkpoint_in_log or timed.has_ended(clock_ms)):
-            return AWAITS_ENTRY
-        if timed.has_ended(clock_ms):
-            question.awaited_entries += 1
-            self._until_revoked.setdefault(lease_id, []).append(question)
-            return None
-        timed.renew(clock_ms)
-        self._restarted.append(timed)
-        self.counters.renewed += 1
-        if timed.checkpoint_in_log:
-            question.awaited_entries += 1
-            self._renewals.append(_Renewal(question, timed))
-        return timed.whole_time
+    def _renew(
+        self, question: LeaseQuestion, leases: Iterable[TimedLease | None], clock_ms: int
+    ) -> list[LeaseTimes | None]:
+        answers: list[LeaseTimes | None] = []
+        renewed = []
+        for timed in leases:
+            if timed is None:
+                answers.append(None)
+            elif not (timed.has_ended(clock_ms) or (timed.checkpoint_in_log and question.at_once)):
+                timed.renew(clock_ms)
+                renewed.append(timed)
+                answers.append(timed.whole_time)
+                if timed.checkpoint_in_log:
+                    question.awaited_entries += 1
+                    self._renewals.append(_Renewal(question, timed))
+            elif question.at_once:
+                answers.append(AWAITS_ENTRY)
+            else:  # expired
+                question.awaited_entries += 1
+                self._until_revoked.setdefault(timed.lease.id, []).append(question)
+                answers.append(None)
+        self._restarted.update(renewed)
+        self.counters.renewed += len(renewed)
+        return answers
 
     def _log_renewals(self) -> None:
         if self._renewals:
@@ -232,7 +241,7 @@ class PrimaryLessor:
             if lessor.find(lease.id) is lease:
                 self.counters.granted_ttl_seconds.observe(lease.ttl_seconds)
                 if self._term:
-                    self._restarted.append(self._deadlines.granted(lease, clock_ms))
+                    self._restarted.add(self._deadlines.granted(lease, clock_ms))
             else:
                 self.counters.revoked += 1
                 self._deadlines.revoked(lease)

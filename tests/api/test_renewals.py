@@ -90,7 +90,7 @@ def test_renewals_that_arrive_during_a_batch_form_the_next_batch(lessor, context
     assert (lessor.shared, first.ttls) == ([], [])
     future.resolve([RENEWED, None, RENEWED])
     assert (first.ttls, second.ttls) == ([(1, TTL), (2, 0)], [(3, TTL)])
-    lessor.renew(4, 5)
+    lessor.renew(5, 4)  # the stream that has just been served comes last
     assert (first.ttls[2:], second.ttls[1:]) == ([(5, TTL)], [(4, TTL)])
     endpoint = context.endpoints["/etcdserverpb.Lease/LeaseKeepAlive"]
     assert (endpoint.messages_received, endpoint.messages_sent) == (5, 5)
