@@ -33,7 +33,8 @@ _SYNCED: Final = WatcherState.SYNCED  # in Python 3.11, access to an enum member
 
 # Limits for one step. A large revision takes several steps, because it is never split between messages.
 _MAX_WATCHERS = 256
-_MAX_EVENTS = 2000  # events read and events assigned to watchers
+_MAX_EVENTS = 2000  # that are read, or sent
+_WATCHERS_PER_EVENT = 16  # assigning an event to so many watchers takes about as long as reading one
 _MAX_BYTES = 1024 * 1024
 _MAX_STEPS_AT_ONCE = 64  # if a write causes more work than this many steps, its watchers replay it instead
 
@@ -420,7 +421,7 @@ class _Reading:
 
     def _take(self, revision: int, change: Change) -> None:
         watchers = [one for one in self._watchers.wanting(change) if revision >= one.next_revision]
-        self._events += 1 + len(watchers)
+        self._events += 1 + len(watchers) // _WATCHERS_PER_EVENT
         self._bytes += len(change.pair)
         if watchers:
             event = _event(self._keyspace, revision, change, watchers)

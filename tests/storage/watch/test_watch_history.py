@@ -253,6 +253,18 @@ def test_a_message_holds_no_more_than_a_thousand_revisions_and_a_megabyte():
     assert len(client.seen()) == 2510
 
 
+def test_many_watchers_that_replay_together_still_get_many_events_in_a_message():
+    keyspace, hub = new_hub()
+    for _ in range(300):
+        put(keyspace, b"a")
+    client = Client(hub)
+    for _ in range(100):
+        client.watch(b"a", start_revision=2)
+    catch_up(hub, client)
+    assert all(client.revisions(watch_id) == list(range(2, 302)) for watch_id in range(100))
+    assert len(client.messages) - len(client.notices) == 2 * 100
+
+
 def test_a_large_revision_is_not_split_across_messages():
     keyspace, hub = new_hub()
     for number in range(3000):
