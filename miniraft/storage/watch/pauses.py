@@ -30,7 +30,7 @@ class PauseRule(NamedTuple):
     """How long a watcher pauses after messages were sent to several at once."""
 
     min_messages: int = 16  # after fewer, none pauses
-    member_us: int = 10  # for each message on any stream, which leaves the member time for its other work
+    member_us: int = 20  # for each message on any stream, which leaves the member time for its other work
     client_us: int = 500  # for each further message on its own stream, which one thread has to read
 
     def pause_ms(self, messages: int, on_its_stream: int) -> int:

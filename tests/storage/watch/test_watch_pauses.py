@@ -56,7 +56,7 @@ def test_the_first_event_leaves_at_once_and_the_next_ones_together():
 
 @pytest.mark.parametrize(
     ("streams", "on_each", "pauses_ms"),
-    [(1, 15, []), (99, 1, []), (100, 1, [1]), (1000, 1, [10]), (2, 8, [3]), (1, 2000, [MAX_PAUSE_MS])],
+    [(1, 15, []), (49, 1, []), (50, 1, [1]), (1000, 1, [20]), (2, 8, [3]), (1, 2000, [MAX_PAUSE_MS])],
 )
 def test_the_pause_grows_with_the_messages_up_to_a_limit(streams, on_each, pauses_ms):
     keyspace, hub, timers = pausing_hub()
