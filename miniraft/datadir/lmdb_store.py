@@ -52,6 +52,7 @@ if TYPE_CHECKING:
 MAX_LAYER_OPERATIONS: Final = 16_384
 _VALUES_AT_ONCE = 64
 _LARGE_VALUES_AT_ONCE = 8  # each may have a megabyte or more
+_WITHOUT_CHECKSUM = slice(-CHECKSUM_BYTES)
 _LOAD_BYTES = 32 << 20
 _OPERATION_OVERHEAD_BYTES = 150  # the approximate memory of a change, without key and value
 _SPARE_ADDRESS_BYTES = 256 << 20  # not given to the map, so that requests still find memory
@@ -115,30 +116,30 @@ class LmdbStore(CheckedStore):
         return stored[:-CHECKSUM_BYTES]
 
     def get_many(self, bucket: Bucket, keys: Sequence[bytes], max_bytes: int) -> list[bytes]:
-        if self.failure is not None:
-            raise self.refusal()
-        uncommitted = [values for values in self._values[bucket] if values]
         at_once = _LARGE_VALUES_AT_ONCE if self._has_large[bucket] else _VALUES_AT_ONCE
         found: list[bytes] = []
         for first in range(0, len(keys), at_once):
-            some = keys[first : first + at_once]
-            is_committed = all(values.keys().isdisjoint(some) for values in uncommitted)
-            values = self._read_committed(bucket, some) if is_committed else self._read_each(bucket, some)
+            values = self.get_all(bucket, keys[first : first + at_once])
             found += values
             max_bytes -= sum(map(len, values))
             if max_bytes <= 0:
                 break
         return found
 
-    def _read_committed(self, bucket: Bucket, keys: Sequence[bytes]) -> list[bytes]:
-        """Reads keys without uncommitted changes. Uses only C functions, as long ranges are read here."""
+    def get_all(self, bucket: Bucket, keys: Sequence[bytes]) -> list[bytes]:
+        """See `Store.get_all`. Committed keys need only C functions, as long ranges are read here."""
+        if self.failure is not None:
+            raise self.refusal()
+        for values in self._values[bucket]:
+            if values and not values.keys().isdisjoint(keys):
+                return self._read_each(bucket, keys)
         try:
             stored = list(map(self._reader.get, keys, repeat(None), repeat(self._databases[bucket])))
         except lmdb.Error as error:
             raise self.fail(error) from error
         if None in stored or crc32c(b"".join(chain.from_iterable(zip(keys, stored, strict=True)))):
             return self._read_each(bucket, keys)  # finds the damaged value and raises
-        return [value[:-CHECKSUM_BYTES] for value in stored]
+        return [value[_WITHOUT_CHECKSUM] for value in stored]
 
     def _read_each(self, bucket: Bucket, keys: Sequence[bytes]) -> list[bytes]:
         found = []

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from itertools import takewhile
-from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Generic, NamedTuple, TypeAlias, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -22,9 +22,7 @@ Waiter = TypeVar("Waiter")
 _RETRY_AFTER_FAILURE_MS = 50
 
 
-class _Read(NamedTuple, Generic[Waiter]):
-    waiter: Waiter
-    deadline_ms: int
+_Read: TypeAlias = tuple[Waiter, int]  # with its deadline in ms
 
 
 class _ConfirmedRound(NamedTuple, Generic[Waiter]):
@@ -82,7 +80,7 @@ class ReadRequests(Generic[Waiter]):
 
     def add(self, waiter: Waiter, now_ms: int) -> None:
         """Adds a read to the next round. Its `waiter` is returned by exactly one `take_` method."""
-        self._waiting.append(_Read(waiter, now_ms + self._timeout_ms))
+        self._waiting.append((waiter, now_ms + self._timeout_ms))
 
     def ask(self, raft: Raft, now_ms: int) -> None:
         """Starts a round if none is in progress, or retries one that is overdue."""
@@ -118,7 +116,7 @@ class ReadRequests(Generic[Waiter]):
         """Removes the confirmed reads whose read index is at or below the applied index."""
         confirmed, servable = self._confirmed, []
         while confirmed and confirmed[0].read_index <= applied:
-            servable += [read.waiter for read in confirmed.popleft().reads]
+            servable += [waiter for waiter, _ in confirmed.popleft().reads]
         return servable
 
     def leader_changed(self, leader: int) -> None:
@@ -140,7 +138,7 @@ class ReadRequests(Generic[Waiter]):
             self._slow_until_ms = now_ms + self._timeout_ms
             if self._figures is not None:
                 self._figures.read_rounds_slow += 1
-        if self._confirmed and self._confirmed[0].reads[0].deadline_ms <= now_ms:
+        if self._confirmed and self._confirmed[0].reads[0][1] <= now_ms:
             kept = [
                 _ConfirmedRound(index, _split_expired(reads, now_ms, expired))
                 for index, reads in self._confirmed
@@ -156,7 +154,7 @@ class ReadRequests(Generic[Waiter]):
         self._waiting = []
         self._confirmed.clear()
         self._end_round()
-        return [read.waiter for read in reads]
+        return [waiter for waiter, _ in reads]
 
     def _end_round(self) -> None:
         self._round = []
@@ -165,6 +163,6 @@ class ReadRequests(Generic[Waiter]):
 
 def _split_expired(reads: list[_Read[Waiter]], now_ms: int, expired: list[Waiter]) -> list[_Read[Waiter]]:
     """Moves the reads that have timed out to `expired` and returns the rest. `reads` are oldest first."""
-    overdue = [read.waiter for read in takewhile(lambda read: read.deadline_ms <= now_ms, reads)]
+    overdue = [waiter for waiter, _ in takewhile(lambda read: read[1] <= now_ms, reads)]
     expired += overdue
     return reads[len(overdue) :]

@@ -7,6 +7,7 @@ current state to the durable one, and `crash` returns a store with only the dura
 from __future__ import annotations
 
 import errno
+import sys
 from itertools import chain
 from typing import TYPE_CHECKING
 
@@ -79,6 +80,9 @@ class MemoryStore(CheckedStore):
             if max_bytes <= 0:
                 break
         return values
+
+    def get_all(self, bucket: Bucket, keys: Sequence[bytes]) -> list[bytes]:
+        return self.get_many(bucket, keys, sys.maxsize)
 
     def scan(
         self, bucket: Bucket, start: bytes = b"", end: bytes | None = None

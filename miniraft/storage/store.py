@@ -97,6 +97,9 @@ class Store(Protocol):
         Raises StoreDamaged if a key is missing.
         """
 
+    def get_all(self, bucket: Bucket, keys: Sequence[bytes]) -> list[bytes]:
+        """Like `get_many`, for a caller that knows a bound on the size of the values."""
+
     def damaged(self, reason: str) -> StoreDamaged:
         """Records that the data is corrupt, and returns the error to raise."""
 

@@ -20,6 +20,9 @@ class DictStore:
     def get_many(self, bucket, keys, max_bytes):
         return [self.buckets[bucket][key] for key in keys]
 
+    def get_all(self, bucket, keys):
+        return [self.get(bucket, key) for key in keys]
+
     def damaged(self, reason):
         return StoreDamaged(self.name, reason)
 

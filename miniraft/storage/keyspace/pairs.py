@@ -124,9 +124,7 @@ class Pairs:
             return RangeResult(current, (), False, 0)
         newest = index.newest
         places = [newest[name[-1]][name][PLACE] for name in keys]
-        return RangeResult(
-            current, self.store.get_many(_KEY, places, STEP_BYTES + 1), count > len(keys), count
-        )
+        return RangeResult(current, self.store.get_all(_KEY, places), count > len(keys), count)
 
     def range(
         self, request: RangeRequest, revision: int, current: int, *, is_counted: bool = True

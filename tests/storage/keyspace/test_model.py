@@ -112,7 +112,7 @@ def test_a_member_without_the_client_reads_no_pair(monkeypatch):
     keyspace = KeyspaceEndpoint().keyspace
     for key in (b"a", b"b", b"c"):
         keyspace.put(rpc.PutRequest(key=key))
-    for method in ("get", "get_many"):
+    for method in ("get", "get_many", "get_all"):
         monkeypatch.setattr(keyspace._store, method, None)
     put, delete = rpc.PutRequest(key=b"a", prev_kv=True), rpc.DeleteRangeRequest(key=b"b", prev_kv=True)
     listed = {"request_range": {"key": b"a", "range_end": b"z"}}
