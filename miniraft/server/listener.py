@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import select
 import socket
 import ssl
 from dataclasses import dataclass, field
@@ -42,6 +43,7 @@ _log = logging.getLogger("miniraft.listener")
 HANDSHAKE_SECONDS = 20.0
 _PAUSE_WITHOUT_DESCRIPTORS_SECONDS = 0.2
 _PAUSE_WITHOUT_SLOTS_SECONDS = 0.02
+_TLS_CLOSE_SECONDS, _TLS_CLOSE_CHECKS = 0.2, 8
 _WARNINGS_A_SECOND = 5
 _MAX_HELD_BYTES = 4096  # of a connection; reading pauses after that
 _TLS_RECORD = 22  # the first byte of a handshake (RFC 8446, 5.1)
@@ -336,6 +338,7 @@ class AcceptedConnection(SocketConnection):
         self._listener = listener
         self._early = b""  # not enough bytes yet to determine the version, or the listener holds them
         self.is_draining = False
+        self._checks_with_room = 0  # in a row, while TLS is closing
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -390,6 +393,28 @@ class AcceptedConnection(SocketConnection):
         if self._early and self._listener.is_holding:
             self._waiting_since_ms = int(self._loop.time() * 1000)  # it is the client that waits
         super().check_timeouts()
+        if self.is_draining and self.remote.is_secure and self.transport.is_closing():
+            self._hasten_tls_close()
+
+    def _hasten_tls_close(self) -> None:
+        """Aborts once all is written, because an idle client answers TLS's close only at its next call.
+
+        The buffer below TLS is hidden. It is empty if the socket keeps having room; having room once may only
+        mean that the client has just read.
+        """
+        self._checks_with_room = self._checks_with_room + 1 if self._has_room() else 0
+        if self._checks_with_room > _TLS_CLOSE_CHECKS:
+            self.transport.abort()
+        else:
+            self.check_timeouts_in(_TLS_CLOSE_SECONDS / _TLS_CLOSE_CHECKS)
+
+    def _has_room(self) -> bool:
+        accepted = self.transport.get_extra_info("socket")
+        if accepted is None or accepted.fileno() < 0 or self.transport.get_write_buffer_size():
+            return False
+        room = select.poll()
+        room.register(accepted.fileno(), select.POLLOUT)
+        return bool(room.poll(0))
 
     def input_took_long(self, seconds: float) -> None:
         if self.http is not None:

@@ -1,11 +1,14 @@
 """TLS on the client port: access control, certificate reloading, and stalled handshakes."""
 
 import contextlib
+import http.client
+import json
 import logging
 import select
 import ssl
 import time
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import grpc
@@ -13,6 +16,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 
 from miniraft.pb.rpc_pb2 import PutRequest, PutResponse
+from miniraft.server import connections
 from miniraft.server import listener as listener_module
 from miniraft.server.listener import Listener
 from miniraft.server.sockets import ListenError
@@ -368,3 +372,43 @@ def test_only_clients_with_an_allowed_common_name_are_served(authority):
     with served_to_clients_of(authority, allowed_common_names=("api",)) as api:
         assert is_accepted(api, authority, authority.issue("api"))
         assert not is_accepted(api, authority, authority.issue("other"))
+
+
+# Stopping -------------------------------------------------------------------------------------
+@contextlib.contextmanager
+def a_connection(authority):
+    """Yields the API and a TLS socket, which reads only when the test does."""
+    context = ssl.create_default_context(cafile=authority.cert_file)
+    with (
+        served(MemoryService(), urls=URLS, tls=TlsOptions(*files(authority.issue("server")))) as api,
+        context.wrap_socket(api.connect(), server_hostname="127.0.0.1") as connection,
+    ):
+        yield api, connection
+
+
+def test_stop_does_not_wait_for_an_idle_client_to_close(authority, caplog, monkeypatch):
+    monkeypatch.setattr(connections, "_MAX_WAIT_MS", 600_000)
+    with a_connection(authority) as (api, connection):
+        connection.sendall(b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n")
+        assert connection.recv(10_000).startswith(b"HTTP/1.1 200")
+        api.thread.run(api.listener.stop(grace_seconds=25))  # the event loop would give up after 30 s
+    assert "still busy" not in caplog.text
+
+
+def test_stop_waits_until_a_slow_client_has_its_response(authority):
+    with a_connection(authority) as (api, connection), secure_channel(api.url, authority) as channel:
+        for number in range(12):
+            request = PutRequest(key=b"k%d" % number, value=bytes(1_000_000)).SerializeToString()
+            channel.unary_unary("/etcdserverpb.KV/Put")(request, timeout=PATIENCE_SECONDS)
+        body = b'{"key":"AA==","range_end":"AA=="}'
+        connection.sendall(b"POST /v3/kv/range HTTP/1.1\r\nHost: x\r\nContent-Length: 33\r\n\r\n" + body)
+        response = http.client.HTTPResponse(connection)
+        response.begin()
+        with ThreadPoolExecutor(1) as thread:
+            stopped = thread.submit(api.thread.run, api.listener.stop(grace_seconds=PATIENCE_SECONDS))
+            parts = []
+            while part := response.read(1 << 20):
+                parts.append(part)
+                time.sleep(0.15)
+            stopped.result()
+    assert len(json.loads(b"".join(parts))["kvs"]) == 12
