@@ -268,19 +268,28 @@ class Cluster:
         revision = self.revision()
         began = time.monotonic()
         self.processes[member] = self._spawn(member, *flags)
+        self.wait_for_revision(member, revision)
+        return time.monotonic() - began
+
+    def wait_for_revision(self, member: int, revision: int) -> None:
+        """Waits until a member serves clients and has reached a revision."""
         while True:
             try:
                 status = self.post(member, "/v3/maintenance/status", {})
                 if int(status["header"].get("revision", 0)) >= revision:
-                    return time.monotonic() - began
+                    return
             except OSError:
                 self._check_alive()
             time.sleep(0.005)
 
-    def stop(self) -> None:
-        """Kills all members and deletes their data."""
+    def kill(self) -> None:
+        """Kills all members. `start` continues with their data."""
         for process in self.processes:
             process.kill()
         for process in self.processes:
             process.wait()
+
+    def stop(self) -> None:
+        """Kills all members and deletes their data."""
+        self.kill()
         shutil.rmtree(self.folder, ignore_errors=True)

@@ -104,8 +104,8 @@ def idle_share(processes: Sequence[int], seconds: float) -> float:
     return sum(usage.processes.values()) / usage.elapsed_seconds
 
 
-def wait_until_quiet(members: Sequence[int]) -> None:
+def wait_until_quiet(members: Sequence[int], timeout_seconds: float = QUIET_TIMEOUT_SECONDS) -> None:
     """Waits until the members have finished the work of the last load, with a timeout."""
-    limit = time.monotonic() + QUIET_TIMEOUT_SECONDS
+    limit = time.monotonic() + timeout_seconds
     while idle_share(members, 0.25) > QUIET and time.monotonic() < limit:
         pass

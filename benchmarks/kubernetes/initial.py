@@ -31,13 +31,15 @@ def fill(port: int, size: Size, on_progress: Callable[[float], None]) -> Ledger:
     """Writes nodes, pods and an hour of events to a member. Raises ConnectionError."""
     ledger, total = Ledger(), 2 * size.nodes + size.pods + size.events
     running: deque[tuple[grpc.Future[bytes], dict[bytes, int]]] = deque()
-    revisions = []
+    written = 0
 
     def wait() -> None:
+        nonlocal written
         future, checksums = running.popleft()
-        revisions.append(revision := TxnResponse.FromString(future.result()).header.revision)
+        revision = TxnResponse.FromString(future.result()).header.revision
         ledger.objects.update((key, (revision, checksum)) for key, checksum in checksums.items())
-        on_progress(min(1.0, len(revisions) * PUTS_IN_TRANSACTION / total))
+        written += PUTS_IN_TRANSACTION
+        on_progress(min(1.0, written / total))
 
     try:
         with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
@@ -58,7 +60,6 @@ def fill(port: int, size: Size, on_progress: Callable[[float], None]) -> Ledger:
                 wait()
     except grpc.RpcError as error:
         raise ConnectionError(f"writing the objects failed: {error.code().name}, {error.details()}") from None
-    ledger.start(max(revisions))
     return ledger
 
 

@@ -59,7 +59,7 @@ class Ledger:
         self._counted_revision = 0  # what the revision must be, from the number of writes
 
     def start(self, revision: int) -> None:
-        """Begins the checks at the revision of the initial data."""
+        """Begins the checks of revisions and events, with new watchers, at the cluster's current revision."""
         self.revision = self._counted_revision = revision
         self.watchers = {
             (server, resource): Watcher(server, resource, revision)

@@ -150,7 +150,7 @@ def markdown(report: Report) -> str:
 
 
 def _notes(report: Report) -> Iterator[str]:
-    if ETCD in report.faults:
+    if {MINIRAFT, ETCD} <= set(report.faults):
         yield f"- A ratio above 1 means that {MINIRAFT} is better."
     if len(report.paced) > 1:
         yield "- Values are medians. Ratios are calculated within each round, and shown with their range."

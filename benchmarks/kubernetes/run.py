@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
 FLAGS = ("--snapshot-count=10000", "--experimental-watch-progress-notify-interval=5s")  # as set by kubeadm
 PROGRESS_SECONDS = 10.0
+QUIET_TIMEOUT_SECONDS = 60.0
 WRITES, READS = (Action.CREATE, Action.UPDATE, Action.DELETE), (Action.GET, Action.GET_REVISION)
 CHECKS = [Step(0.0, n % API_SERVERS, Action.VERIFY, one, one) for n, one in enumerate((*BUSY, EVENTS))]
 
@@ -75,9 +76,26 @@ class Subject:
         with self._explained():
             cluster.start()
             self._ledger = fill(cluster.ports[cluster.leader()].grpc, size, progress.show)
-            ports = [ports.grpc for ports in cluster.ports]
-            self._driver = Driver(ports, Flows(size, self._ledger), self._ledger)
-            wait_until_quiet(cluster.process_ids())
+            self._flows = Flows(size, self._ledger)
+            self._driver = self._connect()
+        progress.end()
+
+    def _connect(self) -> Driver:
+        cluster = self._cluster
+        for member in range(API_SERVERS):
+            cluster.wait_for_revision(member, cluster.revision())
+        wait_until_quiet(cluster.process_ids(), QUIET_TIMEOUT_SECONDS)
+        self._ledger.start(cluster.revision())
+        return Driver([ports.grpc for ports in cluster.ports], self._flows, self._ledger)
+
+    def restart(self) -> None:
+        """Restarts all members, which frees the memory that only the bulk writes of the start needed."""
+        cluster, progress = self._cluster, Progress(self._cluster.name)
+        with self._explained():
+            self._driver.close()
+            cluster.kill()
+            cluster.start()
+            self._driver = self._connect()
             progress.end(f"led by process {cluster.process_ids()[cluster.leader()]}")
 
     def close(self) -> None:
@@ -111,7 +129,7 @@ class Subject:
             on_tick(0)
             played = self._driver.play(steps, is_paced=is_paced, on_tick=on_tick)
             own_seconds = time.process_time() - own_seconds
-            wait_until_quiet(members)  # what a member has put off, such as a compaction, counts as well
+            wait_until_quiet(members, QUIET_TIMEOUT_SECONDS)  # the rest of a compaction counts as well
             after = machine.read(members)
             usage = machine.between(before, after._replace(busy=after.busy - own_seconds))
             delays = self._ledger.settle(self._cluster.revision())
@@ -179,6 +197,9 @@ def compare(etcd: Path | None, size: Size, rounds: int, report: Report) -> None:
 
         schedule = Schedule(size)
         in_turn("warming up", schedule.take(WARM_UP * size.interval_seconds), is_paced=False)
+        print_progress("restarting")
+        for subject in subjects.values():
+            subject.restart()
         for rate, runs in (("Kubernetes's rate", report.paced), ("the highest rate", report.fastest)):
             for number in range(rounds):
                 title, steps = f"{rate}, round {number + 1} of {rounds}", schedule.take(size.interval_seconds)

@@ -154,6 +154,7 @@ def test_a_small_cluster_on_real_members(tmp_path):
         with pytest.raises(OSError, match="400"):  # the revision has been compacted
             cluster.post(0, "/v3/kv/range", {"key": "AA==", "revision": "1"})
 
+        subject.restart()
         overdue = Step(-50.0, 0, Action.UPDATE, LEASES, shapes.lease_key(0), shapes.LEASE_BYTES)
         run = subject.run([overdue], is_paced=True)
         assert min(run.write_p99_ms, run.watch_p99_ms) >= 50_000
