@@ -36,6 +36,7 @@ class Run:
     cpu_seconds: float  # of all members
     resident_bytes: int  # the peak of the largest member
     anonymous_bytes: int  # the same without mapped files
+    database_bytes: int  # the leader's, at the end
     slowest_writes_ms: list[float]  # of each second
     generator_cpu_seconds: float
     generator_late_p99_ms: float
@@ -121,6 +122,7 @@ class Report:
             Figure(PACED, "processor µs per request", paced, lambda run: run.cpu_us),
             Figure(PACED, "resident memory, MB", paced, lambda run: run.resident_bytes / 1e6),
             Figure(PACED, "without mapped files, MB", paced, lambda run: run.anonymous_bytes / 1e6),
+            Figure(PACED, "database size, MB", paced, lambda run: run.database_bytes / 1e6),
             Figure(FASTEST, "requests/s", fastest, lambda run: run.per_second, is_cost=False),
             Figure(FASTEST, "writes, p99 ms", fastest, lambda run: run.write_p99_ms),
             Figure(FASTEST, "processor µs per request", fastest, lambda run: run.cpu_us),

@@ -111,8 +111,8 @@ class Subject:
             tails = "".join(f"\n{log.name}: {log.read_text(errors='replace')[-1000:]}" for log in logs)
             raise RunError(f"{self._cluster.name}: {error}\nThe members' logs end with:{tails}") from error
 
-    def _term(self) -> int:
-        return int(self._cluster.post(self._cluster.leader(), "/v3/maintenance/status", {})["raftTerm"])
+    def _status(self, name: str) -> int:
+        return int(self._cluster.post(self._cluster.leader(), "/v3/maintenance/status", {})[name])
 
     def run(self, steps: Sequence[Step], *, is_paced: bool) -> Run:
         """Plays the steps, checks the results, and adds what went wrong to the report."""
@@ -124,7 +124,7 @@ class Subject:
             progress.show(started / max(1, len(steps)))
 
         with self._explained():
-            first_term = self._term()
+            first_term = self._status("raftTerm")
             before, own_seconds = machine.read(members), time.process_time()
             on_tick(0)
             played = self._driver.play(steps, is_paced=is_paced, on_tick=on_tick)
@@ -133,7 +133,8 @@ class Subject:
             after = machine.read(members)
             usage = machine.between(before, after._replace(busy=after.busy - own_seconds))
             delays = self._ledger.settle(self._cluster.revision())
-            elections = self._term() - first_term
+            elections = self._status("raftTerm") - first_term
+            database_bytes = self._status("dbSize")
         self._faults.add(elections, played.errors, self._ledger.wrong)
         writes = _latencies(played, WRITES)
         run = Run(
@@ -149,6 +150,7 @@ class Subject:
             cpu_seconds=sum(usage.processes.values()),
             resident_bytes=max(resident for resident, _ in memory),
             anonymous_bytes=max(anonymous for _, anonymous in memory),
+            database_bytes=database_bytes,
             slowest_writes_ms=_slowest_writes_ms(played, self._size.interval_seconds) if is_paced else [],
             generator_cpu_seconds=own_seconds,
             generator_late_p99_ms=_ms(played.lateness, 0.99),
