@@ -26,18 +26,25 @@ if TYPE_CHECKING:
 _ID: Final = b"\x10"
 _TTL: Final = b"\x18"
 
-_parse: Final = LeaseKeepAliveRequest.FromString
 MAX_BATCH: Final = 1000  # leases per stream in a batch; a batch with as many gets no further streams
 
 
 def renewals(header: bytes, lease_ids: Sequence[int], answers: LeaseAnswers) -> list[bytes]:
     """Returns a serialized LeaseKeepAliveResponse for each lease."""
     start = header + _ID
-    ttls = {one: b"" if one is None else _TTL + varint(one.granted_ttl_seconds) for one in set(answers)}
     return [
-        start + varint(lease_id % UNSIGNED) + ttls[one]
-        for lease_id, one in zip(lease_ids, answers, strict=True)
+        start + varint(lease_id % UNSIGNED) + (_TTL + varint(times.granted_ttl_seconds) if times else b"")
+        for lease_id, times in zip(lease_ids, answers, strict=True)
     ]
+
+
+def _lease_ids(requests: Sequence[bytes]) -> list[int]:
+    """Returns the id in each serialized request. Raises DecodeError."""
+    request, lease_ids = LeaseKeepAliveRequest(), []  # a new message for each takes twice as long
+    for serialized in requests:
+        request.ParseFromString(serialized)
+        lease_ids.append(request.ID)
+    return lease_ids
 
 
 class SharedRenewals:
@@ -103,7 +110,7 @@ class SharedRenewals:
         # As in etcd, the header has the revision before the renewal: up to it, the client held the lease.
         header = self._headers.field(self._service.revision)
         try:
-            lease_ids = [_parse(request).ID for request in requests]
+            lease_ids = _lease_ids(requests)
         except DecodeError:  # the coroutine of the stream with the malformed request will report it
             for call, _ in asked:
                 self._served[call].resolve(None)

@@ -80,6 +80,11 @@ def context(lessor):
     return Context(lessor, OPERATIONS, progress_interval_ms=600_000)
 
 
+def test_a_request_without_an_id_does_not_renew_the_lease_before_it(lessor, context):
+    Client(context, 1, 0, 2)
+    lessor.renew(1, 0, 2)
+
+
 def test_renewals_that_arrive_during_a_batch_form_the_next_batch(lessor, context):
     first, second = Client(context, 1, 2), Client(context, 3)
     requested, future = lessor.take(lessor.shared)
