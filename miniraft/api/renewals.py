@@ -47,6 +47,21 @@ def _lease_ids(requests: Sequence[bytes]) -> list[int]:
     return lease_ids
 
 
+class _Batch:
+    """The renewals of one batch. Their responses may be encoded ahead, for the answers that are likely."""
+
+    def __init__(self, header: bytes, lease_ids: Sequence[int]) -> None:
+        self.lease_ids = lease_ids
+        self._header = header
+        self._answers: LeaseAnswers | None = None
+        self._responses: list[bytes] = []
+
+    def responses(self, answers: LeaseAnswers) -> list[bytes]:
+        if answers is not self._answers:
+            self._answers, self._responses = answers, renewals(self._header, self.lease_ids, answers)
+        return self._responses
+
+
 class SharedRenewals:
     """Fast path: answers streams without resuming their coroutines, which would take most of the time.
 
@@ -116,23 +131,22 @@ class SharedRenewals:
                 self._served[call].resolve(None)
             asked = []
         if asked:
-            Task(
-                self._service.renew_leases_at_once(lease_ids), partial(self._answer, asked, lease_ids, header)
-            )
+            batch = _Batch(header, lease_ids)
+            renewing = self._service.renew_leases_at_once(lease_ids, batch.responses)
+            Task(renewing, partial(self._answer, asked, batch))
         else:
             self._schedule_batch()
 
     def _answer(
         self,
         asked: Sequence[tuple[StreamCall, int]],
-        lease_ids: Sequence[int],
-        header: bytes,
+        batch: _Batch,
         times: LeaseAnswers | None,
         error: BaseException | None,
     ) -> None:
         if times is None or error is not None:  # let the coroutines retry, and report errors that remain
-            times = [AWAITS_ENTRY] * len(lease_ids)
-        responses = renewals(header, lease_ids, times)
+            times = [AWAITS_ENTRY] * len(batch.lease_ids)
+        responses = batch.responses(times)
         are_all_renewed = AWAITS_ENTRY not in times
         start = 0
         for call, end in asked:

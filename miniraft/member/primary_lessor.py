@@ -8,6 +8,8 @@ Why a lease never expires early, and is never renewed after its revocation:
 - A question is answered only after a majority has confirmed the leader in a round that started after the
   question arrived. So there was no newer leader when it arrived, and any later leader starts counting the
   lease's time after that.
+- Renewals may be drafted while that round is under way. A draft is their answer only if no lease was granted
+  or revoked since, no tick has passed and the term is the same; otherwise they are made again.
 - The leader's own proposals (revocations and checkpoints) carry its term and have no effect in an entry of
   another term. A deposed leader that does not know it yet, for instance after a pause, can revoke nothing:
   what it appends in its own term is never committed, and what it forwards to its successor is ignored.
@@ -85,6 +87,15 @@ class LeaseQuestion:
     is_over: bool = field(default=False, init=False)
 
 
+class Draft(NamedTuple):
+    """Renewals that were made before the leader was confirmed."""
+
+    lease_ids: Sequence[int]
+    answers: LeaseAnswers
+    renewed_count: int
+    epoch: int
+
+
 class _Renewal(NamedTuple):
     """A renewal that is answered once the lease's checkpoint has been cleared in the log."""
 
@@ -113,6 +124,7 @@ class PrimaryLessor:
             writes.next_id, config.request_timeout_ms, config.read_retry_ms
         )
         self._term = 0
+        self._epoch = 0  # increases with each event that outdates a Draft
         self._deadlines = LeaseDeadlines((), 0, 0)
         self._next_pass_ms = 0
         self._restarted: set[TimedLease] = (
@@ -166,37 +178,57 @@ class PrimaryLessor:
         self._log_renewals()
 
     def _answer(self, question: LeaseQuestion, clock_ms: int) -> None:
-        found = map(self._deadlines.find, question.lease_ids)
         if question.renew:
-            question.answers = self._renew(question, found, clock_ms)
+            waiting = None if question.at_once else question
+            question.answers, count = self._renew(question.lease_ids, clock_ms, waiting)
+            self.counters.renewed += count
         else:
+            found = map(self._deadlines.find, question.lease_ids)
             question.answers = [_times(timed, clock_ms) for timed in found]
         self._reply_if_complete(question)
 
+    def draft(self, lease_ids: Sequence[int], now_ms: int) -> Draft:
+        """Renews leases like an `at_once` question. No client may learn the answers before `settle`."""
+        return Draft(lease_ids, *self._renew(lease_ids, self._clock.read(now_ms), None), self._epoch)
+
+    def settle(self, draft: Draft, now_ms: int) -> LeaseAnswers:
+        """Returns the final answers, the draft's own list if it still holds. Raises NotPrimaryLessor.
+
+        A question that was asked after the renewals had arrived must have been answered before.
+        """
+        if not self._term:
+            raise NotPrimaryLessor
+        if draft.epoch != self._epoch:
+            draft = self.draft(draft.lease_ids, now_ms)
+        self.counters.renewed += draft.renewed_count
+        return draft.answers
+
     def _renew(
-        self, question: LeaseQuestion, leases: Iterable[TimedLease | None], clock_ms: int
-    ) -> list[LeaseTimes | None]:
+        self, lease_ids: Sequence[int], clock_ms: int, waiting: LeaseQuestion | None
+    ) -> tuple[list[LeaseTimes | None], int]:
+        """Returns the answers and the number of renewed leases. `waiting`: may wait for log entries."""
         answers: list[LeaseTimes | None] = []
         renewed = []
-        for timed in leases:
+        for timed in map(self._deadlines.find, lease_ids):
             if timed is None:
                 answers.append(None)
-            elif not (timed.has_ended(clock_ms) or (timed.checkpoint_in_log and question.at_once)):
-                timed.renew(clock_ms)
-                renewed.append(timed)
-                answers.append(timed.whole_time)
-                if timed.checkpoint_in_log:
-                    question.awaited_entries += 1
-                    self._renewals.append(_Renewal(question, timed))
-            elif question.at_once:
-                answers.append(AWAITS_ENTRY)
-            else:  # expired
-                question.awaited_entries += 1
-                self._until_revoked.setdefault(timed.lease.id, []).append(question)
-                answers.append(None)
+                continue
+            has_ended = timed.has_ended(clock_ms)
+            if has_ended or timed.checkpoint_in_log:
+                if waiting is None:
+                    answers.append(AWAITS_ENTRY)
+                    continue
+                waiting.awaited_entries += 1
+                if has_ended:
+                    self._until_revoked.setdefault(timed.lease.id, []).append(waiting)
+                    answers.append(None)
+                    continue
+                self._renewals.append(_Renewal(waiting, timed))
+            timed.renew(clock_ms)
+            renewed.append(timed)
+            answers.append(timed.whole_time)
         self._restarted.update(renewed)
-        self.counters.renewed += len(renewed)
-        return answers
+        return answers, len(renewed)
 
     def _log_renewals(self) -> None:
         if self._renewals:
@@ -213,6 +245,7 @@ class PrimaryLessor:
             self._demote()
         if leading_term:
             self._term = leading_term
+            self._epoch += 1
             clock_ms = self._clock.read(now_ms)
             self._next_pass_ms = clock_ms + _PASS_INTERVAL_MS
             self._deadlines = LeaseDeadlines(
@@ -236,6 +269,7 @@ class PrimaryLessor:
     # Applied entries --------------------------------------------------------------------------
     def changed(self, leases: Iterable[Lease], lessor: Lessor, now_ms: int) -> None:
         """Handles leases that have just been granted or revoked."""
+        self._epoch += 1
         clock_ms = self._clock.read(now_ms)
         for lease in leases:
             if lessor.find(lease.id) is lease:
@@ -271,6 +305,7 @@ class PrimaryLessor:
             self._expire(now_ms)
         if not self._term:
             return
+        self._epoch += 1  # a TTL must not begin before its renewal is answered
         clock_ms = self._clock.read(now_ms)
         self._restart_ttls(clock_ms)
         if clock_ms >= self._next_pass_ms:

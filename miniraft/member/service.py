@@ -203,12 +203,23 @@ class Service:
         """
         return self._ask_until_answered(lease_ids, renew=True)
 
-    async def renew_leases_at_once(self, lease_ids: Sequence[int]) -> LeaseAnswers:
+    async def renew_leases_at_once(
+        self, lease_ids: Sequence[int], prepare: Callable[[LeaseAnswers], object] = lambda _answers: None
+    ) -> LeaseAnswers:
         """Like `renew_leases`, but returns AWAITS_ENTRY for a renewal that has to wait for a log entry.
 
         Does not retry: raises EtcdError or PeerUnreachableError where `renew_leases` would try again.
+        The leader does its work while it waits for a majority, and passes the likely answers to `prepare`.
         """
-        return await self._ask_leader(lease_ids, renew=True, at_once=True)
+        if not self.leads:
+            return await self._ask_leader(lease_ids, renew=True, at_once=True)
+        requests = self.member.requests
+        confirmed = self._ask_here((), renew=False)
+        await self.host.sleep(0)  # the heartbeats leave first
+        draft = requests.lessor.draft(lease_ids, requests.now_ms)
+        prepare(draft.answers)
+        await confirmed
+        return requests.lessor.settle(draft, requests.now_ms)
 
     async def lease_time_to_live(self, lease_id: int) -> LeaseTimes | None:
         """Returns a lease's remaining time from the leader, None if it does not exist.

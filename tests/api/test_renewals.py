@@ -24,8 +24,9 @@ class Lessor(MemoryService):
         self.shared = []  # (lease ids, future)
         self.separate = []  # the same, for streams that renew separately
 
-    async def renew_leases_at_once(self, lease_ids):
+    async def renew_leases_at_once(self, lease_ids, prepare):
         self.shared.append((lease_ids, Future()))
+        prepare([LeaseTimes(1, 1)] * len(lease_ids))  # never the final answers, so no client may see them
         return await self.shared[-1][1]
 
     def renew_leases(self, lease_ids):

@@ -6,6 +6,7 @@ from miniraft.member.lease_deadlines import LeaseTimes
 from miniraft.member.primary_lessor import AWAITS_ENTRY
 from miniraft.member.service import Service
 from miniraft.tasks import Future, Task
+from tests.member.harness import MemoryCluster
 from tests.support.memory_service import MemoryMember, VirtualHost
 
 LEADER, FOLLOWER = 1, 2
@@ -59,6 +60,23 @@ def test_flags_and_answers_are_forwarded():
     assert ask(service.renew_leases([7, 8])) == [times, None]
     assert ask(service.renew_leases_at_once([7, 8])) == [AWAITS_ENTRY, None]
     assert network.flags == [set(), set(), {"renew"}, {"renew", "at_once"}]
+
+
+def test_the_leader_drafts_at_once_but_answers_only_when_it_is_confirmed():
+    cluster, host = MemoryCluster(), VirtualHost()
+    cluster.elect()
+    host.now_ms, host.wake = lambda: cluster.now_ms, lambda: None
+    leader = cluster.nodes[0]
+    leader.member.requests.grant_lease("grant", 7, 30, b"", cluster.now_ms)
+    cluster.pump()
+    leader.answers.take = lambda replies: [reply.deliver() for reply in replies]
+    drafts, outcomes = [], []
+    renewing = Service(leader.member, host).renew_leases_at_once([7], drafts.append)
+    Task(renewing, lambda *outcome: outcomes.append(outcome))
+    host.pass_time(0)
+    assert (drafts, outcomes) == ([[LeaseTimes(30, 30)]], [])
+    cluster.pump()
+    assert outcomes == [([LeaseTimes(30, 30)], None)]
 
 
 def test_only_a_renewal_that_may_wait_is_retried():

@@ -225,6 +225,50 @@ def test_a_question_that_waits_for_several_entries_fails_once(cluster, end):
     assert leader.answers.error("both") is not None  # the harness refuses a second answer
 
 
+def drafted(cluster, *lease_ids):
+    """Returns a function that settles a draft of the leader's, and the answers in that draft."""
+    lessor = cluster.nodes[0].member.requests.lessor
+    draft = lessor.draft(lease_ids, cluster.now_ms)
+    return lambda: lessor.settle(draft, cluster.now_ms), draft.answers
+
+
+def test_a_draft_that_still_holds_is_the_answer_and_counts_once(cluster):
+    grant(cluster, 7, 10)
+    counters = cluster.nodes[0].member.requests.lessor.counters
+    settle, answers = drafted(cluster, 7, 8)
+    assert (answers, counters.renewed) == ([LeaseTimes(10, 10), None], 0)
+    assert settle() is answers
+    assert counters.renewed == 1
+
+
+def test_a_draft_is_made_again_after_a_revocation_or_a_grant(cluster):
+    grant(cluster, 7, 10)
+    settle, _ = drafted(cluster, 7, 8)
+    propose(cluster, cluster.nodes[0], RequestKind.LEASE_REVOKE, LeaseRevokeRequest(ID=7).SerializeToString())
+    assert settle() == [None, None]
+    settle, _ = drafted(cluster, 7, 8)
+    grant(cluster, 8, 20)
+    assert settle() == [None, LeaseTimes(20, 20)]
+
+
+def test_the_ttl_of_a_drafted_renewal_begins_when_it_is_settled(cluster):
+    grant(cluster, 7, 60)
+    settle, _ = drafted(cluster, 7)
+    cluster.tick(ticks(2500))
+    assert settle() == [LeaseTimes(60, 60)]
+    assert time_left(cluster, 7).remaining_ttl_seconds == 60
+
+
+def test_a_deposed_leader_settles_no_draft(cluster):
+    grant(cluster, 7, 60)
+    settle, _ = drafted(cluster, 7)
+    change_leader(cluster, cluster.nodes[1])
+    cluster.down.clear()
+    cluster.tick(2)
+    with pytest.raises(NotPrimaryLessor):
+        settle()
+
+
 def test_time_to_live_returns_whole_seconds(cluster):
     grant(cluster, 7, 10)
     cluster.tick(ticks(2500))

@@ -3,7 +3,7 @@
 from miniraft.errors import LeaseNotFound
 from miniraft.member.apply import StateMachine
 from miniraft.member.commands import RequestKind
-from miniraft.member.lease_deadlines import LeaseDeadlines, TimedLease
+from miniraft.member.lease_deadlines import LeaseDeadlines
 from miniraft.member.primary_lessor import PrimaryLessor
 from miniraft.pb.log_pb2 import ProposalHeader
 from miniraft.sim.options import Options
@@ -22,13 +22,14 @@ def test_a_new_leader_that_does_not_extend_leases(monkeypatch):
 
 
 def test_a_renewal_that_leaves_an_old_checkpoint_in_force(monkeypatch):
-    renew = TimedLease.renew
+    renew = PrimaryLessor._renew
 
-    def forget(self, now_ms):
-        self.checkpoint_in_log = 0
-        renew(self, now_ms)
+    def forget(self, lease_ids, *others):
+        for timed in filter(None, map(self._deadlines.find, lease_ids)):
+            timed.checkpoint_in_log = 0
+        return renew(self, lease_ids, *others)
 
-    monkeypatch.setattr(TimedLease, "renew", forget)
+    monkeypatch.setattr(PrimaryLessor, "_renew", forget)
     calm = Options(
         crash_rate=0, partition_rate=0, clock_drift=0, lease_clients=10, clients=1, transfer_rate=1
     )

@@ -295,7 +295,8 @@ class MemoryService(Service):
         await self.host.sleep(self.renewal_delay_ms)
         return [await self.lease_time_to_live(lease_id) for lease_id in lease_ids]
 
-    renew_leases_at_once = renew_leases
+    def renew_leases_at_once(self, lease_ids, _prepare):
+        return self.renew_leases(lease_ids)
 
     async def lease_time_to_live(self, lease_id):
         lease = self.member.keyspace.leases.find(lease_id)
