@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import platform
 import shutil
 import signal
 import subprocess
@@ -66,7 +67,7 @@ def about(etcd: Path | None, extent: str) -> str:
     version = _output(str(etcd), "--version").partition("\n")[0].rpartition(" ")[2] if etcd else ""
     file_system = _output("df", "--output=fstype", tempfile.gettempdir()).rpartition("\n")[2]
     return (
-        f"Three members of {MINIRAFT}{f' ({commit})' if commit else ''}"
+        f"Three members of {MINIRAFT} ({f'{commit}, ' if commit else ''}Python {platform.python_version()})"
         f"{f' and three of {ETCD} {version}' if etcd else ''} on {os.cpu_count()} processors, "
         f"data on {file_system}; {extent}; {datetime.now(UTC):%Y-%m-%d}."
     )
