@@ -127,9 +127,7 @@ class PrimaryLessor:
         self._epoch = 0  # increases with each event that outdates a Draft
         self._deadlines = LeaseDeadlines((), 0, 0)
         self._next_pass_ms = 0
-        self._restarted: set[TimedLease] = (
-            set()
-        )  # granted or renewed since the last tick: see `_restart_ttls`
+        self._restarted: set[TimedLease] = set()  # granted or renewed since the last tick
         self._expired: deque[TimedLease] = deque()  # to be revoked
         self._revoking: dict[int, TimedLease] = {}  # by request id
         self._renewals: list[_Renewal] = []  # that have to clear a checkpoint in the log
