@@ -64,7 +64,7 @@ class Judge:
         return self._clients[node.name]
 
     def close(self) -> None:
-        """Closes the clients so far. A member that is stopped would wait some seconds for them."""
+        """Closes the clients so far. A member that is stopped would wait for them."""
         while self._clients:
             self._clients.popitem()[1].close()
 
