@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 import sys
-import time
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, BinaryIO
 
 from etcdctl_py.failure import CommandError
 from miniraft.gotext import quote_text
+from miniraft.progress import Progress
 from miniraft.system import IS_WINDOWS, calling_after
 
 if TYPE_CHECKING:
@@ -17,7 +17,6 @@ if TYPE_CHECKING:
 
     from miniraft.client.transport import Runtime, Transport
 
-_TERMINAL_INTERVAL_SECONDS, _PLAIN_INTERVAL_SECONDS = 0.2, 10.0  # of Progress
 _NOTICE_AFTER_SECONDS = 1.0
 
 
@@ -85,6 +84,11 @@ class Console:
         """Whether these are the process's own streams, which a child inherits."""
         return sys.stdout is not None and self.stdout is sys.stdout.buffer
 
+    def progress(self, label: str) -> Progress:
+        """Returns what shows the progress of long work on this console's standard error."""
+        is_terminal = self.uses_process_streams and self.stderr.isatty()
+        return Progress(label, None if is_terminal else self.error_line)
+
     @contextmanager
     def notice_when_slow(self, text: str) -> Iterator[None]:
         """Shows a text on a terminal if the body takes longer than a second, until it ends."""
@@ -141,45 +145,3 @@ class Console:
             self.stdout.write(done.stdout)
             self.stderr.write(done.stderr)
         return done.returncode
-
-
-class Progress:
-    """Shows the progress of long work on standard error. Use it in a `with` statement, which ends the line.
-
-    On a terminal the line is updated in place; elsewhere a new line is written every ten seconds.
-    """
-
-    def __init__(self, console: Console, label: str) -> None:
-        from threading import Lock
-
-        self._console = console
-        self._label = label
-        self._is_terminal = console.uses_process_streams and console.stderr.isatty()
-        self._interval_seconds = _TERMINAL_INTERVAL_SECONDS if self._is_terminal else _PLAIN_INTERVAL_SECONDS
-        self._next_seconds = time.monotonic() + (0 if self._is_terminal else self._interval_seconds)
-        self._is_open = False  # the terminal's cursor is in the progress line
-        self._is_complete = False  # 100 % has been shown
-        self._lock = Lock()  # several threads may do the work
-
-    def __call__(self, done: int, total: int) -> None:
-        """Reports that `done` of `total` units of the work are done."""
-        with self._lock:
-            now_seconds, is_done = time.monotonic(), done >= total
-            is_last, self._is_complete = self._is_terminal and is_done and not self._is_complete, is_done
-            if now_seconds < self._next_seconds and not is_last:
-                return
-            self._next_seconds = now_seconds + self._interval_seconds
-            text = f"{self._label}: {100 * done // max(total, 1)}%"
-            if self._is_terminal:
-                sys.stderr.write(f"\r{text}" + "\n" * is_last)
-                sys.stderr.flush()
-                self._is_open = not is_last
-            else:
-                self._console.error_line(text)
-
-    def __enter__(self) -> Progress:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        if self._is_open:
-            sys.stderr.write("\n")

@@ -27,7 +27,7 @@ IN_FLIGHT = 4
 TIMEOUT_SECONDS = 60.0
 
 
-def fill(port: int, size: Size, on_progress: Callable[[float], None]) -> Ledger:
+def fill(port: int, size: Size, on_progress: Callable[[int, int], None]) -> Ledger:
     """Writes nodes, pods and an hour of events to a member. Raises ConnectionError."""
     ledger, total = Ledger(), 2 * size.nodes + size.pods + size.events
     running: deque[tuple[grpc.Future[bytes], dict[bytes, int]]] = deque()
@@ -39,7 +39,7 @@ def fill(port: int, size: Size, on_progress: Callable[[float], None]) -> Ledger:
         revision = TxnResponse.FromString(future.result()).header.revision
         ledger.objects.update((key, (revision, checksum)) for key, checksum in checksums.items())
         written += PUTS_IN_TRANSACTION
-        on_progress(min(1.0, written / total))
+        on_progress(written, total)
 
     try:
         with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:

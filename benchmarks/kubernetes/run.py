@@ -20,6 +20,7 @@ from benchmarks.kubernetes.schedule import API_SERVERS, WARM_UP, Action, Schedul
 from benchmarks.kubernetes.shapes import BUSY, EVENTS
 from benchmarks.loads import percentile
 from benchmarks.measure import wait_until_quiet
+from miniraft.progress import Progress
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -30,7 +31,6 @@ if TYPE_CHECKING:
     from benchmarks.kubernetes.schedule import Size
 
 FLAGS = ("--snapshot-count=10000", "--experimental-watch-progress-notify-interval=5s")  # as set by kubeadm
-PROGRESS_SECONDS = 10.0
 QUIET_TIMEOUT_SECONDS = 60.0
 WRITES, READS = (Action.CREATE, Action.UPDATE, Action.DELETE), (Action.GET, Action.GET_REVISION)
 CHECKS = [Step(0.0, n % API_SERVERS, Action.VERIFY, one, one) for n, one in enumerate((*BUSY, EVENTS))]
@@ -40,18 +40,13 @@ class RunError(Exception):
     """A cluster did not get through a run."""
 
 
-class Progress:
-    """Prints how far a long task is, now and then."""
+class Task(Progress):
+    """Prints how far a long task is, now and then, and how long it took."""
 
     def __init__(self, task: str) -> None:
+        super().__init__(f"  {task}", print_progress)
         self._task = task
-        self._began = self._printed = time.monotonic()
-
-    def show(self, share: float) -> None:
-        """Takes the share that is done, from 0 to 1."""
-        if time.monotonic() - self._printed >= PROGRESS_SECONDS:
-            self._printed = time.monotonic()
-            print_progress(f"  {self._task}: {share:.0%}")
+        self._began = time.monotonic()
 
     def end(self, result: str = "done") -> None:
         """Prints the last line."""
@@ -72,10 +67,10 @@ class Subject:
         self._cluster = cluster
         self._size = size
         self._faults = report.faults[cluster.name]
-        progress = Progress(cluster.name)
+        progress = Task(cluster.name)
         with self._explained():
             cluster.start()
-            self._ledger = fill(cluster.ports[cluster.leader()].grpc, size, progress.show)
+            self._ledger = fill(cluster.ports[cluster.leader()].grpc, size, progress)
             self._flows = Flows(size, self._ledger)
             self._driver = self._connect()
         progress.end()
@@ -90,7 +85,7 @@ class Subject:
 
     def restart(self) -> None:
         """Restarts all members, which frees the memory that only the bulk writes of the start needed."""
-        cluster, progress = self._cluster, Progress(self._cluster.name)
+        cluster, progress = self._cluster, Task(self._cluster.name)
         with self._explained():
             self._driver.close()
             cluster.kill()
@@ -116,12 +111,12 @@ class Subject:
 
     def run(self, steps: Sequence[Step], *, is_paced: bool) -> Run:
         """Plays the steps, checks the results, and adds what went wrong to the report."""
-        members, progress = self._cluster.process_ids(), Progress(self._cluster.name)
+        members, progress = self._cluster.process_ids(), Task(self._cluster.name)
         memory = [(0, 0)]
 
         def on_tick(started: int) -> None:
             memory.extend(memory_bytes(Path(f"/proc/{member}/status").read_text()) for member in members)
-            progress.show(started / max(1, len(steps)))
+            progress(started, len(steps))
 
         with self._explained():
             first_term = self._status("raftTerm")

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from etcdctl_py.cluster import in_parallel
 from etcdctl_py.command import Group
-from etcdctl_py.console import Progress, to_bytes, to_text
+from etcdctl_py.console import to_bytes, to_text
 from etcdctl_py.failure import CommandError, ExitCode, SilentExit
 from etcdctl_py.flags import string, switch
 from miniraft.client import EtcdError, prefix, rpcs
@@ -128,7 +128,7 @@ def perf(call: Invocation) -> None:
                 took_seconds.append(time.perf_counter() - sent_seconds)
             progress(next(sent), puts)
 
-    with Progress(call.console, "Writing") as progress:
+    with call.console.progress("Writing") as progress:
         in_parallel(put_at_rate, range(load.clients))
     total_seconds = max(time.perf_counter() - start_seconds, duration_seconds)
     _clean_up(call, start)
@@ -189,7 +189,7 @@ def datascale(call: Invocation) -> None:
             call.send(rpcs.PUT, pb.PutRequest(key=start + b"%d" % number, value=value))
             progress(next(sent), load.keys)
 
-    with Progress(call.console, "Writing") as progress:
+    with call.console.progress("Writing") as progress:
         in_parallel(put_share, range(load.clients))
     after = call.send(rpcs.STATUS, pb.StatusRequest())
     _clean_up(call, start)

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from etcdctl_py.command import Group
-from etcdctl_py.console import Progress
 from etcdctl_py.failure import CommandError, ExitCode, SilentExit
 from etcdctl_py.flags import string, switch, unsigned
 from miniraft import system
@@ -21,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from etcdctl_py.cli import Invocation
+    from miniraft.progress import OnProgress
 
 # The flags of `restore`, here and in etcdutl-py.
 RESTORE_FLAGS = (
@@ -77,7 +77,7 @@ def save(call: Invocation) -> None:
     except OSError as error:
         raise _failed(f"could not open {partial} (open {partial}: {_problem(error)})") from None
     try:
-        with file, Progress(call.console, "Saving") as progress:
+        with file, call.console.progress("Saving") as progress:
             _save(answers, file, progress)
             system.sync(file.fileno())
         partial.replace(target)
@@ -94,7 +94,7 @@ def _save_to_output(call: Invocation) -> None:
     console = call.console
     if console.stdout.isatty():
         raise _failed("standard output is a terminal", "Redirect it: snapshot save - > backup.db")
-    with Progress(console, "Saving") as progress:
+    with console.progress("Saving") as progress:
         _save(_answers(call), console.stdout, progress)
     console.error_line("Snapshot written to standard output")
 
@@ -130,7 +130,7 @@ def _answers(call: Invocation) -> Iterator[pb.SnapshotResponse]:
     return chunks()
 
 
-def _save(answers: Iterator[pb.SnapshotResponse], file: BinaryIO, progress: Progress) -> None:
+def _save(answers: Iterator[pb.SnapshotResponse], file: BinaryIO, progress: OnProgress) -> None:
     """Writes the chunks, and checks the last 32 bytes, which are the SHA-256 of everything before them."""
     digest = hashlib.sha256()
     tail = b""

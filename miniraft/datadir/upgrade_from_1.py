@@ -13,7 +13,6 @@ chooses among them as always.
 
 from __future__ import annotations
 
-import time
 from contextlib import closing, contextmanager
 from itertools import chain
 from shutil import rmtree
@@ -28,6 +27,7 @@ from miniraft.datadir.lmdb_file import create_file, unchecked_runs, verify_store
 from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.member.bootstrap import FIRST_INDEX
 from miniraft.member.position import APPLIED_INDEX_KEY
+from miniraft.progress import AtIntervals, percent
 from miniraft.raft.entry import Entry
 from miniraft.storage.log.recovery import read_log
 from miniraft.storage.log.segment import SEGMENT_BYTES, segments_in
@@ -197,10 +197,11 @@ def _converted(bucket: Bucket, runs: Iterator[Run]) -> Iterator[tuple[Bucket, Ru
 def _with_progress(
     runs: Iterator[tuple[Bucket, Run]], total: int, log: Callable[..., None]
 ) -> Iterator[tuple[Bucket, Run]]:
-    done, reported = 0, time.monotonic()
+    def report(done: int, total: int) -> None:
+        log("info", "converting the keyspace", percent=percent(done, total))
+
+    done, progress = 0, AtIntervals(_PROGRESS_SECONDS, report, _PROGRESS_SECONDS)
     for bucket, run in runs:
         yield bucket, run
         done += len(run[0])
-        if time.monotonic() - reported >= _PROGRESS_SECONDS:
-            log("info", "converting the keyspace", percent=100 * done // total)
-            reported = time.monotonic()
+        progress(done, total)

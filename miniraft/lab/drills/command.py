@@ -16,6 +16,7 @@ from miniraft.cluster.layout import ClusterError, as_typed
 from miniraft.lab.drills import control
 from miniraft.lab.drills import site as sites
 from miniraft.program import run_command
+from miniraft.progress import show_step
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -65,7 +66,7 @@ def start(name: str, data_dir: str | None, base_port: int | None) -> None:
 
     for number in (signal.SIGTERM, signal.SIGHUP):  # so that a half-prepared drill is stopped
         signal.signal(number, signal.default_int_handler)
-    site = begin(name, sites.find_folder(data_dir), base_port, _progress)
+    site = begin(name, sites.find_folder(data_dir), base_port, show_step)
     click.echo()
     _show_task(site)
     folder = shlex.quote(as_typed(site.folder))
@@ -203,7 +204,7 @@ def stop(data_dir: str | None) -> None:
 def _opened(site: Site) -> AbstractContextManager[Drill]:
     from miniraft.lab.drills.session import opened
 
-    return opened(site, _progress)
+    return opened(site, show_step)
 
 
 def _show_task(site: Site) -> None:
@@ -225,10 +226,6 @@ def _wrapped(text: str) -> str:
         return " ".join(text.splitlines())
     width = min(shutil.get_terminal_size().columns, _WIDTH)
     return textwrap.fill(text, width, break_long_words=False, break_on_hyphens=False)
-
-
-def _progress(text: str) -> None:
-    click.echo(f"{text} ...", err=True)
 
 
 def _program() -> str:

@@ -15,7 +15,6 @@ from etcdctl_py import cli
 from etcdctl_py.command import Call, Group
 from etcdctl_py.commands.help import completion, show_help, version
 from etcdctl_py.commands.snapshot import RESTORE_FLAGS
-from etcdctl_py.console import Progress
 from etcdctl_py.failure import CommandError, bad_arguments
 from etcdctl_py.flags import DURATION, Flag, number, string, switch
 from etcdctl_py.options import WRITE_OUT
@@ -146,7 +145,7 @@ def status(call: Invocation) -> None:
     from miniraft.migrate.snapshot.status import snapshot_status
 
     show = _row_printer(call)
-    with open_contents(call.take_file()) as contents, Progress(call.console, "reading") as progress:
+    with open_contents(call.take_file()) as contents, call.console.progress("reading") as progress:
         if contents.has_hash:  # etcdutl skips this check, but users run `status` to verify a backup
             contents.verify_hash(progress)
         status = snapshot_status(contents, progress)
@@ -186,7 +185,7 @@ def export(call: Invocation) -> None:
     from miniraft.migrate.snapshot.export import write_snapshot
 
     source, target = map(Path, call.take(2, "snapshot export requires exactly two arguments"))
-    with open_contents(source) as contents, Progress(call.console, "exporting") as progress:
+    with open_contents(source) as contents, call.console.progress("exporting") as progress:
         size_bytes = write_snapshot(contents, target, progress)
         unapplied = _entries_not_applied(source, contents)
     if unapplied:
@@ -245,8 +244,8 @@ def restore(call: Invocation) -> None:
     )
     log.configure(level="warn")  # shows a wait for DNS
     with (
-        Progress(call.console, "checking the hash") as verifying,
-        Progress(call.console, "restoring") as importing,
+        call.console.progress("checking the hash") as verifying,
+        call.console.progress("restoring") as importing,
     ):
         restored = restore_snapshot(request, verifying, importing)
     for line in _report(request, restored):

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import hashlib
 import mmap
-from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from itertools import chain, repeat, starmap
 from operator import sub
@@ -34,12 +33,11 @@ from miniraft.migrate.bolt.writer import Packed, packed, pages_needed
 from miniraft.storage.store import BUCKET_NAMES, Bucket, StoreDamaged
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from pathlib import Path
 
     from miniraft.migrate.bolt.pages import Run
-
-# Called periodically with the bytes processed so far and the estimated total.
-Progress = Callable[[int, int], None]
+    from miniraft.progress import OnProgress
 
 MAX_REVISION = (1 << 63) - 1
 
@@ -86,7 +84,7 @@ class Contents(Protocol):
     def walk_packed(self) -> Iterator[tuple[bytes, Iterator[Packed]]]:
         """Like `walk`, but yields the pairs in the form that the bbolt writer takes."""
 
-    def verify_hash(self, progress: Progress) -> None:
+    def verify_hash(self, progress: OnProgress) -> None:
         """Verifies the file against its trailing hash.
 
         Raises SnapshotError if the hash is missing or does not match.
@@ -94,10 +92,6 @@ class Contents(Protocol):
 
     def close(self) -> None:
         """Closes the file."""
-
-
-def no_progress(_done: int, _total: int) -> None:
-    """A progress callback that does nothing."""
 
 
 def value_of(contents: Contents, bucket: bytes, key: bytes) -> bytes | None:
@@ -202,7 +196,7 @@ class BoltContents(Database, Contents):
         for bucket, runs in self.walk():
             yield bucket, map(packed, runs)
 
-    def verify_hash(self, progress: Progress) -> None:
+    def verify_hash(self, progress: OnProgress) -> None:
         if not self.has_hash:
             raise SnapshotError(
                 "snapshot missing hash but --skip-hash-check=false",
@@ -287,7 +281,7 @@ class StoreContents(Contents):
         for bucket in self._databases:
             yield bucket, starmap(_as_stored, self._checked(bucket))
 
-    def verify_hash(self, progress: Progress) -> None:  # noqa: ARG002 (there is nothing to read)
+    def verify_hash(self, progress: OnProgress) -> None:  # noqa: ARG002 (there is nothing to read)
         """Always raises SnapshotError, because a store has no hash."""
         raise SnapshotError(
             "snapshot missing hash but --skip-hash-check=false",

@@ -28,21 +28,22 @@ from miniraft import system
 from miniraft.migrate.bolt.pages import PAGE_BYTES, BoltError
 from miniraft.migrate.bolt.writer import write_database
 from miniraft.migrate.snapshot.changed_store import ChangedStoreContents
-from miniraft.migrate.snapshot.contents import SnapshotError, StoreContents, no_progress
+from miniraft.migrate.snapshot.contents import SnapshotError, StoreContents
+from miniraft.progress import OnProgress, no_progress
 from miniraft.storage.store import BUCKET_NAMES, Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
     from miniraft.migrate.bolt.writer import Packed
-    from miniraft.migrate.snapshot.contents import Contents, Progress
+    from miniraft.migrate.snapshot.contents import Contents
 
 _STEP_BYTES = 1 << 20
 _FILE_MODE = 0o600  # a snapshot holds every secret of the store
 
 
 def write_snapshot(
-    contents: Contents, target: Path | int, progress: Progress = no_progress, *, for_sending: bool = False
+    contents: Contents, target: Path | int, progress: OnProgress = no_progress, *, for_sending: bool = False
 ) -> int:
     """Writes the snapshot sequentially to a new file, or a descriptor, and returns its size in bytes.
 

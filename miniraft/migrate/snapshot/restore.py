@@ -22,12 +22,11 @@ from miniraft.member.position import APPLIED_INDEX_KEY
 from miniraft.migrate.snapshot.contents import (
     BUCKETS,
     MAX_REVISION,
-    Progress,
     SnapshotError,
     check_revisions,
-    no_progress,
     open_contents,
 )
+from miniraft.progress import OnProgress, no_progress
 from miniraft.server.config.checks import ConfigError, check_own_entry
 from miniraft.server.config.settings import ServerConfig
 from miniraft.server.config.values import urls
@@ -76,7 +75,7 @@ class Restored(NamedTuple):
 
 
 def restore_snapshot(
-    request: RestoreRequest, verifying: Progress = no_progress, importing: Progress = no_progress
+    request: RestoreRequest, verifying: OnProgress = no_progress, importing: OnProgress = no_progress
 ) -> Restored:
     """Creates and syncs the data directory, or changes nothing on failure. Blocks.
 
@@ -117,7 +116,7 @@ def _build(
     contents: Contents,
     first: FirstState,
     directory: DataDirectory,
-    progress: Progress,
+    progress: OnProgress,
 ) -> Restored:
     store = directory.open_keyspace()
     try:
@@ -140,7 +139,7 @@ def _build(
 class Import:
     """Selects the pairs to import: everything except the old cluster's membership."""
 
-    def __init__(self, contents: Contents, progress: Progress) -> None:
+    def __init__(self, contents: Contents, progress: OnProgress) -> None:
         # These three are final once `runs` has been consumed.
         self.revision = 0
         self.alarm_count = 0

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from google_crc32c import extend
 
-from miniraft.migrate.snapshot.contents import Progress, check_revisions, no_progress, value_of
+from miniraft.migrate.snapshot.contents import check_revisions, value_of
+from miniraft.progress import OnProgress, no_progress
 from miniraft.storage.keyspace.encoding import is_tombstone, keys_of, main_of
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.memory_store import MemoryStore
@@ -33,7 +34,7 @@ class SnapshotStatus(NamedTuple):
     storage_version: str  # empty in files written by miniraft or by etcd before 3.6
 
 
-def snapshot_status(contents: Contents, progress: Progress = no_progress) -> SnapshotStatus:
+def snapshot_status(contents: Contents, progress: OnProgress = no_progress) -> SnapshotStatus:
     """Reads the whole file and checks its structure.
 
     The key count matches that of the corresponding etcdutl: all pairs of all buckets up to 3.5, or only the

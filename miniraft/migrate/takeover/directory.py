@@ -15,17 +15,18 @@ from miniraft.datadir.directory import DataDirectoryError, new_directory
 from miniraft.datadir.identity import restored_identity
 from miniraft.member.position import store_config, store_position
 from miniraft.migrate.bolt.pages import BoltError
-from miniraft.migrate.snapshot.contents import SnapshotError, no_progress
+from miniraft.migrate.snapshot.contents import SnapshotError
 from miniraft.migrate.snapshot.restore import Import
 from miniraft.migrate.takeover import TakeoverError, UnusableError
 from miniraft.migrate.takeover.conversion import convert
 from miniraft.migrate.takeover.etcd_files import locked, read_member
+from miniraft.progress import OnProgress, no_progress
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from miniraft.datadir.directory import DataDirectory
-    from miniraft.migrate.snapshot.contents import Contents, Progress
+    from miniraft.migrate.snapshot.contents import Contents
     from miniraft.migrate.takeover.conversion import Conversion
     from miniraft.migrate.takeover.entries import ApplySettings
 
@@ -44,8 +45,8 @@ def take_over(
     root: Path,
     wal: Path | None,
     settings: ApplySettings,
-    reading: Progress = no_progress,
-    importing: Progress = no_progress,
+    reading: OnProgress = no_progress,
+    importing: OnProgress = no_progress,
 ) -> TakenOver:
     """Converts the data directory of a stopped etcd. Blocks. Raises TakeoverError.
 
@@ -91,7 +92,9 @@ def _unused_name(*folders: Path) -> str:
     return next(name for name in names if not any((folder / name).exists() for folder in folders))
 
 
-def _write(directory: DataDirectory, conversion: Conversion, keyspace: Contents, progress: Progress) -> None:
+def _write(
+    directory: DataDirectory, conversion: Conversion, keyspace: Contents, progress: OnProgress
+) -> None:
     log, position = conversion.log, conversion.position
     identity = None  # that of an established member: etcd has run on the directory
     with closing(directory.open_keyspace()) as store:

@@ -27,9 +27,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from miniraft.migrate.snapshot.contents import Contents, Progress
+    from miniraft.migrate.snapshot.contents import Contents
     from miniraft.migrate.takeover.membership import Membership, SnapFile
     from miniraft.migrate.takeover.wal import EtcdLog
+    from miniraft.progress import OnProgress
 
 
 @contextmanager
@@ -56,7 +57,7 @@ def locked(root: Path, wal: Path) -> Iterator[None]:
 
 
 @contextmanager
-def read_member(root: Path, wal: Path, progress: Progress) -> Iterator[tuple[EtcdMember, Contents]]:
+def read_member(root: Path, wal: Path, progress: OnProgress) -> Iterator[tuple[EtcdMember, Contents]]:
     """Yields what an etcd left, and its keyspace. Raises TakeoverError, UnusableError, BoltError, OSError."""
     file = layout.keyspace_file(root)
     snap_files = dict(
@@ -86,7 +87,7 @@ def _segments(root: Path, wal: Path) -> list[Path]:
 
 
 def _read_log(
-    segments: list[Path], snap_files: dict[tuple[int, int], SnapFile] | None, progress: Progress
+    segments: list[Path], snap_files: dict[tuple[int, int], SnapFile] | None, progress: OnProgress
 ) -> EtcdLog:
     """`snap_files`: None if the log may begin at a snapshot whose file is missing."""
     reader = LogReader(lambda index, term: snap_files is None or (index, term) in snap_files)

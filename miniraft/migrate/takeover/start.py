@@ -12,6 +12,7 @@ from miniraft.member.identity import format_id
 from miniraft.migrate.takeover import TakeoverError
 from miniraft.migrate.takeover.directory import take_over
 from miniraft.migrate.takeover.entries import ApplySettings
+from miniraft.progress import AtIntervals, percent
 from miniraft.server import assembly, log
 from miniraft.server.process import notify_systemd
 from miniraft.server.remedies import with_remedy
@@ -35,8 +36,8 @@ def take_over_at_start(config: ServerConfig) -> bool:
             Path(config.data_folder),
             Path(config.wal_dir) if config.wal_dir else None,
             ApplySettings(member.min_lease_ttl_seconds, config.bcrypt_cost, config.max_learners),
-            _Progress("reading etcd's log"),
-            _Progress("copying etcd's keyspace"),
+            _logged("reading etcd's log"),
+            _logged("copying etcd's keyspace"),
         )
     except (TakeoverError, ValueError) as error:
         log.event("fatal", "cannot start", error=with_remedy(error, config.data_folder, config.wal_dir))
@@ -47,21 +48,14 @@ def take_over_at_start(config: ServerConfig) -> bool:
     return True
 
 
-class _Progress:
-    """Logs how far a long step is, and keeps systemd waiting."""
+def _logged(message: str) -> AtIntervals:
+    """Returns what logs how far a long step is, and keeps systemd waiting."""
 
-    def __init__(self, message: str) -> None:
-        self._message = message
-        self._due = 0.0
+    def report(done_bytes: int, total_bytes: int) -> None:
+        log.event("info", message, percent=percent(done_bytes, total_bytes), bytes=total_bytes)
+        notify_systemd(_SYSTEMD_PATIENCE)
 
-    def __call__(self, done_bytes: int, total_bytes: int) -> None:
-        now = time.monotonic()
-        if now >= self._due:
-            self._due = now + _PROGRESS_SECONDS
-            log.event(
-                "info", self._message, percent=100 * done_bytes // max(1, total_bytes), bytes=total_bytes
-            )
-            notify_systemd(_SYSTEMD_PATIENCE)
+    return AtIntervals(_PROGRESS_SECONDS, report)
 
 
 def _report(taken: TakenOver, seconds: float) -> None:

@@ -9,8 +9,9 @@ from google.protobuf.message import DecodeError
 from miniraft.lab.drills.drill import Drill
 from miniraft.lab.drills.judge import Unsolved
 from miniraft.migrate.bolt.pages import BoltError
-from miniraft.migrate.snapshot.contents import BoltContents, SnapshotError, no_progress
+from miniraft.migrate.snapshot.contents import BoltContents, SnapshotError
 from miniraft.pb.kv_pb2 import KeyValue
+from miniraft.progress import no_progress
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -1,0 +1,98 @@
+"""Shows how far long work is.
+
+The work takes an `OnProgress` and calls it as often as it likes. Whoever starts the work passes a `Progress`
+(for a user), `AtIntervals` (for a log) or `no_progress`. Work that cannot be counted names its steps instead.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable
+
+OnProgress = Callable[[int, int], None]  # takes the units that are done, and their estimated total
+
+_TERMINAL_INTERVAL_SECONDS, _PLAIN_INTERVAL_SECONDS = 0.2, 10.0
+
+
+def no_progress(_done: int, _total: int) -> None:
+    """Shows nothing."""
+
+
+def percent(done: int, total: int) -> int:
+    """Returns the share that is done, from 0 to 100."""
+    return min(100, 100 * done // max(total, 1))
+
+
+def show_step(text: str) -> None:
+    """Says on standard error which step of long work begins."""
+    _write(f"{text} ...\n")
+
+
+class AtIntervals:
+    """Passes progress on to `report` at most every `seconds`, and not before `first_after_seconds`."""
+
+    def __init__(self, seconds: float, report: OnProgress, first_after_seconds: float = 0.0) -> None:
+        self._seconds = seconds
+        self._report = report
+        self._due = time.monotonic() + first_after_seconds
+
+    def __call__(self, done: int, total: int) -> None:
+        """Reports, if it is time to."""
+        now = time.monotonic()
+        if now >= self._due:
+            self._due = now + self._seconds
+            self._report(done, total)
+
+
+class Progress:
+    """Shows "label: 40%" on standard error. Use it in a `with` statement, which ends the line.
+
+    On a terminal the line is updated in place. Elsewhere a new line is written every ten seconds, so short
+    work prints nothing. `write_line`, if given, receives those lines instead.
+    """
+
+    def __init__(self, label: str, write_line: Callable[[str], object] | None = None) -> None:
+        from threading import Lock
+
+        self._label = label
+        self._write_line = write_line or (lambda text: _write(f"{text}\n"))
+        self._is_terminal = write_line is None and sys.stderr is not None and sys.stderr.isatty()
+        self._show_if_due = (
+            AtIntervals(_TERMINAL_INTERVAL_SECONDS, self._show)
+            if self._is_terminal
+            else AtIntervals(_PLAIN_INTERVAL_SECONDS, self._show, _PLAIN_INTERVAL_SECONDS)
+        )
+        self._is_open = False  # the terminal's cursor is in the progress line
+        self._is_complete = False  # 100 % has been shown
+        self._lock = Lock()  # several threads may do the work
+
+    def __call__(self, done: int, total: int) -> None:
+        """Reports that `done` of `total` units of the work are done."""
+        with self._lock:
+            was_complete, self._is_complete = self._is_complete, done >= total
+            if not (self._is_terminal and self._is_complete):
+                self._show_if_due(done, total)
+            elif not was_complete:
+                self._show(done, total)
+
+    def _show(self, done: int, total: int) -> None:
+        text = f"{self._label}: {percent(done, total)}%"
+        if self._is_terminal:
+            self._is_open = done < total
+            _write(f"\r{text}" if self._is_open else f"\r{text}\n")
+        else:
+            self._write_line(text)
+
+    def __enter__(self) -> Progress:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._is_open:
+            _write("\n")
+
+
+def _write(text: str) -> None:
+    if sys.stderr is not None:  # None if the process was started with it closed
+        sys.stderr.write(text)
+        sys.stderr.flush()
