@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     import socket
     from collections.abc import Callable, Iterator, Sequence
+    from pathlib import Path
 
 _SYSTEM: str = sys.platform
 IS_LINUX, IS_MACOS, IS_WINDOWS = (name == _SYSTEM for name in ("linux", "darwin", "win32"))
@@ -57,6 +58,37 @@ def sync_data(descriptor: int) -> None:
         os.fdatasync(descriptor)
     else:
         sync(descriptor)
+
+
+def sync_name(path: Path) -> None:
+    """Makes the name of a user's new file durable, by syncing its folder. Raises OSError.
+
+    Does nothing where no program can: on Windows, on some network file systems, and in a folder that this
+    user may write to but not list.
+    """
+    if IS_WINDOWS:
+        return
+    import errno
+
+    try:
+        descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    except PermissionError:
+        return
+    try:
+        sync(descriptor)
+    except OSError as error:
+        if error.errno not in (errno.EINVAL, errno.ENOTSUP):
+            raise
+    finally:
+        os.close(descriptor)
+
+
+def replace_durably(written: Path, path: Path) -> None:
+    """Renames a closed file, so that a power loss leaves all of it or what `path` was. Raises OSError."""
+    with written.open("r+b") as file:  # Windows syncs only what is open for writing
+        sync(file.fileno())
+    written.replace(path)
+    sync_name(path)
 
 
 # Time --------------------------------------------------------------------------------------

@@ -79,8 +79,7 @@ def save(call: Invocation) -> None:
     try:
         with file, call.console.progress("Saving") as progress:
             _save(answers, file, progress)
-            system.sync(file.fileno())
-        partial.replace(target)
+        system.replace_durably(partial, target)
     except OSError as error:
         raise _failed(
             f"could not write {partial}: {_problem(error)}", "Free space there, or save to another disk."

@@ -17,6 +17,7 @@ from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from miniraft import system
 from miniraft.raft.quorum import majority
 from miniraft.view.state import ClusterError as ClusterError  # noqa: PLC0414 (it was defined here)
 
@@ -249,7 +250,7 @@ def save(layout: ClusterLayout) -> None:
     temporary = layout.folder / UNFINISHED_FILE
     try:
         temporary.write_text(json.dumps(document, indent=2) + "\n")
-        temporary.replace(layout.folder / LAYOUT_FILE)
+        system.replace_durably(temporary, layout.folder / LAYOUT_FILE)
     except OSError as error:
         raise ClusterError(
             f"cannot write to {layout.folder}: {error.strerror}; free space, or choose another --data-dir"

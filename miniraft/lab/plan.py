@@ -14,6 +14,7 @@ import socket
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft import system
 from miniraft.cluster.layout import HOST, MAX_PORT, ClusterError
 
 if TYPE_CHECKING:
@@ -110,7 +111,7 @@ def save(plan: Plan) -> None:
         if not exists(plan.folder) and set(plan.folder.iterdir()) - {unfinished}:
             raise ClusterError(f"{plan.folder} contains files that are not a control plane's; move it away")
         unfinished.write_text(json.dumps(saved, indent=2) + "\n")
-        unfinished.replace(plan.folder / _FILE)
+        system.replace_durably(unfinished, plan.folder / _FILE)
     except OSError as error:
         raise ClusterError(f"cannot write to {plan.folder}: {error.strerror}; free some space") from None
 

@@ -78,6 +78,8 @@ def write_snapshot(
             file.flush()
             if not for_sending:
                 system.sync(file.fileno())
+                if not isinstance(target, int):
+                    system.sync_name(target)
             progress(size_bytes, size_bytes)
     except BaseException:
         if not isinstance(target, int):
