@@ -15,7 +15,7 @@ import click
 from miniraft.cluster import layout as layouts
 from miniraft.cluster.member_process import CHANGES, COMMANDS
 from miniraft.program import run_command
-from miniraft.view.state import ClusterError
+from miniraft.view.model.state import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft.cluster.layout import ClusterError, as_typed
 from miniraft.cluster.member_process import CHANGES, COMMANDS
-from miniraft.view.render import status_text
+from miniraft.view.terminal.render import status_text
 
 if TYPE_CHECKING:
     import asyncio  # slower to import than everything else that the other terminal needs
@@ -82,7 +82,7 @@ async def _answer(supervisor: Supervisor, reader: asyncio.StreamReader, writer: 
 
 
 async def _reply(supervisor: Supervisor, line: bytes, report: Callable[[str], None]) -> dict[str, Any]:
-    from miniraft.view.session import carry_out  # the other terminal does not need it
+    from miniraft.view.web.session import carry_out  # the other terminal does not need it
 
     try:
         request = json.loads(line)

@@ -8,8 +8,8 @@ import time
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
-from miniraft.view.events import KEPT, EventLog, moment
-from miniraft.view.state import Event
+from miniraft.view.model.events import KEPT, EventLog, moment
+from miniraft.view.model.state import ViewEvent
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -35,7 +35,7 @@ class LogTail:
         self._position = file.stat().st_size if file.exists() else 0  # skip existing lines
         self._rest = b""
 
-    def read(self) -> list[Event]:
+    def read(self) -> list[ViewEvent]:
         """Returns what was logged since the last call and is to be shown."""
         try:
             with self.file.open("rb") as file:
@@ -56,7 +56,7 @@ class LogTail:
             item for item in events if item.kind == "problem" or (item.kind == "event" and self._is_new(item))
         ]
 
-    def _is_new(self, warning: Event) -> bool:
+    def _is_new(self, warning: ViewEvent) -> bool:
         now, kind = datetime.fromisoformat(warning.time).timestamp(), warning.text.partition("=")[0]
         self._quiet_until = {other: until for other, until in self._quiet_until.items() if until > now}
         if kind in self._quiet_until:
@@ -65,7 +65,7 @@ class LogTail:
         return True
 
 
-def parse_line(member: str, line: bytes) -> Event | None:
+def parse_line(member: str, line: bytes) -> ViewEvent | None:
     """Parses a line of a log; returns None if it is not to be shown."""
     if not line.strip():
         return None
@@ -76,18 +76,20 @@ def parse_line(member: str, line: bytes) -> Event | None:
     except (ValueError, KeyError, TypeError):
         # Not a log entry but output of Python, such as a traceback, whose indented lines are left out.
         text = line.decode("utf-8", "replace")
-        return None if text[:1].isspace() else Event(moment(time.time()), member, text[:MAX_TEXT], "problem")
+        return (
+            None if text[:1].isspace() else ViewEvent(moment(time.time()), member, text[:MAX_TEXT], "problem")
+        )
     return to_event(member, entry)
 
 
-def to_event(member: str, entry: dict[str, Any]) -> Event | None:
+def to_event(member: str, entry: dict[str, Any]) -> ViewEvent | None:
     """Converts a log entry; returns None if it is not to be shown."""
     level, when, message = entry["level"], entry["ts"], entry["msg"]
     if level in _SERIOUS:
-        return Event(when, member, _text(message, entry), "problem")
+        return ViewEvent(when, member, _text(message, entry), "problem")
     if entry.get("logger") == "raft" and level != "debug":
-        return Event(when, member, str(message)[:MAX_TEXT], "election")
-    return Event(when, member, _text(message, entry)) if level == "warn" else None
+        return ViewEvent(when, member, str(message)[:MAX_TEXT], "election")
+    return ViewEvent(when, member, _text(message, entry)) if level == "warn" else None
 
 
 def _text(message: str, entry: dict[str, Any]) -> str:

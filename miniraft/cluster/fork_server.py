@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft import system
 from miniraft.program import python_command
-from miniraft.view.state import ClusterError
+from miniraft.view.model.state import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft import system
 from miniraft.raft.quorum import majority
-from miniraft.view.state import ClusterError as ClusterError  # noqa: PLC0414 (it was defined here)
+from miniraft.view.model.state import ClusterError as ClusterError  # noqa: PLC0414 (it was defined here)
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

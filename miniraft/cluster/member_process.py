@@ -6,7 +6,7 @@ import signal
 import time
 from typing import TYPE_CHECKING
 
-from miniraft.view.state import ClusterError
+from miniraft.view.model.state import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -20,8 +20,8 @@ from miniraft.cluster import layout as layouts
 from miniraft.cluster.layout import as_typed
 from miniraft.errors import Code
 from miniraft.pb import rpc_pb2
-from miniraft.view.follower import explained
-from miniraft.view.state import ClusterError, quorum_words
+from miniraft.view.model.state import ClusterError, quorum_words
+from miniraft.view.sources.tracker import explained
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 
     from miniraft.cluster.layout import MemberLayout
     from miniraft.cluster.supervisor import Supervisor
-    from miniraft.view.roster import Listed
-    from miniraft.view.state import MemberView
+    from miniraft.view.model.roster import Listed
+    from miniraft.view.model.state import MemberView
 
 Answer = TypeVar("Answer", bound="Message")
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING
 
-from miniraft.view.server import listen, serving
-from miniraft.view.state import ClusterError
+from miniraft.view.model.state import ClusterError
+from miniraft.view.web.server import listen, serving
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -17,8 +17,8 @@ from miniraft.cluster.control import control_server
 from miniraft.cluster.fork_server import ForkServer
 from miniraft.cluster.layout import ClusterError, WebPort
 from miniraft.cluster.layout import make_certificates as make_certificates  # noqa: PLC0414 (it was defined here)
-from miniraft.view.plain import PlainOutput
-from miniraft.view.screen import Screen
+from miniraft.view.terminal.plain import PlainOutput
+from miniraft.view.terminal.screen import Screen
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

@@ -16,10 +16,10 @@ from miniraft.cluster.events import LogTail
 from miniraft.cluster.layout import as_typed
 from miniraft.cluster.member_process import CHANGES, COMMANDS, DONE, STOP_TIMEOUT_SECONDS, MemberProcess
 from miniraft.cluster.membership import Change
-from miniraft.view.caller import Access
-from miniraft.view.events import moment
-from miniraft.view.live import LiveSource
-from miniraft.view.state import ClusterError, Event, quorum_words
+from miniraft.view.model.events import moment
+from miniraft.view.model.state import ClusterError, ViewEvent, quorum_words
+from miniraft.view.sources.caller import Access
+from miniraft.view.sources.live import LiveSource
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from miniraft.cluster.extension import Running
     from miniraft.cluster.fork_server import ForkServer
     from miniraft.cluster.layout import ClusterLayout, MemberLayout
-    from miniraft.view.records import Record
-    from miniraft.view.state import ClusterView, MemberView
+    from miniraft.view.model.records import Record
+    from miniraft.view.model.state import ClusterView, MemberView
 
 POLL_SECONDS = 0.05
 ELECTION_SECONDS = 20.0  # to wait for a leader, even on a busy machine
@@ -84,7 +84,7 @@ class Supervisor(LiveSource):
         loop.add_reader(self._forks.ended, self._check_exits)
         for member in self.layout.members:
             self.processes[member.name].start()
-            self.follower.follow(self.layout.client_url(member))
+            self.tracker.follow(self.layout.client_url(member))
         self._reading = loop.create_task(self._read_logs_regularly())
         await super().start()
 
@@ -126,7 +126,7 @@ class Supervisor(LiveSource):
         """Adds a member to the layout, and returns its process, not yet started. Raises ClusterError."""
         self._save(self.layout.with_member(member))
         self._declare(member, initial_cluster)
-        self.follower.follow(self.layout.client_url(member))
+        self.tracker.follow(self.layout.client_url(member))
         return self.processes[member.name]
 
     async def drop(self, name: str) -> None:
@@ -139,7 +139,7 @@ class Supervisor(LiveSource):
             self.advance()
             url = self.layout.client_url(self.layout.member(name))
             self._save(self.layout.without(name))
-            self.follower.unfollow(url)
+            self.tracker.unfollow(url)
             del self.processes[name], self._tails[name]
             self.model.forget(name)
 
@@ -242,7 +242,7 @@ class Supervisor(LiveSource):
                 )
             had_data = self.layout.data_folder(self.layout.member(name)).exists()
             done = f"{DONE[command]}: {await _do(command, process)}"
-        self.model.note(Event(moment(process.changed_at), name, done, "action"))
+        self.model.note(ViewEvent(moment(process.changed_at), name, done, "action"))
         if command == "restart":
             self._problems.pop(name, None)
         self.advance()

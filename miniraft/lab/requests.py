@@ -14,7 +14,7 @@ import subprocess
 from typing import TYPE_CHECKING, Any
 
 from miniraft.cluster.layout import ClusterError
-from miniraft.view.requests import BadRequest
+from miniraft.view.model.requests import BadRequest
 
 if TYPE_CHECKING:
     from miniraft.lab.plane import Plane

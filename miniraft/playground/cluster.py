@@ -19,10 +19,10 @@ from miniraft.sim.options import CALM
 from miniraft.sim.server import Servers
 from miniraft.sim.world import Observer, Trace, World
 from miniraft.tasks import Future
-from miniraft.view.members import exchange
-from miniraft.view.model import Model
-from miniraft.view.source import Source
-from miniraft.view.state import ClusterError
+from miniraft.view.model.model import Model
+from miniraft.view.model.state import ClusterError
+from miniraft.view.sources.members import exchange
+from miniraft.view.sources.source import Source
 
 if TYPE_CHECKING:
     from miniraft.member.effects import Effects
@@ -31,10 +31,10 @@ if TYPE_CHECKING:
     from miniraft.playground.network import Flight
     from miniraft.sim.server import SimServer
     from miniraft.sim.world import Scheduler
-    from miniraft.view.partitions import Links
-    from miniraft.view.records import Record
-    from miniraft.view.requests import KeyAnswer, KeyRequest
-    from miniraft.view.state import MemberView
+    from miniraft.view.model.partitions import Links
+    from miniraft.view.model.records import Record
+    from miniraft.view.model.requests import KeyAnswer, KeyRequest
+    from miniraft.view.model.state import MemberView
 
 _OPTIONS = replace(
     CALM,

@@ -11,7 +11,7 @@ from miniraft.errors import Code, LearnerNotReady, UnhealthyCluster
 from miniraft.pb.rpc_pb2 import MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest
 from miniraft.playground.script import MAX_MEMBERS
 from miniraft.sim.server import peer_url
-from miniraft.view.state import ClusterError, quorum_words
+from miniraft.view.model.state import ClusterError, quorum_words
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from miniraft.playground.cluster import TabCluster
-    from miniraft.view.roster import Listed
+    from miniraft.view.model.roster import Listed
 
 _PATIENCE_MS = 30_000
 _RETRY_US = 200_000

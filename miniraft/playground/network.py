@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft.raft import message as raft
 from miniraft.sim.network import Network
-from miniraft.view.state import ClusterError
+from miniraft.view.model.state import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from miniraft.sim.network import Connections, Urls
     from miniraft.sim.options import Options
     from miniraft.sim.world import Scheduler
-    from miniraft.view.records import Record
+    from miniraft.view.model.records import Record
 
 MAX_DELAY_MS = 60_000
 _MAX_SHOWN_ENTRIES = 8
@@ -152,7 +152,7 @@ def _link(flight: Flight) -> tuple[int, int]:
 
 
 def message_record(flight: Flight, names: dict[int, str], start_ms: float) -> Record:
-    """Returns the record of a message, see view/records.py. The run began at `start_ms`."""
+    """Returns the record of a message, see view/model/records.py. The run began at `start_ms`."""
     message = flight.message
     return {
         "kind": "message",

@@ -1,4 +1,4 @@
-"""Exchanges the messages of `view/session.py` with the page, without a server, and lets it control time.
+"""Exchanges the messages of `view/web/session.py` with the page, without a server, and lets it control time.
 
 Further messages to the page:
 
@@ -8,7 +8,7 @@ printed   output of the prompt; `hello` begins it anew
 notice    a text about the run
 answer    to a request, with its number
 
-Requests that are actions of the run (see `Run`): those of `view/session.py`, and
+Requests that are actions of the run (see `Run`): those of `view/web/session.py`, and
 
 /drop {id}, /delay {id, ms}    a message
 /hold {on}                     all requests for votes
@@ -32,7 +32,7 @@ from typing import TYPE_CHECKING, Any
 from miniraft.playground.pace import MAX_SLOWNESS, STEP_US, Pace
 from miniraft.playground.run import Answer, Run, read_field, read_number
 from miniraft.playground.script import MAX_MEMBERS, MAX_SEED, Action, Script, from_link
-from miniraft.view.requests import BadRequest
+from miniraft.view.model.requests import BadRequest
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -11,10 +11,10 @@ from miniraft.playground.prompt import Prompt
 from miniraft.playground.script import Action, Script, is_between
 from miniraft.sim.world import Scheduler, must_not_fail, to_us
 from miniraft.tasks import Task
-from miniraft.view.counted_writes import PERIOD_SECONDS
-from miniraft.view.requests import BadRequest
-from miniraft.view.session import Session
-from miniraft.view.state import ClusterError
+from miniraft.view.model.requests import BadRequest
+from miniraft.view.model.state import ClusterError
+from miniraft.view.sources.counted_writes import PERIOD_SECONDS
+from miniraft.view.web.session import Session
 
 if TYPE_CHECKING:
     from collections.abc import Callable

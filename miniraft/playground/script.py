@@ -7,8 +7,8 @@ import json
 import zlib
 from typing import Any, NamedTuple
 
-from miniraft.view.requests import BadRequest
-from miniraft.view.state import printable
+from miniraft.view.model.requests import BadRequest
+from miniraft.view.model.state import printable
 
 MAX_MEMBERS = 7
 MAX_SEED = (1 << 32) - 1

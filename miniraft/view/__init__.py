@@ -1,4 +1,5 @@
-"""What happened in a cluster, and its two renderings: a page for the browser and a screen for the terminal.
+"""What happened in a cluster (`model/`), where that comes from (`sources/`), and its two renderings.
 
-`page/` has the files for the browser. They are served unchanged: no build step, no external resources.
+`terminal/` draws it in a terminal, and `web/` serves it to a browser. `page/` has the files for the browser.
+They are served unchanged: no build step, no external resources.
 """

@@ -14,12 +14,12 @@ from etcdctl_py.failure import CommandError
 from etcdctl_py.flags import FlagError
 from etcdctl_py.options import GLOBAL_FLAGS, gather, variable
 from miniraft.program import run_command
-from miniraft.view.state import ClusterError
+from miniraft.view.model.state import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from miniraft.view.caller import Access
+    from miniraft.view.sources.caller import Access
 
 Function = TypeVar("Function", bound="Callable[..., Any]")
 
@@ -131,7 +131,7 @@ def _connection(context: click.Context) -> tuple[list[str], Access]:
     """Returns the URLs and credentials, from flags before or after the subcommand and from variables."""
     from etcdctl_py.cluster import check_tls_flags, credentials, tls_files
     from etcdctl_py.endpoints import urls_of
-    from miniraft.view.caller import Access
+    from miniraft.view.sources.caller import Access
 
     texts = [*(context.parent.params if context.parent else {}).items(), *context.params.items()]
     console = Console(sys.stdin.buffer, sys.stdout.buffer, sys.stderr.buffer, dict(os.environ))

@@ -10,18 +10,18 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.view import partitions
-from miniraft.view.follower import MAX_FOLLOWED
-from miniraft.view.plain import PlainOutput
-from miniraft.view.remote import Remote
-from miniraft.view.screen import Screen
-from miniraft.view.state import ClusterError, partition_words
+from miniraft.view.model import partitions
+from miniraft.view.model.state import ClusterError, partition_words
+from miniraft.view.sources.remote import Remote
+from miniraft.view.sources.tracker import MAX_FOLLOWED
+from miniraft.view.terminal.plain import PlainOutput
+from miniraft.view.terminal.screen import Screen
 
 if TYPE_CHECKING:
     import socket
     from collections.abc import AsyncIterator, Sequence
 
-    from miniraft.view.caller import Access
+    from miniraft.view.sources.caller import Access
 
 
 class Page(NamedTuple):
@@ -62,7 +62,7 @@ async def _show(source: Remote, page: Page | None, *, interactive: bool) -> None
     async with contextlib.AsyncExitStack() as stack:
         warning = ""
         if page:
-            from miniraft.view.server import serving
+            from miniraft.view.web.server import serving
 
             await stack.enter_async_context(serving(source, _listen(page)))
             warning = _warning(page, is_compose=source.kind == "compose")
@@ -84,7 +84,7 @@ async def _show(source: Remote, page: Page | None, *, interactive: bool) -> None
 
 
 def _listen(page: Page) -> socket.socket:
-    from miniraft.view.server import listen
+    from miniraft.view.web.server import listen
 
     try:
         return listen(page.port, page.host)

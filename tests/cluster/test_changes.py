@@ -16,10 +16,10 @@ from miniraft.cluster.layout import ClusterError
 from miniraft.cluster.restore import restore
 from miniraft.cluster.run import Options, difference, locked, prepare
 from miniraft.cluster.supervisor import Supervisor
-from miniraft.view.plain import agrees
-from miniraft.view.render import status_text
-from miniraft.view.session import Session, carry_out
-from miniraft.view.state import quorum_words
+from miniraft.view.model.state import quorum_words
+from miniraft.view.terminal.plain import agrees
+from miniraft.view.terminal.render import status_text
+from miniraft.view.web.session import Session, carry_out
 from tests.cluster.helpers import async_test
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS

@@ -19,8 +19,8 @@ from miniraft.cluster.fork_server import ForkServer
 from miniraft.cluster.layout import ClusterError, plan
 from miniraft.cluster.run import Options, locked, prepare
 from miniraft.cluster.supervisor import Supervisor
-from miniraft.view.plain import PlainOutput, status_line
-from miniraft.view.state import ClusterView, MemberView
+from miniraft.view.model.state import ClusterView, MemberView
+from miniraft.view.terminal.plain import PlainOutput, status_line
 from tests.cluster.helpers import STUBS, async_test, process_exists
 from tests.support.free_ports import free_ports
 from tests.support.processes import fork_server

@@ -13,7 +13,7 @@ from miniraft.cluster.layout import WebPort
 from miniraft.cluster.page import served_page
 from miniraft.cluster.run import Options, prepare
 from miniraft.cluster.supervisor import Supervisor
-from miniraft.view.state import ClusterError
+from miniraft.view.model.state import ClusterError
 from tests.cluster.helpers import STUBS, async_test
 from tests.support.free_ports import free_ports
 from tests.support.processes import fork_server

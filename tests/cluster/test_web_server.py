@@ -13,8 +13,8 @@ from miniraft.cluster.layout import ClusterError, WebPort, plan
 from miniraft.cluster.page import served_page
 from miniraft.cluster.run import Options, page_place, prepare
 from miniraft.cluster.supervisor import Supervisor
-from miniraft.view import server as web_server
-from miniraft.view.records import History
+from miniraft.view.model.records import History
+from miniraft.view.web import server as web_server
 from tests.cluster.helpers import STUBS, async_test
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
@@ -175,7 +175,7 @@ async def test_puts_over_tls_go_to_the_chosen_member(folder):
 
 @async_test
 async def test_the_writer_counts_until_it_is_stopped(folder, monkeypatch):
-    monkeypatch.setattr("miniraft.view.server.PERIOD_SECONDS", 0.05)
+    monkeypatch.setattr("miniraft.view.web.server.PERIOD_SECONDS", 0.05)
     async with page(folder) as browser:
         await browser.hello()
         assert (await browser.post("writer", {"on": True, "member": "n9"}))[0] == 409
@@ -200,7 +200,7 @@ async def test_the_writer_counts_until_it_is_stopped(folder, monkeypatch):
 async def test_pages_and_waiting_requests_are_bounded_and_a_paused_member_is_named(folder, monkeypatch):
     monkeypatch.setattr(web_server, "MAX_PAGES", 2)
     monkeypatch.setattr(web_server, "MAX_WAITING_REQUESTS", 2)
-    monkeypatch.setattr("miniraft.view.members.ANSWER_TIMEOUT_SECONDS", 0.5)
+    monkeypatch.setattr("miniraft.view.sources.members.ANSWER_TIMEOUT_SECONDS", 0.5)
     async with page(folder, 1) as browser, contextlib.AsyncExitStack() as open_pages:
         for _ in range(2):
             stream = await open_pages.enter_async_context(browser.stream())
@@ -217,7 +217,7 @@ async def test_pages_and_waiting_requests_are_bounded_and_a_paused_member_is_nam
 
 @async_test
 async def test_a_page_that_missed_records_gets_the_full_history_again(folder, monkeypatch):
-    monkeypatch.setattr("miniraft.view.model.History", functools.partial(History, 1))
+    monkeypatch.setattr("miniraft.view.model.model.History", functools.partial(History, 1))
     async with page(folder, 1) as browser, browser.stream() as stream:
         browser.token = (await stream.receive_json())["token"]
         status, _ = await browser.post("member", {"command": "kill", "member": "n1"})

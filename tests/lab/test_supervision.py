@@ -22,7 +22,7 @@ from miniraft.lab import plan as plans
 from miniraft.lab.plane import Plane
 from miniraft.lab.programs import find_programs
 from miniraft.lab.requests import Requests
-from miniraft.view.requests import BadRequest
+from miniraft.view.model.requests import BadRequest
 from tests.support.free_ports import free_ports
 from tests.support.kubernetes import components, is_running
 from tests.support.local_cluster import miniraft, running, status

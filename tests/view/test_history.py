@@ -1,7 +1,7 @@
 """The records sent to the web page, in a bounded history."""
 
-from miniraft.view.records import MAX_SHOWN, History, milliseconds, request_record
-from miniraft.view.requests import KeyAnswer, KeyRequest
+from miniraft.view.model.records import MAX_SHOWN, History, milliseconds, request_record
+from miniraft.view.model.requests import KeyAnswer, KeyRequest
 
 
 def test_timestamps_keep_their_microseconds():

@@ -6,12 +6,12 @@ from collections import Counter
 import pytest
 
 from miniraft.pb import observer_pb2 as pb
-from miniraft.view import partitions
-from miniraft.view.model import Model
-from miniraft.view.plain import status_line
-from miniraft.view.records import milliseconds
-from miniraft.view.render import render, status_text
-from miniraft.view.state import ClusterError, partition_words, quorum_words
+from miniraft.view.model import partitions
+from miniraft.view.model.model import Model
+from miniraft.view.model.records import milliseconds
+from miniraft.view.model.state import ClusterError, partition_words, quorum_words
+from miniraft.view.terminal.plain import status_line
+from miniraft.view.terminal.render import render, status_text
 
 START_MS = 1_767_323_040_000
 

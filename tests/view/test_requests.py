@@ -11,9 +11,7 @@ from miniraft.client import rpcs
 from miniraft.client.threads import Threads
 from miniraft.client.transport import ConnectionFailure, RpcFailure
 from miniraft.errors import Code
-from miniraft.view.guard import protecting_headers, refusal
-from miniraft.view.members import NotSent, exchange
-from miniraft.view.requests import (
+from miniraft.view.model.requests import (
     BadRequest,
     KeyRequest,
     read_action,
@@ -24,7 +22,9 @@ from miniraft.view.requests import (
     why_refused,
     why_silent,
 )
-from miniraft.view.state import Answer, ClusterView, MemberView
+from miniraft.view.model.state import Answer, ClusterView, MemberView
+from miniraft.view.sources.members import NotSent, exchange
+from miniraft.view.web.guard import protecting_headers, refusal
 
 OWN = {"Host": "127.0.0.1:2378"}
 POST = OWN | {"X-Miniraft-Token": "secret", "Content-Type": "application/json"}

@@ -4,11 +4,11 @@ import json
 import re
 
 from miniraft.cluster.events import LogTail, parse_line
-from miniraft.view.events import EventLog
-from miniraft.view.plain import agrees, status_line
-from miniraft.view.render import render
-from miniraft.view.screen import KeyParser
-from miniraft.view.state import Answer, ClusterView, Event, MemberView, quorum_words
+from miniraft.view.model.events import EventLog
+from miniraft.view.model.state import Answer, ClusterView, MemberView, ViewEvent, quorum_words
+from miniraft.view.terminal.plain import agrees, status_line
+from miniraft.view.terminal.render import render
+from miniraft.view.terminal.screen import KeyParser
 
 
 def member(number, state="running", leader=1, term=4, answer=True):
@@ -22,7 +22,7 @@ def member(number, state="running", leader=1, term=4, answer=True):
 VIEW = ClusterView(
     "/data",
     (member(1), member(2), member(3, state="paused")),
-    tuple(Event(f"2026-01-02T03:04:{n:02}.000000Z", "n1", f"thing {n}") for n in range(40)),
+    tuple(ViewEvent(f"2026-01-02T03:04:{n:02}.000000Z", "n1", f"thing {n}") for n in range(40)),
 )
 
 
@@ -81,7 +81,7 @@ def test_colours_do_not_change_the_text():
 
 
 def test_a_log_cannot_inject_escape_sequences():
-    view = VIEW._replace(events=(Event("2026-01-02T03:04:05Z", "n1", "\x1b[2J\nhaha"),))
+    view = VIEW._replace(events=(ViewEvent("2026-01-02T03:04:05Z", "n1", "\x1b[2J\nhaha"),))
     assert not any("\x1b" in line or "\n" in line for line in render(view, 100, 30, colour=False))
 
 
@@ -206,7 +206,7 @@ def test_a_warning_that_repeats_is_shown_twice_a_minute_but_every_error(tmp_path
 
 
 def test_steady_writes_do_not_push_out_other_events():
-    writes = (Event(f"2026-01-02T03:05:{n:02}Z", "n1", f"put {n}", "write") for n in range(60))
+    writes = (ViewEvent(f"2026-01-02T03:05:{n:02}Z", "n1", f"put {n}", "write") for n in range(60))
     text = "\n".join(render(VIEW._replace(events=(*VIEW.events, *writes)), 80, 24, colour=False))
     assert ("thing 39" in text, "put 54" in text, "put 55" in text, "put 59" in text) == (
         True,

@@ -17,7 +17,7 @@ from miniraft.lab.drills.pki import server_certificate_problem
 from miniraft.lab.drills.pod import ManifestError, read_pod
 from miniraft.pb.observer_pb2 import ObserveResponse, State
 from miniraft.raft.quorum import majority
-from miniraft.view.caller import Access, Caller
+from miniraft.view.sources.caller import Access, Caller
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -1,4 +1,4 @@
-// The types of what a source sends, which miniraft/view/records.py defines, and of what the page makes of it.
+// The types of what a source sends, which miniraft/view/model/records.py defines, and of what the page makes of it.
 // Times are milliseconds since the epoch on the source's clock. Members are names.
 
 /** @typedef {{name: string, id: string, url: string, learner: boolean, started: boolean}} Listed */

@@ -1,1 +1,0 @@
-"""Moved to `miniraft/view/`. These modules keep the earlier names."""

@@ -1,0 +1,81 @@
+"""Which links a partition cuts, and which sides remain."""
+
+from __future__ import annotations
+
+from itertools import combinations, product
+from typing import TYPE_CHECKING
+
+from miniraft.view.model.state import ClusterError, Side
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from miniraft.view.model.state import ClusterView
+
+Link = tuple[str, str]  # two names, sorted
+Links = frozenset[Link]
+
+
+def link(one: str, other: str) -> Link:
+    """Returns the link between two members."""
+    return (one, other) if one < other else (other, one)
+
+
+def peers_of(name: str, links: Links) -> set[str]:
+    """Returns the members that one is cut off from."""
+    return {one if other == name else other for one, other in links if name in (one, other)}
+
+
+def parse_groups(words: Sequence[str]) -> list[list[str]]:
+    """Parses the words of a command line such as `n1,n2 n3`."""
+    return [[name for name in word.split(",") if name] for word in words]
+
+
+def between_groups(view: ClusterView, groups: Sequence[Sequence[str]]) -> Links:
+    """Returns the links between the groups; members not named form one more. Raises ClusterError."""
+    named = [[_name(view, text) for text in group] for group in groups]
+    everyone = [name for group in named for name in group]
+    for name in everyone:
+        if everyone.count(name) > 1:
+            raise ClusterError(f"{name} is named twice; put each member into one group")
+    rest = [member.name for member in view.members if member.is_listed and member.name not in everyone]
+    pairs = combinations([*named, rest], 2)
+    links = frozenset(link(*ends) for one, other in pairs for ends in product(one, other))
+    if not links:
+        raise ClusterError("a partition needs two sides; name some of the members, such as: partition n1")
+    return links
+
+
+def with_link(view: ClusterView, ends: Link, *, cut: bool) -> Links:
+    """Returns the cut links with one more or one fewer. Raises ClusterError."""
+    one, other = (_name(view, text) for text in ends)
+    if one == other:
+        raise ClusterError(f"{one} has no link to itself; name two members")
+    changed = {link(one, other)}
+    return frozenset(view.links).union(changed) if cut else frozenset(view.links).difference(changed)
+
+
+def _name(view: ClusterView, text: str) -> str:
+    if text == "leader" and all(member.name != text for member in view.members):
+        if view.leader is None:
+            raise ClusterError("there is no leader; give the name of a member")
+        return view.leader.name
+    member = view.member(text)
+    if not member.is_listed:
+        raise ClusterError(f"{member.name} was removed from the cluster; leave it out")
+    return member.name
+
+
+def sides(view: ClusterView) -> tuple[Side, ...]:
+    """Returns the groups of members that are connected, also through others; none if nothing is cut."""
+    left = [member for member in view.members if member.is_listed] if view.links else []
+    found = []
+    while left:
+        group = [left.pop(0)]
+        for member in group:  # grows meanwhile
+            group += [other for other in left if link(member.name, other.name) not in view.links]
+            left = [other for other in left if other not in group]
+        names = tuple(member.name for member in view.members if member in group)
+        voters = sum(member.is_voter and member.is_alive for member in group)
+        found.append(Side(names, voters, view.voters, view.quorum))
+    return tuple(found)

@@ -1,0 +1,104 @@
+"""Turns a member's typed events into sentences, in the words of its log, and into steps of an election."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.pb import observer_pb2 as pb
+from miniraft.raft import observation as raft
+from miniraft.raft.narration import Narrator
+from miniraft.view.model.elections import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE, Step
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+ROLES: dict[int, str] = {
+    pb.FOLLOWER: FOLLOWER,
+    pb.PRE_CANDIDATE: PRE_CANDIDATE,
+    pb.CANDIDATE: CANDIDATE,
+    pb.LEADER: LEADER,
+}
+
+
+class Sentences:
+    """The sentences of one run of a member."""
+
+    def __init__(self, member_id: int, name_of: Callable[[int], str]) -> None:
+        self._member_id = member_id
+        self._name_of = name_of
+        self._narrator = Narrator(member_id, 1, name_of)  # events have milliseconds where Raft has ticks
+        self._said: set[Step] = set()  # about pre-votes, since anything else happened
+
+    def of(self, event: pb.Event) -> tuple[str, Step | None]:
+        """Returns the sentence, empty if it would say nothing new, and the step if it is one."""
+        seen = _observation(event)
+        if seen is None:
+            return "", None
+        now_ms = event.uptime_us // 1000
+        if isinstance(seen, raft.ElectionStarted) and seen.reason == "disconnected":
+            self._narrator.leader_disconnected(now_ms)
+        line = self._narrator.describe(seen, now_ms)
+        step = self._step(seen, str(line.fields.get("reason", "")))
+        is_own_vote = isinstance(seen, raft.VoteReceived) and seen.voter == self._member_id
+        return "" if self._repeats(step) or is_own_vote else line.message, step
+
+    def _repeats(self, step: Step | None) -> bool:
+        """Without a majority, members exchange the same pre-votes every second or two, possibly for hours."""
+        if step is None:
+            return False
+        if not step.pre_vote and step.what != "steps-down":
+            self._said.clear()
+            return False
+        step = step._replace(silence_ms=0)
+        was_said = step in self._said
+        self._said.add(step)
+        return was_said
+
+    def _step(self, seen: raft.Observation, refusal: str) -> Step | None:
+        name_of = self._name_of
+        match seen:
+            case raft.ElectionStarted(term, pre_vote, silence_ms, reason):
+                return Step("stands", term, pre_vote, reason=reason, silence_ms=silence_ms)
+            case raft.VoteCast(term, candidate, granted, pre_vote):
+                return Step("cast", term, pre_vote, name_of(candidate), granted, refusal)
+            case raft.VoteReceived(term, voter, granted, pre_vote):
+                return Step("received", term, pre_vote, name_of(voter), granted, refusal, seen.quorum)
+            case raft.LeaderElected(term):
+                return Step("elected", term)
+            case raft.LeaderChanged(term, 0, previous):
+                return Step("leaderless", term, other=name_of(previous))
+            case raft.LeaderChanged(term, leader):
+                return Step("follows", term, other=name_of(leader))
+            case raft.SteppedDown(term, _, reason):
+                return Step("steps-down", term, reason=reason)
+            case raft.LogTruncated(term):
+                return Step("truncated", term)
+        return None
+
+
+def _observation(event: pb.Event) -> raft.Observation | None:
+    """Returns what Raft observed; None for other events, also those of a later release."""
+    what = event.WhichOneof("what")
+    term, it = event.term, getattr(event, what or "term")
+    makers: dict[str | None, Callable[[], raft.Observation]] = {
+        "election_started": lambda: raft.ElectionStarted(term, it.pre_vote, it.silence_ms, it.reason),
+        "vote_cast": lambda: raft.VoteCast(term, it.candidate, it.granted, it.pre_vote, it.refusal),
+        "vote_received": lambda: raft.VoteReceived(
+            term,
+            it.voter,
+            it.granted,
+            it.pre_vote,
+            it.refusal,
+            it.granted_count,
+            it.rejected_count,
+            it.quorum,
+        ),
+        "leader_elected": lambda: raft.LeaderElected(term),
+        "leader_changed": lambda: raft.LeaderChanged(term, it.leader, it.previous_leader),
+        "stepped_down": lambda: raft.SteppedDown(term, ROLES.get(it.role, "member"), it.reason),
+        "log_truncated": lambda: raft.LogTruncated(term, it.first_index, it.last_index),
+        "snapshot_needed": lambda: raft.SnapshotNeeded(it.follower, it.follower_next_index, it.first_index),
+        "transfer_started": lambda: raft.TransferStarted(term, it.target, it.stalled_ms),
+        "transfer_aborted": lambda: raft.TransferAborted(term, it.target),
+    }
+    return makers[what]() if what in makers else None

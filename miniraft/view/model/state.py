@@ -1,0 +1,199 @@
+"""The state of a cluster as immutable values, which the renderers turn into text."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.raft.quorum import majority
+
+if TYPE_CHECKING:
+    from miniraft.view.model.elections import Step
+
+
+class ClusterError(Exception):
+    """An error of a command for a cluster. The message says what is wrong and what to do."""
+
+
+class Answer(NamedTuple):
+    """A member's status (the response to Maintenance.Status)."""
+
+    member_id: int
+    leader_id: int
+    term: int
+    revision: int
+    applied_index: int
+    database_bytes: int
+    errors: tuple[str, ...] = ()
+    commit_index: int = 0
+    learner: bool = False
+
+
+class MemberView(NamedTuple):
+    """One member: its process, and its status if it answers."""
+
+    number: int
+    name: str
+    client_url: str
+    pid: int | None
+    state: str  # of its process: running, paused, stopped, killed, exited N; else running or unreachable
+    answer: Answer | None  # its status, None if it did not answer the last request
+    leader: str  # the name of the leader that it reports, or empty
+    started_at: float = 0.0  # start of its process, in seconds since the epoch; 0: never
+    asked_at: float = 0.0  # when its status was requested, likewise
+    changed_at: float = 0.0  # when the state of its process began, likewise
+    is_learner: bool = False
+    is_listed: bool = True  # in the cluster's member list; a process may outlive its removal
+    is_heard: bool = False  # the viewer has never reached it, but another member hears from it
+    has_started: bool = True  # whether the member list has its client URLs, as it must before it serves
+
+    @property
+    def is_voter(self) -> bool:
+        """Whether it counts for the quorum."""
+        return self.is_listed and not self.is_learner
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether it answers the viewer or another member."""
+        return self.is_heard or (self.answer is not None and self.state == "running")
+
+    @property
+    def role(self) -> str:
+        """leader, follower, or the reason why it is neither."""
+        if not self.is_listed:
+            return "removed"
+        if self.state != "running":
+            return "heard" if self.is_heard else "-"
+        if self.answer is None:
+            return "no answer"
+        if not self.answer.leader_id:
+            return "no leader"
+        if self.is_learner:
+            return "learner"
+        return "leader" if self.answer.leader_id == self.answer.member_id else "follower"
+
+
+class ViewEvent(NamedTuple):
+    """Something that happened, in a short sentence."""
+
+    time: str  # ISO 8601 in UTC with microseconds, which sorts
+    member: str
+    text: str
+    kind: str = "event"  # event, election, action, problem, write, membership, partition or restore
+    step: Step | None = None  # the member's step in an election, if it is one
+
+
+class Side(NamedTuple):
+    """Members that can reach each other. `voters` of them are alive and vote, of `total` in the cluster."""
+
+    members: tuple[str, ...]
+    voters: int
+    total: int
+    needs: int
+
+    def __str__(self) -> str:
+        return f"{','.join(self.members)}: {self.voters} of {self.total}, needs {self.needs}"
+
+
+class ClusterView(NamedTuple):
+    """The state of the whole cluster."""
+
+    folder: str  # with the members' data; empty if they are not the viewer's processes
+    members: tuple[MemberView, ...]
+    events: tuple[ViewEvent, ...] = ()  # oldest first
+    page_url: str = ""  # of the page for the browser, or empty
+    links: tuple[tuple[str, str], ...] = ()  # those that are cut
+    sides: tuple[Side, ...] = ()  # empty unless a link is cut
+
+    def member(self, text: str) -> MemberView:
+        """Finds a member by name, else by number. Raises ClusterError."""
+        found = [member for member in self.members if member.name == text]
+        found += [member for member in self.members if str(member.number) == text]
+        if not found:
+            names = ", ".join(member.name for member in self.members)
+            advice = f"use one of {names}" if names else "no member has answered yet"
+            raise ClusterError(f"there is no member {text!r}; {advice}")
+        return found[0]
+
+    def check_removal(self, name: str) -> list[MemberView]:
+        """Returns the voters that would remain. Raises ClusterError unless a majority of them runs."""
+        others = [one for one in self.members if one.is_voter and one.name != name]
+        running = sum(one.state == "running" or one.is_alive for one in others)
+        if not others:
+            raise ClusterError(f"{name} is the only voter; add another first")
+        if running < majority(len(others)):
+            raise ClusterError(
+                f"without {name}, only {running} of {len(others)} voters would run, which is no majority; "
+                "restart the others first, or remove one that is down"
+            )
+        return others
+
+    @property
+    def voters(self) -> int:
+        """The number of members that count for the quorum."""
+        return sum(member.is_voter for member in self.members)
+
+    @property
+    def quorum(self) -> int:
+        """The number of voters that are a majority."""
+        return majority(self.voters)
+
+    @property
+    def alive(self) -> int:
+        """The number of voters that answer."""
+        return sum(member.is_voter and member.is_alive for member in self.members)
+
+    @property
+    def can_lose(self) -> int:
+        """How many more voters may fail without stopping writes; negative if the quorum is lost."""
+        return max((side.voters for side in self.sides), default=self.alive) - self.quorum
+
+    @property
+    def leader(self) -> MemberView | None:
+        """The member with the highest term that reports itself as leader. A deposed one may still do so.
+
+        For a leader that the viewer cannot reach, its followers speak.
+        """
+        heard = {member.name for member in self.members if member.is_heard}
+        claims = [
+            (member.answer.term, member.name if member.role == "leader" else member.leader)
+            for member in self.members
+            if member.answer and (member.role == "leader" or member.leader in heard)
+        ]
+        return self.member(max(claims)[1]) if claims else None
+
+    @property
+    def term(self) -> int:
+        """The highest term of any member."""
+        return max((member.answer.term for member in self.members if member.answer), default=0)
+
+    @property
+    def revision(self) -> int:
+        """The highest revision that any member has applied."""
+        return max((member.answer.revision for member in self.members if member.answer), default=0)
+
+
+def quorum_words(view: ClusterView) -> str:
+    """Describes how many voters are alive and how many more may fail."""
+    if view.can_lose >= 0:
+        lose = f"can lose {view.can_lose}"
+    elif view.leader and view.leader.is_heard:  # it would step down without a majority
+        lose = "the others cannot be reached from here"
+    else:
+        lose = "quorum lost: no writes"
+    return f"alive {view.alive}/{view.voters}, quorum {view.quorum}, {lose}"
+
+
+def partition_words(view: ClusterView) -> str:
+    """Describes the cut links with the sum of each side; empty if there are none."""
+    if len(view.sides) > 1:
+        return "split: " + " | ".join(map(str, view.sides))
+    if not view.links:
+        return ""
+    return "cut: " + ", ".join(f"{one}-{other}" for one, other in view.links)
+
+
+def printable(text: str) -> str:
+    """Writes control and format characters as escapes, so that they neither move nor reverse other text."""
+    if text.isprintable():
+        return text
+    return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text)

@@ -1,0 +1,140 @@
+"""What the viewer knows of one member, and where that member's time lies on the viewer's clock."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.pb import observer_pb2 as pb
+from miniraft.view.model.elections import RaftState, Step
+from miniraft.view.model.events import Told
+from miniraft.view.model.sentences import Sentences
+from miniraft.view.model.state import Answer
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from miniraft.pb.rpc_pb2 import MemberListResponse, StatusResponse
+
+_MAX_DELAY_MS = 2000  # of a response; more means that a clock has jumped or drifted
+
+
+class Track:
+    """One member. `number` is 0 unless the source runs its process. Times are the viewer's, in ms."""
+
+    def __init__(self, name: str, name_of: Callable[[int], str]) -> None:
+        self.name = name
+        self.number = 0
+        self.url = ""
+        self.process = "unreachable"
+        self.pid: int | None = None
+        self.started_ms = self.changed_ms = 0.0
+        self.state: pb.State | None = None  # the last that it told, also if it no longer answers
+        self.state_ms = 0.0  # when that was, or when it was found silent
+        self.answers = False
+        self.is_silent = False  # found not to answer although its process runs
+        self.raft = RaftState()
+        self._name_of = name_of
+        self._sentences = Sentences(0, name_of)
+        self._zero_ms = 0.0  # when its uptime began
+        self._last_event_us = -1
+
+    @property
+    def is_detailed(self) -> bool:
+        """Whether it tells what it observes, and not only its status."""
+        return self.state is not None and bool(self.state.start_id)
+
+    @property
+    def answer(self) -> Answer | None:
+        """Its status, while it answers."""
+        if not self.answers or (state := self.state) is None:
+            return None
+        return Answer(
+            state.member_id,
+            state.leader,
+            state.term,
+            state.revision,
+            state.applied_index,
+            state.db_size_bytes,
+            tuple(state.errors),
+            state.commit_index,
+            any(member.is_learner for member in state.members if member.id == state.member_id),
+        )
+
+    def take(self, response: pb.ObserveResponse, now_ms: float, *, is_first: bool) -> list[Told]:
+        """Takes a response, and returns the events that are new."""
+        earlier, state = self.state, response.state
+        zero_ms = now_ms - state.uptime_us / 1000
+        is_new = earlier is None or earlier.start_id != state.start_id
+        if is_new:
+            self._sentences, self.raft = Sentences(state.member_id, self._name_of), RaftState()
+            self._zero_ms, self._last_event_us = zero_ms, -1
+            if not self.number:
+                self.started_ms = max(zero_ms, self.changed_ms) if state.start_id else 0.0
+        elif not 0 <= zero_ms - self._zero_ms <= _MAX_DELAY_MS or not state.start_id:
+            self._zero_ms = zero_ms  # the fastest response is the best estimate
+        self.state, self.state_ms = state, self._place(state.uptime_us)
+        told = list(
+            self._told(response, is_first=is_first) if state.start_id else self._guessed(earlier, state)
+        )
+        if not self.number and (self.process != "running" or is_new):
+            # A late viewer's history begins with the first event that it is told.
+            self.process, self.changed_ms = "running", told[0].time_ms if is_new and told else self.state_ms
+        self.answers, self.is_silent = self.process == "running", False
+        return told
+
+    def _place(self, uptime_us: int) -> float:
+        return max(round(self._zero_ms + uptime_us / 1000, 3), self.started_ms)
+
+    def _told(self, response: pb.ObserveResponse, *, is_first: bool) -> Iterator[Told]:
+        known_us = self._last_event_us if is_first else -1  # each stream begins with the latest events
+        for event in response.events:
+            if event.uptime_us > known_us:
+                self._last_event_us = event.uptime_us
+                yield Told(
+                    min(self._place(event.uptime_us), self.state_ms), self.name, *self._sentences.of(event)
+                )
+
+    def _guessed(self, earlier: pb.State | None, state: pb.State) -> Iterator[Told]:
+        """Yields what two statuses show of an election."""
+        if earlier is None or (earlier.leader, earlier.term) == (state.leader, state.term):
+            return
+        term, leader = state.term, self._name_of(state.leader)
+        if leader:  # its followers may be asked before it is
+            yield Told(self.state_ms, leader, f"elected leader of term {term}", Step("elected", term))
+        if leader and state.role != pb.LEADER:
+            text = f"follows {leader}, leader of term {term}"
+            yield Told(self.state_ms, self.name, text, Step("follows", term, other=leader))
+        elif earlier.leader and not leader:
+            yield Told(self.state_ms, self.name, f"has no leader in term {term}", Step("leaderless", term))
+
+    def fall_silent(self, now_ms: float) -> None:
+        """Notes that it does not answer."""
+        self.answers, self.is_silent, self.state_ms = False, True, now_ms
+        if not self.number and self.process == "running":
+            self.process, self.changed_ms = "unreachable", now_ms
+
+
+def from_status(status: StatusResponse, members: MemberListResponse | None) -> pb.ObserveResponse:
+    """Returns what Status and MemberList tell, as a response without events and without a `start_id`."""
+    state = pb.State(
+        cluster_id=status.header.cluster_id,
+        member_id=status.header.member_id,
+        role=pb.LEADER if status.leader == status.header.member_id else pb.FOLLOWER,
+        term=status.raftTerm,
+        leader=status.leader,
+        commit_index=status.raftIndex,
+        applied_index=status.raftAppliedIndex,
+        last_index=status.raftIndex,
+        revision=status.header.revision,
+        db_size_bytes=status.dbSize,
+        errors=status.errors,
+    )
+    for member in members.members if members else ():
+        state.members.add(
+            id=member.ID,
+            name=member.name,
+            peer_urls=member.peerURLs,
+            client_urls=member.clientURLs,
+            is_learner=member.isLearner,
+        )
+    return pb.ObserveResponse(state=state)

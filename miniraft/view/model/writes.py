@@ -1,0 +1,50 @@
+"""Sentences for the writes of any client: once for the cluster, and summed up while there are many."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.view.model.records import key_text
+
+if TYPE_CHECKING:
+    from miniraft.pb.observer_pb2 import Entry, State
+
+# After a sentence, writes are summed up for this long. That doubles while they go on.
+MIN_PAUSE_MS, MAX_PAUSE_MS = 500, 8000
+_OF_CLIENTS = ("put", "delete", "txn", "lease grant", "lease revoke", "compact", "auth ", "user", "role")
+
+
+class Writes:
+    """Counts what was applied since the viewer first looked."""
+
+    def __init__(self, state: State) -> None:
+        self._index, self._revision = state.applied_index, state.revision
+        self._count = 0
+        self._last: Entry | None = None
+        self._time_ms = 0.0
+        self._pause_ms = MIN_PAUSE_MS
+        self._quiet_until_ms = 0.0
+
+    def see(self, state: State, time_ms: float) -> None:
+        """Takes the state of the member that has applied the most."""
+        new = [entry for entry in state.log if self._index < entry.index <= state.applied_index]
+        written = [entry for entry in new if entry.operation.startswith(_OF_CLIENTS)]
+        # The revision also counts what the end of the log no longer shows.
+        count = max(len(written), state.revision - self._revision)
+        if count:
+            self._count += count
+            self._last, self._time_ms = written[-1] if written else None, time_ms
+        self._index, self._revision = state.applied_index, state.revision
+
+    def sentence(self, now_ms: float) -> tuple[float, int, str] | None:
+        """Returns the time, the id of the member that received the last write (or 0) and a text, when due."""
+        if not self._count or now_ms < self._quiet_until_ms:
+            return None
+        count, last, self._count = self._count, self._last, 0
+        self._pause_ms = min(2 * self._pause_ms, MAX_PAUSE_MS) if count > 1 else MIN_PAUSE_MS
+        self._quiet_until_ms = now_ms + self._pause_ms
+        if last is None:
+            return self._time_ms, 0, f"{count} write{'s' * (count > 1)}, now at revision {self._revision}"
+        what = f'{last.operation} "{key_text(last.key)}"' if last.key else last.operation
+        many = f"{count} writes, the last: " if count > 1 else ""
+        return self._time_ms, last.origin, f"{many}{what} (entry {last.index}, term {last.term})"

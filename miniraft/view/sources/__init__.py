@@ -1,0 +1,1 @@
+"""Where the model gets its input: running members, reached as a client reaches them."""

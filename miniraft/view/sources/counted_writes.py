@@ -1,0 +1,58 @@
+"""Writes 1, 2, 3, ... to one key, and counts how many are acknowledged."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from miniraft.view.model.requests import KeyRequest
+
+if TYPE_CHECKING:
+    from miniraft.view.model.requests import KeyAnswer, WriterSwitch
+
+KEY = "counter"
+PERIOD_SECONDS = 1.0
+# More than the writes that are sent during the five seconds in which one can time out.
+MAX_WAITING = 8
+
+
+class CountedWrites:
+    """Returns the next write, and keeps the counts. The caller sends one write every PERIOD_SECONDS."""
+
+    def __init__(self) -> None:
+        self.is_on = False
+        self._member = ""
+        self._waiting = self._count = self._acknowledged = self._refused = 0
+
+    @property
+    def state(self) -> dict[str, Any]:
+        """The state for the page, as JSON."""
+        return {
+            "on": self.is_on,
+            "member": self._member,
+            "acknowledged": self._acknowledged,
+            "refused": self._refused,
+        }
+
+    def switch(self, switch: WriterSwitch) -> str:
+        """Turns it on (from 0) or off, or changes its member. Returns a text with the result."""
+        self._member = switch.member
+        if switch.on and not self.is_on:
+            self._count = self._acknowledged = self._refused = 0
+        self.is_on = switch.on
+        return "writing once a second" if switch.on else "stopped writing"
+
+    def next(self) -> KeyRequest | None:
+        """Returns the next write, or None while too many writes are pending."""
+        if self._waiting >= MAX_WAITING:
+            return None
+        self._waiting += 1
+        self._count += 1
+        return KeyRequest("put", KEY, str(self._count), self._member, serializable=False)
+
+    def answered(self, answer: KeyAnswer) -> None:
+        """Counts the result of a write."""
+        self._waiting -= 1
+        if answer.ok:
+            self._acknowledged += 1
+        else:
+            self._refused += 1

@@ -1,0 +1,74 @@
+"""The part of a source that talks to real members: follows them, partitions them, sends puts and gets."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import TYPE_CHECKING
+
+from miniraft.client.transport import RpcFailure
+from miniraft.view.model.model import Model
+from miniraft.view.model.requests import refused_answer
+from miniraft.view.sources.caller import NEEDS_LOGIN, Caller
+from miniraft.view.sources.cutter import Cutter
+from miniraft.view.sources.member_client import MemberClient
+from miniraft.view.sources.source import Source
+from miniraft.view.sources.tracker import Tracker, in_background
+
+if TYPE_CHECKING:
+    from miniraft.view.model.partitions import Links
+    from miniraft.view.model.requests import KeyAnswer, KeyRequest
+    from miniraft.view.model.state import MemberView
+    from miniraft.view.sources.caller import Access
+
+ADVANCE_SECONDS = 0.05
+
+
+class LiveSource(Source):
+    """Between `start` and `shut_down`, it follows the URLs given to `tracker`, and those they lead to."""
+
+    def __init__(self, access: Access) -> None:
+        super().__init__(Model())
+        self.caller = Caller(access)
+        self.cutter = Cutter(self, self.caller)
+        self.tracker = Tracker(self, self.caller, self.cutter)
+        self._client = MemberClient(access.tls)
+        self._advancing: asyncio.Task[None] | None = None
+
+    def now_ms(self) -> float:
+        return round(time.time() * 1000, 3)
+
+    async def start(self) -> None:
+        """Starts to advance the model regularly."""
+        self._advancing = in_background(self._advance_regularly())
+
+    async def shut_down(self) -> None:
+        """Closes all connections."""
+        await self.tracker.close()
+        await self.caller.close()
+        self._client.close()
+        if self._advancing:
+            self._advancing.cancel()
+            await asyncio.wait({self._advancing})
+
+    async def cut(self, links: Links) -> None:
+        await self.cutter.cut(links)
+
+    async def exchange(
+        self, member: MemberView, request: KeyRequest, dial_timeout_seconds: float | None
+    ) -> KeyAnswer:
+        metadata = self.caller.metadata
+        answer = await self._client.exchange(member, request, dial_timeout_seconds, metadata)
+        if answer.ok or answer.text not in NEEDS_LOGIN or not self.caller.access.user:
+            return answer
+        try:
+            await self.caller.log_in(member.client_url, metadata)
+        except RpcFailure as failure:
+            return refused_answer(member.name, f"cannot log in: {failure.message}")
+        return await self._client.exchange(member, request, dial_timeout_seconds, self.caller.metadata)
+
+    async def _advance_regularly(self) -> None:
+        while True:
+            self.advance()
+            self.tracker.discover()
+            await asyncio.sleep(ADVANCE_SECONDS)

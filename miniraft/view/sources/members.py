@@ -1,0 +1,127 @@
+"""Puts and gets of the page: chooses the member to send them to, and explains missing answers."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING, Any, Protocol
+
+from miniraft.client.keyspace import get_range, put
+from miniraft.client.transport import ConnectionFailure, RpcFailure
+from miniraft.errors import Code
+from miniraft.view.model.requests import (
+    ANY,
+    KeyAnswer,
+    get_answer,
+    put_answer,
+    refused_answer,
+    why_refused,
+    why_silent,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from miniraft.client.keyspace import Operation
+    from miniraft.client.transport import Metadata, Transport
+    from miniraft.view.model.requests import KeyRequest
+    from miniraft.view.model.state import ClusterView, MemberView
+
+ANSWER_TIMEOUT_SECONDS = 5.0  # as etcdctl's --command-timeout
+DIAL_TIMEOUT_SECONDS = 0.5  # while there are other members to try
+
+
+class NotSent(Exception):
+    """The member did not accept the connection, so it certainly did not receive the request."""
+
+
+class Exchange(Protocol):
+    """Sends one request and returns the answer."""
+
+    async def __call__(
+        self, member: MemberView, request: KeyRequest, dial_timeout_seconds: float | None, /
+    ) -> KeyAnswer:
+        """Returns the answer.
+
+        Raises NotSent, TimeoutError after ANSWER_TIMEOUT_SECONDS, and OSError if the connection is lost.
+        """
+
+
+async def exchange(
+    transport: Transport, url: str, member: str, request: KeyRequest, metadata: Metadata = ()
+) -> KeyAnswer:
+    """Sends a put or get to the member at `url`. Raises the same errors as `Exchange`."""
+    if request.operation == "put":
+        operation: Operation[Any] = put(request.key, request.value)
+    else:
+        operation = get_range(request.key, serializable=request.serializable)
+    try:
+        answer = await transport.call(
+            url, operation.rpc.path, operation.request.SerializeToString(), metadata, ANSWER_TIMEOUT_SECONDS
+        )
+    except RpcFailure as failure:
+        if not failure.sent:
+            raise NotSent from failure
+        if failure.code == Code.DEADLINE_EXCEEDED:
+            raise TimeoutError from failure
+        if isinstance(failure, ConnectionFailure):
+            raise ConnectionError from failure
+        return refused_answer(member, failure.message)
+    result = operation.read(operation.rpc.answer().FromString(answer))
+    if request.operation == "put":
+        return put_answer(member, result.revision)
+    return get_answer(member, result.revision, result[0] if result else None)
+
+
+class Members:
+    """A client of all members. `now` is a monotonic clock in seconds."""
+
+    def __init__(self, view: Callable[[], ClusterView], exchange: Exchange, now: Callable[[], float]) -> None:
+        self._view = view
+        self._exchange = exchange
+        self._now = now
+        self._preferred = 0  # index of the member to try first
+        self._answered_at = 0.0  # when that member last answered
+
+    async def ask(self, request: KeyRequest) -> KeyAnswer:
+        """Sends a put or get. With ANY, it tries the next member if one does not accept the connection.
+
+        Raises ClusterError if the member does not exist.
+        """
+        view, begun = self._view(), self._now()
+        voters = [member for member in view.members if member.is_voter]
+        if request.member == ANY and voters:
+            first = self._preferred % len(voters)
+            *others, last = voters[first:] + voters[:first]
+        else:
+            others, last = [], view.member(request.member)
+        for member in (*others, last):
+            with contextlib.suppress(NotSent):
+                answer = await self._send(member, request, None if member is last else DIAL_TIMEOUT_SECONDS)
+                if others:
+                    self._update_preferred(voters.index(member), begun, ok=answer.ok)
+                return answer
+        return KeyAnswer(False, why_refused(self._view(), last.name), last.name, self._since(begun))
+
+    def _update_preferred(self, index: int, begun: float, *, ok: bool) -> None:
+        """Prefers a member that answers. Gives up a preferred one that has not answered since `begun`."""
+        if ok:
+            self._preferred, self._answered_at = index, self._now()
+        elif self._answered_at < begun:
+            self._preferred = index + 1
+
+    async def _send(self, member: MemberView, request: KeyRequest, dial_timeout: float | None) -> KeyAnswer:
+        """Raises NotSent."""
+        begun = self._now()
+        try:
+            answer = await self._exchange(member, request, dial_timeout)
+        except TimeoutError:
+            text = why_silent(self._view(), request, member.name, ANSWER_TIMEOUT_SECONDS)
+        except OSError:
+            text = f"the connection was lost before {member.name} answered: its process has exited, or hangs"
+        else:
+            return answer._replace(took_ms=self._since(begun))
+        return KeyAnswer(False, text, member.name, self._since(begun))
+
+    def _since(self, begun: float) -> int:
+        """Returns the milliseconds since `begun`."""
+        return round((self._now() - begun) * 1000)

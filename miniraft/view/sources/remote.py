@@ -1,0 +1,74 @@
+"""Any running cluster as a source: `miniraft view` reaches its members as a client does."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+import time
+from typing import TYPE_CHECKING, Any
+
+from miniraft.view.model.state import ClusterError
+from miniraft.view.sources.live import LiveSource
+from miniraft.view.sources.tracker import explained
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from miniraft.view.sources.caller import Access
+
+LOOK_SECONDS = 30.0  # for each member to answer or fail, even on a busy machine
+_COMPOSE_WORDS = {"kill": "kill", "stop": "stop", "pause": "pause", "resume": "unpause", "restart": "start"}
+
+
+class Remote(LiveSource):
+    """`compose` is the start of a command of Docker Compose, if that runs the members, else empty."""
+
+    def __init__(self, urls: Sequence[str], access: Access, compose: Sequence[str] = ()) -> None:
+        super().__init__(access)
+        self._urls = urls
+        self._compose = shlex.join(compose)
+        view = "miniraft view"
+        if compose:
+            self.kind, view = "compose", f"{self._compose} exec view miniraft view"
+            self.commands = {
+                name: f"{self._compose} {word} {{name}}" for name, word in _COMPOSE_WORDS.items()
+            }
+        self._process_commands = self.commands
+        self._network_commands = {"partition": f"{view} partition {{groups}}", "heal": f"{view} heal"}
+        self.can = ("key", "writer")
+
+    async def start(self) -> None:
+        for url in self._urls:
+            self.tracker.follow(url)
+        await super().start()
+
+    def advance(self) -> None:
+        states = [state for member in self.model.members if (state := self.model.state_of(member.name))]
+        if states:
+            allowed = any(state.allows_partitions for state in states)
+            self.can = ("partition", "key", "writer") if allowed else ("key", "writer")
+            self.commands = self._process_commands | (self._network_commands if allowed else {})
+        super().advance()
+
+    def facts(self) -> dict[str, Any]:
+        return {"etcdctl": f"{self._compose} exec view etcdctl-py"} if self._compose else {}
+
+    async def look(self, *, may_wait: bool) -> None:
+        """Waits until every member that can be found has answered or failed.
+
+        Raises ClusterError if none has answered, unless `may_wait` and that may pass by itself.
+        """
+        until, targets = time.monotonic() + LOOK_SECONDS, self.tracker.targets
+        while time.monotonic() < until:
+            self.advance()
+            self.tracker.discover()
+            if all(target.is_settled for target in targets.values()):
+                break
+            await asyncio.sleep(0.02)
+        given = [targets[url] for url in self._urls]
+        if any(target.name for target in given) or (may_wait and not all(one.is_refused for one in given)):
+            return
+        why = (f"\n  {one.url}: {explained(one.failure) if one.failure else 'no answer'}" for one in given)
+        raise ClusterError(
+            f"no member can be viewed; check --endpoints, the certificates and the user{''.join(why)}"
+        )

@@ -1,0 +1,252 @@
+"""Follows the members of a running cluster, and feeds the model with what they tell."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import TYPE_CHECKING, Any
+
+from google.protobuf.message import DecodeError
+
+from miniraft.client import rpcs
+from miniraft.client.endpoints import address, uses_tls
+from miniraft.client.transport import ConnectionFailure, RpcFailure
+from miniraft.errors import Code
+from miniraft.pb import observer_pb2, rpc_pb2
+from miniraft.view.model.track import from_status
+from miniraft.view.sources.caller import NEEDS_LOGIN
+
+if TYPE_CHECKING:
+    from collections.abc import Coroutine
+
+    from miniraft.client.transport import Stream
+    from miniraft.view.sources.caller import Caller
+    from miniraft.view.sources.cutter import Cutter
+    from miniraft.view.sources.source import Source
+
+SILENT_SECONDS = 1.0  # a member sends at least four times as often
+GIVE_UP_SECONDS = 10  # on a silent stream
+RETRY_SECONDS = 0.1
+SLOW_RETRY_SECONDS = 5.0  # at most, where nothing has ever answered, or a password is wrong
+POLL_SECONDS = 0.25
+POLLS_PER_ATTEMPT = 120  # to observe, since a member may be upgraded or a permission granted
+MAX_FOLLOWED = 64  # URLs from the member list
+_ATTEMPTS = 3
+_DENIED = (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED)
+
+
+class _Elsewhere(Exception):
+    """The member at a URL is followed at another one, or is not the one that advertises it."""
+
+
+class Target:
+    """A URL to follow. `member_id` is 0 if the user gave it, else that of the member that advertises it."""
+
+    def __init__(self, url: str, member_id: int) -> None:
+        self.url = url
+        self.member_id = member_id
+        self.name = ""  # of the member that last answered there
+        self.is_live = False
+        self.failure: RpcFailure | None = None  # of the last attempt
+        self.failures = 0  # in a row
+        self.task: asyncio.Task[None] | None = None
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether it is known what is there. One failure says little, on a busy machine."""
+        return (bool(self.name) and self.failure is None) or self.is_refused or self.failures >= _ATTEMPTS
+
+    @property
+    def is_refused(self) -> bool:
+        """Whether the last attempt failed for a reason that waiting does not change."""
+        failure = self.failure
+        if failure is None or failure.is_permanent:
+            return failure is not None
+        return _is_refusal(failure) and failure.code not in (Code.UNAVAILABLE, Code.CANCELLED)
+
+
+class Tracker:
+    """One task for each URL. It observes the member there, or else polls its status."""
+
+    def __init__(self, source: Source, caller: Caller, cutter: Cutter) -> None:
+        self.targets: dict[str, Target] = {}
+        self._source = source
+        self._model = source.model
+        self._caller = caller
+        self._cutter = cutter
+        self._said: set[tuple[str, str]] = set()
+
+    def follow(self, url: str, member_id: int = 0) -> None:
+        """Starts to follow a URL."""
+        self.unfollow(url)
+        target = self.targets[url] = Target(url, member_id)
+        target.task = in_background(self._follow(target))
+
+    def unfollow(self, url: str) -> None:
+        """Stops following a URL."""
+        if (target := self.targets.pop(url, None)) and target.task:
+            target.task.cancel()
+
+    def discover(self) -> None:
+        """Follows the advertised URLs of the members that no URL of the user has led to."""
+        given = [target for target in self.targets.values() if not target.member_id]
+        reached = {target.name for target in given}
+        is_secure = all(uses_tls(target.url) for target in given)  # then no password is sent in the clear
+        wanted = {}
+        for member in self._model.members:
+            for written in () if member.name in reached else member.client_urls:
+                with contextlib.suppress(ValueError):
+                    url = address(written, tls=False)
+                    if not url.startswith("unix") and (uses_tls(url) or not is_secure):
+                        wanted[url] = member.id
+        for url, target in list(self.targets.items()):
+            if target.member_id and wanted.get(url) != target.member_id:
+                self.unfollow(url)
+        for url, member_id in list(wanted.items())[:MAX_FOLLOWED]:
+            if url not in self.targets:
+                self.follow(url, member_id)
+
+    async def close(self) -> None:
+        """Stops following."""
+        tasks = [target.task for target in self.targets.values() if target.task]
+        for url in list(self.targets):
+            self.unfollow(url)
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _follow(self, target: Target) -> None:
+        pause_seconds = RETRY_SECONDS
+        while True:
+            is_hopeless = False
+            try:
+                await self._observe_or_poll(target)
+            except (RpcFailure, TimeoutError, DecodeError) as error:
+                self._lose(target, _as_failure(error))
+                is_hopeless = target.is_refused or bool(target.member_id and not target.name)
+            except _Elsewhere:
+                is_hopeless, target.is_live = True, False
+            pause_seconds = min(2 * pause_seconds, SLOW_RETRY_SECONDS) if is_hopeless else RETRY_SECONDS
+            await asyncio.sleep(pause_seconds)
+
+    async def _observe_or_poll(self, target: Target) -> None:
+        try:
+            stream, message = await self._caller.observe(target.url)
+        except RpcFailure as failure:
+            if failure.code == Code.UNIMPLEMENTED or "not supported for learner" in failure.message:
+                await self._poll(target, "it is etcd, or an earlier miniraft")
+            elif failure.code in _DENIED or failure.message in NEEDS_LOGIN:
+                await self._poll(target, "only root may see more; give --user root, or root's certificate")
+            else:
+                raise
+            return
+        try:
+            is_first = True
+            while message is not None:
+                response = observer_pb2.ObserveResponse.FromString(message)
+                name = self._identify(target, response.state)
+                if await self._cutter.catch_up(name, target.url, response.state):
+                    return  # what the stream holds is from before that
+                self._take(target, response, is_first=is_first)
+                is_first, message = False, await self._receive(target, stream)
+        finally:
+            stream.cancel()
+        raise ConnectionFailure(Code.UNAVAILABLE, "it is stopping")
+
+    async def _receive(self, target: Target, stream: Stream) -> bytes | None:
+        # Two waits, so that a stall of the viewer itself is not taken for the member's silence
+        for _ in range(2):
+            with contextlib.suppress(TimeoutError):
+                return await stream.receive(SILENT_SECONDS / 2)
+        self._lose(target, _as_failure(TimeoutError()))
+        return await stream.receive(GIVE_UP_SECONDS)
+
+    async def _poll(self, target: Target, why: str) -> None:
+        call, url = self._caller.call, target.url
+        for _ in range(POLLS_PER_ATTEMPT):
+            members = None
+            status = await call(url, rpcs.STATUS, rpc_pb2.StatusRequest(), SILENT_SECONDS)
+            try:
+                members = await call(url, rpcs.MEMBER_LIST, rpc_pb2.MemberListRequest(), SILENT_SECONDS)
+            except RpcFailure as failure:  # etcd's learners refuse it
+                if not _is_refusal(failure):
+                    raise
+            response = from_status(status, members)
+            self._identify(target, response.state)
+            self._take(target, response, is_first=False)
+            self._say_once(target.name, f"tells only its status: {why}", "event")
+            await asyncio.sleep(POLL_SECONDS)
+
+    def _identify(self, target: Target, state: observer_pb2.State) -> str:
+        """Returns the member's name. Raises _Elsewhere."""
+        name = self._model.name_in(state, target.url)
+        is_taken = any(one.is_live and one.name == name for one in self.targets.values() if one is not target)
+        if target.is_live and target.name != name:  # another member answers there, as behind a balancer
+            self._model.silent(target.name, self._source.now_ms())
+        if target.member_id not in (0, state.member_id):
+            self._lose(target, ConnectionFailure(Code.UNAVAILABLE, "another member answers there"))
+            raise _Elsewhere
+        if is_taken:
+            target.name, target.failure = name, None
+            raise _Elsewhere
+        return name
+
+    def _take(self, target: Target, response: observer_pb2.ObserveResponse, *, is_first: bool) -> None:
+        is_back = target.name and target.failure
+        target.name = self._model.observed(response, self._source.now_ms(), target.url, is_first=is_first)
+        target.is_live, target.failure, target.failures = True, None, 0
+        if is_back and not self._model.is_expected(target.url):
+            self._source.say(target.name, "answers again")
+
+    def _lose(self, target: Target, failure: RpcFailure) -> None:
+        was_live, target.is_live, target.failure = target.is_live, False, failure
+        target.failures += 1
+        if was_live:
+            self._model.silent(target.name, self._source.now_ms())
+        if target.is_refused:
+            self._say_once(target.name, f"{target.url} cannot be viewed: {explained(failure)}", "problem")
+        elif self._model.is_expected(target.url):
+            pass  # the source knows what became of its process
+        elif was_live:
+            self._source.say(target.name, "does not answer", "problem")
+        elif not target.name and target.is_settled:
+            name = self._model.name_of(target.member_id)
+            advice = "; if it has another address from here, add that to --endpoints" if name else ""
+            text = f"cannot reach {target.url}: {failure.message}{advice}"
+            self._say_once(name, text, "event", key=target.url)
+
+    def _say_once(self, name: str, text: str, kind: str, key: str = "") -> None:
+        if (name, key or text) not in self._said:
+            self._said.add((name, key or text))
+            self._source.say(name, text, kind)
+
+
+def in_background(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    """Starts work that runs until it is cancelled. A failure is printed at once: it would freeze the view."""
+
+    def report(task: asyncio.Task[None]) -> None:
+        if not task.cancelled():
+            context = {"message": "a part of the view has failed", "exception": task.exception()}
+            task.get_loop().call_exception_handler(context)
+
+    task = asyncio.get_running_loop().create_task(work)
+    task.add_done_callback(report)
+    return task
+
+
+def explained(failure: RpcFailure) -> str:
+    """Returns the message of a failure, with a remedy if the viewer lacks a permission."""
+    if failure.code in _DENIED or failure.message in NEEDS_LOGIN:
+        return f"{failure.message}; give --user root, or root's certificate"
+    return failure.message
+
+
+def _is_refusal(failure: RpcFailure) -> bool:
+    """Returns whether the member itself answered with this error."""
+    return not isinstance(failure, ConnectionFailure) and failure.code != Code.DEADLINE_EXCEEDED
+
+
+def _as_failure(error: Exception) -> RpcFailure:
+    if isinstance(error, RpcFailure):
+        return error
+    if isinstance(error, DecodeError):
+        return RpcFailure(Code.INTERNAL, "its response is not etcd's")
+    return ConnectionFailure(Code.DEADLINE_EXCEEDED, "no answer in time")

@@ -1,0 +1,1 @@
+"""Shows the model in a terminal, as a live screen or as lines."""

@@ -1,0 +1,100 @@
+"""Prints the state of the cluster as lines, for scripts and pipes. Their format is stable.
+
+    member name=n1 pid=4242 client=https://127.0.0.1:2379 peer=https://127.0.0.1:2380
+    web url=http://127.0.0.1:2378/
+    status alive=3/3 quorum=2 can-lose=1 leader=n1 term=2 members=n1:leader,n2:follower,n3:follower
+    ready leader=n1 term=2
+    event 07:01:02.123 n2 became leader term=3
+    stopped
+
+`member` lines are for the members that `miniraft cluster` starts with. The `web` line has the URL of the page
+for the browser, or is `web off: REASON`. It is missing if no page was wanted. A `status` line is printed
+whenever one of its values changes, and `ready` once, when all voters answer and agree on a leader. An event
+of the whole cluster has `-` as its member.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, TextIO
+
+from miniraft.view.model.state import printable
+from miniraft.view.terminal.render import event_text
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from miniraft.view.model.state import ClusterView, ViewEvent
+    from miniraft.view.sources.source import Source
+
+
+def status_line(view: ClusterView) -> str:
+    """Returns the state of the cluster as one line of key=value."""
+    leader = view.leader
+    return (
+        f"status alive={view.alive}/{view.voters} quorum={view.quorum} "
+        f"can-lose={max(view.can_lose, 0)} leader={_word(leader.name) if leader else '-'} "
+        f"term={view.term} members="
+        + ",".join(
+            f"{_word(one.name)}:{_word(one.state if one.role == '-' else one.role)}" for one in view.members
+        )
+    )
+
+
+def _word(text: str) -> str:
+    return text.replace(" ", "-")
+
+
+def agrees(view: ClusterView) -> bool:
+    """Returns whether all voters are alive, and all that answer report the same leader."""
+    leaders = {member.leader for member in view.members if member.is_listed and member.answer}
+    have_started = all(member.has_started for member in view.members if member.is_voter)
+    return have_started and view.alive == view.voters and len(leaders) == 1 and view.leader is not None
+
+
+class PlainOutput:
+    """Writes a line for each change. `no_page` is the reason if the page could not be served."""
+
+    def __init__(self, source: Source, no_page: str = "", stream: TextIO | None = None) -> None:
+        self._source = source
+        self._no_page = no_page
+        self._stream = stream or sys.stdout
+        self._status = ""
+        self._ready = False
+
+    @contextmanager
+    def shown(self) -> Iterator[None]:
+        """Writes the members before the body runs, and `stopped` after it."""
+        self._write_members()
+        yield
+        self.line("stopped")
+
+    def _write_members(self) -> None:
+        for line in self._source.opening_lines():
+            self.line(line)
+        if self._source.page_url:
+            self.line(f"web url={self._source.page_url}")
+        elif self._no_page:
+            self.line(f"web off: {self._no_page}")
+
+    def changed(self, events: list[ViewEvent]) -> None:
+        """Writes new events, and the status if it has changed."""
+        for event in events:
+            self.line(f"event {event_text(event)}")
+        view = self._source.view()
+        status = status_line(view)
+        if status != self._status and view.members:
+            self._status = status
+            self.line(status)
+        if not self._ready and view.leader and agrees(view):
+            self._ready = True
+            self.line(f"ready leader={_word(view.leader.name)} term={view.term}")
+
+    def line(self, text: str) -> None:
+        """Writes a line."""
+        try:
+            self._stream.write(printable(text) + "\n")
+            self._stream.flush()
+        except (BrokenPipeError, ValueError):
+            pass  # the reader has closed the pipe; the cluster keeps running

@@ -1,0 +1,189 @@
+"""Renders a `ClusterView` as text for a terminal. Has no state and no side effects."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from math import inf
+from textwrap import wrap
+from typing import TYPE_CHECKING
+
+from miniraft.view.model.state import partition_words, printable, quorum_words
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from miniraft.view.model.state import ClusterView, MemberView, ViewEvent
+
+HELP = (  # at most 79 characters each
+    "k kill -9  s stop  p pause  c continue  r restart, then a number: k2 kills n2",
+    "q quit, data is kept    with Enter: add, remove n3, partition n1,n2 n3, heal",
+)
+VIEWER_HELP = ("q quit; the cluster keeps running    with Enter: partition n1,n2 n3, heal",)
+_COLUMNS = (  # with their least widths; all but the last fit into 80 characters
+    ("#", 1),
+    ("member", 6),
+    ("process", 8),
+    ("role", 9),
+    ("term", 4),
+    ("leader", 6),
+    ("revision", 8),
+    ("applied", 7),
+    ("client URL", 22),
+    ("pid", 7),
+)
+_MAX_WRITES = 5  # lines, so that steady writes do not push out an election
+_RESET = "\x1b[0m"
+_BOLD = "\x1b[1m"
+_DIM = "\x1b[2m"
+_RED = "\x1b[31m"
+_GREEN = "\x1b[32m"
+_YELLOW = "\x1b[33m"
+_CYAN = "\x1b[36m"
+_KIND_COLOURS = {"election": _CYAN, "action": _YELLOW, "problem": _RED, "partition": _YELLOW}
+
+
+def render(
+    view: ClusterView,
+    width: int,
+    height: int,
+    *,
+    typed: str = "",
+    message: str = "",
+    colour: bool = True,
+    more: Sequence[str] = (),
+    help_: Sequence[str] = HELP,
+) -> list[str]:
+    """Renders the view as `height` lines of at most `width` visible characters.
+
+    `more` follows the members. The last lines have what the user has typed so far, and the result of the
+    last command.
+    """
+    paint = _paint if colour else _plain
+    titles, *rows = _table(view, width)
+    head = [
+        paint(_fit(_title(view), width), _BOLD),
+        paint(
+            _fit(f"{_headline(view)}; revision {view.revision}", width),
+            _GREEN if view.can_lose >= 0 and view.leader else _RED,
+        ),
+        *(paint(part, _YELLOW) for part in _wrapped(partition_words(view), width) if part),
+        "",
+        paint(titles, _DIM),
+        *(_member_line(member, row, paint) for member, row in zip(view.members, rows, strict=True)),
+        *(_fit(line, width) for line in more),
+        "",
+    ]
+    prompt, *rest = _wrapped(f"> {typed}{'  ' + message if message else ''}", width)
+    foot = ["", *(paint(part, _DIM) for line in help_ for part in _wrapped(line, width)), prompt, *rest]
+    room = max(0, height - len(head) - len(foot))
+    earlier_writes = set([event for event in view.events if event.kind == "write"][:-_MAX_WRITES])
+    shown = [event for event in view.events if event not in earlier_writes][-room:] if room else []
+    events = [_event_line(event, width, paint) for event in shown]
+    events.extend([""] * (room - len(events)))
+    lines = [*head, *events, *foot]
+    return lines if len(lines) <= height else [*lines[: max(0, height - 1)], prompt][:height]
+
+
+def _title(view: ClusterView) -> str:
+    page = f"; in the browser: {view.page_url}" if view.page_url else ""
+    count = sum(member.is_listed for member in view.members)
+    members = f"{count} member{'s' * (count != 1)}{page}"
+    return (
+        f"miniraft cluster: {members}; data in {view.folder}" if view.folder else f"miniraft view: {members}"
+    )
+
+
+def _headline(view: ClusterView) -> str:
+    if not view.members:
+        return "no member has answered yet"
+    leader = f"{view.leader.name} leads in term {view.term}" if view.leader else "no leader"
+    return f"{leader}; {quorum_words(view)}"
+
+
+def _member_cells(member: MemberView) -> list[str]:
+    """Returns the cells of a member's row, with dashes for what is unknown."""
+    answer = member.answer if member.state == "running" else None
+    return [
+        str(member.number),
+        member.name,
+        member.state,
+        member.role,
+        str(answer.term) if answer else "-",
+        (member.leader or "-") if answer else "-",
+        str(answer.revision) if answer else "-",
+        str(answer.applied_index) if answer else "-",
+        member.client_url,
+        str(member.pid) if member.pid else "-",
+    ]
+
+
+def status_text(view: ClusterView) -> str:
+    """Returns a table of the members, and a line with the leader and the number of members that may fail."""
+    return "\n".join(filter(None, (*_table(view), printable(_headline(view)), partition_words(view))))
+
+
+def _member_line(member: MemberView, line: str, paint: _Paint) -> str:
+    if member.is_heard:
+        return paint(line, _DIM)
+    if member.state not in ("running", "stopped"):
+        return paint(line, _YELLOW if member.state == "paused" else _RED)
+    if member.role == "leader":
+        return paint(line, _BOLD + _GREEN)
+    if member.role == "follower":
+        return line
+    return paint(line, _DIM if member.state == "stopped" else _YELLOW)
+
+
+def _table(view: ClusterView, width: float = inf) -> list[str]:
+    """Returns the titles and a row for each member, up to the last column that fits into `width`."""
+    table = [[name for name, _ in _COLUMNS], *([*map(printable, _member_cells(one))] for one in view.members)]
+    rows = [""] * len(table)
+    for column, (_, least) in enumerate(_COLUMNS if view.folder else _COLUMNS[:-1]):
+        needed = max(len(cells[column]) for cells in table)
+        if len(rows[0]) + needed > width:
+            break
+        rows = [
+            row + cells[column].ljust(max(least, needed) + 1) for row, cells in zip(rows, table, strict=True)
+        ]
+    return [row.rstrip() for row in rows]
+
+
+def _event_line(event: ViewEvent, width: int, paint: _Paint) -> str:
+    line = _fit(event_text(event), width)
+    colour = _KIND_COLOURS.get(event.kind)
+    return paint(line, colour) if colour else line
+
+
+def event_text(event: ViewEvent) -> str:
+    """Formats an event as a line: local time, member, text."""
+    return f"{local_time(event.time)} {event.member or '-':4} {event.text}"
+
+
+def local_time(time: str) -> str:
+    """Converts an ISO 8601 time to a local time of day in milliseconds."""
+    return datetime.fromisoformat(time).astimezone().strftime("%H:%M:%S.%f")[:-3]
+
+
+def _wrapped(text: str, width: int) -> list[str]:
+    """Wraps a text into lines of at most `width` characters."""
+    return [_fit(part, width) for line in text.split("\n") for part in wrap(line, width) or [line]]
+
+
+def _fit(text: str, width: int) -> str:
+    """Cuts a text to a width, and replaces control characters."""
+    text = printable(text)
+    return text if len(text) <= width else text[: max(0, width - 1)] + "…"
+
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    _Paint = Callable[[str, str], str]
+
+
+def _paint(text: str, colour: str) -> str:
+    return f"{colour}{text}{_RESET}"
+
+
+def _plain(text: str, _colour: str) -> str:
+    return text

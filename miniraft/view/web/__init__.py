@@ -1,0 +1,1 @@
+"""Serves the model to the page in a browser."""

@@ -1,0 +1,165 @@
+"""The messages between a source and its pages, whatever carries them. Does no I/O.
+
+To the page, first `hello` with the whole state, then `news` with each change. Both have `records`
+(records.py) and the state of the `writer`. `hello` also has:
+
+source    cluster, compose, view or playground
+can       what the source carries out, see `Source.can`
+commands  {command: a shell line with {name}}: what to type, also for commands that are not in `can`
+detail    full, or status if the members tell only that: then there are no raft, pulse or log records
+modules   the URLs of further ES modules
+members   [{number, name, url, start}] so far; membership records are the truth from then on
+nowMs     the viewer's clock; `sinceMs`: the records are complete from then on, 0 for all
+
+From the page:
+
+/member     {command, member}: kill, stop, pause, resume, restart, add, remove or replace
+/partition  {groups: [[names]]}, where members not named form one more group, or {link: [a, b], cut}
+/heal       {}
+/key        {operation, key, value, member, serializable}: put or get
+/writer     {on, member}: start or stop writing once a second
+/sequence   {requests: [{path, body}]}: some of the above, one after the other, for a scenario that must be
+            faster than an election timeout. Ends at one that is refused. The answer is that of the last.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from miniraft.view.model import partitions, requests
+from miniraft.view.model.records import request_record
+from miniraft.view.model.requests import ANY, BadRequest, KeyAnswer, LinkChange
+from miniraft.view.model.state import ClusterError, partition_words
+from miniraft.view.sources.counted_writes import CountedWrites
+from miniraft.view.sources.members import Members
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from miniraft.view.model.partitions import Links
+    from miniraft.view.model.records import Record
+    from miniraft.view.model.requests import KeyRequest
+    from miniraft.view.sources.source import Source
+
+
+class Session:
+    """What all pages of a source share. Its records go to the history of the source's model."""
+
+    def __init__(self, source: Source) -> None:
+        self.writes = CountedWrites()
+        self.posts: dict[str, Callable[[bytes], Awaitable[dict[str, Any]]]] = {
+            "/member": self._member,
+            "/partition": self._partition,
+            "/heal": self._heal,
+            "/key": self._key,
+            "/writer": self._switch_writer,
+            "/sequence": self._sequence,
+        } | source.posts
+        self._source = source
+        self._members = Members(source.view, source.exchange, lambda: source.now_ms() / 1000)
+
+    def abilities(self) -> dict[str, Any]:
+        """Returns the fields of `hello` that may change, after which a page needs a new one."""
+        source = self._source
+        return {"can": list(source.can), "detail": "full" if source.model.is_detailed else "status"}
+
+    def hello(self) -> dict[str, Any]:
+        """Returns a page's first message."""
+        source = self._source
+        members = [
+            {
+                "number": one.number,
+                "name": one.name,
+                "url": one.client_url,
+                "start": source.start_line(one.name),
+            }
+            for one in source.view().members
+        ]
+        return {
+            "type": "hello",
+            "source": source.kind,
+            **self.abilities(),
+            "commands": source.commands,
+            "modules": source.modules,
+            "folder": "",
+            "arguments": "",
+            "etcdctl": "etcdctl-py",
+            "members": members,
+            "writer": self.writes.state,
+            "nowMs": source.now_ms(),
+            "sinceMs": source.model.history.since_ms,
+            "records": source.model.history.all(),
+        } | source.facts()
+
+    def news(self, records: list[Record]) -> dict[str, Any]:
+        """Returns the message with new records."""
+        return {"type": "news", "writer": self.writes.state, "records": records}
+
+    async def post(self, path: str, body: bytes) -> dict[str, Any]:
+        """Carries out a request of the page, and returns the answer. Raises BadRequest, ClusterError."""
+        if path not in self.posts:
+            raise BadRequest(f"there is no request {path!r}; send one of {', '.join(self.posts)}")
+        return await self.posts[path](body)
+
+    async def write(self) -> None:
+        """Sends the writer's next write, if it is on. To be called every PERIOD_SECONDS, without waiting."""
+        request = self.writes.next() if self.writes.is_on else None
+        if request is not None:
+            await self._ask(request, writer=True)
+
+    async def _member(self, body: bytes) -> dict[str, Any]:
+        action = requests.read_action(body)
+        return _done(await self._source.execute(action.command, action.member))
+
+    async def _partition(self, body: bytes) -> dict[str, Any]:
+        wanted, view = requests.read_partition(body), self._source.view()
+        if isinstance(wanted, LinkChange):
+            return _done(await cut(self._source, partitions.with_link(view, wanted.link, cut=wanted.cut)))
+        return _done(await cut(self._source, partitions.between_groups(view, wanted)))
+
+    async def _heal(self, _body: bytes) -> dict[str, Any]:
+        return _done(await cut(self._source, frozenset()))
+
+    async def _key(self, body: bytes) -> dict[str, Any]:
+        return (await self._ask(requests.read_key_request(body), writer=False))._asdict()
+
+    async def _sequence(self, body: bytes) -> dict[str, Any]:
+        answers = [await self.post(path, each) for path, each in requests.read_sequence(body)]
+        return answers[-1]
+
+    async def _switch_writer(self, body: bytes) -> dict[str, Any]:
+        switch = requests.read_writer_switch(body)
+        if switch.member != ANY:
+            self._source.view().member(switch.member)
+        return _done(self.writes.switch(switch))
+
+    async def _ask(self, request: KeyRequest, *, writer: bool) -> KeyAnswer:
+        time_ms = self._source.now_ms()
+        try:
+            answer = await self._members.ask(request)
+        except ClusterError as error:
+            if not writer:
+                raise
+            answer = KeyAnswer(False, str(error), request.member, 0)  # its member was removed
+        if writer:
+            self.writes.answered(answer)
+        self._source.model.history.add(request_record(request, answer, time_ms, writer=writer))
+        return answer
+
+
+async def carry_out(source: Source, command: str, arguments: str) -> str:
+    """Carries out a typed command, such as `kill n1` or `partition n1,n2 n3`. Raises ClusterError."""
+    if command == "partition":
+        groups = partitions.parse_groups(arguments.split())
+        return await cut(source, partitions.between_groups(source.view(), groups))
+    return await (cut(source, frozenset()) if command == "heal" else source.execute(command, arguments))
+
+
+async def cut(source: Source, links: Links) -> str:
+    """Cuts these links and mends all others. Returns a text with each side's sum. Raises ClusterError."""
+    await source.cut(links)
+    return partition_words(source.view()) or "healed: no link is cut"
+
+
+def _done(message: str) -> dict[str, Any]:
+    return {"ok": True, "message": message}
