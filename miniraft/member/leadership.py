@@ -36,18 +36,25 @@ class LeadershipTransfers:
         self._timeout_ms = timeout_ms
         self._replies = replies
         self._transfers: list[_Transfer] = []
+        self._postponed: list[_Transfer] = []  # until the committed membership changes are applied
 
     def start(self, future: Future[None], target: int, raft: Raft, now_ms: int) -> None:
         """Starts a transfer, or replies at once if none is needed or possible (checked in etcd's order)."""
+        self._start(_Transfer(future, target, now_ms + self._timeout_ms), raft)
+
+    def _start(self, transfer: _Transfer, raft: Raft) -> None:
+        future, target, _ = transfer
         if raft.leader != raft.member_id:
             self._replies.fail(future, NotLeader())
+        elif target not in raft.config.voters and raft.log.config_changes(raft.applied, raft.committed):
+            self._postponed.append(transfer)  # a follower may have acknowledged the promotion already
         elif target not in raft.config.voters:
             self._replies.fail(future, BadLeaderTransferee())
         elif target == raft.member_id:
             self._replies.resolve(future, None)
         else:
             raft.transfer_leadership(target)
-            self._transfers.append(_Transfer(future, target, now_ms + self._timeout_ms))
+            self._transfers.append(transfer)
 
     def leader_changed(self, leader: int) -> None:
         """Completes the transfers whose target is the new leader."""
@@ -59,8 +66,11 @@ class LeadershipTransfers:
         for future in self._take(lambda transfer: transfer.target == member_id):
             self._replies.fail(future, TransferTimedOut())
 
-    def expire(self, now_ms: int) -> None:
-        """Fails the transfers that have timed out."""
+    def tick(self, raft: Raft, now_ms: int) -> None:
+        """Tries the postponed transfers again, and fails those that have timed out."""
+        postponed, self._postponed = self._postponed, []
+        for waiting in postponed:
+            self._start(waiting, raft)
         for future in self._take(lambda transfer: transfer.deadline_ms <= now_ms):
             self._replies.fail(future, TransferTimedOut())
 
@@ -69,8 +79,9 @@ class LeadershipTransfers:
         return self._take(lambda _transfer: True)
 
     def _take(self, is_over: Callable[[_Transfer], bool]) -> list[Future[None]]:
-        over = [transfer.future for transfer in self._transfers if is_over(transfer)]
+        over = [transfer.future for transfer in self._transfers + self._postponed if is_over(transfer)]
         self._transfers = [transfer for transfer in self._transfers if not is_over(transfer)]
+        self._postponed = [transfer for transfer in self._postponed if not is_over(transfer)]
         return over
 
 

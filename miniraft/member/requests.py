@@ -202,7 +202,7 @@ class Requests:
         self.writes.tick(self._raft, now_ms)
         for future in self._reads.take_expired(now_ms):
             self.replies.fail(future, TimedOut())
-        self.transfers.expire(now_ms)
+        self.transfers.tick(self._raft, now_ms)
         self.lessor.tick(now_ms)
 
     def stop(self) -> None:

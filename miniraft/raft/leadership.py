@@ -2,8 +2,9 @@
 
 A leader steps down if it does not hear from a majority (check-quorum, thesis 6.2), and transfers leadership
 if its disk stalls. For a transfer (thesis 3.10) it stops accepting proposals, waits until the target's log
-is as long as its own, and tells the target to start an election immediately. If the target has not taken
-over within an election timeout, the leader aborts the transfer and continues.
+is as long as its own, and tells the target to start an election immediately. It repeats that with every tick:
+the message may be lost, and a target that has yet to apply a membership change, such as its own promotion,
+ignores it. If the target has not taken over within an election timeout, the leader aborts the transfer.
 
 Membership changes add or remove one member at a time (thesis 4.1, 4.2). They take effect when they are
 applied, not when they are appended as in the thesis, so a member's configuration may be one change behind its
@@ -35,7 +36,7 @@ class Transfer:
 
     target: int
     elapsed: int = 0  # ticks
-    notified: bool = False  # TimeoutNow was sent
+    notified: bool = False  # TimeoutNow was sent since the last tick
 
 
 # Timers ------------------------------------------------------------------------------------
@@ -111,7 +112,8 @@ def notify_target(raft: Raft, ongoing: Transfer) -> None:
 
 
 def _tick_transfer(raft: Raft, ongoing: Transfer) -> None:
-    """Aborts a transfer that takes longer than an election timeout."""
+    """Has TimeoutNow sent again, and aborts a transfer that takes longer than an election timeout."""
+    ongoing.notified = False
     ongoing.elapsed += 1
     if ongoing.elapsed >= raft.settings.election_ticks:
         abort_transfer(raft)

@@ -108,6 +108,17 @@ def test_a_transfer_waits_for_the_target_and_drops_proposals_meanwhile():
     raft.propose([b"b"])
 
 
+def test_a_transfer_survives_a_lost_timeout_now():
+    cluster = Cluster()
+    cluster.elect(1)
+    cluster.cut(3)
+    cluster[1].transfer_leadership(3)
+    cluster.settle()
+    cluster.heal()
+    cluster.tick()
+    assert cluster.leader() == 3
+
+
 def test_members_that_have_a_leader_still_vote_in_a_transfer():
     cluster = Cluster()
     cluster.elect(1)
