@@ -370,6 +370,11 @@ class Member:
         return self._machine.store
 
     @property
+    def is_caught_up(self) -> bool:
+        """Whether it has applied what the cluster had committed at its start. Until then, clients wait."""
+        return self.requests.catch_up.is_done
+
+    @property
     def is_leaving(self) -> bool:
         """Whether this member has been removed from the cluster and will stop after a grace period."""
         return self._removal_grace is not None

@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Unpack
 
 from miniraft.errors import NotPrimaryLessor, ServerStopped, TimedOut, TooManyRequests
+from miniraft.member.catch_up import CatchUp
 from miniraft.member.commands import Request, RequestKind, Result
 from miniraft.member.effects import Replies
 from miniraft.member.leadership import Connectivity, LeadershipTransfers
@@ -63,6 +64,7 @@ class Requests:
         self._reads: ReadRequests[Future[None]] = ReadRequests(
             self.writes.next_id, self.timeout_ms, config.read_retry_ms, figures
         )
+        self.catch_up = CatchUp(self.writes.next_id, config.tick_ms, self.timeout_ms)
         # Physical compactions: applied, but answered only once their revisions have been dropped
         self._compactions: list[tuple[Future[CompactionResult], CompactionResult]] = []
 
@@ -142,11 +144,13 @@ class Requests:
         """Passes queued proposals, reads and lease questions to Raft."""
         self.writes.offer(self._raft)
         self._reads.ask(self._raft, self.now_ms)
+        self.catch_up.ask(self._raft, self.now_ms)
         self.lessor.ask_raft(self._raft, self.now_ms)
 
     def confirmed(self, states: Sequence[ReadState]) -> None:
         """Handles Raft's responses to read index rounds."""
         self._reads.answered(states, self.now_ms)
+        self.catch_up.answered(states, self.now_ms)
         self.lessor.confirmed(states, self.now_ms)
 
     def leader_changed(self, leader: int) -> None:
@@ -183,6 +187,7 @@ class Requests:
         raft, lessor = self._raft, self.lessor
         for future in self._reads.take_applied(index):
             self.replies.resolve(future, None)
+        self.catch_up.applied_up_to(index)
         leads = raft.leader == raft.member_id and raft.term == term
         lessor.follow(term if leads else 0, self._machine.keyspace.leases, self.now_ms)
         if leads:

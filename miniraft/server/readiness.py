@@ -41,7 +41,7 @@ def is_ready(node: Node, config: ServerConfig) -> bool:
         and own.client_urls == config.advertise_client_urls
         and own.directory_id == recognition.directory.id
         and (recognition.directory.is_established or recognition.may_be_expected)
-        and node.member.raft.applied >= min(node.member.raft.committed, node.member.raft.durable)
+        and node.member.is_caught_up
     )
 
 
@@ -125,6 +125,8 @@ async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> 
             advice = {
                 "fix": f"start the missing members or restore the network to them; {remedies.LOST_MAJORITY}"
             }
+    elif node.member.raft.leader and not node.member.is_caught_up:
+        message = "catching up with what the cluster has committed"
     else:
         message = "waiting for a leader, and for this member's client URLs to be registered"
     if missing and (fix := await _remedy_for_move(node.member, config)):

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 
 _DELAY_US = (50, 5_000)  # between a program and all members, one way
+_HOLD_US = 10_000  # until a call looks again whether a starting member serves
 _LOST_SHARE = 0.02  # share of calls whose connection breaks before the response arrives
 _PAUSE_RATE = 0.4  # per second
 _PAUSE_US = (500_000, 20_000_000)  # many outlast a short lease; shorter ones are more frequent
@@ -175,17 +176,20 @@ class _Connection:
         self._failed = failed
         self._process: Process | None = None
         self._call: Any = None
+        self._held: list[Callable[[Any], None]] = []  # actions that arrived before the member served
         self._is_closed = False
         network.calls[self] = None
 
     def begin(self, call: Callable[[Context], DirectUnaryCall | DirectStreamCall]) -> None:
-        """Starts the call at the member. The connection is refused if the member is not serving."""
+        """Starts the call at the member. It is refused if that is down, and held while it starts."""
 
         def arrive() -> None:
             server = self.server
             if self._is_closed:
                 return
-            if server is None or not server.ask(partial(self._start_call, call)):
+            if server is not None and server.process is not None and not server.is_serving:
+                self._network.deliver(arrive, _HOLD_US)
+            elif server is None or not server.ask(partial(self._start_call, call)):
                 self.fail(ConnectionFailure(Code.UNAVAILABLE, "Connection refused", sent=False))
             else:
                 self._process = server.process
@@ -196,6 +200,8 @@ class _Connection:
         self, call: Callable[[Context], DirectUnaryCall | DirectStreamCall], api: Context
     ) -> None:
         self._call = call(api)
+        for action in self._held:
+            action(self._call)
 
     def at_member(self, action: Callable[[Any], None]) -> None:
         """Applies an action to the member's side of the call, after all earlier actions."""
@@ -203,6 +209,8 @@ class _Connection:
         def arrive() -> None:
             if self._process is not None:
                 self._process.run(lambda: action(self._call))
+            else:
+                self._held.append(action)
 
         self._network.deliver(arrive)
 

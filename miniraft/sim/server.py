@@ -98,7 +98,7 @@ class SimServer:
     @property
     def is_serving(self) -> bool:
         """Whether the member accepts client requests."""
-        return self.process is not None and self.process.is_serving
+        return self.process is not None and self.process.is_serving and self.process.member.is_caught_up
 
     @property
     def applied_index(self) -> int:
@@ -292,7 +292,7 @@ class SimServer:
     def ask(self, request: Callable[[Context], None]) -> bool:
         """Passes a client's request to the API, after any pause. Returns False if it is not serving."""
         process = self.process
-        if process is None or not process.is_serving:
+        if process is None or not self.is_serving:
             return False
         process.run(lambda: request(process.api))
         return True

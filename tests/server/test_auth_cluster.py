@@ -1,9 +1,14 @@
 """Authentication over three members: tokens, changes and restarts are the same on all of them."""
 
 import asyncio
+from dataclasses import replace
 
+from miniraft.member.member import Member
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
+from miniraft.raft.message import AppendEntries
+from miniraft.server.readiness import is_ready
+from miniraft.server.server import RunningServer
 from tests.support.auth_client import Failure, GrpcClient
 from tests.support.servers import TestCluster
 from tests.support.waiting import eventually
@@ -227,5 +232,40 @@ def test_members_that_start_and_publish_themselves_need_no_user(tmp_path):
         await eventually(is_published)
         listed = await members.call("m1", "MemberList", rpc.MemberListRequest(), root)
         assert len(listed.members) == 3
+
+    run(tmp_path, scenario)
+
+
+def test_a_returning_member_serves_nobody_before_it_knows_that_a_user_was_deleted(tmp_path, monkeypatch):
+    async def scenario(cluster, members):
+        await set_up(members)
+        root = await members.login("m1", "root")
+        await assert_converged(cluster)
+        late_id = cluster.servers["m3"].node.member.member_id
+        await cluster.stop("m3", hand_over=True)
+        assert not isinstance(await members.call("m1", "Put", rpc.PutRequest(key=b"a"), root), Failure)
+        before = cluster.servers["m1"].node.member.raft.applied
+        deleted = await members.call("m1", "UserDelete", rpc.AuthUserDeleteRequest(name="ann"), root)
+        assert not isinstance(deleted, Failure)
+        receive = Member.receive
+
+        def receive_up_to_the_deletion(member, messages):
+            for message in messages:
+                if member.member_id == late_id and type(message) is AppendEntries:
+                    message.entries = [entry for entry in message.entries if entry.index <= before]
+            receive(member, messages)
+
+        config = cluster.config("m3")
+        late = cluster.servers["m3"] = RunningServer(config)
+        with monkeypatch.context() as patch:
+            patch.setattr(Member, "receive", receive_up_to_the_deletion)
+            await late.prepare()
+            member = late.node.member
+            await eventually(lambda: member.raft.applied == member.raft.committed == before)
+            assert member.authorization.users.user("ann") is not None
+            own = member.cluster.member(late_id)
+            assert not is_ready(late.node, replace(config, advertise_client_urls=own.client_urls))
+        assert await late.serve()
+        assert member.authorization.users.user("ann") is None
 
     run(tmp_path, scenario)

@@ -15,7 +15,7 @@ from miniraft.sim.simulation import Simulation, replay_command
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.support.short_steps import shorten_steps
 
-SEEDS = [*range(1, 61), 249]  # the last one adds too many learners, which few runs do
+SEEDS = [*range(1, 61), 63, 249]  # the last two decommission a server and add too many learners, as few do
 ROOT = Path(__file__).resolve().parents[2]
 
 
