@@ -5,8 +5,10 @@ from __future__ import annotations
 import shlex
 import shutil
 import subprocess
+from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
+from miniraft import system
 from miniraft.cluster.control import ask, is_running, wait_until_ready
 from miniraft.cluster.layout import ClusterError, as_typed
 from miniraft.cluster.run import locked
@@ -76,13 +78,24 @@ def _create_data(
 
 
 def _replace_data(layout: ClusterLayout, log: Callable[[str], object]) -> None:
-    for member in layout.members:
-        data, made = layout.data_folder(member), _new_data_folder(layout, member)
-        old = next(folder for folder in layout.old_data_folders(member) if not folder.exists())
-        for source, target in ((data, old), (made, data)):
-            if source.exists():  # a member may never have been started
-                log(shlex.join(["mv", as_typed(source), as_typed(target)]))
-                source.rename(target)
+    """Replaces the data of all members, or of none: a part of them would be a cluster of its own."""
+    try:
+        with ExitStack() as undo:
+            for member in layout.members:
+                data, made = layout.data_folder(member), _new_data_folder(layout, member)
+                old = next(folder for folder in layout.old_data_folders(member) if not folder.exists())
+                for source, target in ((data, old), (made, data)):
+                    if source.exists():  # a member may never have been started
+                        log(shlex.join(["mv", as_typed(source), as_typed(target)]))
+                        source.rename(target)
+                        undo.callback(target.rename, source)
+            system.sync_name(layout.data_folder(layout.members[0]))
+            undo.pop_all()
+    except OSError as error:
+        raise ClusterError(
+            f"cannot replace the members' data: {error}. They keep what they had; correct that, and restore "
+            "again"
+        ) from None
 
 
 def _new_data_folder(layout: ClusterLayout, member: MemberLayout) -> Path:

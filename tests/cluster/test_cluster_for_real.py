@@ -113,6 +113,11 @@ def test_a_snapshot_is_restored_for_all_members(tmp_path):
     assert "nothing was changed" in miniraft(tmp_path, "restore", "b.db", check=False).stderr
     assert list(in_the_way.parent.glob("*.restored")) == [in_the_way], "no copy for n1 is left behind"
     in_the_way.unlink()
+    in_the_way = in_the_way.with_suffix(".old2")
+    in_the_way.symlink_to("nowhere")  # lets a rename fail after those for n1
+    assert "They keep what they had" in miniraft(tmp_path, "restore", "b.db", check=False).stderr
+    in_the_way.unlink()
+    assert old_data_dirs(tmp_path) == ["n1.old", "n2.old", "n3.old"]
     assert miniraft(tmp_path, "restore", "b.db").stdout.endswith(
         "restored; the next start uses the restored data\n"
     )
