@@ -19,7 +19,9 @@ Only this module, with `staging.py` and `upgrade.py` which it calls, creates or 
 | received  | and received-*                  | receiving     | `keep_received`      | file removed      |
 | recorded  | the log begins after received-* | received      | a snapshot record    | file put in place |
 | building  | restoring.tmp/                  | empty, etcd's | `new_directory`      | folder removed    |
-| built     | restored.tmp/                   | building      | `Staging.decide`     | put in place      |
+| undecided | restored.tmp/ and member/       | building      | `Staging.decide`     | folder removed    |
+| built     | restored.tmp/, no member/       | building,     | `Staging.decide`     | put in place      |
+|           |                                 | undecided     |                      |                   |
 | upgrading | upgrading.tmp/                  | older format  | `upgrade.py`         | step runs again   |
 
 A store is only ever open under the keyspace's own name, so what it writes is what the next start reads.
@@ -205,6 +207,7 @@ class DataDirectory:
 
         Without an `identity`, the directory continues the data of an established member that had none.
         """
+        self.remove_received()  # of a log that was deleted: it could seem to fit this one
         self.set_identity(identity or new_identity(SystemRandom(), is_established=True))
         return create_log(self._log_disk(), metadata, snapshot)
 
@@ -403,6 +406,16 @@ def newest_received(root: Path, recovered: RecoveredLog) -> Path | None:
     return max(fitting)[1] if fitting else None
 
 
+def remove_undecided(root: Path, wal: Path | None) -> None:
+    """Removes new data that an interrupted `new_directory` has left beside the old. Raises OSError."""
+    if (root / layout.BUILT_NAME).exists():
+        lock = FolderLock(root)
+        try:
+            Staging(root, wal).clear()
+        finally:
+            lock.release()
+
+
 @contextmanager
 def new_directory(root: Path, wal: Path | None = None, *, set_aside: str = "") -> Iterator[DataDirectory]:
     """Yields an empty directory to fill, and atomically puts it at `root` if the block ends without error.
@@ -411,7 +424,7 @@ def new_directory(root: Path, wal: Path | None = None, *, set_aside: str = "") -
     synced afterwards, so the keyspace's commits are not. `root` is locked throughout.
 
     `root` and `wal` must be empty, unless `set_aside` is given: then the existing `member` folder is renamed
-    to that, and the log in a `wal` elsewhere moves to a subfolder of that name.
+    to that, and the log in a `wal` elsewhere moves to a subfolder of that name. A failure changes nothing.
     Blocks. Raises NotEmptyError, DataDirectoryError, OSError.
     """
     staging = Staging(root, wal)
@@ -422,17 +435,21 @@ def new_directory(root: Path, wal: Path | None = None, *, set_aside: str = "") -
     try:
         staging.check_room(set_aside)  # another process may have finished meanwhile
         staging.clear()
-        directory = DataDirectory(staging.root, staging.wal)
-        directory.syncs_keyspace = False
-        directory.keep()
         try:
-            yield directory
-        finally:
-            directory.release()
-        staging.decide(set_aside)
-        staging.finish()
+            directory = DataDirectory(staging.root, staging.wal)
+            directory.syncs_keyspace = False
+            directory.keep()
+            try:
+                yield directory
+            finally:
+                directory.release()
+            staging.decide(set_aside)
+            staging.finish()
+        except BaseException:
+            with suppress(OSError):  # as after a crash, the next start goes on from there
+                staging.undo()
+            raise
     except BaseException:
-        staging.clear()
         with suppress(OSError):
             if not had_lock_file:
                 (root / LOCK_FILE_NAME).unlink()

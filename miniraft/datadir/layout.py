@@ -75,8 +75,8 @@ def is_own_directory(root: Path) -> bool:
 
 
 def is_etcds_directory(root: Path) -> bool:
-    """Whether this is a data directory of etcd, and no finished replacement waits in it."""
-    if format_file(root).exists() or (root / BUILT_NAME).exists():
+    """Whether this is a data directory of etcd."""
+    if format_file(root).exists():
         return False
     try:
         with keyspace_file(root).open("rb") as file:

@@ -3,12 +3,22 @@
 `directory.new_directory` is the way to use this. A log in a --wal-dir may be on another disk, and old data
 may have to be set aside, so no single rename can do it all. One rename therefore decides: before it the new
 data is a leftover, after it `finish` does the rest, in this process or at the next start.
+
+In an empty directory, that is the rename to restored.tmp. Where there is old data, it is the rename of
+`member`: until then etcd can run on the directory again, which puts the new data out of date. So whole new
+data in restored.tmp means:
+
+| `member` | the old data                | the new data                                                    |
+|----------|-----------------------------|-----------------------------------------------------------------|
+| exists   | was not set aside           | is removed                                                      |
+| missing  | is set aside, or was none   | is put in place                                                 |
+| exists   | is set aside, or was none   | is in doubt, because something else has made `member`: an error |
+| missing  | was not set aside           | is in doubt, because someone has removed the old data: an error |
 """
 
 from __future__ import annotations
 
 import errno
-from contextlib import suppress
 from shutil import rmtree
 from typing import TYPE_CHECKING
 
@@ -22,6 +32,8 @@ if TYPE_CHECKING:
 _LOG_NAME = "restoring-log.tmp"  # in a --wal-dir
 _SET_ASIDE_NAME = "set-aside"  # a file with the name under which the old data is kept
 _LOG_ELSEWHERE_NAME = "log-elsewhere"  # exists if the log is in a --wal-dir
+# Exists while the files in a --wal-dir are the old log. Earlier releases moved those before `member`.
+_OLD_LOG_NAME = "old-log-in-place"
 
 
 class NotEmptyError(OSError):
@@ -33,6 +45,10 @@ class NotEmptyError(OSError):
         self.folder = folder
 
 
+class InDoubtError(OSError):
+    """New data waits in a directory, and only the operator can tell what to do. The message says how."""
+
+
 class Staging:
     """The staging folders of one data directory. Changes need its lock. Methods block and raise OSError."""
 
@@ -40,9 +56,10 @@ class Staging:
         self.root = root / BUILDING_NAME
         self._final_root = root
         self._built = root / BUILT_NAME
+        self._member = root / "member"
         self._final_wal: Path | None = None  # only if it is outside member/, and so does not move with it
         self.wal: Path | None = None
-        member = (root / "member").resolve()
+        member = self._member.resolve()
         if wal is not None and wal.resolve().is_relative_to(member):
             self.wal = self.root / "member" / wal.resolve().relative_to(member)
         elif wal is not None:
@@ -64,48 +81,106 @@ class Staging:
             _check_empty("wal-dir", wal, {_LOG_NAME})
 
     def clear(self) -> None:
-        """Removes what an unfinished build has left."""
-        if not self._built.exists():
-            for folder in (self.wal, self.root):
-                if folder is not None:
-                    rmtree(folder, ignore_errors=True)
+        """Removes what a build has left, unless it was decided."""
+        if (self._built / "member").exists():
+            if self._is_decided():
+                return
+            if self._kept_name() and not (self._built / _OLD_LOG_NAME).exists():
+                self._bring_back_old_log()
+        self._remove()
 
     def decide(self, set_aside: str) -> None:
         """Syncs everything that was built, and makes it the directory's data."""
         (self.root / _SET_ASIDE_NAME).write_text(set_aside)
-        _sync_tree(self.root)
+        if set_aside:
+            (self.root / _OLD_LOG_NAME).touch()
         if self._final_wal is not None:
             (self.root / _LOG_ELSEWHERE_NAME).touch()
-            sync_folder(self.root)
             _sync_tree(self._final_wal / _LOG_NAME)
-        self.root.rename(self._built)
-        sync_folder(self._final_root)
+        _sync_tree(self.root)
+        _rename(self.root, self._built)
+        if set_aside:
+            _rename(self._member, self._final_root / set_aside)
 
     def finish(self) -> None:
-        """Puts the data in place, if `decide` was called. Continues wherever a crash has interrupted it."""
-        built, member = self._built, self._final_root / "member"
-        if not built.exists():
+        """Puts the data in place, if it was decided. Continues wherever a crash has interrupted it."""
+        built = self._built
+        if not (built / "member").exists() or not self._is_decided():
             return
-        if (built / "member").exists():
-            wal = self._final_wal if (built / _LOG_ELSEWHERE_NAME).exists() else None
-            if (built / _LOG_ELSEWHERE_NAME).exists() and (wal is None or not (wal / _LOG_NAME).is_dir()):
-                raise OSError("new data waits in it, with its log elsewhere: start with the same --wal-dir")
-            if member.exists():  # the old log goes first: once member/ has gone, the files there are new
-                name = (built / _SET_ASIDE_NAME).read_text()
-                if not name:
-                    raise NotEmptyError("data-dir", member)
-                if wal is not None:
-                    _move_log(wal, wal / name)
-                member.rename(member.with_name(name))
-                sync_folder(self._final_root)
-            if wal is not None:
-                _move_log(wal / _LOG_NAME, wal)
-            (built / "member").rename(member)
-            sync_folder(self._final_root)
-        if self._final_wal is not None:
-            with suppress(FileNotFoundError):
-                (self._final_wal / _LOG_NAME).rmdir()
-        rmtree(built)
+        if (wal := self._log_elsewhere()) is not None:
+            if (built / _OLD_LOG_NAME).exists():
+                _move_log(wal, wal / self._kept_name())
+                (built / _OLD_LOG_NAME).unlink()
+                sync_folder(built)
+            _move_log(wal / _LOG_NAME, wal)
+        (built / "member").rename(self._member)
+        sync_folder(self._final_root)
+        self._remove()
+
+    def undo(self) -> None:
+        """Takes back the steps of this process's `decide` and `finish`, last first, unless all were made."""
+        built = self._built
+        if (built / "member").exists() and not self._member.exists():
+            name = self._kept_name()
+            if (wal := self._log_elsewhere()) is not None and not (built / _OLD_LOG_NAME).exists():
+                _move_log(wal, wal / _LOG_NAME)
+            if name:
+                (built / _OLD_LOG_NAME).touch()
+                sync_folder(built)
+                self._bring_back_old_log()
+                _rename(self._final_root / name, self._member)
+        self._remove()
+
+    def _is_decided(self) -> bool:
+        """Applies the table above."""
+        name = self._kept_name()
+        is_in_place = self._member.exists()
+        is_aside = not name or (self._final_root / name).exists()
+        if is_in_place != is_aside:
+            return is_aside
+        waiting = f"an interrupted {'takeover' if name else 'restore'} has left its data in {self._built}"
+        if is_in_place:
+            raise InDoubtError(
+                f"{waiting}, but {self._member} was made since. Nothing was changed. Move the one that you "
+                "do not want out of the data directory, then start again"
+            )
+        raise InDoubtError(
+            f"{waiting}, but etcd's data was removed since, and may have been newer. Nothing was changed. "
+            f"Remove that folder; or, to use it all the same, create the folder {self._final_root / name}"
+        )
+
+    def _kept_name(self) -> str:
+        return (self._built / _SET_ASIDE_NAME).read_text()
+
+    def _log_elsewhere(self) -> Path | None:
+        """Returns the --wal-dir of the new data, if it has one."""
+        if not (self._built / _LOG_ELSEWHERE_NAME).exists():
+            return None
+        if self._final_wal is None or not (self._final_wal / _LOG_NAME).is_dir():
+            raise InDoubtError(
+                f"new data waits in {self._built}, with its log elsewhere: start with the same --wal-dir"
+            )
+        return self._final_wal
+
+    def _bring_back_old_log(self) -> None:
+        wal = self._log_elsewhere()
+        if wal is not None and (kept := wal / self._kept_name()).is_dir():
+            _move_log(kept, wal)
+            kept.rmdir()
+
+    def _remove(self) -> None:
+        """Renames first, because a part of restored.tmp could be taken for the whole."""
+        rmtree(self.root, ignore_errors=True)
+        if self._built.exists():
+            _rename(self._built, self.root)
+        for folder in (self.wal, self.root):
+            if folder is not None:
+                rmtree(folder, ignore_errors=True)
+
+
+def _rename(source: Path, target: Path) -> None:
+    source.rename(target)
+    sync_folder(target.parent)
 
 
 def _check_empty(flag: str, folder: Path, leftovers: set[str]) -> None:
@@ -122,6 +197,8 @@ def _move_log(source: Path, target: Path) -> None:
     make_folder(target)
     for path in sorted(source.iterdir()):
         if path.is_file() and path.suffix in (".wal", ".tmp"):
+            if path.suffix == ".wal" and (target / path.name).exists():
+                raise InDoubtError(f"{source} and {target} both hold a log: move the one not wanted away")
             path.rename(target / path.name)
     sync_folder(target)
     sync_folder(source)

@@ -4,17 +4,19 @@ Before each call that changes or syncs a file, the whole tree is copied: that is
 leave. Each copy must open as the old or the new state, without leftovers.
 """
 
+import errno
 import os
 import shutil
 from contextlib import closing, contextmanager
+from itertools import count
 from pathlib import Path
 
 import pytest
 
 from miniraft.datadir import layout
-from miniraft.datadir.directory import DataDirectory, DataDirectoryError, new_directory
+from miniraft.datadir.directory import DataDirectory, DataDirectoryError, new_directory, remove_undecided
 from miniraft.datadir.lmdb_store import LmdbStore
-from miniraft.datadir.staging import NotEmptyError, Staging
+from miniraft.datadir.staging import InDoubtError, NotEmptyError, Staging
 from miniraft.member.position import load_position, store_position
 from miniraft.member.restore import check_fit
 from miniraft.raft.state import ConfigState, SnapshotMetadata
@@ -194,9 +196,28 @@ def write_etcds(base, wal):
             (folder / name).write_bytes(data)
 
 
-def replace_etcds(base, wal):
+def replace_etcds(base, wal, index=7):
+    remove_undecided(base / "data", base / wal)
     with new_directory(base / "data", base / wal, set_aside="member.etcd") as directory:
-        create(directory, 7)
+        create(directory, index)
+
+
+def assert_etcds_is_kept(base, wal):
+    kept = base / "data" / "member.etcd"
+    log = base / "log" / "member.etcd" if wal == "log" else kept / "wal"
+    assert {name: (kept / name).read_bytes() for name in ETCDS_FILES} == ETCDS_FILES
+    assert {path.name: path.read_bytes() for path in log.iterdir()} == ETCDS_LOG
+
+
+def assert_nothing_old_is_used(copy, wal):
+    """While etcd could run on a directory, all its files are there, and a takeover begins again."""
+    expected = 7
+    if (copy / "data" / "member" / "snap" / "1.snap").exists():
+        assert {name: (copy / wal / name).read_bytes() for name in ETCDS_LOG} == ETCDS_LOG
+        assert start(copy, wal) == "etcd's"
+        replace_etcds(copy, wal, expected := 8)
+    assert start(copy, wal) == expected
+    assert_etcds_is_kept(copy, wal)
 
 
 def test_a_new_directory_in_place_of_another(base, wal):
@@ -205,13 +226,104 @@ def test_a_new_directory_in_place_of_another(base, wal):
         replace_etcds(base, wal)
     assert states_after(copies, wal) == ["etcd's", 7]
     for copy in copies:
-        if start(copy, wal) == "etcd's":
-            replace_etcds(copy, wal)
-        assert start(copy, wal) == 7
-        kept = copy / "data" / "member.etcd"
-        log = copy / "log" / "member.etcd" if wal == "log" else kept / "wal"
-        assert {name: (kept / name).read_bytes() for name in ETCDS_FILES} == ETCDS_FILES
-        assert {path.name: path.read_bytes() for path in log.iterdir()} == ETCDS_LOG
+        assert_nothing_old_is_used(copy, wal)
+
+
+@contextmanager
+def failing_rename(number, error):
+    """Lets one rename fail, counted from the first one of the finished data."""
+    rename, numbers = Path.rename, count()
+
+    def fail(source, target):
+        if next(numbers) == number:
+            raise error
+        return rename(source, target)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Path, "rename", fail)
+        yield
+
+
+@pytest.mark.parametrize("has_etcds", [False, True])
+def test_a_rename_that_fails_changes_nothing(base, wal, has_etcds):
+    if has_etcds:
+        write_etcds(base, wal)
+    before = contents_of(base)
+    renames = 2 + has_etcds + (wal == "log") * (1 + has_etcds * len(ETCDS_LOG))
+    for number in range(renames):
+        with (
+            failing_rename(number, OSError(errno.EXDEV, "it failed")),
+            pytest.raises(OSError, match="it failed"),
+            new_directory(base / "data", base / wal, set_aside="member.etcd" * has_etcds) as directory,
+        ):
+            create(directory, 7)
+        assert contents_of(base) == before, number
+
+
+def test_a_crash_while_the_renames_are_undone(base):
+    write_etcds(base, "log")
+    with crashes(base) as copies, failing_rename(5, SystemExit()), pytest.raises(SystemExit):
+        replace_etcds(base, "log")
+    assert states_after(copies, "log") == ["etcd's", 7, "etcd's"]
+    for copy in copies:
+        assert_nothing_old_is_used(copy, "log")
+
+
+def interrupt_takeover(base, wal, before_rename):
+    write_etcds(base, wal)
+    with failing_rename(before_rename, SystemExit()), pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Staging, "undo", lambda _: None)
+        with pytest.raises(SystemExit):
+            replace_etcds(base, wal)
+
+
+def test_an_earlier_release_had_moved_the_old_log_first(base):
+    interrupt_takeover(base, "log", 1)
+    (base / "data" / "restored.tmp" / "old-log-in-place").unlink()
+    (base / "log" / "member.etcd").mkdir()
+    for name in ETCDS_LOG:
+        (base / "log" / name).rename(base / "log" / "member.etcd" / name)
+    with pytest.raises(InDoubtError, match="start with the same --wal-dir"):
+        remove_undecided(base / "data", None)
+    replace_etcds(base, "log", 8)
+    assert start(base, "log") == 8
+    assert_etcds_is_kept(base, "log")
+
+
+@pytest.mark.parametrize("is_wanted", [False, True])
+def test_new_data_is_in_doubt_if_the_old_was_removed(base, wal, is_wanted):
+    """As to add the member again, after etcd has run for a while."""
+    interrupt_takeover(base, wal, 1)
+    shutil.rmtree(base / "data" / "member")
+    for name in ETCDS_LOG:
+        (base / wal / name).unlink(missing_ok=True)
+    with pytest.raises(
+        DataDirectoryError, match=r"Remove that folder; or, .* create the folder .*member.etcd"
+    ):
+        start(base, wal)
+    if is_wanted:
+        (base / "data" / "member.etcd").mkdir()
+    else:
+        shutil.rmtree(base / "data" / "restored.tmp")
+    assert start(base, wal) == (7 if is_wanted else "no log")
+
+
+@pytest.mark.parametrize(("unwanted", "state"), [("member", 7), ("restored.tmp", "etcd's")])
+def test_new_data_is_in_doubt_if_etcd_has_begun_anew(base, unwanted, state):
+    interrupt_takeover(base, wal := "data/member/wal", 2)
+    write_etcds(base, wal)
+    with pytest.raises(InDoubtError, match="Move the one that you do not want"):
+        replace_etcds(base, wal)
+    shutil.rmtree(base / "data" / unwanted)
+    assert start(base, wal) == state
+
+
+def test_a_keyspace_that_was_received_for_a_deleted_log_is_not_used(base):
+    with opened(base, "log") as directory:
+        write(LmdbStore(directory.received_file(at(5))), 5)
+        create(directory, 5)
+        directory.store_file.write_bytes(b"?" * 9000)
+    assert start(base, "log") == "damaged"
 
 
 def test_new_data_is_not_put_in_place_without_its_log(base, monkeypatch):

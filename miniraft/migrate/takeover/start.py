@@ -38,6 +38,7 @@ def take_over_at_start(config: ServerConfig) -> bool:
             ApplySettings(member.min_lease_ttl_seconds, config.bcrypt_cost, config.max_learners),
             _logged("reading etcd's log"),
             _logged("copying etcd's keyspace"),
+            quota_bytes=member.limits.effective_quota_bytes,
         )
     except (TakeoverError, ValueError) as error:
         log.event("fatal", "cannot start", error=with_remedy(error, config.data_folder, config.wal_dir))

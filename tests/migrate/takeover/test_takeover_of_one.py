@@ -1,10 +1,12 @@
 """miniraft starts on the directory of a single real etcd, and serves what that etcd serves from a copy."""
 
 import os
+import re
 import shutil
 import signal
 import subprocess
 import sys
+from contextlib import contextmanager
 from itertools import count
 
 import pytest
@@ -24,6 +26,7 @@ from tests.migrate.takeover.etcds import (
 )
 from tests.support.free_ports import free_ports
 from tests.support.member_processes import Processes, initial_cluster
+from tests.support.requirements import require
 
 CHEAP_PASSWORDS = ("--bcrypt-cost", "4")
 
@@ -258,6 +261,73 @@ def test_going_back_to_the_original_and_taking_it_over_again(member):
     assert sorted(path.name for path in member.data.glob("member.*")) == ["member.etcd", "member.etcd2"]
 
 
+@pytest.mark.programs
+@pytest.mark.slow
+@pytest.mark.parametrize("source", ["log", "keyspace"])
+def test_a_keyspace_that_would_fill_the_quota_is_refused_with_the_quota_it_needs(member, source, tmp_path):
+    quota = f"--quota-backend-bytes={4 << 20}"
+    database = member.data / "member" / "snap" / "db"
+    etcd(member).put(b"first")
+    stop(member)
+    first = shutil.copy(database, tmp_path)
+    call = etcd(member, "3.5", quota)
+    for number in range(5):
+        puts = [pb.PutRequest(key=b"%d/%d" % (number, one), value=bytes(4200)) for one in range(100)]
+        call.soon("KV/Txn", pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]))
+    call.put(b"etcd has room")
+    stop(member)
+    if source == "log":
+        shutil.copy(first, database)
+    original = files_in(member.data)
+    miniraft(member, quota)
+    (advised,) = re.findall(r"--quota-backend-bytes=\d+", refusal(member))
+    assert files_in(member.data) == original
+    assert advised == f"--quota-backend-bytes={8 << 20}"
+    miniraft(member, advised).put(b"miniraft has room")
+
+
+@contextmanager
+def bound(source, target):
+    done = subprocess.run(["mount", "--bind", source, target], capture_output=True, text=True)
+    require(done.returncode == 0, f"mounting ({done.stderr.strip()})", "run the tests as root")
+    try:
+        yield
+    finally:
+        subprocess.run(["umount", "-l", target], check=True)
+
+
+@pytest.mark.programs
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["mount point", "symbolic link"])
+def test_a_part_on_a_disk_of_its_own_is_refused(member, kind, tmp_path):
+    call = etcd(member)
+    call.put(b"key")
+    before = call.served()
+    stop(member)
+    disk = tmp_path / "disk"
+    for name in ("member", "member/snap", "member/wal"):
+        part = member.data / name
+        part.rename(disk)
+        if kind == "symbolic link":
+            part.symlink_to(disk)
+            miniraft(member)
+            line = refusal(member)
+        else:
+            part.mkdir()
+            with bound(disk, part):
+                miniraft(member)
+                line = refusal(member)
+        assert f"{part} is a {kind}" in line
+        assert [path.name for path in member.data.iterdir()] == ["member"]
+        if name != "member/wal":
+            part.unlink() if part.is_symlink() else part.rmdir()
+            disk.rename(part)
+    assert (f"--wal-dir={disk}" if kind == "symbolic link" else "as --wal-dir") in line
+    for _ in ("takeover", "restart"):
+        assert miniraft(member, f"--wal-dir={disk}").served() == before
+        member.kill()
+
+
 # Is killed at a step: halfway through the keyspace, or before a rename.
 _KILLED_TAKEOVER = """
 import itertools, os, pathlib, signal, sys
@@ -295,9 +365,17 @@ def test_a_kill_at_any_step_is_harmless(member, tmp_path):
             break
         assert code == -signal.SIGKILL
         states.add(is_etcds_directory(member.data))
-        assert miniraft(member, *flags).served() == before
+        expected, kept = before, (files_in(original / "member"), files_in(original / "log"))
+        if (member.data / "restored.tmp").exists() and is_etcds_directory(member.data):
+            call = etcd(member, "3.5", *flags)  # the conversion is whole, but the operator goes back
+            call.put(b"later")
+            expected = call.served()
+            member.kill()
+            log = {name: found for name, found in files_in(member.data / "log").items() if "/" not in name}
+            kept = files_in(member.data / "member"), log
+            states.add("went back")
+        assert miniraft(member, *flags).served() == expected
         member.kill()
-        assert files_in(member.data / "member.etcd") == files_in(original / "member")
-        assert files_in(member.data / "log" / "member.etcd") == files_in(original / "log")
+        assert (files_in(member.data / "member.etcd"), files_in(member.data / "log" / "member.etcd")) == kept
         shutil.rmtree(member.data)
-    assert states == {True, False}
+    assert states == {True, "went back", False}
