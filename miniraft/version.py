@@ -1,6 +1,6 @@
-"""The versions a member reports to clients, and the cluster version that members agree on.
+"""miniraft's own version, those that a member reports to clients, and the one that members agree on.
 
-These are versions of the etcd API served, not of this package. etcd's clients parse
+All but `RELEASE` are versions of the etcd API served. etcd's clients parse
 `major.minor.patch` as three integers, so nothing may be appended.
 """
 
@@ -14,6 +14,7 @@ from miniraft.errors import ClusterVersionUnknown, DowngradeVersionFormat, Downg
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+RELEASE = "0.2.0"  # rises with each release, here and in pyproject.toml
 SERVER_VERSION = "3.7.1"
 CLUSTER_VERSION = "3.7.0"
 STORAGE_VERSION = "3.7.0"

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from etcdctl_py.command import Command, Group, command, find, unknown_command
 from etcdctl_py.flags import HELP, SWITCH, Flag
+from miniraft.version import RELEASE
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -52,6 +53,8 @@ def help_lines(context: Context) -> Iterator[str]:
     yield "NAME:"
     yield f"\t{context.path.removeprefix(program.name).strip() or program.name} - {shown.summary}"
     yield ""
+    if shown is program:
+        yield from ("VERSION:", f"\tminiraft {RELEASE}", "")
     yield "USAGE:"
     if isinstance(shown, Command):
         yield f"\t{context.path.removesuffix(shown.name)}{shown.usage} [flags]"

@@ -52,7 +52,7 @@ from miniraft.server.remedies import with_remedy
 from miniraft.server.sockets import ListenError
 from miniraft.storage.log.records import WalError
 from miniraft.storage.store import StoreDamaged
-from miniraft.version import SERVER_VERSION
+from miniraft.version import RELEASE, SERVER_VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
@@ -348,7 +348,14 @@ async def run_server(config: ServerConfig) -> int:
     stop_requested = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, _on_signal, number, stop_requested)
-    log.event("info", "starting", version=SERVER_VERSION, name=config.name, data_dir=config.data_folder)
+    log.event(
+        "info",
+        "starting",
+        version=SERVER_VERSION,
+        miniraft_version=RELEASE,
+        name=config.name,
+        data_dir=config.data_folder,
+    )
     damage: StoreDamaged | None = None
     while True:
         server = RunningServer(config, damage)

@@ -9,7 +9,7 @@ from miniraft.api.metrics.families import counter, gauge, histogram
 from miniraft.api.metrics.network import client_families, peer_families
 from miniraft.api.metrics.storage import storage_families
 from miniraft.member.alarms import alarm_name
-from miniraft.version import SERVER_VERSION
+from miniraft.version import RELEASE, SERVER_VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -104,6 +104,7 @@ def _identity(member: Member) -> Iterable[Metric]:
         ("cluster_version", "The cluster version, as a label.", agreed),
     ):
         yield gauge(f"etcd_{name}", help_text, [({name: value}, 1)] if value else [])
+    yield gauge("miniraft_version", "miniraft's own version, as a label.", [({"version": RELEASE}, 1)])
     yield gauge(
         "etcd_debugging_server_alarms",
         "Active alarms.",

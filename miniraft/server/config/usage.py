@@ -50,7 +50,7 @@ def version_text() -> str:
     machine = platform.machine()
     return (
         f"etcd Version: {version.SERVER_VERSION}\n"
-        f"Git SHA: miniraft\n"
+        f"Git SHA: none (miniraft {version.RELEASE})\n"
         f"Go Version: none (Python {platform.python_version()})\n"
         f"Go OS/Arch: {platform.system().lower()}/{_MACHINES.get(machine, machine)}\n"
     )

@@ -1,0 +1,40 @@
+"""A release can be named: its version is the same everywhere, and higher than that of earlier ones."""
+
+import json
+import re
+import subprocess
+import tomllib
+import urllib.request
+from pathlib import Path
+
+from miniraft.version import RELEASE, SERVER_VERSION
+from tests.support.etcdctl import run_ours
+from tests.support.processes import MINIRAFT
+from tests.support.server_under_test import running_server
+
+ROOT = Path(__file__).parents[2]
+
+
+def test_the_package_has_the_version_and_it_is_higher_than_those_in_the_upgrade_table():
+    assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == RELEASE
+    page = (ROOT / "docs" / "reliability.md").read_text()
+    assert f"This one is {RELEASE}." in page
+    earlier = re.findall(r"^\| (\d+)\.(\d+)\.(\d+) ", page, re.MULTILINE)
+    assert max(tuple(map(int, one)) for one in earlier) < tuple(map(int, RELEASE.split(".")))
+
+
+def test_the_programs_name_the_release():
+    lines = subprocess.run([*MINIRAFT, "--version"], capture_output=True, text=True).stdout.splitlines()
+    assert lines[:2] == [f"etcd Version: {SERVER_VERSION}", f"Git SHA: none (miniraft {RELEASE})"]
+    assert f"VERSION:\n\tminiraft {RELEASE}\n" in run_ours("--help").out.decode()
+
+
+def test_a_member_names_the_release_in_its_log_and_its_metrics(tmp_path):
+    with (
+        running_server(tmp_path, program=MINIRAFT, own_flags=()) as address,
+        urllib.request.urlopen(f"http://{address}/metrics") as metrics,
+    ):
+        assert f'miniraft_version{{version="{RELEASE}"}} 1' in metrics.read().decode()
+    log = map(json.loads, (tmp_path / "server.log").read_text().splitlines())
+    (start,) = [line for line in log if line["msg"] == "starting"]
+    assert (start["version"], start["miniraft-version"]) == (SERVER_VERSION, RELEASE)
