@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 _COMMANDS = {
     "alarm": "maintenance:ALARM",
     "auth": "users:AUTH",
+    "backup": "backup:backup",
     "check": "check:CHECK",
     "compaction": "keys:compaction",
     "completion": "help:COMPLETION",

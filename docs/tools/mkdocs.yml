@@ -30,8 +30,10 @@ nav:
       - The playground: playground.md
       - Drills for the CKA exam: drills.md
       - An etcd in your tests: testing.md
+      - Read the code: read-the-code.md
   - How to:
       - Guide: guide.md
+      - Backups: backups.md
       - Members by hand: members.md
       - In etcd's place: in-etcds-place.md
       - Certificates: certificates.md

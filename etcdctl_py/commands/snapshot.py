@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import time
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from etcdctl_py.cli import Invocation
+    from etcdctl_py.cluster import Cluster
     from miniraft.progress import OnProgress
 
 # The flags of `restore`, here and in etcdutl-py.
@@ -71,22 +73,28 @@ def save(call: Invocation) -> None:
     if target.exists() and not target.is_file():  # a device would be replaced by the snapshot
         raise _failed(f"{target} is not a regular file", "Give the name of a file, or - for standard output.")
     partial = target.with_name(target.name + ".part")
-    answers = _answers(call)
+    with downloaded(call, call.cluster, partial):
+        system.replace_durably(partial, target)
+    call.console.line(f"Snapshot saved at {target}")
+
+
+@contextmanager
+def downloaded(call: Invocation, member: Cluster, partial: Path) -> Iterator[None]:
+    """Saves a member's snapshot in a file, which is removed unless the body renames it."""
     try:
         file = _create(partial)
     except OSError as error:
         raise _failed(f"could not open {partial} (open {partial}: {_problem(error)})") from None
     try:
         with file, call.console.progress("Saving") as progress:
-            _save(answers, file, progress)
-        system.replace_durably(partial, target)
+            _save(_answers(call, member), file, progress)
+        yield
     except OSError as error:
         raise _failed(
             f"could not write {partial}: {_problem(error)}", "Free space there, or save to another disk."
         ) from None
     finally:
         partial.unlink(missing_ok=True)
-    call.console.line(f"Snapshot saved at {target}")
 
 
 def _save_to_output(call: Invocation) -> None:
@@ -94,7 +102,7 @@ def _save_to_output(call: Invocation) -> None:
     if console.stdout.isatty():
         raise _failed("standard output is a terminal", "Redirect it: snapshot save - > backup.db")
     with console.progress("Saving") as progress:
-        _save(_answers(call), console.stdout, progress)
+        _save(_answers(call, call.cluster), console.stdout, progress)
     console.error_line("Snapshot written to standard output")
 
 
@@ -107,9 +115,8 @@ def _create(path: Path) -> BinaryIO:
     return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb")
 
 
-def _answers(call: Invocation) -> Iterator[pb.SnapshotResponse]:
+def _answers(call: Invocation, cluster: Cluster) -> Iterator[pb.SnapshotResponse]:
     """Yields the chunks of a snapshot. It may take long, so the default --command-timeout does not apply."""
-    cluster = call.cluster
     limit_seconds = call.options["command-timeout"] if "command-timeout" in call.options.given else None
     deadline = None if limit_seconds is None else time.monotonic() + limit_seconds
 

@@ -76,7 +76,9 @@ def sections(page):
     return [(page, section) for section in dict.fromkeys(found) if section]
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/first-cluster.md", "docs/guide.md", "docs/drills.md"])
+@pytest.mark.parametrize(
+    "page", ["README.md", "docs/first-cluster.md", "docs/guide.md", "docs/backups.md", "docs/drills.md"]
+)
 def test_a_whole_page(clone, page):
     run_page(clone, page)
 

@@ -1,44 +1,19 @@
 """Programs that store their state in etcd, unmodified, while its members die and are restarted."""
 
-import os
-import shutil
 import signal
-import subprocess
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Event, Thread
 
 import pytest
 
+from tests.support.foreign_programs import running
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.requirements import require
 from tests.support.tls_cluster import NAMES
 from tests.support.waiting import until
-
-
-@contextmanager
-def running(folder, *command):
-    """Runs a program in a folder; a failure shows the end of its log."""
-    program = shutil.which(command[0])
-    require(program is not None, command[0], "put it on the PATH (github.com has releases of it)")
-    log = folder / f"{command[0]}.log"
-    environment = {"HOME": str(folder), "PATH": os.environ["PATH"]}
-    with log.open("wb") as output:
-        process = subprocess.Popen(
-            [program, *command[1:]], cwd=folder, env=environment, stdout=output, stderr=output
-        )
-    try:
-        yield
-    except BaseException:
-        print(log.read_text(errors="replace")[-5000:])
-        raise
-    finally:
-        process.kill()
-        process.wait()
 
 
 def ask(url, body=None, **headers):
