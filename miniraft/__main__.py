@@ -47,6 +47,10 @@ def _run(words: list[str]) -> int:
         from miniraft.view.command import main as view_main
 
         return view_main(words[1:])
+    if words[:1] == ["open"]:
+        from miniraft.past.command import main as open_main
+
+        return open_main(words[1:])
     if words[:1] == ["gateway"]:
         from miniraft.server.gateway import main as gateway_main
 

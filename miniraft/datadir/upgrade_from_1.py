@@ -55,10 +55,11 @@ _REPLACE = (
 # Reading ------------------------------------------------------------------------------------
 def read_old_log(wal: Path) -> RecoveredLog:
     """Reads a log of format 1 without changing it. Raises WalError, OSError."""
-    return read_log(RealDisk(wal), decode=_decode_entries).recovered
+    return read_log(RealDisk(wal), decode=decode_old_entries).recovered
 
 
-def _decode_entries(encoded: bytes) -> list[Entry]:
+def decode_old_entries(encoded: bytes) -> list[Entry]:
+    """Decodes the entries of a record. Raises ValueError."""
     entries, end = [], 0
     while end + _ENTRY_HEADER.size <= len(encoded):
         term, index, kind, length = _ENTRY_HEADER.unpack_from(encoded, end)

@@ -124,7 +124,7 @@ class Listener:
                 listener = shared or listen(address, self.options.sockets, self.options.flag, self._addresses)
                 self._sockets.append((address, listener))
         except ListenError:
-            self._close_sockets()
+            self.close_sockets()
             raise
 
     @property
@@ -153,7 +153,7 @@ class Listener:
             asyncio.get_running_loop().remove_reader(listener)
         for task in (*self._tasks, *self._arrivals):
             task.cancel()
-        self._close_sockets()
+        self.close_sockets()
         if self.application is not None:
             self.application.stop()
         for connection in list(self._connections):
@@ -190,7 +190,8 @@ class Listener:
             )
         return address
 
-    def _close_sockets(self) -> None:
+    def close_sockets(self) -> None:
+        """Releases the addresses; enough for a listener that was only bound."""
         for address, listener in self._sockets:
             listener.close()
             if address.path:

@@ -62,6 +62,7 @@ class StoreDamaged(OSError):
             "automatically, as soon as it reaches one with an intact copy. If there is none, restore the "
             "cluster from a snapshot: `etcdutl-py snapshot restore` (docs/guide.md, Backup and restore)",
         )
+        self.reason = reason
 
 
 class Commit(Protocol):

@@ -43,7 +43,7 @@ MAX_REVISION = (1 << 63) - 1
 
 BUCKETS = {name: bucket for bucket, name in BUCKET_NAMES.items()}
 _MAGIC_OFFSET = 16  # in both formats
-_LMDB_MAGIC = 0xBEEFC0DE.to_bytes(4, "little")
+_FORMATS = {0xBEEFC0DE.to_bytes(4, "little"): "LMDB", 0xED0CDAED.to_bytes(4, "little"): "bbolt"}
 _ENTRY_BYTES = 10  # LMDB's overhead per pair
 _HASH_BYTES = hashlib.sha256().digest_size
 _HASH_ALIGNMENT = 512  # page sizes are multiples of this, so a remainder must be the hash
@@ -122,6 +122,12 @@ def is_own_data_folder(folder: Path) -> bool:
     return is_own_directory(folder)
 
 
+def format_of(file: Path) -> str:
+    """Returns "bbolt" or "LMDB", by the start of a file; for any other, an empty string. Raises OSError."""
+    with file.open("rb") as opened:
+        return _FORMATS.get(opened.read(_MAGIC_OFFSET + 4)[_MAGIC_OFFSET:], "")
+
+
 @contextmanager
 def open_contents(path: Path) -> Iterator[Contents]:
     """Opens a file, or the database in a data directory, for reading.
@@ -130,9 +136,7 @@ def open_contents(path: Path) -> Iterator[Contents]:
     be in a received file. Raises SnapshotError, BoltError, OSError.
     """
     file = keyspace_file(path) if path.is_dir() else path
-    with file.open("rb") as opened:
-        is_store = opened.read(_MAGIC_OFFSET + 4)[_MAGIC_OFFSET:] == _LMDB_MAGIC
-    if not is_store:
+    if format_of(file) != "LMDB":
         with closing(BoltContents(file)) as snapshot:
             yield snapshot
         return

@@ -27,6 +27,8 @@ from miniraft.storage.log.records import SECTOR_BYTES, WalMetadata
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+Record = Entry | HardState | SnapshotMetadata  # the last is a marker
+
 _WORD = struct.Struct("<Q")
 _LENGTH_BITS = 56
 _HAS_PADDING = 0x80
@@ -68,23 +70,16 @@ class EtcdLog:
         return self.between(index - 1, index)[0].term if index > self.snapshot.index else self.snapshot.term
 
 
-class LogReader:
-    """Reads the segments of one log in order: `read` for each of them, then `finish`."""
+class RecordReader:
+    """Verifies and decodes the segments of one log, which must be read in order."""
 
-    def __init__(self, can_start_from: Callable[[int, int], bool]) -> None:
-        """`can_start_from`: whether the snapshot with this index and term is at hand."""
-        self._can_start_from = can_start_from
+    def __init__(self) -> None:
+        self.owner: WalMetadata | None = None
+        self.torn_end = ""  # where an incomplete last record was dropped, if there was one
         self._crc: int | None = None
-        self._owner: WalMetadata | None = None
-        self._hard_state = HardState(0, 0, 0)
-        self._snapshot = SnapshotMetadata(0, 0, ConfigState((), ()))
-        self._markers: list[SnapshotMetadata] = []  # they count once the commit index has reached them
-        self._entries: list[Entry] = []  # consecutive
-        self._has_entries_since_marker = False
-        self._torn_end = ""
 
-    def read(self, name: str, data: bytes, *, is_last: bool) -> Iterator[int]:
-        """Reads one segment, and yields the offset of each record. Raises UnusableError."""
+    def read(self, name: str, data: bytes, *, is_last: bool) -> Iterator[tuple[int, Record | None]]:
+        """Yields the offset of each record, and what it says to Raft, if anything. Raises UnusableError."""
         offset = 0
         while offset < len(data):
             start = offset + _WORD.size
@@ -100,33 +95,16 @@ class LogReader:
             if record is None:
                 if not is_last or (end <= len(data) and not _has_lost_sector(data, start, end)):
                     raise UnusableError(f"{name} is damaged at offset {offset}: a record fails its checksum")
-                self._torn_end = f"{name} at offset {offset}"
+                self.torn_end = f"{name} at offset {offset}"
                 break
             try:
-                self._add(record)
+                decoded = self._decode(record)
             except (DecodeError, ValueError) as error:
                 raise UnusableError(f"{name} cannot be read at offset {offset}: {error}") from None
-            yield offset
+            yield offset, decoded
             offset = end
         if not offset:
             raise UnusableError(f"{name} is empty")
-
-    def finish(self) -> EtcdLog:
-        """Returns the log. Raises UnusableError if parts of it are missing."""
-        if self._owner is None:
-            raise UnusableError("the log does not say which member it belongs to")
-        log = EtcdLog(self._owner, self._hard_state, self._snapshot, self._entries, self._torn_end)
-        if log.entries and log.entries[0].index != log.snapshot.index + 1:
-            raise UnusableError(
-                f"the log begins with entry {log.entries[0].index}, but the newest usable snapshot ends with "
-                f"entry {log.snapshot.index}: a .wal or .snap file is missing or damaged"
-            )
-        if log.hard_state.commit > log.last_index:
-            raise UnusableError(
-                f"entry {log.hard_state.commit} is committed, but the log ends with entry {log.last_index}: "
-                "a .wal or .snap file is missing or damaged"
-            )
-        return log
 
     def _verified(self, encoded: bytes) -> etcd.Record | None:
         try:
@@ -140,31 +118,72 @@ class LogReader:
         self._crc = record.crc
         return record
 
-    def _add(self, record: etcd.Record) -> None:
+    def _decode(self, record: etcd.Record) -> Record | None:
         kind = record.kind
         if kind == _Kind.ENTRY:
             entry = etcd.Entry.FromString(record.data)
-            self._append(Entry(entry.term, entry.index, entry.kind, entry.data))
-        elif kind == _Kind.HARD_STATE:
+            return Entry(entry.term, entry.index, entry.kind, entry.data)
+        if kind == _Kind.HARD_STATE:
             state = etcd.HardState.FromString(record.data)
-            self._hard_state = HardState(state.term, state.vote, state.commit)
-        elif kind == _Kind.MARKER:
+            return HardState(state.term, state.vote, state.commit)
+        if kind == _Kind.MARKER:
             marker = etcd.Marker.FromString(record.data)
-            if self._can_start_from(marker.index, marker.term):
-                self._markers.append(
-                    SnapshotMetadata(marker.index, marker.term, config_in(marker.configuration))
-                )
-                self._has_entries_since_marker = False
-        elif kind == _Kind.OWNER:
+            return SnapshotMetadata(marker.index, marker.term, config_in(marker.configuration))
+        if kind == _Kind.OWNER:
             named = etcd.Owner.FromString(record.data)
             owner = WalMetadata(named.cluster_id, named.member_id)
-            if self._owner not in (None, owner):
+            if self.owner not in (None, owner):
                 raise ValueError("it belongs to another member than the segment before it")
-            self._owner = owner
+            self.owner = owner
         elif kind != _Kind.CRC:
             raise ValueError(f"a record of the unknown kind {kind}")
-        if self._markers:
-            self._use_markers()
+        return None
+
+
+class LogReader:
+    """Reads the segments of one log in order: `read` for each of them, then `finish`."""
+
+    def __init__(self, can_start_from: Callable[[int, int], bool]) -> None:
+        """`can_start_from`: whether the snapshot with this index and term is at hand."""
+        self._can_start_from = can_start_from
+        self._records = RecordReader()
+        self._hard_state = HardState(0, 0, 0)
+        self._snapshot = SnapshotMetadata(0, 0, ConfigState((), ()))
+        self._markers: list[SnapshotMetadata] = []  # they count once the commit index has reached them
+        self._entries: list[Entry] = []  # consecutive
+        self._has_entries_since_marker = False
+
+    def read(self, name: str, data: bytes, *, is_last: bool) -> Iterator[int]:
+        """Reads one segment, and yields the offset of each record. Raises UnusableError."""
+        for offset, record in self._records.read(name, data, is_last=is_last):
+            if isinstance(record, Entry):
+                self._append(record)
+            elif isinstance(record, HardState):
+                self._hard_state = record
+            elif record is not None and self._can_start_from(record.index, record.term):
+                self._markers.append(record)
+                self._has_entries_since_marker = False
+            if self._markers:
+                self._use_markers()
+            yield offset
+
+    def finish(self) -> EtcdLog:
+        """Returns the log. Raises UnusableError if parts of it are missing."""
+        owner = self._records.owner
+        if owner is None:
+            raise UnusableError("the log does not say which member it belongs to")
+        log = EtcdLog(owner, self._hard_state, self._snapshot, self._entries, self._records.torn_end)
+        if log.entries and log.entries[0].index != log.snapshot.index + 1:
+            raise UnusableError(
+                f"the log begins with entry {log.entries[0].index}, but the newest usable snapshot ends with "
+                f"entry {log.snapshot.index}: a .wal or .snap file is missing or damaged"
+            )
+        if log.hard_state.commit > log.last_index:
+            raise UnusableError(
+                f"entry {log.hard_state.commit} is committed, but the log ends with entry {log.last_index}: "
+                "a .wal or .snap file is missing or damaged"
+            )
+        return log
 
     def _append(self, entry: Entry) -> None:
         """An index that appears again replaces that entry and all after it. After a gap, which a leader's

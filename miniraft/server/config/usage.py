@@ -29,6 +29,9 @@ Usage:
   miniraft view [--endpoints URLS]
     Watch any running cluster, in the terminal and as a page (miniraft view --help).
 
+  miniraft open [PATH] [--log DIRECTORY]
+    Serve a backup or a data directory of any etcd, read-only (miniraft open --help).
+
   miniraft drill
     Practise for the CKA exam: backup, restore, lost members (miniraft drill --help).
 

@@ -91,10 +91,8 @@ class LogRefused(WalError):
     """The log has damage that no crash can cause, so acknowledged data may be missing."""
 
     def __init__(self, case: Case, name: str, offset: int, reason: str, metadata: WalMetadata | None) -> None:
-        super().__init__(
-            f"log refused: {case.value} in {name} at offset {offset}: {reason}. "
-            f"Nothing was changed. {_advice(case, metadata)}"
-        )
+        self.finding = f"{case.value} in {name} at offset {offset}: {reason}"
+        super().__init__(f"log refused: {self.finding}. Nothing was changed. {_advice(case, metadata)}")
         self.case = case
         self.name = name
         self.offset = offset
@@ -163,7 +161,7 @@ def read_log(
     segments = segments_in(names)
     if not segments:
         raise WalError("there is no log in this folder: start the member with an empty data directory")
-    reader = _LogReader(disk, segments[-1], expected)
+    reader = SegmentReader(disk.read, segments[-1], expected)
     head = reader.begin(segments[0], chain=None)
     replay = _Replay(head, decode)
     _replay_segment(reader, replay)
@@ -200,7 +198,7 @@ def read_log(
     )
 
 
-def _replay_segment(reader: _LogReader, replay: _Replay) -> None:
+def _replay_segment(reader: SegmentReader, replay: _Replay) -> None:
     for kind, payload in reader.records():
         try:
             replay.apply(kind, payload)
@@ -269,15 +267,16 @@ class _MissingEntriesError(ValueError):
     """The log has a gap."""
 
 
-class _LogReader:
+class SegmentReader:
     """Reads the records of one segment after the other, and distinguishes torn records from damaged ones.
 
     Invariant: all records before `offset` in the current segment are valid. `chain` and `synced_offset` are
     those of the last one.
     """
 
-    def __init__(self, disk: Disk, last: Segment, expected: WalMetadata | None) -> None:
-        self._disk = disk
+    def __init__(self, read: Callable[[str], bytes], last: Segment, expected: WalMetadata | None) -> None:
+        """`read` returns the contents of a file, as `Disk.read` does."""
+        self._read = read
         self._last = last
         self._metadata = expected  # None until the first segment is read, if unknown
         self._segment = last
@@ -296,7 +295,7 @@ class _LogReader:
 
         `chain` is that of the previous segment's last record; None for the first segment. Raises LogRefused.
         """
-        self._segment, self.data, self.offset = segment, self._disk.read(segment.name), 0
+        self._segment, self.data, self.offset = segment, self._read(segment.name), 0
         header = decode_header(self.data, 0)
         payload = decode_payload(self.data, 0, header) if header else None
         if header is None or payload is None or header.kind != RecordKind.SEGMENT:
@@ -345,7 +344,7 @@ class _LogReader:
 
     def _end_at_bad_record(self, header: Header | None) -> None:
         data, offset = self.data, self.offset
-        written_end = _end_of_nonzero(data, offset)
+        written_end = end_of_nonzero(data, offset)
         if written_end <= offset:
             return  # preallocated space
         if self._segment != self._last:
@@ -379,7 +378,7 @@ class _LogReader:
         return 0
 
 
-def _end_of_nonzero(data: bytes, start: int) -> int:
+def end_of_nonzero(data: bytes, start: int) -> int:
     """Returns the end of the last non-zero byte of `data` after `start`, or `start` if there is none.
 
     Trailing zeros are compared in large blocks, because `rstrip` alone takes half a second for a segment.

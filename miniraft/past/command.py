@@ -1,0 +1,200 @@
+"""The command line of `miniraft open`."""
+
+from __future__ import annotations
+
+import errno
+import gc
+import ipaddress
+import os
+import shlex
+import signal
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory, gettempdir
+from typing import TYPE_CHECKING
+
+import click
+
+from miniraft.past import PastError
+from miniraft.program import run_command
+from miniraft.urls import parse_url
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from miniraft.member.member import Member
+    from miniraft.past.opening import OpenRequest
+    from miniraft.urls import Url
+
+DEFAULT_URL = "http://127.0.0.1:2389"
+_EXPOSE = "--expose-without-login"
+_LARGE_FILES = "/var/tmp"  # noqa: S108 (a private folder is made there); /tmp is often in memory
+
+
+@click.command(context_settings={"help_option_names": ["-h", "--help"]})
+@click.argument("path", required=False, type=click.Path(path_type=Path, readable=False))
+@click.option(
+    "--log",
+    metavar="DIRECTORY",
+    type=click.Path(path_type=Path, readable=False),
+    help="Replay this member's log on PATH, and keep all history: a data directory, its wal folder, or a "
+    "copy. The member may be running. A log that goes back to the beginning needs no PATH.",
+)
+@click.option(
+    "--to-rev",
+    metavar="N",
+    type=click.IntRange(1, 2**63 - 2),
+    help="Leave out all after this revision; 'snapshot save' then gives a backup of it.",
+)
+@click.option(
+    "--listen-client-urls",
+    metavar="URLS",
+    default=DEFAULT_URL,
+    show_default=True,
+    help="Where to serve: http:// on loopback, or unix:///PATH, which only you can use.",
+)
+@click.option(
+    "--scratch-dir",
+    metavar="DIRECTORY",
+    type=click.Path(path_type=Path, exists=True, file_okay=False, writable=True),
+    help=f"Where to keep a copy of the data until the end.  [default: $TMPDIR, or {_LARGE_FILES}]",
+)
+@click.option("--skip-check", is_flag=True, help="Do not compare the replay with the member's own database.")
+@click.option(
+    _EXPOSE, is_flag=True, help="Allow other addresses than loopback: whoever connects reads it all."
+)
+@click.option("--host-whitelist", metavar="NAMES", default="", help="More host names for HTTP requests.")
+def command(
+    *,
+    path: Path | None,
+    log: Path | None,
+    to_rev: int | None,
+    listen_client_urls: str,
+    scratch_dir: Path | None,
+    skip_check: bool,
+    expose_without_login: bool,
+    host_whitelist: str,
+) -> None:
+    """Serve a backup or a data directory through etcd's API, read-only, until Ctrl-C.
+
+    PATH is a snapshot, a db file or a data directory, of etcd 3.4 to 3.7 or of miniraft. Nothing in it is
+    changed. No login is asked for: whoever has the files can read all of them anyway.
+    """
+    if path is None and log is None:
+        raise click.UsageError("name a snapshot, a db file or a data directory, or a log with --log")
+    urls = [_address(url.strip(), may_expose=expose_without_login) for url in listen_client_urls.split(",")]
+    hosts = [
+        "localhost",
+        "127.0.0.1",
+        "::1",
+        *(url.host for url in urls),
+        *filter(None, host_whitelist.split(",")),
+    ]
+    if scratch_dir is None:
+        is_default = not os.environ.get("TMPDIR") and os.access(_LARGE_FILES, os.W_OK)
+        scratch_dir = Path(_LARGE_FILES if is_default else gettempdir())
+    from miniraft.past.opening import OpenRequest
+
+    try:
+        _open(OpenRequest(path, log, to_rev, checks=not skip_check), urls, hosts, scratch_dir)
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        raise PastError(_explain(error, scratch_dir)) from error
+
+
+def _address(text: str, *, may_expose: bool) -> Url:
+    try:
+        url = parse_url(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--listen-client-urls") from None
+    if url.is_secure:
+        raise click.UsageError(f"{text}: TLS is not served here; use http:// on loopback, or unix://")
+    if not (_is_local(url) or may_expose):
+        raise click.UsageError(
+            f"{text} is not a loopback address, and no login is asked for: everyone who reaches it could "
+            f"read every secret. Use 127.0.0.1 and a tunnel (ssh -L), or insist with {_EXPOSE}"
+        )
+    return url
+
+
+def _is_local(url: Url) -> bool:
+    with suppress(ValueError):
+        return bool(url.path) or url.host == "localhost" or ipaddress.ip_address(url.host).is_loopback
+    return False
+
+
+def _open(request: OpenRequest, urls: Sequence[Url], hosts: Sequence[str], scratch_dir: Path) -> None:
+    import uvloop
+    from google.protobuf.message import DecodeError
+
+    from miniraft.datadir.directory import DataDirectory, DataDirectoryError
+    from miniraft.past.opening import fill
+    from miniraft.past.serving import STOP_SIGNALS, frozen_member, serve
+    from miniraft.server import log
+    from miniraft.server.listener import Listener
+    from miniraft.server.sockets import ListenError
+
+    os.umask(0o077)  # for a Unix socket, and the copies
+    for number in STOP_SIGNALS:
+        signal.signal(number, signal.default_int_handler)  # so that the scratch folder is removed
+    gc.set_threshold(100_000)  # rare collections: a replay creates no cycles
+    log.configure("console", "error")
+    with ExitStack() as resources:
+        try:
+            listener = Listener(None, [url.text for url in urls])
+            listener.bind()  # before the long work
+            resources.callback(listener.close_sockets)
+            scratch = Path(
+                resources.enter_context(TemporaryDirectory(prefix="miniraft-open-", dir=scratch_dir))
+            )
+            directory = DataDirectory(scratch, unsafe_no_fsync=True)
+        except (DataDirectoryError, ListenError) as error:
+            raise PastError(str(error).replace("--data-dir", "--scratch-dir")) from error
+        resources.callback(directory.release)
+        store = resources.enter_context(closing(directory.open_keyspace()))
+        opened = fill(store, request, scratch)
+        try:
+            member = frozen_member(store, opened.applied_index, listener.urls)
+        except (DecodeError, IndexError, ValueError) as error:
+            raise PastError(f"{request.path} is damaged: {error}. Use another copy or backup") from error
+        lines = [*opened.lines, *_describe(member, scratch, urls)]
+        uvloop.run(serve(member, directory, store, listener, hosts, lambda: _announce(lines, listener.urls)))
+
+
+def _describe(member: Member, scratch: Path, urls: Sequence[Url]) -> list[tuple[str, str]]:
+    keyspace = member.keyspace
+    readers = "only you" if all(url.path for url in urls) else "every user of this machine"
+    readers = readers if all(map(_is_local, urls)) else "EVERYONE who reaches this address"
+    first, keys = max(1, keyspace.compact_revision), keyspace.key_count
+    return [
+        ("Revisions", f"{first} to {keyspace.revision}; keys at the last one: {keys}"),
+        ("Scratch", f"{scratch} ({member.store.size_bytes() / 1e6:.1f} MB), removed at the end"),
+        ("Login", f"none is asked for: {readers} can read all keys"),
+    ]
+
+
+def _announce(lines: Sequence[tuple[str, str]], urls: Sequence[str]) -> None:
+    text = "".join(f"{heading + ':':<11}{_printable(sentence)}\n" for heading, sentence in lines)
+    click.echo(
+        f"{text}\nServing read-only at {', '.join(urls)} until Ctrl-C. Try:\n"
+        f"  etcdctl-py --endpoints {shlex.quote(urls[0])} get '' --prefix --keys-only --limit 20"
+    )
+
+
+def _printable(text: str) -> str:
+    """Names come from the files, and must not control the terminal."""
+    return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text)
+
+
+def _explain(error: OSError, scratch_dir: Path) -> str:
+    reason = error.strerror or str(error)
+    if error.errno in (errno.ENOSPC, errno.EDQUOT):
+        return f"{scratch_dir}: {reason}. Name a disk with more room with --scratch-dir"
+    remedy = ". Run this as the user that owns it, or on a copy" if isinstance(error, PermissionError) else ""
+    return f"{error.filename}: {reason}{remedy}" if error.filename else reason
+
+
+def main(words: Sequence[str]) -> int:
+    """Runs the command; returns the exit code."""
+    return run_command(command, "miniraft open", words, PastError)

@@ -1,0 +1,181 @@
+"""Opens the keyspace in a snapshot, a `db` file or a data directory, without a lock and without a change.
+
+A file without a hash may belong to a running member, so a copy of it is read. bbolt and LMDB overwrite the
+pages of a state only after a later commit, and each commit changes a meta page at the start of the file. A
+copy is therefore consistent if the start is the same before and after it.
+"""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING, NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from miniraft.datadir import layout, upgrade
+from miniraft.datadir.room import require_disk
+from miniraft.member.membership import decode_member
+from miniraft.member.position import APPLIED_INDEX_KEY, TERM_KEY
+from miniraft.migrate.bolt.pages import BoltError
+from miniraft.migrate.snapshot.contents import BoltContents, SnapshotError, format_of, open_contents, value_of
+from miniraft.past import PastError
+from miniraft.progress import Progress
+from miniraft.storage.log.records import SECTOR_BYTES
+from miniraft.storage.store import StoreDamaged
+from miniraft.version import API_VERSION, parse_version
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from miniraft.migrate.snapshot.contents import Contents
+
+_META_BYTES = 128 << 10  # two pages of the largest size
+_COPY_ATTEMPTS = 5
+_OTHER_KINDS = {b"\x1f\x8b": "gzip", b"\x28\xb5\x2f\xfd": "zstd", b"\xfd7zXZ": "xz", b"PK\x03\x04": "zip"}
+
+
+class Database(NamedTuple):
+    """An open keyspace file, and its position in the log."""
+
+    path: Path  # of the user's file; `contents` may be a copy
+    contents: Contents
+    applied_index: int
+    term: int  # 0 in etcd 3.4
+
+    def members(self) -> dict[int, str]:
+        """Returns the names of the members by id, including removed ones, which have none."""
+        with self.reading():
+            removed = {int(key, 16): "" for keys, _ in self.contents.runs(b"members_removed") for key in keys}
+            listed = (decode_member(one) for _, values in self.contents.runs(b"members") for one in values)
+            return removed | {member.id: member.name for member in listed}
+
+    @contextmanager
+    def reading(self) -> Iterator[None]:
+        """Turns the errors of malformed contents into PastError."""
+        with _reading(self.path, self.contents.path):
+            yield
+
+
+def member_folder(path: Path) -> Path | None:
+    """Returns the folder `member` of a data directory, given either one or a folder inside the latter."""
+    folder = path.resolve()
+    for member in (folder / "member", folder, folder.parent if folder.name in ("wal", "snap") else folder):
+        if (member / "snap").is_dir() or (member / "wal").is_dir():
+            marker = member / "format"
+            found = marker.read_text(errors="replace") if marker.is_file() else layout.FORMAT
+            if found != layout.FORMAT and found not in upgrade.STEPS:
+                raise PastError(
+                    f"{path} has the format {found.strip()[:40]!r}, which this version cannot read: "
+                    "open it with the version of miniraft that wrote it"
+                )
+            return member
+    return None
+
+
+@contextmanager
+def open_database(path: Path, scratch: Path) -> Iterator[Database]:
+    """Opens a file, or the newest keyspace in a data directory. Raises PastError, OSError."""
+    if not path.is_dir():
+        with _open_file(path, scratch) as database:
+            yield database
+        return
+    member = member_folder(path)
+    if member is None or not (member / "snap" / "db").is_file():
+        raise PastError(
+            f"{path} is not a data directory: it has no member/snap/db. Name a snapshot, a db file or a "
+            "data directory; a folder with .wal files goes after --log"
+        )
+    with ExitStack() as opened:
+        newest = opened.enter_context(_open_file(member / "snap" / "db", scratch))
+        # A leader's keyspace that was not installed yet. etcd names it by its index, and keeps old ones.
+        own_name = f"{newest.applied_index:016x}.snap.db"
+        of_etcd = [file for file in (member / "snap").glob("*.snap.db") if file.name > own_name]
+        for file in (*of_etcd, *(member / "snap").glob("received-*.db")):
+            received = opened.enter_context(_open_file(file, scratch))
+            newest = max(newest, received, key=lambda database: database.applied_index)
+        yield newest
+
+
+@contextmanager
+def _open_file(path: Path, scratch: Path) -> Iterator[Database]:
+    _check_kind(path)
+    with ExitStack() as opened:
+        is_snapshot = path.stat().st_size % SECTOR_BYTES != 0 and format_of(path) == "bbolt"
+        file = path if is_snapshot else Path(opened.enter_context(TemporaryDirectory(dir=scratch)), "db")
+        if not is_snapshot:
+            _copy(path, file)
+        with _reading(path, file):
+            if is_snapshot:
+                contents: Contents = opened.enter_context(closing(BoltContents(path)))
+                _verify_hash(contents)
+            else:
+                contents = opened.enter_context(open_contents(file))
+            _check_writer(path, contents)
+            index, term = (value_of(contents, b"meta", key) or b"" for key in (APPLIED_INDEX_KEY, TERM_KEY))
+        yield Database(path, contents, int.from_bytes(index, "big"), int.from_bytes(term, "big"))
+
+
+def _check_kind(path: Path) -> None:
+    if path.exists() and not path.is_file():
+        raise PastError(f"{path} is a pipe or a device: save it to a file, and open that")
+    if format_of(path):
+        return
+    with path.open("rb") as file:
+        start = file.read(16)
+    packer = next((name for magic, name in _OTHER_KINDS.items() if start.startswith(magic)), None)
+    if packer:
+        raise PastError(f"{path} is packed with {packer}: unpack it first")
+    if path.suffix == ".wal":
+        raise PastError(f"{path} is one file of a log: name its folder after --log")
+    reason = "is empty" if not start else "does not begin like a snapshot or a db file of etcd or miniraft"
+    raise PastError(f"{path} {reason}: name a snapshot, member/snap/db, or a data directory")
+
+
+def _copy(path: Path, copy: Path) -> None:
+    require_disk(copy.parent, path.stat().st_size, f"a copy of {path}")
+    for _ in range(_COPY_ATTEMPTS):
+        before = _meta_pages(path)
+        shutil.copyfile(path, copy)
+        if _meta_pages(path) == before:
+            return
+    raise PastError(
+        f"{path} changes faster than it can be copied, because its member is running",
+        "Open a snapshot of it instead: 'etcdctl snapshot save'",
+    )
+
+
+def _meta_pages(path: Path) -> bytes:
+    with path.open("rb") as file:
+        return file.read(_META_BYTES)
+
+
+def _verify_hash(contents: Contents) -> None:
+    try:
+        with Progress("verifying the snapshot") as progress:
+            contents.verify_hash(progress)
+    except SnapshotError:
+        reason = "does not match the hash at its end" if contents.has_hash else "does not end with a hash"
+        raise SnapshotError(f"{contents.path}: it {reason}") from None
+
+
+def _check_writer(path: Path, contents: Contents) -> None:
+    if isinstance(contents, BoltContents) and next(contents.runs(b"key"), None) is None:
+        raise PastError(f"{path} is a bbolt database of another program: it has no bucket 'key'")
+    version = value_of(contents, b"meta", b"storageVersion")
+    if version and parse_version(version.decode()) > parse_version(API_VERSION):
+        raise PastError(
+            f"{path} has the format of etcd {version.decode()}, but this version of miniraft reads those "
+            f"of 3.4 to {API_VERSION}"
+        )
+
+
+@contextmanager
+def _reading(path: Path, copy: Path) -> Iterator[None]:
+    try:
+        yield
+    except (BoltError, SnapshotError, StoreDamaged, DecodeError, IndexError, ValueError) as error:
+        reason = error.reason if isinstance(error, StoreDamaged) else str(error).removeprefix(f"{copy}: ")
+        raise PastError(f"{path} is cut off or damaged: {reason}", "Use another copy or backup") from error
