@@ -10,6 +10,7 @@ import base64
 import binascii
 from typing import TYPE_CHECKING
 
+from miniraft.api.current_rules import confirm_root
 from miniraft.api.operation import replicated, unary
 from miniraft.errors import AuthFailed, AuthNotEnabled, AuthRevisionOld, NoPasswordUser
 from miniraft.member.auth.users import Caller
@@ -120,6 +121,7 @@ async def _serve_user_add(call: Call, request: rpc.AuthUserAddRequest) -> bytes:
     if not request.options.no_password:
         request.hashedPassword = await _hash(call, request.password)
     request.password = ""
+    await confirm_root(call)
     await call.propose(RequestKind.USER_ADD, request.SerializeToString())
     return call.header_field()
 
@@ -136,6 +138,7 @@ async def _serve_change_password(call: Call, request: rpc.AuthUserChangePassword
     await call.require_root()
     request.hashedPassword = await _hash(call, request.password) if request.password else ""
     request.password = ""
+    await confirm_root(call)
     await call.propose(RequestKind.USER_CHANGE_PASSWORD, request.SerializeToString())
     return call.header_field()
 

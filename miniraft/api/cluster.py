@@ -5,8 +5,10 @@ The response to a change contains the members after the change, as applied by th
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
+from miniraft.api.current_rules import confirm_root
 from miniraft.api.operation import unary
 from miniraft.member.identity import parse_peer_urls
 from miniraft.pb import rpc_pb2 as rpc
@@ -25,7 +27,9 @@ async def add(call: Call, request: rpc.MemberAddRequest) -> rpc.MemberAddRespons
     """Adds a member, which has to be started afterwards."""
     urls = parse_peer_urls(request.peerURLs)
     await call.require_root()
-    added, members = await call.service.changes.add(urls, is_learner=request.isLearner)
+    added, members = await call.service.changes.add(
+        urls, partial(confirm_root, call), is_learner=request.isLearner
+    )
     return rpc.MemberAddResponse(
         header=call.header(revision=0), member=_member(added), members=_members(members)
     )
@@ -35,7 +39,7 @@ async def add(call: Call, request: rpc.MemberAddRequest) -> rpc.MemberAddRespons
 async def remove(call: Call, request: rpc.MemberRemoveRequest) -> rpc.MemberRemoveResponse:
     """Removes a member. If it is running, it stops."""
     await call.require_root()
-    members = await call.service.changes.remove(request.ID)
+    members = await call.service.changes.remove(request.ID, partial(confirm_root, call))
     return rpc.MemberRemoveResponse(header=call.header(revision=0), members=_members(members))
 
 
@@ -43,6 +47,7 @@ async def remove(call: Call, request: rpc.MemberRemoveRequest) -> rpc.MemberRemo
 async def update(call: Call, request: rpc.MemberUpdateRequest) -> rpc.MemberUpdateResponse:
     """Changes a member's peer URLs."""
     await call.require_root()
+    await confirm_root(call)
     members = await call.service.changes.update(request.ID, list(request.peerURLs))
     return rpc.MemberUpdateResponse(header=call.header(revision=0), members=_members(members))
 
@@ -51,7 +56,7 @@ async def update(call: Call, request: rpc.MemberUpdateRequest) -> rpc.MemberUpda
 async def promote(call: Call, request: rpc.MemberPromoteRequest) -> rpc.MemberPromoteResponse:
     """Promotes a learner to a voter."""
     await call.require_root()
-    members = await call.service.changes.promote(request.ID)
+    members = await call.service.changes.promote(request.ID, partial(confirm_root, call))
     return rpc.MemberPromoteResponse(header=call.header(revision=0), members=_members(members))
 
 

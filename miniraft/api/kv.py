@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeVar
 
+from miniraft.api.current_rules import confirm_root
 from miniraft.api.operation import replicated, unary
 from miniraft.api.plain_get import READ, serve_plain_get
 from miniraft.api.reservations import reserve_for_encoding, reserve_for_sorting, reserve_for_write, reserving
@@ -72,11 +73,13 @@ async def _read_in_steps(call: Call, request: rpc.RangeRequest) -> list[bytes]:
     """Reads many or large keys in steps, with other work in between. Returns the response in pieces."""
     if not request.count_only:
         await reserve_for_sorting(call, [request])
-    return await call.service.read_in_turns(
+    pieces = await call.service.read_in_turns(
         lambda keyspace: range_response_while_reading(
             call.context.headers, reserving(call, keyspace.range_in_steps(request))
         )
     )
+    await call.require_read(request.key, request.range_end)  # the data may be newer than the first check
+    return pieces
 
 
 # Writing --------------------------------------------------------------------------------------
@@ -165,9 +168,11 @@ async def _read_txn(call: Call, request: rpc.TxnRequest, ranges: list[Returning]
         if service.member.keyspace.is_small(request):
             return service.member.keyspace.read_only_txn(request)
         await reserve_for_sorting(call, ranges)
-        return await service.read_in_turns(
+        result = await service.read_in_turns(
             lambda keyspace: reserving(call, keyspace.read_only_txn_in_steps(request), keeps_pairs=True)
         )
+        service.authorization.check_txn(await call.caller(), request)  # as in `_read_in_steps`
+        return result
     finally:
         applies.read("read-only txn", began)
 
@@ -188,6 +193,7 @@ def txn(state: StateMachine, request: rpc.TxnRequest) -> TxnResult | Steps[TxnRe
 
 async def _serve_compact(call: Call, _request: rpc.CompactionRequest) -> bytes:
     await call.require_root()
+    await confirm_root(call)
     result = await call.service.propose(RequestKind.COMPACT, call.raw)
     return call.header_field(result.revision)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from miniraft.api.current_rules import confirm_root
 from miniraft.api.memory import STALL_MS
 from miniraft.api.operation import replicated, stream, unary
 from miniraft.errors import Code, KnownError, NoLeader, NoOlderVersion, UnknownMethod
@@ -89,9 +90,11 @@ async def _serve_alarm(call: Call, request: rpc.AlarmRequest) -> rpc.AlarmRespon
     if request.action == rpc.AlarmRequest.GET:
         await call.require_user()
         await service.read_index()
+        await call.require_user()
         found = service.member.alarms.all(request.alarm)
     elif request.action in (rpc.AlarmRequest.ACTIVATE, rpc.AlarmRequest.DEACTIVATE):
         await call.require_root()
+        await confirm_root(call)
         found = await service.propose(RequestKind.ALARM, call.raw)
     alarms = [
         rpc.AlarmMember(memberID=member_id, alarm=alarm)  # type: ignore[arg-type]  # an AlarmType's number
@@ -154,6 +157,7 @@ async def _wait_for_other_backups(call: StreamCall) -> None:
         if stalled:
             stalled[0].cut_off(_BackupNotRead())
         await host.sleep(_BACKUP_POLL_MS)
+        await call.require_root()  # the snapshot will have what is written meanwhile
 
 
 # Leadership and versions ------------------------------------------------------------------------

@@ -46,8 +46,8 @@ async def observe(call: StreamCall) -> None:
         while True:
             due_ms = host.now_ms() + _MAX_SILENCE_MS
             response = report.next()
-            if not (call.context.is_ready or service.authorization.enabled):
-                for entry in response.state.log:  # its log may go on to enable authentication
+            if not call.context.is_ready:
+                for entry in response.state.log:  # the viewer was admitted by rules that may be old
                     entry.ClearField("key")
             await call.send(response)
             await host.sleep(_POLL_MS)

@@ -150,6 +150,8 @@ def replicated(
             await call.require_space(cost, message)
         if check is not None:
             check(message)
+        if authorize is root_only:  # which ignores the auth revision: the token must be valid now
+            await call.service.read_index()
         result = await call.propose(kind, call.raw)
         header = call.header_field(getattr(result, "revision", None))
         return header if answer is None else answer(header, result)

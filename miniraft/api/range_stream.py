@@ -59,6 +59,7 @@ async def _send_parts(call: StreamCall, request: rpc.RangeRequest) -> None:
     while True:
         request.limit = part_keys if left is None else min(part_keys, left)
         result = await _read_part(call, request)
+        await call.require_read(request.key, request.range_end)  # other work may have revoked it
         if first is None:
             first = result._replace(kvs=())
             request.revision = request.revision if request.revision > 0 else first.revision
@@ -72,8 +73,7 @@ async def _send_parts(call: StreamCall, request: rpc.RangeRequest) -> None:
         request.key = KeyValue.FromString(result.kvs[-1]).key + b"\0"
         del result  # not counted while the client does not read
         await call.wait_for_room()
-        await service.turns.next()  # let other work run; it may revoke the client's permissions
-        await call.require_read(request.key, request.range_end)
+        await service.turns.next()
 
 
 async def _read_part(call: StreamCall, request: rpc.RangeRequest) -> RangeResult:
@@ -88,7 +88,6 @@ async def _read_part(call: StreamCall, request: rpc.RangeRequest) -> RangeResult
         except NoRoomError as error:
             size_bytes = error.size_bytes  # waiting here would keep the pairs, through the traceback
         await call.context.memory.wait(call, size_bytes)
-        await call.require_read(request.key, request.range_end)
 
 
 async def _send_part(call: StreamCall, header: bytes, result: RangeResult) -> int:

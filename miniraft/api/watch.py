@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from miniraft.api.call import client_error
+from miniraft.api.current_rules import NewWatches
 from miniraft.api.operation import stream
 from miniraft.errors import EtcdError
 from miniraft.pb.rpc_pb2 import WatchRequest
@@ -36,7 +37,7 @@ async def watch(call: StreamCall) -> None:
     try:
         while (request := await call.receive(WatchRequest)) is not None:
             if await _is_authorized(call, watches, request):
-                _handle(watches, request, planner)
+                _handle(sender, request, planner)
             if pace.ends_step(1 + len(watches.watchers) if request.HasField("progress_request") else 1):
                 await call.service.turns.next()
             while watches.has_many_notices:  # the client sends requests faster than it reads responses
@@ -60,10 +61,12 @@ async def _is_authorized(call: StreamCall, watches: WatchStream, request: WatchR
     return True
 
 
-def _handle(watches: WatchStream, request: WatchRequest, planner: _ProgressPlanner) -> None:
-    kind = request.WhichOneof("request_union")
+def _handle(sender: _Sender, request: WatchRequest, planner: _ProgressPlanner) -> None:
+    watches, kind = sender.watches, request.WhichOneof("request_union")
     if kind == "create_request":
-        watcher = watches.create(request.create_request)
+        wanted = request.create_request
+        sender.new_watches.add(wanted.key or FIRST_KEY, wanted.range_end)
+        watcher = watches.create(wanted)
         if watcher is not None and watcher.wants_progress:
             planner.begin()
     elif kind == "cancel_request":
@@ -108,6 +111,7 @@ class _Sender:
         self.watches.may_hold = self._may_hold
         call.pending_bytes = self._pending_bytes
         self.has_sent = Signal()
+        self.new_watches = NewWatches(call, self.send)
         self._call = call
         self._responses = call.context.watch_responses.of
         self._unsent: deque[Sequence[bytes]] = deque()  # the remaining fragments of a message
@@ -117,6 +121,7 @@ class _Sender:
 
     def close(self) -> None:
         """Ends the watches, and drops what has not been written."""
+        self.new_watches.close()
         self.watches.close()
         self._unsent.clear()
         self._long = None
@@ -126,7 +131,7 @@ class _Sender:
         """Sends pending messages for as long as the client has room."""
         call, watches, unsent = self._call, self.watches, self._unsent
         try:
-            while call.has_room and self._long is None:
+            while call.has_room and self._long is None and not self.new_watches.are_in_doubt:
                 if unsent:
                     call.send_now(unsent.popleft())
                     continue
@@ -142,7 +147,7 @@ class _Sender:
     def send_at_once(self, message: EventsMessage) -> bool:
         """See WatchStream. Called only if no other message is pending there."""
         call = self._call
-        if self._unsent or self._long is not None or not call.has_room:
+        if self._unsent or self._long is not None or not call.has_room or self.new_watches.are_in_doubt:
             return False
         if message.size_bytes > SMALL_RESPONSE_BYTES and (message.is_long or not call.shares_responses):
             return False  # this stream needs memory of its own for it

@@ -30,10 +30,12 @@ from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.quorum import majority
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Sequence
 
     from miniraft.member.service import Service
     from miniraft.raft.raft import Raft
+
+    Confirm = Callable[[], Awaitable[None]]
 
 _LEADER_RETRY_MS = 50
 _PEER_TIMEOUT_MS = 1000
@@ -41,10 +43,15 @@ HEALTHY_AFTER_MS = 5000  # a connection counts as healthy once it has lasted thi
 READY_SHARE = 0.9  # a learner is in sync if it has at least this share of the leader's log
 
 
+async def _no_objection() -> None:
+    pass
+
+
 class MembershipChanges:
     """Makes membership changes for the clients of one member. Each method returns the resulting members.
 
-    All methods raise what `Service.propose` fails with and what the checks raise.
+    All methods raise what `Service.propose` fails with and what the checks raise. `confirm` may refuse a
+    change. It is awaited after the checks, which answer at once where it would wait for a majority.
     """
 
     def __init__(self, service: Service, *, is_strict: bool) -> None:
@@ -56,20 +63,22 @@ class MembershipChanges:
         self._member.requests.writes.check_change = self.check
 
     async def add(
-        self, peer_urls: tuple[str, ...], *, is_learner: bool
+        self, peer_urls: tuple[str, ...], confirm: Confirm = _no_objection, *, is_learner: bool
     ) -> tuple[MemberInfo, Sequence[MemberInfo]]:
         """Adds a member with these URLs, as returned by `parse_peer_urls`; also returns the new member."""
         member_id = added_member_id(peer_urls, int(self._host.unix_seconds()))
         kind = ConfigChange.ADD_LEARNER if is_learner else ConfigChange.ADD_VOTER
         change = ConfigChange(kind=kind, member_id=member_id, peer_urls=peer_urls)
         self.check(change)
+        await confirm()
         members = await self._propose(change)
         return MemberInfo(member_id, "", peer_urls, (), is_learner), members
 
-    async def remove(self, member_id: int) -> Sequence[MemberInfo]:
+    async def remove(self, member_id: int, confirm: Confirm = _no_objection) -> Sequence[MemberInfo]:
         """Removes a member. If that is this member and it is the leader, it transfers leadership first."""
         change = ConfigChange(kind=ConfigChange.REMOVE, member_id=member_id)
         self.check(change)
+        await confirm()
         if member_id == self._member.member_id:
             with contextlib.suppress(EtcdError):  # the removal works without it
                 await self._service.hand_over()
@@ -80,12 +89,13 @@ class MembershipChanges:
         change = ConfigChange(kind=ConfigChange.UPDATE, member_id=member_id, peer_urls=peer_urls)
         return await self._propose(change)
 
-    async def promote(self, member_id: int) -> Sequence[MemberInfo]:
+    async def promote(self, member_id: int, confirm: Confirm = _no_objection) -> Sequence[MemberInfo]:
         """Promotes a learner to a voter, if it is in sync with the leader."""
         try:
             await self._check_learner_with_leader(member_id)
             change = ConfigChange(kind=ConfigChange.PROMOTE, member_id=member_id)
             self.check(change)
+            await confirm()
             return await self._propose(change)
         except EtcdError as error:
             if self._service.leads:

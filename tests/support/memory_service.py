@@ -123,12 +123,14 @@ class MemoryChanges:
     def __init__(self, member):
         self._member = member
 
-    async def add(self, peer_urls, *, is_learner):
+    async def add(self, peer_urls, confirm, *, is_learner):
+        await confirm()
         added = MemberInfo(77, "", tuple(peer_urls), (), is_learner)
         self._member.infos = sorted([*self._member.infos, added])
         return added, self._member.infos
 
-    async def remove(self, member_id):
+    async def remove(self, member_id, confirm):
+        await confirm()
         self._member.infos = [one for one in self._member.infos if one.id != member_id]
         return self._member.infos
 
@@ -141,7 +143,8 @@ class MemoryChanges:
     async def update(self, member_id, peer_urls):
         return self._replace(member_id, peer_urls=tuple(peer_urls))
 
-    async def promote(self, member_id):
+    async def promote(self, member_id, confirm):
+        await confirm()
         return self._replace(member_id, is_learner=False)
 
 

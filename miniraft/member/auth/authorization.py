@@ -49,6 +49,11 @@ class Authorization:
         if not self.enabled or self.users.revision != before:
             self.tokens.clear()
 
+    @property
+    def version(self) -> tuple[int, bool]:
+        """Differs after every change of the rules. The revision alone misses that they are enabled."""
+        return self.users.revision, self.enabled
+
     # Checks of users --------------------------------------------------------------------------
     def check_user(self, caller: Caller) -> None:
         """Allows any authenticated user. Raises UserNameEmpty."""

@@ -1,0 +1,93 @@
+"""Permission checks that a member which is behind cannot get wrong.
+
+A member that is partitioned, paused or slow knows only old users and roles. With these it may judge a read of
+its own data, which is just as old. But what changes the cluster, and what delivers later changes, must be
+allowed by the rules that held when it was requested. A read index tells when the member knows those.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.api.call import client_error
+from miniraft.errors import Code, EtcdError, KnownError
+from miniraft.tasks import Cancelled, Task
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from miniraft.api.call import Call, StreamCall
+
+_RETRY_MS = 100
+
+
+class _RulesChanged(KnownError):
+    code = Code.UNAVAILABLE  # clients then create their watches again, and get the usual refusal
+    message = "users or roles had changed before this member knew it: create the watch again"
+
+
+async def confirm_root(call: Call) -> None:
+    """Requires root by the current rules. Raises TimedOut without a majority, and as `require_root` does."""
+    await call.service.read_index()
+    await call.require_root()
+
+
+class NewWatches:
+    """The watches of one stream that only the member's own rules have admitted so far.
+
+    A watch begins at once, also without a leader, and a read index confirms it afterwards. If the rules
+    change before that, the stream must send nothing until its new watches have been checked again. As in
+    etcd, changes after the confirmation do not affect a watch.
+    """
+
+    def __init__(self, call: StreamCall, on_confirmed: Callable[[], None]) -> None:
+        self._call = call
+        self._authorization = call.service.authorization
+        self._on_confirmed = on_confirmed
+        self._ranges: list[tuple[bytes, bytes]] = []  # keys and range ends, oldest first
+        self._admitted_by: object = None  # the version of the rules that allow all of them
+        self._task: Task | None = None
+
+    @property
+    def are_in_doubt(self) -> bool:
+        """Whether the rules have changed since an unconfirmed watch was admitted."""
+        return bool(self._ranges) and self._admitted_by != self._authorization.version
+
+    def add(self, key: bytes, range_end: bytes) -> None:
+        """Reports a watch that the member's rules have just admitted."""
+        self._ranges.append((key, range_end))
+        if len(self._ranges) == 1:
+            self._admitted_by = self._authorization.version
+        if self._task is None or self._task.is_done:
+            self._task = Task(self._confirm(), self._ended)
+
+    def close(self) -> None:
+        """Stops confirming."""
+        if self._task is not None:
+            self._task.cancel()
+
+    async def _confirm(self) -> None:
+        service = self._call.service
+        while count := len(self._ranges):
+            try:
+                await service.read_index()
+            except EtcdError:
+                await service.host.sleep(_RETRY_MS)
+                continue
+            if self.are_in_doubt:
+                await self._check_again()
+            del self._ranges[:count]
+            self._on_confirmed()
+
+    async def _check_again(self) -> None:
+        version = self._authorization.version
+        try:
+            for key, range_end in self._ranges:
+                await self._call.require_read(key, range_end)
+        except EtcdError:
+            raise _RulesChanged from None
+        self._admitted_by = version
+
+    def _ended(self, _result: None, error: BaseException | None) -> None:
+        if error is not None and not isinstance(error, Cancelled):
+            self._call.end(client_error(self._call.route.endpoint, error))
