@@ -2,8 +2,8 @@
 
 Members that have applied the same entries have the same data, and therefore the same HashKV at the same
 revision and compact revision. If the hashes differ, the majority is assumed to be right. Without a majority,
-a periodic check trusts the leader, as in etcd, while a check at a compaction raises an alarm that names no
-member.
+members that have no hash yet get some time. After that a periodic check trusts the leader, as in etcd, while
+a check at a compaction raises an alarm that names no member.
 
 Since compactions are log entries, every member performs the same ones and computes a hash at each. Comparing
 these existing hashes costs almost nothing.
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from miniraft.member.service import Service
 
 _PEER_TIMEOUT_MS = 10_000
+_LATE_HASH_DELAYS_MS = (100, 200, 400, 800, 1500, 3000, 4000)  # ten seconds in all
 _STEP_REVISIONS = 1000  # takes about a millisecond
 UNKNOWN_MEMBER = 0  # the alarm's member id if there is no majority
 
@@ -153,7 +154,7 @@ async def check_once(service: Service) -> frozenset[int]:
     Raises EtcdError if this member's data cannot be hashed or the alarm cannot be raised.
     """
     await service.read_index()
-    hashes = await _collect(service, service.revision)
+    hashes = await _with_late_hashes(service, await _collect(service, service.revision))
     own_id = service.member.member_id
     corrupt = find_corrupt(own_id, hashes)
     values = {member_id: hashed.hash for member_id, hashed in hashes.items()}
@@ -186,6 +187,27 @@ async def _ask_others(service: Service, revision: int, level: str) -> dict[int, 
         else:
             raise answer
     return hashes
+
+
+async def _with_late_hashes(service: Service, hashes: Mapping[int, RevisionHash]) -> dict[int, RevisionHash]:
+    """Returns the hashes that are comparable with this member's. Asks again while a missing one could decide.
+
+    Otherwise a healthy member, or the whole cluster, is blamed when one is behind or still hashing.
+    """
+    own = hashes[service.member.member_id]
+
+    def comparable(found: Mapping[int, RevisionHash]) -> dict[int, RevisionHash]:
+        return {key: one for key, one in found.items() if one.compact_revision == own.compact_revision}
+
+    known = comparable(hashes)
+    for delay_ms in _LATE_HASH_DELAYS_MS:
+        member_count = len(service.member.cluster.members())
+        values = {member_id: hashed.hash for member_id, hashed in known.items()}
+        if len(known) >= member_count or UNKNOWN_MEMBER not in find_suspects(values, member_count):
+            break
+        await service.host.sleep(delay_ms)
+        known |= comparable(await _ask_others(service, own.revision, "debug"))
+    return known
 
 
 async def _raise_alarms(
@@ -239,11 +261,8 @@ class CompactionCheck:
             if taken.revision <= self._checked_revision:
                 break
             others = await _ask_others(service, taken.revision, "debug")
-            hashes = {service.member.member_id: taken.hash} | {
-                member_id: hashed.hash
-                for member_id, hashed in others.items()
-                if hashed.compact_revision == taken.compact_revision
-            }
+            known = await _with_late_hashes(service, {service.member.member_id: taken, **others})
+            hashes = {member_id: hashed.hash for member_id, hashed in known.items()}
             member_count = len(service.member.cluster.members())
             suspects = find_suspects(hashes, member_count)
             if suspects:

@@ -2,10 +2,10 @@
 
 import pytest
 
-from miniraft.errors import EtcdError
+from miniraft.errors import EtcdError, FutureRevision
 from miniraft.member.alarms import CORRUPT, Alarm
 from miniraft.member.commands import RequestKind
-from miniraft.member.comparison import UNKNOWN_MEMBER, CompactionCheck, ask_hash, find_suspects
+from miniraft.member.comparison import UNKNOWN_MEMBER, CompactionCheck, ask_hash, check_once, find_suspects
 from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.server.config.values import DEFAULT_FEATURES
 from tests.support.damage import corrupt_revision
@@ -105,6 +105,37 @@ def test_with_two_members_the_corrupt_one_is_unknown(tmp_path):
     run_with_timeout(scenario())
 
 
+@pytest.mark.parametrize("at_compaction", [True, False])
+@pytest.mark.parametrize("is_late", [True, False], ids=["late", "silent"])
+def test_a_member_without_a_hash_gets_time_to_break_a_tie(tmp_path, monkeypatch, at_compaction, is_late):
+    async def scenario():
+        async with TestCluster(tmp_path, 3) as cluster:
+            leader = cluster.servers[await cluster.wait_for_leader()]
+            prompt, slow = (cluster.servers[name].node.member.member_id for name in cluster.followers())
+            revision = await write(cluster, 4)
+            await wait_for_revision(cluster, revision)
+            corrupt_revision(leader, revision)
+            asked = []
+
+            async def ask(service, member_id, revision):
+                asked.append(member_id)
+                if member_id == slow and not (is_late and asked.count(slow) > 2):
+                    raise FutureRevision
+                return await ask_hash(service, member_id, revision)
+
+            monkeypatch.setattr("miniraft.member.comparison.ask_hash", ask)
+            monkeypatch.setattr("miniraft.member.comparison._LATE_HASH_DELAYS_MS", (1, 1, 1))
+            if at_compaction:
+                await compact(cluster, revision)
+            service = leader.node.service
+            await as_asyncio(CompactionCheck(service).check() if at_compaction else check_once(service))
+            without_it = UNKNOWN_MEMBER if at_compaction else prompt
+            blamed = leader.node.member.member_id if is_late else without_it
+            assert leader.node.member.alarms.all() == (Alarm(blamed, CORRUPT),)
+
+    run_with_timeout(scenario())
+
+
 def test_an_older_compaction_is_checked_if_a_member_lacks_the_newest_hash(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, 3) as cluster:
@@ -137,7 +168,7 @@ def test_the_check_runs_periodically_when_enabled(tmp_path):
             await compact(cluster, revision)
             await eventually(
                 lambda: leader.node.member.alarms.all() == (Alarm(corrupt.node.member.member_id, CORRUPT),),
-                timeout_seconds=10,
+                leader.node.member.alarms.all,
             )
 
     run_with_timeout(scenario())

@@ -218,7 +218,6 @@ def test_the_check_runs_periodically_when_enabled(tmp_path):
             corrupt_revision(corrupt, 2)
             await eventually(
                 lambda: leader.node.member.alarms.all() == (Alarm(corrupt.node.member.member_id, CORRUPT),),
-                timeout_seconds=10,
             )
 
     run_with_timeout(scenario())
