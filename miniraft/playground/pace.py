@@ -22,14 +22,12 @@ class Pace:
         self._clock_ms = clock_ms
         self._quiet_steps = 0
 
-    def begin_frame(self, clock_ms: float, *, must_run: bool) -> None:
-        """Moves the limit. `must_run`: at full speed, because the user could not start time again."""
+    def begin_frame(self, clock_ms: float) -> None:
+        """Moves the limit."""
         passed_us = int(min(max(clock_ms - self._clock_ms, 0), _MAX_FRAME_MS) * 1000)
         self._clock_ms = clock_ms
         if self.goal_us is not None:
             self.limit_us = min(self.goal_us, self.limit_us + _SEEK_FRAME_US)
-        elif must_run:
-            self._go_on(passed_us)
         elif not self.is_stopped:
             self._go_on(passed_us // self.slowness)
 

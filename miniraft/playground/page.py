@@ -40,21 +40,15 @@ if TYPE_CHECKING:
 _FIRST_MEMBERS = 3
 _LEAD_IN_US = 1_000_000  # a link is played from this long before its first action
 _DETAILED_US = 3_000_000  # before the goal of a seek, in which messages and pulses are recorded
-_TIME_LIMIT_US = 10_000_000  # of a command that cannot be interrupted
 _MAX_BODY_CHARACTERS = 1 << 19
-
-
-class _Abandoned(BaseException):
-    """Ends a command of a run that is being replaced."""
 
 
 class Page:
     """A run, and the single page that shows it.
 
-    `send` is called with each message for the page, as JSON. While a command of the prompt runs, `sleep` lets
-    a little time pass; it returns the browser's clock, and whether requests could arrive meanwhile.
-    `start_ms` is the page's time at which each run starts. Times are in milliseconds since the epoch. The
-    first run is that of `link`, else a new one with `seed`.
+    `send` is called with each message for the page, as JSON. `start_ms` is the page's time at which each run
+    starts. Times are in milliseconds since the epoch. The first run is that of `link`, else a new one with
+    `seed`.
     """
 
     run: Run
@@ -62,14 +56,12 @@ class Page:
     def __init__(
         self,
         send: Callable[[str], None],
-        sleep: Callable[[], tuple[float, bool]],
         clock_ms: float,
         start_ms: float,
         seed: int,
         link: str = "",
     ) -> None:
         self._send = send
-        self._sleep = sleep
         self._start_ms = start_ms
         self._pace = Pace(clock_ms)
         self._inbox: deque[tuple[int, str, str]] = deque()
@@ -83,10 +75,10 @@ class Page:
             "/link": lambda _: {"link": self.run.script().to_link()},
             "/open": self._open,
         }
-        self._wanted: Script | None = None  # replaces the run as soon as no command is running
+        self._wanted: Script | None = None  # replaces the run in the next frame
         self._replayed: Script | None = None  # from a link, until its end is reached
         self._reached_us = 0  # how far this run has ever come
-        self._is_busy = self._has_failed = False
+        self._has_failed = False
         self._told: dict[str, Any] = {}  # the last message of each type
         self._told_actions: list[Action] | None = None
         self._next_record: int | None = None  # None: the page needs a `hello`
@@ -103,47 +95,19 @@ class Page:
 
     def advance(self, clock_ms: float) -> None:
         """Runs a frame: carries out the requests, lets time pass, and sends all changes."""
-        if self._is_busy:  # a command is waiting in `sleep`, and runs the frames itself
-            return
-        self._is_busy = True
         try:
             self._take_controls()
             if self._wanted is not None:
                 self._replace_run(self._wanted)
-            self._begin_frame(clock_ms, must_run=False)
+            self._begin_frame(clock_ms)
             while self._step():
                 pass
             self._end_frame()
-        except _Abandoned:
-            pass
         except Exception as error:  # noqa: BLE001 (the user can still go back, and report it with a link)
             self._has_failed, self._pace.goal_us = True, None
             self._pace.limit_us = self.run.scheduler.now_us
             self._end_frame()
             self._notice(f"The run has failed, which is a bug: {error!r}. Go back, or start a new run.")
-        finally:
-            self._is_busy = False
-
-    def _wait(self) -> None:
-        """Runs frames on behalf of a command, until the run has made one step."""
-        while self._wanted is None:
-            if self._step():
-                return
-            self._end_frame()
-            clock_ms, is_interruptible = self._sleep()
-            self._take_controls()
-            if self._wanted is None:
-                if not is_interruptible:
-                    self._limit_command()
-                self._begin_frame(clock_ms, must_run=not is_interruptible)
-        raise _Abandoned
-
-    def _limit_command(self) -> None:
-        run = self.run
-        is_last = run.done == len(run.actions) and self._replayed is None
-        if is_last and run.scheduler.now_us - run.prompt.started_us >= _TIME_LIMIT_US:
-            run.prompt.print("ended after 10 s, because commands cannot be interrupted in this browser\n")
-            run.act("/interrupt", "{}", lambda _: None)
 
     # A frame -----------------------------------------------------------------------------------
     def _take_controls(self) -> None:
@@ -161,11 +125,11 @@ class Page:
             except BadRequest as error:
                 self._answer(number, {"ok": False, "message": str(error)})
 
-    def _begin_frame(self, clock_ms: float, *, must_run: bool) -> None:
+    def _begin_frame(self, clock_ms: float) -> None:
         if self._inbox and self._inbox[0][1] not in self._controls and self._pace.goal_us is None:
             self._act(*self._inbox.popleft())
         if not self._has_failed:
-            self._pace.begin_frame(clock_ms, must_run=must_run)
+            self._pace.begin_frame(clock_ms)
 
     def _act(self, number: int, path: str, body: str) -> None:
         self._unanswered.add(number)
@@ -313,6 +277,6 @@ class Page:
         for number in sorted(self._unanswered):
             text = "no answer, because you went back or started another run"
             self._answer(number, {"ok": False, "message": text, "text": text, "member": "", "took_ms": 0})
-        self.run = Run(script, self._start_ms, self._wait)
+        self.run = Run(script, self._start_ms)
         self.run.cluster.quiet_until_us = (self._pace.goal_us or 0) - _DETAILED_US
         self._wanted, self._next_record, self._has_failed, self._pace.limit_us = None, None, False, 0

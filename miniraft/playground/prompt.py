@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from functools import partial
 from io import BytesIO, RawIOBase
 from random import Random
 from typing import TYPE_CHECKING, Any, cast
@@ -10,15 +11,15 @@ from typing import TYPE_CHECKING, Any, cast
 from etcdctl_py.cli import run
 from etcdctl_py.console import Console, to_bytes, to_text
 from etcdctl_py.failure import ExitCode
+from miniraft.playground.rerun import MAX_ANSWERS, Program
 from miniraft.sim.client_network import ClientNetwork
-from miniraft.sim.virtual_thread import VirtualThread
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import BinaryIO
 
-    from miniraft.client.transport import Runtime, Transport
     from miniraft.playground.cluster import TabCluster
+    from miniraft.playground.rerun import Attempt
 
 _PROGRAMS = ("etcdctl", "etcdctl-py")
 _UNSUPPORTED = (ImportError, OSError, RuntimeError)  # compiled modules, files and processes, threads
@@ -26,6 +27,7 @@ _MAX_OUTPUT_CHARACTERS = 20_000
 _NO_FILES = (
     "snapshots need files, which a browser tab does not have; use a cluster on your machine: miniraft cluster"
 )
+_TOO_LONG = f"stopped after {MAX_ANSWERS:,} answers, the most that a command gets in a tab; run it again\n"
 
 
 class _Printed(RawIOBase):
@@ -43,38 +45,32 @@ class _Printed(RawIOBase):
 
 
 class Prompt:
-    """Runs command lines, one at a time. `wait` lets the run make one step."""
+    """Runs command lines, one at a time."""
 
-    def __init__(self, cluster: TabCluster, wait: Callable[[], None]) -> None:
-        self.is_running = False
-        self.started_us = 0  # of the last command
+    def __init__(self, cluster: TabCluster) -> None:
         self.output = ""  # the end of all that was typed and printed
         self.printed = ""  # the same, since the page last took it
         self._cluster = cluster
         self._world = cluster.world
-        self._wait = wait
-        self._is_interrupted = False
-        self._output = cast("BinaryIO", _Printed(self.print))
+        self._program: Program | None = None
         self._random = Random("prompt")
+
+    @property
+    def is_running(self) -> bool:
+        """Whether a command is running."""
+        return self._program is not None
 
     def print(self, text: str) -> None:
         """Adds to the output."""
         self.output = (self.output + text)[-_MAX_OUTPUT_CHARACTERS:]
         self.printed = (self.printed + text)[-_MAX_OUTPUT_CHARACTERS:]
 
-    def run(self, text: str) -> int:
+    async def run(self, text: str) -> int:
         """Runs a line such as `etcdctl get greeting` or `get greeting`. Further lines are its standard input.
 
         Variables may be set before the command, as in a shell. Returns its exit code.
         """
         self.print(f"$ {text}\n")
-        self.is_running, self._is_interrupted, self.started_us = True, False, self._world.scheduler.now_us
-        try:
-            return self._run(text)
-        finally:
-            self.is_running = False
-
-    def _run(self, text: str) -> int:
         line, _, rest = text.partition("\n")
         names = [member.name for member in self._cluster.view().members if member.is_voter]
         environment = {"ETCDCTL_ENDPOINTS": ",".join(f"{name}:2379" for name in names)}
@@ -91,27 +87,34 @@ class Prompt:
             return self._refuse(_NO_FILES)
         if any(word.startswith("--endpoints") for word in words):
             del environment["ETCDCTL_ENDPOINTS"]  # because etcdctl refuses to have both
-        console = Console(BytesIO(to_bytes(rest)), self._output, self._output, environment, self._connect)
+        return await self._execute(partial(self._main, words, rest, environment))
+
+    def interrupt(self) -> None:
+        """Interrupts the running command, like Ctrl-C."""
+        if self._program is not None:
+            self._program.interrupt()
+
+    async def _execute(self, main: Callable[[Attempt], int]) -> int:
+        network, exhausted = ClientNetwork(self._world, self._random), partial(self.print, _TOO_LONG)
+        program = Program(main, self._world.scheduler, network, self._random.random(), exhausted)
+        self._program = program
+        program.run()
+        code = await program.ended
+        self._program = None
+        await network.close()
+        return code
+
+    def _main(self, words: list[str], stdin: str, environment: dict[str, str], attempt: Attempt) -> int:
+        output = cast("BinaryIO", _Printed(lambda text: attempt.once(partial(self.print, text))))
+        console = Console(BytesIO(to_bytes(stdin)), output, output, dict(environment), attempt.connect)
         try:
             return int(run([to_text(word.encode()) for word in words], console))
         except KeyboardInterrupt:
             return int(ExitCode.CTRL_C)
         except _UNSUPPORTED as error:
-            return self._refuse(f"this command does not work in a browser: {error}")
-
-    def interrupt(self) -> None:
-        """Interrupts the running command, like Ctrl-C."""
-        self._is_interrupted = True
-
-    def _wait_or_interrupt(self) -> None:
-        self._wait()
-        if self._is_interrupted:
-            raise KeyboardInterrupt
+            console.error_line(f"this command does not work in a browser: {error}")
+            return int(ExitCode.ERROR)
 
     def _refuse(self, reason: str) -> int:
-        self._output.write(to_bytes(f"{reason}\n"))
+        self.print(f"{reason}\n")
         return int(ExitCode.ERROR)
-
-    def _connect(self) -> tuple[Transport, Runtime]:
-        runtime = VirtualThread(self._world.scheduler, self._random, self._wait_or_interrupt)
-        return ClientNetwork(self._world, self._random), runtime

@@ -25,18 +25,15 @@ _MAX_ID = 1 << 53
 
 
 class Run:
-    """A cluster and the actions on it, of which `done` have been carried out.
+    """A cluster and the actions on it, of which `done` have been carried out."""
 
-    A command of the prompt blocks within `step`, and calls `wait`, which has to call `step` in turn.
-    """
-
-    def __init__(self, script: Script, start_ms: float, wait: Callable[[], None]) -> None:
+    def __init__(self, script: Script, start_ms: float) -> None:
         self.scheduler = Scheduler()
         self.cluster = TabCluster(self.scheduler, script.seed, script.members, start_ms)
         self.cluster.posts |= {"/drop": self._drop, "/delay": self._delay, "/hold": self._hold}
         self.cluster.posts |= {"/etcdctl": self._etcdctl, "/interrupt": self._interrupt}
         self.session = Session(self.cluster)
-        self.prompt = Prompt(self.cluster, wait)
+        self.prompt = Prompt(self.cluster)
         self.actions = list(script.actions)
         self.done = 0
         self._script = script
@@ -111,7 +108,7 @@ class Run:
             raise BadRequest(f"a command is a text of at most {MAX_LINE_CHARACTERS} characters; shorten it")
         if self.prompt.is_running:
             raise BadRequest("another command is running; stop it first")
-        return {"ok": True, "code": self.prompt.run(line.encode(errors="replace").decode())}
+        return {"ok": True, "code": await self.prompt.run(line.encode(errors="replace").decode())}
 
     async def _interrupt(self, _body: bytes) -> Answer:
         self.prompt.interrupt()

@@ -11,15 +11,14 @@ START_MS = 1_800_000_000_000.0
 class Tab:
     """A fake of the page's JavaScript side. `frames_ms` are the times between its frames, repeated."""
 
-    def __init__(self, *, seed=1, members=3, link="", frames_ms=(50,), interruptible=True):
+    def __init__(self, *, seed=1, members=3, link="", frames_ms=(50,)):
         self.clock_ms = START_MS
         self.records, self.answers, self.notices, self.actions, self.printed = [], {}, [], [], ""
         self.writer, self.time = {}, {}
-        self.interruptible = interruptible
-        self.while_waiting = []  # actions of the page while etcdctl runs
+        self.while_waiting = []  # actions of the page while etcdctl runs, one in each frame
         self._frames_ms = itertools.cycle(frames_ms)
         self._numbers = itertools.count(1)
-        self.page = Page(self._receive, self._sleep, self.clock_ms, START_MS, seed, link)
+        self.page = Page(self._receive, self.clock_ms, START_MS, seed, link)
         if members != 3:
             self.ask("/new", members=members, seed=seed)
         self.frame()
@@ -46,13 +45,9 @@ class Tab:
 
     may_fail = False
 
-    def _sleep(self):
-        if self.while_waiting and self.interruptible:
-            self.while_waiting.pop(0)()
-        self.clock_ms += next(self._frames_ms)
-        return self.clock_ms, self.interruptible
-
     def frame(self):
+        if self.while_waiting and self.page.run.prompt.is_running:
+            self.while_waiting.pop(0)()
         self.clock_ms += next(self._frames_ms)
         self.page.advance(self.clock_ms)
 

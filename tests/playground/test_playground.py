@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+from miniraft.playground import rerun
 from miniraft.playground.build import pack
 from tests.playground.tab import Tab
 
@@ -167,15 +168,45 @@ def test_a_lease_is_kept_alive_in_the_clusters_time(tab):
     assert 5 <= tab.etcdctl(f"etcdctl lease keep-alive {lease}")[1].count("keepalived") <= 6
 
 
-def test_a_watch_ends_by_itself_where_it_cannot_be_interrupted():
-    tab = Tab(interruptible=False)
-    tab.leader()
-    tab.must("/stop", on=True)  # which nobody could undo meanwhile
-    before_ms = tab.clock_ms
-    code, output = tab.etcdctl("etcdctl watch k")
-    assert code == 130
-    assert output.startswith("ended after 10 s")
-    assert tab.clock_ms - before_ms < 12_000
+def test_a_command_waits_while_time_is_stopped_and_takes_effect_once(tab):
+    tab.must("/stop", on=True)
+    number = tab.send("/etcdctl", line="put k once")
+    tab.advance(10_000)
+    assert tab.time["isCommandRunning"]
+    tab.must("/stop", on=False)
+    assert tab.until(lambda: tab.answers.get(number))["code"] == 0
+    assert '"Version" : 1\n' in tab.etcdctl("get k -w fields")[1]
+
+
+def test_a_watch_outlives_its_member_and_prints_each_write_once(tab):
+    number = tab.send("/etcdctl", line="watch k")
+    tab.advance(500)
+    for name in tab.names():
+        assert tab.put(name)["ok"]
+        tab.do("restart", name)
+        tab.advance(3000)
+    tab.must("/interrupt")
+    assert tab.answers[number]["code"] == 130
+    assert tab.printed == "$ watch k\nPUT\nk\nn1\nPUT\nk\nn2\nPUT\nk\nn3\n"
+
+
+def test_a_lock_is_held_beyond_its_ttl_and_released_by_an_interrupt(tab):
+    number = tab.send("/etcdctl", line="lock door --ttl 2")
+    tab.advance(6000)
+    key = tab.printed.split()[-1]
+    assert tab.ask("/key", operation="get", key=key, member="any", serializable=False)["text"] == ""
+    tab.must("/interrupt")
+    assert tab.until(lambda: tab.answers.get(number))["code"] == 0
+    assert tab.etcdctl("get door --prefix") == (0, "")
+    assert tab.etcdctl("lease list") == (0, "found 0 leases\n")
+
+
+def test_a_command_is_stopped_when_it_has_had_too_many_answers(tab, monkeypatch):
+    monkeypatch.setattr(rerun, "MAX_ANSWERS", 30)
+    code, output = tab.etcdctl("lock door --ttl 2")
+    assert code == 0
+    assert output.endswith("the most that a command gets in a tab; run it again\n")
+    assert tab.etcdctl("get door --prefix") == (0, "")
 
 
 STANDALONE_SCRIPT = """
@@ -184,12 +215,13 @@ sys.path.insert(0, sys.argv[1])
 from miniraft.playground.page import Page
 messages = []
 clock = iter(range(0, 10**9, 50))
-page = Page(lambda text: messages.append(json.loads(text)), lambda: (next(clock), True), 0.0, 0.0, 1)
+page = Page(lambda text: messages.append(json.loads(text)), 0.0, 0.0, 1)
 for _ in range(60):
     page.advance(next(clock))
 for number, line in enumerate(sys.argv[2:]):
     page.receive(number, "/etcdctl", json.dumps({"line": line}))
-    page.advance(next(clock))
+    while not any(message.get("number") == number for message in messages):
+        page.advance(next(clock))
 print("".join(message["text"] for message in messages if message["type"] == "printed"))
 """
 

@@ -16,7 +16,7 @@ from tests.support.browser import running_browser, wait_for_text
 from tests.support.scenarios import run_scenario, titles
 
 TIMEOUT_MS = 300_000  # the browser compiles Python, possibly on a busy machine
-pytestmark = pytest.mark.timeout(1800)
+pytestmark = [pytest.mark.timeout(1800), pytest.mark.programs]
 LEADS = re.compile(r"^(n\d) leads in term \d+$")
 
 
@@ -154,11 +154,12 @@ def test_etcdctl_is_typed_on_the_page(page):
 
 
 def test_a_watch_runs_in_the_background_until_it_is_stopped(page):
-    page.locator("#line").fill("etcdctl watch greeting")
+    assert type_line(page, "put greeting earlier").endswith("OK\n")
+    page.locator("#line").fill("etcdctl watch greeting --rev 1")
     page.locator("#line").press("Enter")
-    page.locator(".prompt button", has_text="stop").and_(page.locator(":enabled")).wait_for()
-    while "PUT" not in page.locator("#printed").text_content().rpartition("$ etcdctl watch greeting")[2]:
-        assert ask(page, "put") == "✓ OK", "the first may come before the watch"
+    wait_for_text(page, "#printed", re.compile(r"greeting\searlier\s*$"))
+    assert ask(page, "put") == "✓ OK"
+    wait_for_text(page, "#printed", re.compile(r"earlier\sPUT\sgreeting\shello\s*$"))
     page.locator(".prompt button", has_text="stop").click()
     page.locator(".prompt button[type=submit]:enabled").wait_for()
 

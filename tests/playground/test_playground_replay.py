@@ -78,12 +78,11 @@ def test_a_link_replays_a_run_exactly_at_any_frame_rate(seed):
     tab = random_run(seed)
     link = tab.must("/link")["link"]
     assert len(tab.actions) > 15
-    again = replayed(link, frames_ms=(1000, 3, 333), interruptible=seed % 2 == 0)
+    again = replayed(link, frames_ms=(1000, 3, 333))
     assert "the replay was exact" in again.notices[0]
     assert story(again) == story(tab)
     assert again.must("/link")["link"] == link
     end_us = again.time["nowUs"]
-    again.interruptible = True
     again.while_waiting = [lambda: None] * 5 + [lambda: again.send("/seek", timeUs=end_us)]
     again.send("/seek", timeUs=0)
     again.frame()
