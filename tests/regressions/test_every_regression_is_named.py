@@ -1,5 +1,7 @@
-"""Every correctness regression of etcd in this list has a test that names its issue number."""
+"""Every correctness regression of etcd in this list has a test whose name ends with its issue number."""
 
+import ast
+import re
 from pathlib import Path
 
 import pytest
@@ -29,11 +31,39 @@ REGRESSIONS = {
 
 
 @pytest.fixture(scope="module")
-def sources():
-    files = (file for file in TESTS.rglob("test_*.py") if file != Path(__file__).resolve())
-    return "\n".join(file.read_text() for file in files)
+def named():
+    """The numbers in the names of test functions that assert something and are not always skipped."""
+    texts = (file.read_text() for file in TESTS.rglob("test_*.py"))
+    return {number for text in texts if re.search(r"_\d{5}\(", text) for number in numbers_in(text)}
+
+
+def numbers_in(source):
+    return {
+        int(number)
+        for node in ast.parse(source).body
+        if isinstance(node, ast.FunctionDef) and node.name.startswith("test_") and can_fail(node)
+        for number in re.findall(r"_(\d{5})(?=_\d{5}|$)", node.name)
+    }
+
+
+def can_fail(function):
+    is_disabled = any(re.search(r"mark\.(skip|xfail)\b", ast.unparse(one)) for one in function.decorator_list)
+    return not is_disabled and any(isinstance(node, ast.Assert) for node in ast.walk(function))
 
 
 @pytest.mark.parametrize("number", REGRESSIONS)
-def test_regression_has_a_test(sources, number):
-    assert str(number) in sources, f"no test names etcd#{number}: {REGRESSIONS[number]}"
+def test_regression_has_a_test(named, number):
+    assert number in named, f"no test's name ends with _{number}: {REGRESSIONS[number]}"
+
+
+def test_only_a_test_that_can_fail_counts():
+    source = """
+# def test_comment_10001(): assert x
+def test_docstring(): "etcd#10002"; assert x
+def helper_10003(): assert x
+def test_empty_10004(): pass
+@pytest.mark.skip
+def test_skipped_10005(): assert x
+def test_real_10006_10007(): assert x
+"""
+    assert numbers_in(source) == {10006, 10007}

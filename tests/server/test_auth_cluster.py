@@ -114,7 +114,7 @@ def test_a_token_is_valid_on_all_members_until_the_password_changes(tmp_path):
     run(tmp_path, scenario)
 
 
-def test_a_restarted_member_enforces_the_same_permissions_as_the_others(tmp_path):
+def test_a_restarted_member_enforces_the_same_permissions_as_the_others_14571(tmp_path):
     """etcd#14571: a restarted member had an empty permission cache, refused valid writes, and diverged."""
 
     async def scenario(cluster, members):

@@ -52,7 +52,7 @@ def test_keeps_the_newest_at_or_below_and_all_above():
     assert stored(store) == [(3, b"b", False), (5, b"a", False), (6, b"c", False), (7, b"a", False)]
 
 
-def test_a_tombstone_at_the_compaction_revision_stays_until_the_next_compaction():
+def test_a_tombstone_at_the_compaction_revision_stays_until_the_next_compaction_18089_19179():
     # etcd#18089, etcd#19179: a watch that starts at this revision must still see the delete.
     store = DictStore()
     keyspace = Keyspace(store)

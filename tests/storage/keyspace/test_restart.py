@@ -52,7 +52,7 @@ def test_keys_are_reattached_to_their_leases():
 
 
 @pytest.mark.parametrize("steps", range(8))
-def test_revision_does_not_go_back_after_a_crash_in_a_compaction(steps):
+def test_revision_does_not_go_back_after_a_crash_in_a_compaction_17780(steps):
     # etcd#17780: the newest revisions are tombstones, which the compaction removed.
     store = DictStore()
     keyspace = Keyspace(store)

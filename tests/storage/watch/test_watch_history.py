@@ -31,7 +31,7 @@ def test_history_is_replayed_from_the_start_revision():
     assert message.revision == 6
 
 
-def test_a_watch_waits_for_a_future_start_revision():
+def test_a_watch_waits_for_a_future_start_revision_20221():
     """Regression etcd#20221: a watch from a future revision got earlier events."""
     keyspace, hub = new_hub()
     client = Client(hub)
@@ -42,7 +42,7 @@ def test_a_watch_waits_for_a_future_start_revision():
     assert client.revisions() == [4, 5]
 
 
-def test_a_future_start_revision_survives_a_full_stream_and_a_new_keyspace(small_streams):
+def test_a_future_start_revision_survives_a_full_stream_and_a_new_keyspace_20221(small_streams):
     """Regression etcd#20221."""
     keyspace, hub = new_hub()
     client = Client(hub)
@@ -126,7 +126,7 @@ def test_a_compaction_overtakes_a_replay():
     assert client.messages[-1].compact_revision == 2000
 
 
-def test_a_delete_at_the_compacted_revision_is_delivered():
+def test_a_delete_at_the_compacted_revision_is_delivered_18089_19179():
     """Regressions etcd#18089, etcd#19179: the tombstone was gone, and with it the event."""
     keyspace, hub = new_hub()
     put(keyspace, b"a")
@@ -140,7 +140,7 @@ def test_a_delete_at_the_compacted_revision_is_delivered():
 
 
 @pytest.mark.parametrize("compact_revision", [2, 3])
-def test_a_slow_watcher_misses_no_delete_across_a_compaction(small_streams, compact_revision):
+def test_a_slow_watcher_misses_no_delete_across_a_compaction_18089_19179(small_streams, compact_revision):
     """Regressions etcd#18089, etcd#19179."""
     keyspace, hub = new_hub()
     client = Client(hub)
@@ -224,7 +224,7 @@ def test_one_change_for_many_watches_of_a_stream_makes_none_of_them_slow(small_s
     assert all(len(events) == 1 for events in client.events.values())
 
 
-def test_no_event_is_repeated_when_a_watcher_becomes_slow_within_a_revision(small_streams):
+def test_no_event_is_repeated_when_a_watcher_becomes_slow_within_a_revision_17247(small_streams):
     """Regression etcd#17247: a slow watcher got an event again from the history."""
     keyspace, hub = new_hub()
     client = Client(hub)
@@ -276,7 +276,7 @@ def test_a_large_revision_is_not_split_across_messages():
     assert [len(message.events) for message in client.messages[1:]] == [3000]
 
 
-def test_a_long_replay_does_not_hold_up_a_short_one():
+def test_a_long_replay_does_not_hold_up_a_short_one_17529():
     """Regression etcd#17529: watchers with long replays starved the others."""
     keyspace, hub = new_hub()
     for _ in range(20_000):
@@ -406,7 +406,7 @@ def test_a_write_for_too_many_watchers_does_not_delay_those_of_other_keys(monkey
 # A new keyspace -------------------------------------------------------------------------------
 
 
-def test_watchers_resume_at_their_revision_after_a_snapshot():
+def test_watchers_resume_at_their_revision_after_a_snapshot_15271():
     """Regression etcd#15271: after a snapshot a watcher was sent back in time."""
     keyspace, hub = new_hub()
     put(keyspace, b"a", b"old")

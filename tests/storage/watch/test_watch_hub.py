@@ -313,7 +313,7 @@ def test_events_sent_immediately_do_not_overtake_queued_messages():
 # Progress -------------------------------------------------------------------------------------
 
 
-def test_stream_progress_is_sent_only_when_all_watches_are_synced():
+def test_stream_progress_is_sent_only_when_all_watches_are_synced_15220():
     """Regression etcd#15220: progress was ahead of events."""
     keyspace, hub = new_hub()
     put(keyspace, b"a")
@@ -344,7 +344,7 @@ def test_progress_waits_for_a_start_in_the_future():
     assert client.read() == [Notice(-1, 2)]
 
 
-def test_progress_of_a_slow_watcher_is_not_sent(small_streams):
+def test_progress_of_a_slow_watcher_is_not_sent_15220(small_streams):
     """Regression etcd#15220."""
     keyspace, hub = new_hub()
     client = Client(hub)
