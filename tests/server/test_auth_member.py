@@ -419,13 +419,16 @@ def test_users_survive_a_restart_but_tokens_do_not(tmp_path):
             client = GrpcClient(address)
             if attempt == 0:
                 set_up(client)
-                time.sleep(0.3)  # time for a store commit, so that the users are not replayed
             else:
                 assert client.call("Range", rpc.RangeRequest(key=b"a"), token) == BAD_TOKEN
             assert client.call("Range", rpc.RangeRequest(key=b"a")) == NO_USER
             token = client.login("ann", "p")
             assert client.call("Range", rpc.RangeRequest(key=b"a"), token).count == 1
-            if attempt == 1:
+            if attempt == 0:  # a login that is replayed from the log makes its token again
+                client.call("Put", rpc.PutRequest(key=b"a", value=b"after the login"), token)
+                keyspace = tmp_path / "data" / "member" / "snap" / "db"
+                until(lambda: b"after the login" in keyspace.read_bytes(), "a commit of the keyspace")  # noqa: B023
+            else:
                 client.call("AuthDisable", rpc.AuthDisableRequest(), client.login("root", "p"))
                 assert client.call("Range", rpc.RangeRequest(key=b"x")).count == 1
                 assert client.login("ann", "p") == Failure(9, "etcdserver: authentication is not enabled")
