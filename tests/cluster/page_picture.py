@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.support.browser import running_browser
 from tests.support.free_ports import free_ports
 from tests.support.local_cluster import ROOT, running
-from tests.support.scenarios import ATTEMPTS, prepare_scenario, run_step
+from tests.support.scenarios import prepare_scenario, run_step
 
 FILE = ROOT / "docs" / "cluster-page.png"
 
@@ -20,13 +20,11 @@ def take(page, url):
     page.get_by_text("Filter", exact=True).click()
     page.get_by_label("other events").uncheck()  # such as warnings about a busy machine
     page.get_by_text("Filter", exact=True).click()
-    for _ in range(ATTEMPTS):
-        prepare_scenario(page, "A leader is cut off")
-        if all(run_step(page, index) for index in range(4)):  # all but the healing
-            page.locator("#way .passed", has_text="answers").wait_for()
-            page.screenshot(path=FILE)
-            return
-    raise SystemExit(f"the scenario failed; try again on a quiet machine\n{page.inner_text('#guide')}")
+    prepare_scenario(page, "A leader is cut off")
+    for index in range(4):  # all but the healing
+        run_step(page, index)
+    page.locator("#way .passed", has_text="answers").wait_for()
+    page.screenshot(path=FILE)
 
 
 def main():

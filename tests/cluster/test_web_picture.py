@@ -9,7 +9,9 @@ import pytest
 from tests.support.browser import running_browser, wait_for_text
 from tests.support.free_ports import free_ports
 from tests.support.local_cluster import miniraft, running
-from tests.support.scenarios import prepare_scenario, run_step, titles
+from tests.support.scenarios import prepare_scenario, press_step, run_step, titles
+
+pytestmark = pytest.mark.programs
 
 PATIENCE_MS = 90_000
 
@@ -198,7 +200,7 @@ def test_a_step_that_fails_says_so_and_can_be_repeated(page):
     prepare_scenario(page, "A paused leader")
     refusal = {"status": 409, "json": {"ok": False, "message": "it cannot be paused"}}
     page.route("**/member", lambda route: route.fulfill(**refusal))
-    assert run_step(page, 0) is None
+    press_step(page, 0)
     assert page.locator(".steps > li.failed p.seen").inner_text() == "✗ it cannot be paused"
     assert page.locator(".steps > li").nth(1).locator("button").is_disabled()
     page.unroute("**/member")

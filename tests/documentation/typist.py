@@ -23,6 +23,7 @@ import time
 from pathlib import Path
 
 from tests.documentation.pages import blocks, commands, matches
+from tests.support.patience import PATIENCE_SECONDS
 from tests.support.terminal import IN_TERMINAL
 
 TIMEOUT_SECONDS = 500  # an image may have to be built
@@ -33,7 +34,6 @@ _NORMAL_EXITS = (
     "has been removed from cluster",
     "github.com/docker/compose/pkg/compose.(*monitor).Start(",  # its `logs -f` may crash when containers end
 )
-_TOO_BUSY = re.compile(r"no answer|deadline exceeded")
 _READY = ("ready to serve client requests", "ready to proxy client requests")
 
 
@@ -169,14 +169,20 @@ class Typist:
         elif _WATCHER.match(words):
             self._occupy(words, (), b"\x03")
         else:
-            deadline = time.monotonic() + TIMEOUT_SECONDS
-            code, self.printed = self.shell.run(command.text)
-            while code and _TOO_BUSY.search(self.printed) and time.monotonic() < deadline:
-                code, self.printed = self.shell.run(command.text)  # as a user would retry
+            code, self.printed = self._run_patiently(command)
             if bool(code) != command.is_refused:
                 raise Broken(f"{command.text}\nended with {code}:\n{self.printed}")
             if missing := [text for text in command.prints if text not in self.printed]:
                 raise Broken(f"{command.text}\ndid not print {missing}, but:\n{self.printed}")
+
+    def _run_patiently(self, command):
+        """Runs a command once. On a busy machine, etcdctl's five seconds may be too few for an answer."""
+        if command.is_refused or "--command-timeout" in command.text:
+            return self.shell.run(command.text)
+        self.shell.run(f"export ETCDCTL_COMMAND_TIMEOUT={PATIENCE_SECONDS:g}s")
+        result = self.shell.run(command.text)
+        self.shell.run("unset ETCDCTL_COMMAND_TIMEOUT")
+        return result
 
     def _occupy(self, words, ready, leave):
         _, path = self.shell.run('printf %s "$PATH"')

@@ -16,11 +16,11 @@ from tests.support.browser import running_browser
 from tests.support.free_ports import free_ports
 from tests.support.kubernetes import KUBERNETES_PATIENCE_SECONDS, components, is_running, require_kubernetes
 from tests.support.local_cluster import ENVIRONMENT, ROOT, miniraft, running, status
-from tests.support.requirements import require
+from tests.support.requirements import needs_linux, require
 from tests.support.scenarios import run_scenario, titles
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(1800)
+pytestmark = [pytest.mark.timeout(1800), pytest.mark.programs]
 
 
 def wait(condition, what=""):
@@ -36,15 +36,14 @@ class Lab:
         self.shell = Shell(self.folder, ENVIRONMENT | {"HOME": str(home), "PATH": path})
 
     def run(self, line):
-        """Repeats a command until it succeeds, as a user would during an election. Returns its output."""
-        last = [None, ""]
+        """Runs a command, which must succeed. Returns its output."""
+        code, output = self.shell.run(line)
+        assert code == 0, f"{line}\n{output}"
+        return output
 
-        def succeeds():
-            last[:] = self.shell.run(line)
-            return last[0] == 0
-
-        wait(succeeds, lambda: f"{line}\n{last[1]}")
-        return last[1]
+    def in_rotation(self):
+        """The nodes to which the load balancer sends new connections."""
+        return {node["name"] for node in status(self.folder)["kubernetes"]["nodes"] if node["in_rotation"]}
 
     def roles(self):
         return {name: one["role"] for name, one in components(self.folder).items()}
@@ -52,10 +51,6 @@ class Lab:
     def active(self):
         roles = self.roles().items()
         return next((name for name, role in roles if "manager" in name and role == "active"), "")
-
-    def scale(self, name, pods):
-        self.run(f"kubectl scale deployment {name} --replicas={pods}")
-        self.wait_for_pods(name, pods)
 
     def wait_for_pods(self, name, pods):
         wait(lambda: self.run(f"kubectl get pods -l app={name}").count(" Pending ") == pods, f"{pods} pods")
@@ -65,6 +60,7 @@ class Lab:
             miniraft(self.folder, *words)
         whole = sorted(["running", *["ready"] * 3, *["active", "standby", "standby"] * 2])
         wait(lambda: sorted(self.roles().values()) == whole, self.roles)
+        wait(lambda: len(self.in_rotation()) == 3, "the load balancer uses all nodes")
 
 
 @pytest.fixture(scope="module")
@@ -101,9 +97,9 @@ def test_the_start_shows_progress(started):
     assert re.search(r"apiservers=3/3 controller-manager=node\d scheduler=node\d$", lines[ready - 1])
 
 
+@needs_linux("reads /proc/net")
 def test_everything_stays_on_loopback(lab):
     """Reads the sockets of all components, listening or connected."""
-    require(Path("/proc/net/tcp").exists(), "/proc/net", "run this on Linux")
     inodes = {
         found[1]
         for one in components(lab.folder).values()
@@ -128,16 +124,20 @@ def test_scaling_creates_pods_after_the_active_node_and_then_the_leader_are_kill
     node = first.partition("/")[0]
     pids = [one["pid"] for name, one in components(lab.folder).items() if name.startswith(node)]
     miniraft(lab.folder, "kill", node)
+    lab.run("kubectl scale deployment shop --replicas=3")  # at once, through another API server
     assert not any(map(is_running, pids))
     assert status(lab.folder)["members"][int(node[-1]) - 1]["state"] == "killed"
-    lab.scale("shop", 3)
+    lab.wait_for_pods("shop", 3)
 
     # Only its member comes back: a second one that fails would be the end of the majority.
     miniraft(lab.folder, "restart", node[-1])
-    wait(lambda: status(lab.folder)["alive"] == 3)
+    wait(lambda: all(one["leader"] for one in status(lab.folder)["members"]), "all members know a leader")
     term = status(lab.folder)["term"]
-    wait(lambda: miniraft(lab.folder, "kill", "leader", check=False).returncode == 0)
-    lab.scale("shop", 5)
+    miniraft(lab.folder, "kill", "leader")
+    alive = {f"node{one['name'][-1]}" for one in status(lab.folder)["members"] if one["state"] != "killed"}
+    wait(lambda: lab.in_rotation() == alive - {node}, "only API servers that have their member are used")
+    lab.run("kubectl scale deployment shop --replicas=5")
+    lab.wait_for_pods("shop", 5)
     assert status(lab.folder)["term"] > term
     assert lab.roles()[first] == "killed"
 
@@ -156,7 +156,7 @@ def test_a_restore_reaches_the_running_api_servers(lab):
     cached = "/api/v1/namespaces/default/configmaps?resourceVersion=0"  # answered without asking etcd
     for node in status(lab.folder)["kubernetes"]["nodes"]:
         line = f"kubectl get --server {node['url']} --raw '{cached}'"
-        wait(lambda line=line: '"kept"' in lab.run(line), node["name"])
+        wait(lambda line=line: '"kept"' in lab.shell.run(line)[1], f"the cache of {node['name']} is restored")
 
 
 def test_the_commands_of_the_documentation(lab):

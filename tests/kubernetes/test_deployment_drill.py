@@ -5,6 +5,8 @@ import pytest
 from tests.support.drills import started
 from tests.support.kubernetes import require_kubernetes
 
+pytestmark = pytest.mark.programs
+
 
 @pytest.mark.timeout(1200)
 def test_deployment(tmp_path, monkeypatch):

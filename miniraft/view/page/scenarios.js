@@ -24,6 +24,8 @@ export const everybodyFollows = (moment) =>
   moment.leader && moment.alive === moment.total
   && moment.members.every((member) => member.leader === moment.leader.name) && `all follow ${moment.leader.name}`;
 export const acknowledged = (_moment, c) => c.answer?.ok && `acknowledged: ${c.answer.detail}`;
+const caughtUp = (moment) =>
+  moment.members.every(({ log }) => log && log.applied === moment.leader?.log?.last) && everybodyFollows(moment);
 export const refused = (_moment, c) => c.answer && !c.answer.ok && `failed: ${c.answer.text}`;
 export const answers = (value) => (_moment, c) => c.answer?.ok && c.answer.text === value && `the answer is ${value}`;
 export const leftUncommitted = (key) => (moment, c) => {
@@ -253,7 +255,7 @@ export const scenarios = [
         say: (c) => `Start ${list(c.others)} again.`,
         run: (c) => c.others.map(restart),
         expect: "They elect one of them. They refuse to vote for the member that was alone, because its log is behind.",
-        seen: everybodyFollows,
+        seen: caughtUp,
       },
       {
         say: (c) => `Repeat the serializable read from ${c.leader}.`,
