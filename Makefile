@@ -1,7 +1,8 @@
 # make cluster     start three members with TLS on this machine, with a live view; needs only Python 3.11+
 #                  NODES=5 starts five; ARGS=--help lists all options
 # make check       check formatting and types, test the packages that do no I/O: half a minute
-# make test        run all checks and tests
+# make test        the same, and all quick tests that need only Python: five minutes
+# make test-all    also the slow tests, and those that need other programs, such as etcd, Docker or a browser
 # make test-lowest run the quick start with the lowest declared versions of the dependencies
 # make docs        build the documentation as a searchable site, in build/site
 # make playground  serve a whole cluster that runs in a browser tab, on http://127.0.0.1:2377/
@@ -9,14 +10,18 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 
-.PHONY: cluster check test test-lowest lint proto docs playground bench image clean
+.PHONY: cluster check test test-all test-lowest lint lint-python proto docs playground bench image clean
 
 # More workers than processors, because most tests wait for other processes.
 WORKERS ?= 6
 # With cached bytecode, members start three times as fast.
 unexport PYTHONDONTWRITEBYTECODE
+# Nothing is written outside the checkout and the temporary folder.
+export PIP_NO_CACHE_DIR = 1
+# The markers of the tests that only `make test-all` runs
+LONG := slow or programs
 # Tests of the packages that do no I/O
-QUICK := tests/test_architecture.py tests/raft tests/storage tests/member tests/http
+WITHOUT_IO := tests/test_architecture.py tests/raft tests/storage tests/member tests/http
 
 # An empty file that records the last install; a newer pyproject.toml triggers the next one.
 $(VENV)/installed: pyproject.toml
@@ -37,23 +42,32 @@ $(VENV)/installed-playground: $(VENV)/installed
 cluster: $(VENV)/installed
 	$(BIN)/miniraft cluster $(if $(NODES),--nodes $(NODES)) $(ARGS)
 
-# Runs the slow type check in parallel with the tests and prints its output after theirs.
+PYTEST = $(BIN)/pytest --numprocesses $(WORKERS) --dist loadfile --no-loadscope-reorder
+
+# Runs the slow type check in parallel with the quick tests and prints its output after theirs.
 define pytest_and_lint
 	@mkdir -p build
-	$(MAKE) --no-print-directory lint >build/lint.txt 2>&1 & \
-	$(BIN)/pytest --numprocesses $(WORKERS) --dist loadfile --no-loadscope-reorder $(1); tests=$$?; \
+	$(MAKE) --no-print-directory $(1) >build/lint.txt 2>&1 & \
+	$(PYTEST) -m 'not ($(LONG))' $(2); tests=$$?; \
 	wait $$!; lint=$$?; cat build/lint.txt; exit $$((tests + lint))
 endef
 
-# A control plane needs the processors for itself, so its tests come last, one at a time.
+# Fewer of these tests wait, and each worker takes several seconds to start.
+test: WORKERS = 4
 test: $(VENV)/installed-dev
-	$(call pytest_and_lint,--ignore tests/kubernetes)
-	$(BIN)/pytest tests/kubernetes
+	$(call pytest_and_lint,lint-python)
+
+# A control plane needs the processors for itself, so its tests run by themselves, one at a time.
+test-all: test
+	$(BIN)/python -m tests.check_javascript
+	$(PYTEST) -m '$(LONG)' --ignore tests/kubernetes
+	$(BIN)/pytest -m '$(LONG)' tests/kubernetes
+	$(MAKE) --no-print-directory test-lowest
 
 # These tests do not wait for other processes.
 check: WORKERS = auto
 check: $(VENV)/installed-dev
-	$(call pytest_and_lint,$(QUICK))
+	$(call pytest_and_lint,lint,$(WITHOUT_IO))
 
 # An environment of its own, with each `name>=version` of the dependencies as `name==version`.
 LOWEST := build/lowest
@@ -67,12 +81,14 @@ $(LOWEST)/installed: pyproject.toml
 test-lowest: $(LOWEST)/installed
 	$(LOWEST)/bin/pytest tests/test_dependencies.py 'tests/documentation/test_commands.py::test_a_whole_page[README.md]'
 
-lint: $(VENV)/installed-dev
+lint: lint-python
+	$(BIN)/python -m tests.check_javascript
+
+lint-python: $(VENV)/installed-dev
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/python proto/generate.py --check
-	$(BIN)/python -m tests.check_javascript
 
 proto: $(VENV)/installed-dev
 	$(BIN)/python proto/generate.py

@@ -1,4 +1,4 @@
-"""The environment and the order of all tests."""
+"""The environment, the implied markers and the order of all tests."""
 
 import contextlib
 import gc
@@ -7,8 +7,11 @@ import os
 import signal
 from pathlib import Path
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture.providers import AVAILABLE_PROVIDERS
+
+from tests.support import requirements
 
 # The README sets these in the user's terminal. Tests must not talk to that cluster.
 for _name in [name for name in os.environ if name.startswith("ETCD") or name == "MINIRAFT_CLUSTER"]:
@@ -68,6 +71,24 @@ def pytest_sessionstart(session):
     for file in files[begin:] + files[:begin]:
         with contextlib.suppress(Exception):  # pytest reports it when it collects the file
             importlib.import_module(".".join(file.relative_to(session.config.rootpath).with_suffix("").parts))
+
+
+@pytest.fixture(scope="session")
+def other_programs():
+    """Gives tests the marker `programs`. A fixture that needs more than Python asks for this one."""
+
+
+def pytest_itemcollected(item):
+    """Adds the marker `programs` where a fixture or a parameter implies it."""
+    parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
+    names = {one for one in parameters if isinstance(one, str)}
+    if "other_programs" in item.fixturenames or not names.isdisjoint(requirements.REAL_PROGRAMS):
+        item.add_marker(pytest.mark.programs)
+
+
+def pytest_runtest_protocol(item):
+    """Lets `require` check the markers."""
+    requirements.running_test = item
 
 
 def pytest_collection_finish():

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import needs_linux
 
 PROGRAMS = {
     "miniraft": ["miniraft", "--help"],
@@ -29,6 +30,7 @@ def run(arguments, stdout):
     return done.returncode, done.stderr
 
 
+@needs_linux("writes to /dev/full")
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_a_full_disk_a_broken_pipe_and_a_closed_stdout(name):
     with Path("/dev/full").open("wb") as full:

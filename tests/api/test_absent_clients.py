@@ -21,6 +21,7 @@ from tests.support.http2_client import Connection, framed, messages
 from tests.support.http_client import encoded
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import needs_linux
 from tests.support.waiting import until
 from tests.support.watch_client import WatchClient
 
@@ -58,6 +59,7 @@ def resident_bytes():
 
 
 # Watches left unread --------------------------------------------------------------------------
+@needs_linux("reads /proc")
 def test_a_watch_that_grpcio_leaves_unread(api):
     with WatchClient(api.own_channel, reads=False) as unread, WatchClient(api.own_channel) as read:
         unread.ask(b"large")
@@ -252,6 +254,7 @@ def close_after_another_request(connection):
     connection.close()
 
 
+@needs_linux("reads the links in /dev/fd")
 @pytest.mark.parametrize("is_queued", [True, False], ids=["while it waits", "before it is queued"])
 @pytest.mark.parametrize("leave", [close, close_with_a_reset, half_close, close_after_another_request])
 def test_a_lock_waiter_that_disconnects_leaves_the_queue(locked_api, leave, is_queued, capfd):

@@ -16,6 +16,8 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.programs
+
 ENVIRONMENT = {"ETCDCTL_API": "3", "PATH": os.environ["PATH"], "HOME": "/nonexistent"}
 
 

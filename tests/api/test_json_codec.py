@@ -58,6 +58,7 @@ def messages(draw, descriptor, depth=3):
 any_message = st.sampled_from(MESSAGES).flatmap(messages)
 
 
+@pytest.mark.slow
 @settings(max_examples=400)
 @given(any_message)
 def test_reads_and_writes_as_protobuf_does(message):

@@ -223,6 +223,7 @@ REQUESTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "name"),
     [(kind, name) for kind in (Grpc, Json) for name in REQUESTS if (kind, name) != (Json, "range stream")],

@@ -141,6 +141,7 @@ def test_memory_with_and_without_mapped_files():
     assert memory_bytes("VmHWM:\t 9 kB\nVmRSS:\t 3 kB\nRssAnon:\t 1 kB\nRssFile:\t 2 kB\n") == (3072, 1024)
 
 
+@pytest.mark.slow
 def test_a_small_cluster_on_real_members(tmp_path):
     size, report = Size(0.004, interval_seconds=60), Report()
     make = systems(None, make_certificate(tmp_path), flags=FLAGS)["miniraft"]
@@ -166,6 +167,7 @@ def test_a_small_cluster_on_real_members(tmp_path):
         assert f"{shapes.pod_key(size.pods - 1).decode()}: a list differs from the last write" in faults.wrong
 
 
+@pytest.mark.slow
 def test_the_command(tmp_path):
     options = ["--no-etcd", "--scale=0.002", "--seconds=2", "--rounds=1", f"--json={tmp_path / 'out'}"]
     command = [sys.executable, "-m", "benchmarks.kubernetes", *options]

@@ -21,6 +21,7 @@ from miniraft.certs.folder import Folder, Owner
 from miniraft.certs.hosts import CertificateNames
 from miniraft.certs.make import Member, Request, make, parse_member
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import require
 
 TWO_MEMBERS = Request((Member("n1", ("10.0.0.1", "n1.example")), Member("n2", ())))
 
@@ -294,8 +295,9 @@ def test_concurrent_runs_create_one_set(tmp_path):
     assert {o.action for o in make(Folder(folder), TWO_MEMBERS)} == {"kept"}
 
 
-@pytest.mark.skipif(os.getuid() != 0, reason="only root can change the owner of a file")
+@pytest.mark.programs
 def test_the_owner_gets_everything_but_the_authorities_keys(tmp_path):
+    require(os.getuid() == 0, "changing the owner of a file", "run the tests as root")
     folder = tmp_path / "out"
     make(Folder(folder, Owner(12345, 23456)), TWO_MEMBERS)
     for path in folder.iterdir():

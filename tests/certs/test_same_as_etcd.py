@@ -35,7 +35,7 @@ WE_ACCEPT = {*forms.ACCEPTED, *forms.ONLY_OPENSSL_ACCEPTS}
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory):
+def made(tmp_path_factory, other_programs):
     folder = tmp_path_factory.mktemp("forms")
     return {name: make(forms.Maker(folder / name)) for name, make in FORMS.items()}
 
@@ -164,6 +164,7 @@ def test_members_verdict_on_each_other_and_their_warnings_agree(made, version):
     assert {name for name, files in made.items() if starts_silently(files)} == expected
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize(
     ("form", "cause"),
     [
@@ -188,6 +189,7 @@ def test_the_advised_command_mends_the_certificate(tmp_path, form, cause):
     assert members_connect(mended)
 
 
+@pytest.mark.programs
 def test_an_accepted_certificate_does_not_become_an_authority(tmp_path):
     """Not even one that says it is: its own authority allows none below itself."""
     maker = forms.Maker(tmp_path)
@@ -211,6 +213,7 @@ def test_an_accepted_certificate_does_not_become_an_authority(tmp_path):
             shake_hands(maker.files(presented))
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize(("usage", "missing"), [("serverAuth", "client"), ("clientAuth", "server")])
 def test_a_certificate_for_one_end_is_refused_at_the_other(tmp_path, usage, missing):
     files = forms.direct({"extendedKeyUsage": usage, "nsCertType": "server,client"})(forms.Maker(tmp_path))
@@ -219,6 +222,7 @@ def test_a_certificate_for_one_end_is_refused_at_the_other(tmp_path, usage, miss
     assert f"does not allow {missing} authentication" in warning.message
 
 
+@pytest.mark.programs
 def test_a_separate_certificate_for_calling_peers_causes_no_warning(tmp_path):
     maker = forms.Maker(tmp_path)
     files = forms.direct({"extendedKeyUsage": "serverAuth"})(maker)
@@ -257,6 +261,7 @@ HOSTS = [  # the name in the certificate, the host in the URL, and whether they 
 ]
 
 
+@pytest.mark.programs
 def test_host_names_match_as_in_etcd(tmp_path):
     """etcd matches --client-cert-allowed-hostname with the function that its clients use for servers."""
     maker = forms.Maker(tmp_path)

@@ -9,14 +9,14 @@ from tests.support.server_under_test import PROGRAMS
 
 
 @pytest.fixture(scope="module")
-def clusters(tmp_path_factory):
+def clusters(tmp_path_factory, other_programs):
     """Three members of miniraft and of each etcd, shared by the tests of a file."""
     with running_clusters(tmp_path_factory, installed_programs()) as clusters:
         yield clusters
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
+def cluster(tmp_path_factory, other_programs):
     """Three members of etcd, or of miniraft if etcd is missing."""
     with running_clusters(tmp_path_factory, installed_programs()[-1:]) as (cluster,):
         yield cluster

@@ -157,6 +157,7 @@ with client.watch("quiet") as watch:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
 def test_gevent(tls, etcd, secure, set_variables):
     set_variables(**({"ENDPOINTS": secure[0], **secure[1]} if tls else {"ENDPOINTS": etcd.endpoint}))

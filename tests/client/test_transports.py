@@ -379,6 +379,7 @@ def test_arguments_that_do_not_fit_are_explained(kind):
             kind(**arguments)
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("key", ["ed25519", "ec -pkeyopt ec_paramgen_curve:P-521"], ids=["Ed25519", "P-521"])
 def test_key_types_that_grpcio_refuses(key, tmp_path):
     files = direct(key=key)(Maker(tmp_path))

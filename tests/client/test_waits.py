@@ -89,6 +89,7 @@ def test_every_public_call_is_listed():
     assert listed <= waiting | others
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", INJECTIONS)
 @pytest.mark.parametrize("call", CALLS)
 def test_at_every_wait(injector, call, kind):
@@ -122,6 +123,7 @@ def disturbed(work, disturb, step):
 
 
 # KeyboardInterrupt can come between making a coroutine and running it, or while a socket has no owner.
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore:coroutine .* was never awaited")
 @pytest.mark.parametrize("error", [ClosedError, KeyboardInterrupt])
 def test_a_signal_handler_between_any_two_steps_of_a_request(address, error):

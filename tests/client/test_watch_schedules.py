@@ -45,6 +45,7 @@ def expected(cluster, first, last):
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block", range(6))
 def test_every_event_arrives_once_and_in_order(block):
     async def main(runtime):

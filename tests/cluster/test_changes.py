@@ -69,6 +69,7 @@ def names(supervisor):
     return [member.name for member in supervisor.model.members]
 
 
+@pytest.mark.slow
 @async_test
 async def test_one_member_grows_to_three_which_survive_a_stop_and_a_restore(tmp_path):
     snapshot = tmp_path / "backup.db"

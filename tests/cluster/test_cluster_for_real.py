@@ -86,6 +86,7 @@ def shell(folder, script):
     return result.stdout
 
 
+@pytest.mark.slow
 def test_a_snapshot_is_restored_for_all_members(tmp_path):
     base = free_ports(6)[0]
     with running(tmp_path, "--base-port", str(base), "--no-web") as cluster:
@@ -178,6 +179,7 @@ def test_without_tls_and_its_environment(tmp_path):
         assert cluster.stop() == 0
 
 
+@pytest.mark.slow
 def test_changing_the_size_requires_confirmation(tmp_path):
     base = str(free_ports(7)[0])
     command = [sys.executable, "-m", "miniraft", "cluster", "--nodes", "3", "--no-web", "--base-port", base]
@@ -276,6 +278,7 @@ def test_the_hint_for_a_port_in_use_does_not_delete_existing_data(tmp_path):
     assert "make cluster ARGS='--base-port 12379 --data-dir cluster-data-2'\n" in result.stderr
 
 
+@pytest.mark.programs
 def test_etcdctl_connects_with_the_printed_environment(tmp_path):
     etcdctl = real_binary("etcdctl")
     with running(tmp_path, "--base-port", str(free_ports(6)[0])) as cluster:
@@ -309,6 +312,7 @@ class Tmux:
         return until(lambda: re.search(pattern, self.screen()), lambda: f"no {pattern!r} in\n{self.screen()}")
 
 
+@pytest.mark.programs
 def test_the_live_view_in_a_terminal(tmp_path):
     require(shutil.which("tmux") is not None, "tmux", "install it with: apt-get install tmux")
     tmux = Tmux(tmp_path)

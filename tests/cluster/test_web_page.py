@@ -9,6 +9,8 @@ from tests.support.browser import running_browser, wait_for_text
 from tests.support.free_ports import free_ports
 from tests.support.local_cluster import running
 
+pytestmark = pytest.mark.programs
+
 PATIENCE_MS = 60_000
 NETWORK_CHANGED = "ERR_NETWORK_CHANGED"  # caused by concurrent Docker tests; the page reloads
 LEADS = re.compile(r"^(n\d) leads in term (\d+)$")

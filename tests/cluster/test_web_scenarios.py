@@ -9,6 +9,8 @@ from tests.support.free_ports import free_ports
 from tests.support.local_cluster import running
 from tests.support.scenarios import run_scenario, titles
 
+pytestmark = pytest.mark.programs
+
 AGREE = r"all logs end with entry \d+ of term \d+"
 # In the order that needs the fewest changes of size, with what the page has to observe on the way.
 SCENARIOS = {

@@ -10,6 +10,8 @@ from tests.conformance.server import GRPC, JSON, both_running
 from tests.support.auth_client import Failure
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.programs
+
 QUOTA_BYTES = 2_000_000
 FLAGS = ("--quota-backend-bytes", str(QUOTA_BYTES))
 THIS = "THIS MEMBER"  # placeholder for the member's own id, which differs between the servers

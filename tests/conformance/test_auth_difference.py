@@ -11,6 +11,8 @@ from tests.conformance.requests import mixed
 from tests.conformance.server import GRPC, anonymize, both_running, protocols
 from tests.support.auth_client import Failure
 
+pytestmark = pytest.mark.programs
+
 _FLAGS = ("--bcrypt-cost", "4")
 
 USERS = ("root", "ann", "bob")

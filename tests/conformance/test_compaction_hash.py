@@ -12,6 +12,8 @@ from tests.support.auth_client import Failure, GrpcClient
 from tests.support.dict_store import DictStore
 from tests.support.server_under_test import running_etcd
 
+pytestmark = pytest.mark.programs
+
 
 class Pair:
     """A real etcd and a keyspace that get the same writes."""

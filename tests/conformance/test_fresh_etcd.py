@@ -11,6 +11,8 @@ from tests.conformance.server import Server
 from tests.support.auth_client import Failure
 from tests.support.server_under_test import running_etcd
 
+pytestmark = pytest.mark.programs
+
 
 @pytest.fixture
 def pair(tmp_path):

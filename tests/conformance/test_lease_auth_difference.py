@@ -12,6 +12,8 @@ from tests.support.auth_client import Failure, GrpcClient
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import MINIRAFT, running_etcd, running_server
 
+pytestmark = pytest.mark.programs
+
 FAST_BCRYPT = ("--bcrypt-cost", "4")
 # User: what it may do with the keys in [a, b).
 PERMISSIONS = {"rw": Permission.READWRITE, "ro": Permission.READ, "wo": Permission.WRITE, "none": None}

@@ -13,6 +13,8 @@ from tests.support.http_client import post
 from tests.support.server_under_test import FAST_ELECTION
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.programs
+
 IDS = [1, 2, 7, 0x7FFFFFFFFFFFFFFF, -1, -(1 << 63)]
 UNKNOWN_ID = 99
 KEYS = [b"a", b"b", b"c", b"lease/d"]

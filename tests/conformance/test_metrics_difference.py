@@ -19,6 +19,8 @@ from tests.support.real_etcd import real_binary
 from tests.support.waiting import retry_until
 from tests.support.watch_client import WatchClient
 
+pytestmark = pytest.mark.programs
+
 _FLAGS = (
     *("--unsafe-no-fsync", "--bcrypt-cost", "4", "--log-level", "warn"),
     *("--heartbeat-interval", "100", "--election-timeout", "2000"),  # no election during the workload

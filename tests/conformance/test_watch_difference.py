@@ -30,6 +30,8 @@ from tests.conformance.server import (
 from tests.storage.keyspace.helpers import delete_operation, put_operation
 from tests.support.patience import PATIENCE_SECONDS
 
+pytestmark = pytest.mark.programs
+
 KEYS = [b"a", b"b", b"ba", b"c", b"d"]
 RANGES = [
     *((key, b"") for key in KEYS),

@@ -11,6 +11,7 @@ from tests.contention.verdict import problems
 A, B = f"{LOCK}/a", f"{LOCK}/b"
 
 
+@pytest.mark.slow
 def test_eight_processes_and_every_fault_once(tmp_path):
     with Cluster("miniraft", tmp_path) as cluster, Director(cluster, tmp_path, seed=1) as director:
         assert director.run(lambda: False) == []

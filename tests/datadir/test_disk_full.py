@@ -19,7 +19,7 @@ DISK_BYTES = 4 << 20
 
 
 @pytest.fixture
-def small_disk(tmp_path):
+def small_disk(tmp_path, other_programs):
     """A file system of 4 MiB."""
     with mounted_disk(tmp_path / "small", DISK_BYTES) as folder:
         yield folder

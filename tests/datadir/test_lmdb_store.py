@@ -21,6 +21,7 @@ from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import needs_linux
 from tests.support.store_commits import commit_all
 
 PAGE_BYTES = 4096
@@ -142,6 +143,7 @@ def test_a_full_map_is_a_full_disk_and_loses_nothing_committed(tmp_path, monkeyp
     store.close()
 
 
+@needs_linux("limits the address space")
 def test_a_limited_address_space_gets_a_smaller_map(tmp_path):
     script = (
         "import resource, sys; from pathlib import Path\n"

@@ -201,12 +201,14 @@ def trace(path, mode):
     return events
 
 
+@pytest.mark.programs
 def test_lmdb_syncs_data_pages_before_it_writes_the_meta_page(tmp_path):
     commit = ["pages", "sync", "meta"]
     events = trace(tmp_path / "db", "safe")
     assert events == [*commit, "rename", "folder sync", *commit * 4]
 
 
+@pytest.mark.programs
 def test_the_trace_shows_when_nothing_is_synced(tmp_path):
     events = trace(tmp_path / "db", "unsafe")
     assert events[-1:] == ["unsynced meta"]

@@ -154,6 +154,7 @@ def syncs(folder, mode):
     return found
 
 
+@pytest.mark.programs
 def test_every_sync_of_the_log_makes_a_system_call(tmp_path):
     created = ["pwrite64", "fsync", "rename", "folder sync"]
     appended = ["pwrite64", "fdatasync"]

@@ -35,6 +35,7 @@ async def sync(syncer, descriptor):
         return await done
 
 
+@pytest.mark.programs
 def test_the_kernel_reports_each_completed_sync(file):
     async def scenario():
         kernel = kernel_sync()
@@ -44,6 +45,7 @@ def test_the_kernel_reports_each_completed_sync(file):
     asyncio.run(scenario())
 
 
+@pytest.mark.programs
 def test_the_kernel_refuses_descriptors_that_are_not_files():
     async def scenario():
         kernel = kernel_sync()

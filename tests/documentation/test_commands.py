@@ -50,7 +50,7 @@ def prepare_environment(folder):
 
 
 @pytest.fixture(scope="module")
-def clone(tmp_path_factory):
+def clone(tmp_path_factory, other_programs):
     """A clone in which `make cluster` needs no installation, because the namespace has no network access."""
     wrapper = subprocess.run([*_IN_NAMESPACE, "true"], capture_output=True, timeout=300)
     require(wrapper.returncode == 0, "a network namespace", "run as root or allow user namespaces, on Linux")
@@ -143,6 +143,7 @@ def test_a_wrong_page_is_detected(tmp_path):
         assert (problem in done.stdout) if problem else (done.returncode == 0), done.stdout
 
 
+@pytest.mark.programs
 def test_examples_for_other_machines():
     """Examples for other machines are not run, but their programs, commands and flags must exist."""
     for page in PAGES:

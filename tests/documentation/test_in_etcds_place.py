@@ -115,6 +115,7 @@ def start_units(machines, folder, program=None):
                 pass
 
 
+@pytest.mark.slow
 def test_the_unit_forms_a_cluster(machines, tmp_path_factory):
     start_units(machines, tmp_path_factory.mktemp("run"))
     with machines.client("n1") as first, machines.client("n3") as third:
@@ -123,6 +124,7 @@ def test_the_unit_forms_a_cluster(machines, tmp_path_factory):
     assert machines.stop() == [0, 0, 0]
 
 
+@pytest.mark.programs
 def test_the_unit_continues_where_etcd_stopped(machines, tmp_path_factory):
     start_units(machines, tmp_path_factory.mktemp("run"), real_binary("etcd"))
     with machines.client("n1") as client:

@@ -15,6 +15,7 @@ ROOT = Path(__file__).parents[2]
 OUTSIDE_DOCS = ["README.md", "CONTRIBUTING.md", "certs/README.md", "benchmarks/README.md"]
 
 
+@pytest.mark.programs
 @pytest.mark.timeout(600)
 def test_it_builds_without_a_warning(tmp_path, monkeypatch, capfd):
     is_there = importlib.util.find_spec("zensical") is not None

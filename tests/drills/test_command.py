@@ -90,6 +90,7 @@ def test_hints_come_one_by_one(learner):
     assert "cp1/opt/backup/etcd.db" in learner.drill("task")
 
 
+@pytest.mark.programs
 def test_the_environment_leads_away_from_other_clusters(learner, monkeypatch):
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", "other")
     monkeypatch.setenv("KUBECONFIG", "mine")
@@ -108,6 +109,7 @@ def test_a_running_drill_is_not_replaced(learner):
     assert "Back up etcd" in learner.drill("task")
 
 
+@pytest.mark.slow
 def test_wrong_starts_change_nothing(tmp_path):
     (tmp_path / "mine.txt").touch()
     new = tmp_path / "new"
@@ -146,6 +148,7 @@ def delete(learner):
     learner.folder.rename(learner.folder.with_name("trash"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", [stop, forget, delete])
 def test_nothing_is_left_running(tmp_path, end):
     with started("backup", tmp_path) as learner:

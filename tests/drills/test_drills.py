@@ -15,6 +15,8 @@ from tests.support.real_etcd import real_binary
 from tests.support.requirements import require_program
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 SNAPSHOT = "cp1/opt/backup/etcd.db"
 PKI = "cp1/etc/kubernetes/pki"
 
@@ -51,7 +53,7 @@ def moved(learner, *places, to="etcd-restored"):
 FLAG, MOUNT, HOST = "--data-dir=", "mountPath: ", " path: "
 
 
-@pytest.mark.parametrize("tools", ["ours", "etcd's"])
+@pytest.mark.parametrize("tools", ["ours", pytest.param("etcd's", marks=pytest.mark.programs)])
 def test_restore(tmp_path, tools):
     folder = real_binary("etcdutl").parent if tools == "etcd's" else None
     with started("restore", tmp_path, folder) as learner:
@@ -98,6 +100,7 @@ def test_restore_by_hand_and_in_place(tmp_path):
         learner.solved()
 
 
+@pytest.mark.programs
 def test_certificate(tmp_path):
     require_program("openssl")
     with started("certificate", tmp_path) as learner:

@@ -85,6 +85,7 @@ def test_alarm_defrag_hash_compaction(etcdctl, address):
     assert etcdctl("endpoint", "hashkv") == hashed
 
 
+@pytest.mark.programs
 def test_snapshot(etcdctl, tmp_path):
     etcdctl("put", "saved", "in the snapshot")
     file = tmp_path / "snapshot.db"
@@ -100,6 +101,7 @@ def test_snapshot(etcdctl, tmp_path):
     assert json.loads(status.stdout)["totalKey"] >= 1
 
 
+@pytest.mark.programs
 def test_move_leader_and_alarms_in_a_cluster(tmp_path):
     with Processes(tmp_path) as processes:
         members = [processes.new(f"n{number}") for number in (1, 2, 3)]

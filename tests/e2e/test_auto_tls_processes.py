@@ -70,6 +70,7 @@ def test_generated_files_are_laid_out_as_in_etcd(cluster):
     assert created == [str(cluster.folder / f"n1/fixtures/{side}/cert.pem") for side in ("peer", "client")]
 
 
+@pytest.mark.programs
 def test_a_client_can_trust_the_certificate_as_its_ca(cluster):
     program = PROGRAMS["etcdctl-3.5"]()
     own, other = (str(cluster.folder / name / "fixtures/client/cert.pem") for name in ("n1", "n2"))
@@ -83,6 +84,7 @@ def test_a_client_can_trust_the_certificate_as_its_ca(cluster):
         del cluster.flags
 
 
+@pytest.mark.programs
 def test_a_restart_reuses_the_certificates(cluster):
     program = PROGRAMS["etcdctl-3.5"]()
     before = cluster.fixtures()

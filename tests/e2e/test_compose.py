@@ -21,6 +21,8 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.programs
+
 
 class Writer(threading.Thread):
     """Puts numbered keys through each member in turn until it is stopped; records the acknowledged ones."""

@@ -12,6 +12,8 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import retry_until
 
+pytestmark = pytest.mark.programs
+
 
 @pytest.fixture
 def processes(tmp_path):

@@ -60,6 +60,7 @@ def id_of(contact, wanted):
     return next(member.ID for member in contact.members() if list(member.peerURLs) == [wanted.peer_url])
 
 
+@pytest.mark.slow
 def test_one_member_grows_to_five_and_shrinks_back_under_load(processes):
     members = [processes.new(f"n{number}") for number in range(1, 6)]
     n1, n2, n3, n4, n5 = members
@@ -113,6 +114,7 @@ def test_one_member_grows_to_five_and_shrinks_back_under_load(processes):
     assert "quorum 1→2 of 2 voters" in n1.log()
 
 
+@pytest.mark.slow
 def test_a_replaced_member_cannot_return_with_its_old_data(processes):
     n1, n2, n3 = members = [processes.new(f"n{number}") for number in (1, 2, 3)]
     for member in members:

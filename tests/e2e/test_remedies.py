@@ -18,6 +18,8 @@ from tests.support.member_processes import Processes, initial_cluster, wait_for_
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import retry_until, until
 
+pytestmark = pytest.mark.slow
+
 
 class Operator:
     """Runs a cluster, and remembers what it has acknowledged."""

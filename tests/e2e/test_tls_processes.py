@@ -61,6 +61,7 @@ def test_a_killed_leader_is_replaced_and_rejoins(cluster):
     assert cluster.run(program, "get", "after", "--print-value-only", names=[leader]) == "2\n"
 
 
+@pytest.mark.programs
 def test_killing_all_members_at_once_loses_no_write(cluster):
     program = PROGRAMS["etcdctl-3.5"]()
     cluster.wait_leader()

@@ -54,6 +54,7 @@ def test_clients_that_meet_the_restrictions_are_served(cluster, program):
     assert found.split() == [f"/strict/{name}" for name in NAMES]
 
 
+@pytest.mark.programs
 def test_a_client_certificate_still_names_the_user(cluster):
     """The restrictions do not affect authentication by common name."""
     program = PROGRAMS["etcdctl-3.5"]()

@@ -37,7 +37,7 @@ def running_compared_servers(folder, *flags):
 
 
 @pytest.fixture(scope="module")
-def servers(tmp_path_factory):
+def servers(tmp_path_factory, other_programs):
     """Servers to compare, without TLS."""
     with running_compared_servers(tmp_path_factory.mktemp("compared")) as compared:
         yield compared

@@ -37,6 +37,7 @@ def without_times(outcome):
     return Outcome(outcome.code, _TOOK.sub(b"TOOK", outcome.out), outcome.err)
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize(
     ("words", "output"),
     [
@@ -63,6 +64,7 @@ def test_equal_in_every_format(server, words, output):
     assert ours.code == 0
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("output", ["simple", "json", "fields"])
 @pytest.mark.parametrize("flags", [(), ("--cluster",)])
 def test_health_differs_in_times_only(server, output, flags):
@@ -70,6 +72,7 @@ def test_health_differs_in_times_only(server, output, flags):
     assert (ours.out, ours.code) == (real.out, 0)
 
 
+@pytest.mark.programs
 def test_the_health_table_has_the_same_cells(server):
     def cells(outcome):  # without their padding, which depends on the time
         lines = without_times(outcome).out.decode().splitlines()
@@ -80,12 +83,14 @@ def test_the_health_table_has_the_same_cells(server):
     assert [server, "true", "TOOK", ""] in cells(ours)
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("words", ["member list", "endpoint status", "endpoint hashkv"])
 def test_tables_are_drawn_as_in_etcdctl_3_4(server, words):
     real, ours = both_when_stable(server, *words.split(), "-w", "table", old=True)
     assert ours.out == real.out
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("words", ["member list", "endpoint status", "endpoint hashkv"])
 def test_tables_have_the_content_of_3_5(server, words):
     real, ours = both_when_stable(server, *words.split(), "-w", "table")
@@ -151,12 +156,14 @@ def test_validating_and_cancelling_a_downgrade(servers):
     assert (cancelled.code, cancelled.out) == (0, b"Downgrade cancel success, cluster version 3.7\n")
 
 
+@pytest.mark.programs
 def test_protobuf_answers_are_equal(server):
     for words in ("member list", "alarm list"):
         real, ours = both(server, *words.split(), "-w", "protobuf")
         assert ours.out == real.out
 
 
+@pytest.mark.programs
 def test_moving_the_leadership_to_the_leader(server):
     member = run_ours("--endpoints", server, "member", "list").out.decode().split(",")[0]
     for output in ("simple", "json"):
@@ -164,6 +171,7 @@ def test_moving_the_leadership_to_the_leader(server):
         assert (ours.out, ours.code) == (real.out, 0)
 
 
+@pytest.mark.programs
 def test_a_learner_from_addition_to_removal(program, tmp_path):
     """Each program adds a member of its own; the answers differ in the identifiers only."""
     with running_server(tmp_path, program=program) as address:
@@ -205,6 +213,7 @@ def _without_ids(outcome, member, number, output):
     return outcome.code, sorted(parts), outcome.last_error
 
 
+@pytest.mark.programs
 def test_alarms(program, tmp_path):
     with running_server(tmp_path, "--quota-backend-bytes", "100000", program=program) as address:
         filled = fill(address)
@@ -245,6 +254,7 @@ def fill(address):
     raise AssertionError("the quota was never reached")
 
 
+@pytest.mark.programs
 def test_move_leader_in_a_cluster_of_three(program, tmp_path):
     peers = {name: f"http://127.0.0.1:{free_port()}" for name in ("m1", "m2", "m3")}
     cluster = ",".join(f"{name}={url}" for name, url in peers.items())

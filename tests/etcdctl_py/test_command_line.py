@@ -16,7 +16,7 @@ from tests.support.etcdctl import ROOT as REPOSITORY
 from tests.support.etcdctl import run_ours, run_process, run_real, without_program_name
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.requirements import require_program
+from tests.support.requirements import needs_linux, require_program
 
 
 def commands(group=ROOT, path=()):
@@ -56,6 +56,7 @@ def test_flags_are_parsed_alike(servers, words):
     assert servers.compare(*words).code == 0
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize(
     "words",
     [
@@ -149,6 +150,7 @@ def test_the_version_is_that_of_the_etcd_api():
 # --- variables ---
 
 
+@pytest.mark.programs
 def test_variables_set_flags(server):
     environment = {"ETCDCTL_ENDPOINTS": f"http://{server}", "ETCDCTL_WRITE_OUT": "json", "ETCDCTL_API": "3"}
     real = run_real("get", "k", environment=environment)
@@ -156,6 +158,7 @@ def test_variables_set_flags(server):
     assert (ours.out, ours.err) == (real.out, b"")
 
 
+@pytest.mark.programs
 def test_a_flag_and_its_variable_together_are_refused(server):
     environment = {"ETCDCTL_ENDPOINTS": server}
     assert run_real("get", "k", "--endpoints", server, environment=environment).code == 1
@@ -216,6 +219,7 @@ def test_what_completion_offers(words, offered):
     assert [line.split("\t")[0] for line in lines] == offered
 
 
+@pytest.mark.programs
 def test_bash_accepts_its_script():
     require_program("bash")
     done = subprocess.run(["bash", "-n"], input=run_ours("completion", "bash").out, capture_output=True)
@@ -308,6 +312,7 @@ def test_a_hint_names_an_option_by_the_variable_it_came_from():
     assert "give only the one to copy in ETCDCTL_ENDPOINTS" in several.error_text
 
 
+@needs_linux("writes to /dev/full")
 def test_a_full_disk_is_reported(server):
     with open("/dev/full", "wb") as full:  # noqa: PTH123 (a device)
         process = subprocess.run(

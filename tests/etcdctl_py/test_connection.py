@@ -262,6 +262,7 @@ def same_output(*words):
     return as_in_3_5(run_ours(*words)).out == run_real(*words).out
 
 
+@pytest.mark.programs
 def test_a_certificate_is_enough_to_authenticate_a_user(program, tmp_path, authority):
     """Over the JSON gateway it would not be."""
     issued, root, ann = (authority.issue(name) for name in ("guarded", "root", "ann"))
@@ -282,6 +283,7 @@ def test_a_certificate_is_enough_to_authenticate_a_user(program, tmp_path, autho
         assert run(root, "put", "k", "w").out == b"OK\n"
 
 
+@pytest.mark.programs
 def test_tls_and_mutual_tls_work(tls_server, mutual_tls_server, authority):
     client = authority.issue("client")
     identity = ("--cert", client.cert_file, "--key", client.key_file)
@@ -407,6 +409,7 @@ def test_a_server_that_is_not_etcd():
         assert "peer port" in stderr
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize(
     ("code", "text"),
     [
@@ -464,6 +467,7 @@ def test_a_port_that_speaks_only_grpc():
         assert "peer port" in stderr
 
 
+@pytest.mark.programs
 def test_the_peer_port_is_recognized(program, tmp_path):
     peer = f"http://127.0.0.1:{free_port()}"
     flags = (
@@ -530,6 +534,7 @@ def test_endpoint_health_names_each_cause(server):
     assert '"error":"connection refused' in table
 
 
+@pytest.mark.programs
 def test_endpoint_status_shows_the_others(server):
     closed = f"127.0.0.1:{free_port()}"
     for words, attempt in (("status", "get the status of"), ("hashkv", "get the hash of")):

@@ -13,6 +13,7 @@ from tests.support.dns_server import dns_records
 from tests.support.etcdctl import run_ours, run_process, run_real
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import needs_linux
 from tests.support.server_under_test import PROGRAMS, Tls, running_etcd, running_server
 
 LONGEST = "2562047h47m16s"  # 292 years
@@ -20,7 +21,7 @@ PATIENT = f"--command-timeout={PATIENCE_SECONDS}s"
 
 
 @pytest.fixture(scope="module")
-def listeners(tmp_path_factory, authority):
+def listeners(tmp_path_factory, authority, other_programs):
     """A real etcd with two ports and three sockets; yields the values for the spellings below."""
     folder = tmp_path_factory.mktemp("listeners")
     issued = authority.issue("listeners", ("localhost", "127.0.0.1", "proven.test"))
@@ -125,6 +126,7 @@ def test_what_is_no_endpoint(written):
         address(written, tls=False)
 
 
+@needs_linux("uses an abstract socket")
 def test_an_abstract_socket():
     name = f"miniraft-test-{free_port()}"
     with socket.socket(socket.AF_UNIX) as listener:
@@ -158,6 +160,7 @@ def test_endpoints_from_the_dns(listeners, authority, monkeypatch):
 # --- durations ---
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("value", ["0", "-1s", "1ns", "1000h", "30000h", LONGEST])
 @pytest.mark.parametrize("flag", [flag.long for flag in GLOBAL_FLAGS if flag.kind is DURATION])
 def test_every_duration(server, flag, value):
@@ -166,6 +169,7 @@ def test_every_duration(server, flag, value):
     assert (ours.code, ours.out, ours.last_error) == (real.code, real.out, real.last_error)
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("value", ["0", LONGEST])
 @pytest.mark.parametrize("command", ["lease list", "user list", "lock name true --ttl=9000000000"])
 def test_commands_without_a_timeout_take_any(server, command, value):

@@ -54,6 +54,7 @@ def test_inspecting_a_lease(servers, output):
         compare_seconds(servers, *words, "-w", output)
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("output", ["simple", "json", "fields"])
 def test_granting_and_revoking(server, output):
     def grant_and_revoke(run):
@@ -128,6 +129,7 @@ def test_keep_alive_renews_until_the_lease_is_gone(server):
     assert ours.code == 0
 
 
+@pytest.mark.programs
 def test_defrag(server):
     for words in (("defrag",), ("defrag", "--cluster")):
         real, ours = (run("--endpoints", server, *words) for run in (run_real, run_ours))
@@ -138,6 +140,7 @@ def test_defrag(server):
     assert "Failed to defragment etcd member[127.0.0.1:1] (connection refused" in ours.error_text
 
 
+@pytest.mark.programs
 def test_a_snapshot_is_complete_private_and_readable(server, tmp_path):
     for index in range(20):
         run_ours("--endpoints", server, "put", f"snapshot/{index}", stdin=b"x" * 50_000)
@@ -170,6 +173,7 @@ def test_check_perf_reports_pass_or_fail(server, monkeypatch):
     assert run_ours("--endpoints", server, "get", "/etcdctl-check-perf/", "--prefix").out == b""
 
 
+@pytest.mark.programs
 def test_check_perf_refuses_a_prefix_in_use(server):
     run_ours("--endpoints", server, "put", "/used/1", "x")
     real, ours = (

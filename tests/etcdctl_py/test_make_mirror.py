@@ -49,7 +49,7 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def sites(tmp_path_factory):
+def sites(tmp_path_factory, other_programs):
     """A source and a destination of each kind."""
     with contextlib.ExitStack() as stack:
         yield {
@@ -241,7 +241,7 @@ class SiteWithAuth(Site):
 
 
 @pytest.fixture(scope="module", params=KINDS)
-def secured(request, tmp_path_factory):
+def secured(request, tmp_path_factory, other_programs):
     """Yields a server with mutual TLS, its client's files, and a server of the other kind with users."""
     authority = Authority(tmp_path_factory.mktemp("authority"))
     client, server = authority.issue("client"), authority.issue("server")

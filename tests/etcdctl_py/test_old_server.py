@@ -5,6 +5,8 @@ import pytest
 from tests.support.etcdctl import run_ours, run_real
 from tests.support.server_under_test import PROGRAMS, running_server
 
+pytestmark = pytest.mark.programs
+
 
 @pytest.fixture(scope="module")
 def old_server(tmp_path_factory):

@@ -51,6 +51,7 @@ def etcdutl_in_process(monkeypatch):
 # --- status ---
 
 
+@pytest.mark.programs
 @pytest.mark.usefixtures("etcdutl_in_process")
 @pytest.mark.parametrize("output_format", ["simple", "json", "fields", "protobuf", "xml"])
 def test_status_is_shown_alike(each_snapshot, output_format):
@@ -60,6 +61,7 @@ def test_status_is_shown_alike(each_snapshot, output_format):
     assert (ours.code == 0) == (output_format in {"simple", "json", "fields"})
 
 
+@pytest.mark.programs
 def test_status_draws_a_table_of_the_same_figures(each_snapshot):
     path = str(each_snapshot)
     figures = run_real("snapshot", "status", path).out.decode().strip().split(", ")
@@ -72,6 +74,7 @@ def test_status_draws_a_table_of_the_same_figures(each_snapshot):
     assert [cell.strip() for cell in cells.strip("|").split("|")] == figures
 
 
+@pytest.mark.programs
 def test_the_format_may_come_from_the_variable(snapshot):
     """As everywhere else; the real etcdctl ignores the variable for this one command."""
     words = ("snapshot", "status", str(snapshot))
@@ -79,6 +82,7 @@ def test_the_format_may_come_from_the_variable(snapshot):
     assert ours.out == run_real(*words, "-w", "json").out
 
 
+@pytest.mark.programs
 @pytest.mark.usefixtures("etcdutl_in_process")
 def test_the_status_of_an_empty_store(program, tmp_path):
     path = str(tmp_path / "empty.db")
@@ -89,6 +93,7 @@ def test_the_status_of_an_empty_store(program, tmp_path):
         assert run_ours(*words).out == run_real(*words).out
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("command", ["status", "restore"])
 def test_the_deprecation_comes_first_and_names_both_programs(snapshot, tmp_path, command):
     flags = ("--data-dir", str(tmp_path / "data")) if command == "restore" else ()
@@ -107,6 +112,7 @@ def test_the_deprecation_comes_first_and_names_both_programs(snapshot, tmp_path,
 # --- errors ---
 
 
+@pytest.mark.programs
 @pytest.mark.usefixtures("etcdutl_in_process")
 @pytest.mark.parametrize(
     "words",
@@ -134,6 +140,7 @@ def test_errors_are_equal(snapshot, tmp_path, monkeypatch, words):
     assert ours.code != 0
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize(
     "words",
     [
@@ -149,6 +156,7 @@ def test_bad_flags_give_the_same_error(words):
     assert ours.out == b""
 
 
+@pytest.mark.programs
 @pytest.mark.usefixtures("etcdutl_in_process")
 @pytest.mark.parametrize(
     ("words", "cause"),
@@ -166,6 +174,7 @@ def test_restore_errors_name_the_same_cause(snapshot, tmp_path, monkeypatch, wor
     assert cause in real.last_error
 
 
+@pytest.mark.programs
 def test_a_file_name_is_not_parsed_as_a_flag_and_the_working_directory_is_not_imported(
     snapshot, tmp_path, monkeypatch
 ):
@@ -257,6 +266,7 @@ class ControlPlane:
         return outcome
 
 
+@pytest.mark.slow
 def test_the_backup_and_restore_drill(tmp_path, authority):
     """Put, save, status, lose the data, restore with --data-dir alone, start on it as before, get."""
     machine = ControlPlane(tmp_path, authority)
@@ -274,6 +284,7 @@ def test_the_backup_and_restore_drill(tmp_path, authority):
         machine.etcdctl("put", "pod", "again")
 
 
+@pytest.mark.programs
 def test_a_snapshot_goes_to_standard_output(server, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     expected = run_real("snapshot", "status", str(saved(server, tmp_path / "file.db"))).out

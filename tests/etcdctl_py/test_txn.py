@@ -210,6 +210,7 @@ def test_no_line_crashes_the_parsers(line):
         assert code in {0, 3, 4, 128}
 
 
+@pytest.mark.programs
 def test_quoting_matches_go(server):
     """`-w fields` shows values through Go's %q."""
     generator = random.Random(20)

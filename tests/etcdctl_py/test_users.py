@@ -9,7 +9,7 @@ FORMATS = ("simple", "json", "fields", "protobuf")
 
 
 @pytest.fixture(scope="module")
-def accounts(tmp_path_factory):
+def accounts(tmp_path_factory, other_programs):
     """Separate servers, so that users and roles affect no other test; with fast password hashing."""
     with running_compared_servers(tmp_path_factory.mktemp("accounts"), "--bcrypt-cost", "4") as compared:
         yield compared

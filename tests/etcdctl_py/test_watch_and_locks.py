@@ -26,6 +26,7 @@ def history(address, prefix):
     return int(answer["header"]["revision"]) + 1
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("output", ["simple", "json", "fields", "protobuf"])
 @pytest.mark.parametrize("more", [(), ("--prev-kv",)])
 def test_a_history_is_shown_alike(server, tmp_path, output, more):
@@ -74,6 +75,7 @@ def test_a_compacted_start_ends_the_watch(servers):
         )
 
 
+@pytest.mark.programs
 def test_a_command_runs_for_every_event(server, tmp_path):
     revision = history(server, "exec")
     script = 'env | grep ^ETCD_WATCH | sort; echo "$1"; [ "$ETCD_WATCH_KEY" != "\\"exec/end\\"" ]'
@@ -112,6 +114,7 @@ def test_keys_from_variables(server, tmp_path):
     )
 
 
+@pytest.mark.programs
 def test_an_interactive_watch(server, tmp_path):
     revision = history(server, "inter")
     lines = f'foo\nwatch --prefix "inter" --rev {revision}\nwatch\n'.encode()
@@ -180,6 +183,7 @@ class RestartableMember:
             process.wait(PATIENCE_SECONDS)
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("output", ["simple", "json", "fields"])
 def test_a_lock_is_shown_held_and_released(server, tmp_path, output):
     outs = {}
@@ -200,6 +204,7 @@ def test_a_lock_is_shown_held_and_released(server, tmp_path, output):
     assert outs[False] == outs[True]
 
 
+@pytest.mark.programs
 def test_two_locks_of_both_programs_exclude_each_other(server, tmp_path):
     def has_waiter():
         keys = run_ours("--endpoints", server, "get", "shared/", "--prefix", "--keys-only").out
@@ -222,6 +227,7 @@ def test_two_locks_of_both_programs_exclude_each_other(server, tmp_path):
         assert second.interrupt() == 0
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize(
     ("command", "code"),
     [
@@ -239,6 +245,7 @@ def test_a_command_under_a_lock(server, command, code):
     assert run_ours("--endpoints", server, "get", "with-command", "--prefix").out == b""
 
 
+@pytest.mark.programs
 def test_an_election(server, tmp_path):
     outs = {}
     for real in (True, False):

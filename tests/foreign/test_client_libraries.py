@@ -10,6 +10,8 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.tls_cluster import NAMES
 from tests.support.venvs import plain_environment, venv_python
 
+pytestmark = pytest.mark.programs
+
 FOLDER = Path(__file__).parent / "programs"
 # The requirements of each; python-etcd3's generated messages need an old protobuf.
 LIBRARIES = {

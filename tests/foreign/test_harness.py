@@ -213,6 +213,7 @@ def test_three_members_configured_by_flags(tmp_path, environment):
         assert [member.finish() for member in members] == [0, 0, 0]
 
 
+@pytest.mark.programs
 def test_the_real_etcdctl_in_the_same_harness(running, tmp_path):
     program = str(real_binary("etcdctl"))
     endpoints = f"--endpoints={running.clients[0]}"

@@ -13,6 +13,8 @@ from tests.support.patroni import LEADER_KEY, LEASE_TTL_SECONDS, Account, Instan
 from tests.support.tls_cluster import NAMES, TlsCluster
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.programs
+
 
 @pytest.fixture
 def folder():

@@ -15,6 +15,8 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.tls_cluster import NAMES
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.programs
+
 
 def ask(url, body=None, **headers):
     """Returns the answer's status and content; status 0 when there is none."""

@@ -13,7 +13,7 @@ from tests.support.real_etcd import real_binary
 from tests.support.terminal import Terminal
 from tests.support.venvs import plain_environment
 
-pytestmark = pytest.mark.parametrize("old", [False, True], ids=["3.5", "3.4"])
+pytestmark = [pytest.mark.parametrize("old", [False, True], ids=["3.5", "3.4"]), pytest.mark.programs]
 
 
 class Etcdctl:

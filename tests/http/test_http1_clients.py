@@ -95,6 +95,7 @@ async def run(program, *arguments):
     return output
 
 
+@pytest.mark.programs
 def test_curl(tmp_path):
     require_program("curl")
     upload = tmp_path / "upload"
@@ -121,6 +122,7 @@ def test_curl(tmp_path):
     serve(scenario)
 
 
+@pytest.mark.programs
 def test_wrk(tmp_path):
     require_program("wrk")
     script = tmp_path / "pipeline.lua"

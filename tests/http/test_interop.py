@@ -133,6 +133,7 @@ def test_grpcio_reconnects_after_drain(server):
         assert connections[-2].is_over
 
 
+@pytest.mark.programs
 def test_curl(server, tmp_path):
     require_program("curl")
     port, _, _ = server
@@ -147,6 +148,7 @@ def test_curl(server, tmp_path):
     assert text == b"2000000\n" + b"x" * 3_000_000
 
 
+@pytest.mark.programs
 def test_nghttp2(server, tmp_path):
     require_program("h2load")
     port, _, _ = server

@@ -75,6 +75,7 @@ def test_a_missing_program_is_named_with_the_remedy_and_nothing_is_created(tmp_p
     assert not (tmp_path / "cluster-data").exists()
 
 
+@pytest.mark.slow
 def test_what_exits_is_started_again_and_what_was_killed_stays_down(tmp_path, programs):
     with started(tmp_path, *new_cluster(programs, 3)) as cluster:
         first = pid_of(tmp_path, "node1/apiserver")
@@ -116,6 +117,7 @@ def test_what_exits_is_started_again_and_what_was_killed_stays_down(tmp_path, pr
         until(lambda: not any(map(is_running, pids)), "the components to end with the cluster")
 
 
+@pytest.mark.slow
 def test_the_next_start_continues_until_it_is_told_otherwise(tmp_path, programs):
     folder = tmp_path / "cluster-data/kubernetes"
     options = new_cluster(programs, 1)

@@ -38,12 +38,14 @@ def run_tester(*words, **environment):
     return subprocess.run(command, capture_output=True, text=True, cwd=root, env=os.environ | environment)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", list(seeds_with_every_action()))
 def test_miniraft_loses_nothing(seed):
     result = run_tester("--seed", seed, "--actions", ACTION_COUNT)
     assert result.returncode == 0, result.stdout + result.stderr
 
 
+@pytest.mark.programs
 def test_the_real_etcd_passes_too():
     real_binary("etcd")
     result = run_tester("--seed", 2, "--actions", 8, "--etcd")
@@ -54,6 +56,7 @@ def test_a_longer_plan_begins_with_the_shorter_one():
     assert list(map(str, make_plan(7, 25).sequence))[:9] == list(map(str, make_plan(7, 9).sequence))[:9]
 
 
+@pytest.mark.slow
 def test_a_loss_is_reported_with_the_sequence_the_logs_and_the_command_to_repeat_it(tmp_path):
     def restarts_a_single_member(seed):
         plan = make_plan(seed, 1)

@@ -18,7 +18,7 @@ from tests.support.venvs import plain_environment
 
 ROOT = Path(__file__).parents[2]
 PIP = ("--quiet", "--disable-pip-version-check", "--no-deps")
-pytestmark = pytest.mark.timeout(1800)
+pytestmark = [pytest.mark.timeout(1800), pytest.mark.programs]
 
 
 def run(folder, *words):

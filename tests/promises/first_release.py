@@ -2,7 +2,7 @@
 
     .venv/bin/pytest tests/promises/first_release.py
 
-Not part of `make test`, because it installs the dependencies of that release and writes 300 MB.
+Not part of `make test-all`, because it installs the dependencies of that release and writes 300 MB.
 """
 
 import sys
@@ -15,6 +15,8 @@ from tests.promises.releases import assert_local_cluster_continues, export, laun
 from tests.support.member_processes import Processes, Writer, initial_cluster, wait_for_leader
 from tests.support.venvs import venv_python
 from tests.support.waiting import retry_until, until
+
+pytestmark = pytest.mark.programs
 
 FIRST_RELEASE = "54913ee"
 

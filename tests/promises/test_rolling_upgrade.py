@@ -11,6 +11,8 @@ from tests.support.member_processes import Processes, Writer, initial_cluster, w
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import retry_until, until
 
+pytestmark = pytest.mark.programs
+
 PREVIOUS_RELEASE = "965372b"
 TODAY = (sys.executable,)
 # A member that misses 60 writes needs a snapshot.

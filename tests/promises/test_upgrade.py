@@ -49,6 +49,7 @@ def states_of_upgrade(folder):
     return states
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["killed", "joined"])
 def test_an_upgrade_is_finished_after_a_kill_at_any_point(name, tmp_path):
     folder = with_log_elsewhere(1, name, tmp_path)
@@ -136,7 +137,7 @@ def test_an_upgrade_shows_its_progress(tmp_path, monkeypatch):
 
 
 @pytest.fixture
-def small_disk(tmp_path):
+def small_disk(tmp_path, other_programs):
     """A file system with room for one preallocated segment of the log, and a little more."""
     require(os.geteuid() == 0, "mounting", "run the tests as root in a machine that allows it")
     folder = tmp_path / "small"

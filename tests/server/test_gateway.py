@@ -75,6 +75,7 @@ def etcdctl(address, *words):
     return done.out.decode()
 
 
+@pytest.mark.programs
 def test_etcdctl_reaches_the_real_etcd_through_the_gateway(tmp_path):
     with running_etcd(tmp_path) as endpoint, gateway(tmp_path, f"--endpoints=http://{endpoint}") as proxy:
         assert etcdctl(proxy.address, "put", "a", "b") == "OK\n"
@@ -104,6 +105,7 @@ def _put_until(endpoint, stop):
         run_real("--endpoints", endpoint, "put", "w", "seen")
 
 
+@pytest.mark.programs
 def test_a_stopped_member_is_skipped_until_it_returns(tmp_path):
     with Processes(tmp_path) as processes:
         members = [processes.new(name) for name in ("n1", "n2", "n3")]

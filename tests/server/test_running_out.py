@@ -55,7 +55,7 @@ def keys_of(member):
 
 
 @pytest.fixture
-def disk(tmp_path):
+def disk(tmp_path, other_programs):
     with mounted_disk(tmp_path / "disk", 250 << 20) as folder:
         yield folder
 
@@ -129,6 +129,7 @@ def test_a_defragmentation_without_room_says_so_and_changes_nothing(tmp_path, di
     assert keys_of(member) == keys
 
 
+@pytest.mark.programs
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_a_keyspace_that_outgrows_the_address_space_can_still_be_backed_up(tmp_path, member):
     member.launcher = ("prlimit", f"--as={8 << 30}:", sys.executable)

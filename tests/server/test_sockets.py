@@ -18,7 +18,7 @@ from tests.support.requirements import require
 
 
 @pytest.fixture
-def _ipv6():
+def _ipv6(other_programs):
     try:
         socket.create_server(("::1", 0), family=socket.AF_INET6).close()
     except OSError:

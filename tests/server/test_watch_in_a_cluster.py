@@ -153,6 +153,7 @@ def test_history_can_be_watched_after_a_restart(tmp_path):
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_replaying_a_long_history_does_not_block_puts(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path, unsafe_no_fsync=True))

@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from miniraft.member import committed, member
 from miniraft.member.proposals import ProposalBuffer
 from miniraft.member.requests import Requests
@@ -40,6 +42,7 @@ def test_voting_twice_in_a_term(monkeypatch):
     expect_violation(["election safety", "elections: ", "log matching: "], contested)
 
 
+@pytest.mark.slow
 def test_voting_for_a_log_that_is_behind(monkeypatch):
     def refusal(raft, message):
         taken = message.term == raft.term and raft.vote not in (0, message.sender)

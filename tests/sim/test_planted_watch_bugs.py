@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from miniraft.sim.options import Options
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.watch import hub
@@ -91,6 +93,7 @@ def test_a_revision_in_two_messages(monkeypatch):
     expect_violation(", receives", WATCHED)
 
 
+@pytest.mark.slow
 def test_progress_ahead_of_events(monkeypatch):
     monkeypatch.setattr(WatchStream, "_is_complete", lambda self, watcher: True)
     expect_violation("reports progress up to", WATCHED, first_seed=11)

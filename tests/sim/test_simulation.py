@@ -145,6 +145,7 @@ def test_five_servers_that_crash_all_the_time():
     assert simulation.raft.last_committed > 100
 
 
+@pytest.mark.slow
 def test_growing_and_shrinking_all_the_time():
     options = Options(
         nodes=1,

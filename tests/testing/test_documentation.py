@@ -21,7 +21,7 @@ def run(folder, *examples):
     return ended.returncode, ended.stdout
 
 
-pytestmark = pytest.mark.timeout(600)  # hundreds of simulated runs are slow on a busy machine
+pytestmark = [pytest.mark.timeout(600), pytest.mark.slow]
 
 
 def test_every_example_passes(tmp_path):

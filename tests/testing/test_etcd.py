@@ -34,6 +34,7 @@ def test_the_fixture_is_empty_each_time(etcd, turn):
     assert get(etcd, "key") == str(turn)
 
 
+@pytest.mark.programs
 def test_the_real_etcdctl_talks_to_it(etcd):
     assert run_real("--endpoints", etcd.endpoint, "put", "k", "v").out == b"OK\n"
     assert run_real("--endpoints", etcd.endpoint, "get", "k").out == b"k\nv\n"

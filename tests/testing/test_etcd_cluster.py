@@ -164,6 +164,7 @@ def test_a_partition_holds_across_restarts_and_pauses_until_it_is_healed(etcd_cl
     assert behind.within(PATIENCE_SECONDS).get("k").text == "1"
 
 
+@pytest.mark.slow
 def test_a_partition_needs_no_user_and_reset_heals_it():
     with EtcdCluster(tls=True) as cluster:
         cluster.partition(["n1"], ["n2"])

@@ -9,7 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.requirements import needs_linux
 from tests.support.waiting import until
+
+pytestmark = needs_linux("reads /proc")
 
 PROGRAM = """
 import sys

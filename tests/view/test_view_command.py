@@ -60,6 +60,7 @@ def page_of(viewer):
 PUT = ("key", {"operation": "put", "key": "k", "value": "v", "member": "any"})
 
 
+@pytest.mark.slow
 def test_one_endpoint_shows_the_whole_cluster_its_elections_and_partitions(tmp_path):
     with EtcdCluster(3, tls=True) as cluster:
         leader = cluster.wait_for_leader()
@@ -99,6 +100,7 @@ def test_one_endpoint_shows_the_whole_cluster_its_elections_and_partitions(tmp_p
         assert "certificate" in without.stderr.splitlines()[-1]
 
 
+@pytest.mark.slow
 def test_members_are_found_at_the_endpoints_when_their_advertised_urls_lead_nowhere(tmp_path):
     with EtcdCluster(2, f"--advertise-client-urls=http://127.0.0.1:{free_port()}") as cluster:
         with viewing(tmp_path, f"--endpoints={','.join(cluster.endpoints)}", "--listen=0") as viewer:
@@ -141,6 +143,7 @@ def real_etcd(folder, port, peer_port):
             process.kill()
 
 
+@pytest.mark.programs
 def test_a_real_etcd_that_starts_after_the_viewer(tmp_path):
     port, peer_port, other_port = free_ports(3)
     endpoints = f"--endpoints=127.0.0.1:{port}"

@@ -105,7 +105,7 @@ def fill(client):
 
 
 @pytest.fixture(scope="session")
-def recorded(tmp_path_factory):
+def recorded(tmp_path_factory, other_programs):
     """The snapshot of the real etcd."""
     folder = tmp_path_factory.mktemp("real")
     path = folder / "snapshot.db"

@@ -176,6 +176,7 @@ def test_hashkv_at_a_revision(data_dir):
     assert "compacted" in err
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish", "powershell"])
 def test_completion(shell):
     code, out, _ = run("completion", shell)

@@ -136,6 +136,7 @@ def cluster_version(address):
         return json.load(connection.getresponse())["etcdcluster"]
 
 
+@pytest.mark.programs
 def test_a_snapshot_names_no_version_that_an_etcd_would_refuse(tmp_path):
     """etcd 3.6 stops if the cluster version or the storage version in a restored file is above its own."""
     with running_server(tmp_path, program=MINIRAFT) as address:
@@ -222,6 +223,7 @@ def test_database_of_a_real_data_directory(recorded, tmp_path):
     assert ours == original
 
 
+@pytest.mark.programs
 def test_usage_errors_match_etcdutl(tmp_path):
     for arguments in (
         ("snapshot", "status"),

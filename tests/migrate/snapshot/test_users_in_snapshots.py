@@ -2,12 +2,16 @@
 
 import contextlib
 
+import pytest
+
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission, UserAddOptions
 from tests.migrate.snapshot.conftest import etcdutl, etcdutl_py
 from tests.support.auth_client import Failure, GrpcClient
 from tests.support.etcdctl import run_real
 from tests.support.server_under_test import MINIRAFT, running_etcd, running_server
+
+pytestmark = pytest.mark.programs
 
 FAST_BCRYPT = ("--bcrypt-cost", "4")
 SET_UP = [

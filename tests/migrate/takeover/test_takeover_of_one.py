@@ -112,6 +112,7 @@ def administer_users(call):
     assert "permission denied" in ada.refused("Auth/RoleAdd", pb.AuthRoleAddRequest(name="refused"))
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("source", ["log", "keyspace"])
 def test_every_kind_of_request_is_kept(member, version, source, tmp_path):
@@ -146,6 +147,7 @@ def test_every_kind_of_request_is_kept(member, version, source, tmp_path):
     assert b"ada\x12\x06second" not in segment.read_bytes()
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 def test_an_etcd_that_never_wrote_a_key(member, version):
     """3.4 has then stored the lease, but no index."""
@@ -156,6 +158,7 @@ def test_an_etcd_that_never_wrote_a_key(member, version):
     assert miniraft(member).served() == before
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 def test_members_come_from_the_snap_file_and_the_entries_after_it(member, version):
     """After `member update`, etcd lists a learner as a voter and accepts another. Neither votes."""
@@ -183,6 +186,7 @@ def test_members_come_from_the_snap_file_and_the_entries_after_it(member, versio
     assert miniraft(member).served() == expected
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize(
     ("version", "flags"), [("3.5", ()), ("3.5", ("--bump-revision=1000", "--mark-compacted")), ("3.4", ())]
 )
@@ -204,6 +208,7 @@ def test_a_directory_that_etcdutl_restored(member, version, flags, tmp_path):
     assert Session(member).put(b"more") == expected["revision"] + 1
 
 
+@pytest.mark.programs
 def test_a_log_in_a_wal_dir(member, tmp_path):
     wal = tmp_path / "wal"
     call = etcd(member, "3.5", "--wal-dir", str(wal))
@@ -217,6 +222,7 @@ def test_a_log_in_a_wal_dir(member, tmp_path):
     assert files_in(wal / "member.etcd") == original
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("version", VERSIONS)
 def test_a_directory_in_use_is_refused(member, version, tmp_path):
     call = etcd(member, version)
@@ -235,6 +241,7 @@ def test_a_directory_in_use_is_refused(member, version, tmp_path):
     call.put(b"after")
 
 
+@pytest.mark.programs
 def test_a_damaged_log_is_refused_and_nothing_changes(member):
     call = etcd(member)
     for key in (b"early", b"late"):
@@ -248,6 +255,7 @@ def test_a_damaged_log_is_refused_and_nothing_changes(member):
     assert files_in(member.data) == original
 
 
+@pytest.mark.programs
 def test_going_back_to_the_original_and_taking_it_over_again(member):
     etcd(member).put(b"first")
     stop(member)
@@ -346,6 +354,7 @@ take_over(root, root / "log", ApplySettings(), importing=lambda done, _: done an
 """
 
 
+@pytest.mark.programs
 def test_a_kill_at_any_step_is_harmless(member, tmp_path):
     flags = ("--wal-dir", str(member.data / "log"))
     call = etcd(member, "3.5", *flags)

@@ -11,6 +11,8 @@ from tests.migrate.takeover.rounds import run_round
 from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.programs
+
 
 @pytest.mark.parametrize("seed", [0, 7])
 def test_killed_under_writes(tmp_path, seed):

@@ -94,6 +94,7 @@ def test_a_key_that_does_not_match_the_certificate(certs):
     assert "n2-server.key is not the key of" in message
 
 
+@pytest.mark.programs
 def test_an_encrypted_key(certs, tmp_path):
     require_program("openssl")
     encrypted = tmp_path / "encrypted.key"

@@ -20,7 +20,7 @@ UNPRIVILEGED = ("setpriv", "--bounding-set=-all", "--inh-caps=-all") if os.geteu
 
 
 @pytest.fixture(scope="module")
-def used_directory(tmp_path_factory):
+def used_directory(tmp_path_factory, other_programs):
     require(
         not UNPRIVILEGED or shutil.which("setpriv"), "setpriv", "install util-linux, or do not run as root"
     )

@@ -83,6 +83,7 @@ async def members(*arguments, **changes):
         await made.stop()
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("kind", ["etcd", "miniraft"])
 def test_three_members_form_a_cluster_and_a_fourth_is_refused(tmp_path, kind):
     async def scenario():
@@ -108,6 +109,7 @@ def test_three_members_form_a_cluster_and_a_fourth_is_refused(tmp_path, kind):
     asyncio.run(scenario())
 
 
+@pytest.mark.programs
 def test_a_member_restarted_while_it_waits_keeps_its_place(tmp_path):
     async def scenario():
         async with service("miniraft", tmp_path / "service") as address:
@@ -159,6 +161,7 @@ def test_a_member_waits_until_the_service_is_available(tmp_path, retry_reason):
     asyncio.run(scenario())
 
 
+@pytest.mark.programs
 def test_a_member_registers_again_if_the_service_lost_its_data(tmp_path, retry_reason):
     async def scenario():
         (port,) = free_ports(1)
@@ -184,6 +187,7 @@ def test_a_member_registers_again_if_the_service_lost_its_data(tmp_path, retry_r
     asyncio.run(scenario())
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize(
     ("value", "words"),
     [(None, "size key not found: set it with: etcdctl put /_etcd"), ("three", "size key is bad")],
@@ -200,6 +204,7 @@ def test_a_missing_or_invalid_cluster_size_is_refused(tmp_path, value, words):
     asyncio.run(scenario())
 
 
+@pytest.mark.programs
 @pytest.mark.parametrize("kind", ["etcd", "miniraft"])
 def test_discovery_with_authentication(tmp_path, kind):
     async def scenario():

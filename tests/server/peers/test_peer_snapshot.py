@@ -50,6 +50,7 @@ def test_a_snapshot_arrives_intact(tmp_path, size_bytes):
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_a_large_snapshot_does_not_fill_the_memory(tmp_path):
     async def scenario():
         async with pair(tmp_path) as (one, _):

@@ -139,6 +139,7 @@ def test_https_to_an_http_peer(tmp_path):
     asyncio.run(scenario())
 
 
+@pytest.mark.programs
 def test_a_member_of_etcd_cannot_be_joined(tmp_path):
     refusal = "etcd cannot talk to miniraft: stop it, and start miniraft on its data directory"
     with running_etcd(tmp_path) as address, pytest.raises(PeerUnreachableError, match=refusal):

@@ -26,6 +26,7 @@ from tests.support.client_api import served
 from tests.support.descriptors import open_sockets
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import needs_linux
 from tests.support.waiting import until
 
 URLS = ["https://127.0.0.1:0"]
@@ -313,6 +314,7 @@ def test_stalled_handshakes_do_not_block_other_clients(api, authority, sent):
             put(channel, timeout=listener_module.HANDSHAKE_SECONDS / 2)
 
 
+@needs_linux("reads the links in /dev/fd")
 @pytest.mark.parametrize("sent", PARTIAL_HANDSHAKES.values(), ids=PARTIAL_HANDSHAKES)
 def test_stalled_handshakes_time_out(api, authority, sent, monkeypatch):
     with secure_channel(api.url, authority) as channel, contextlib.ExitStack() as stack:
