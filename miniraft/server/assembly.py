@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from miniraft.api.application import ApiOptions
@@ -83,6 +84,18 @@ def service_settings(config: ServerConfig) -> ServiceSettings:
         accepts_certificates=config.client_cert_auth,
     )
     return ServiceSettings(credentials, config.strict_reconfig_check, config.allow_partitions)
+
+
+def partition_key(config: ServerConfig) -> bytes:
+    """Returns the secret in --partition-key-file; empty without that flag. Raises ValueError."""
+    file = config.partition_key_file
+    try:
+        key = Path(file).read_bytes().strip() if file else b""
+    except OSError as error:
+        raise ValueError(f"open {file}: {error.strerror}: correct --partition-key-file") from None
+    if file and not key:
+        raise ValueError(f"{file} is empty: write a secret into it, or leave out --partition-key-file")
+    return key
 
 
 def api_options(config: ServerConfig, *, serve_grpc: bool = True, serve_http: bool = True) -> ApiOptions:

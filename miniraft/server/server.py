@@ -195,7 +195,7 @@ class RunningServer:
             folder.discard()
 
     async def _listen_to_peers(self, config: ServerConfig) -> PeerServer:
-        server = PeerServer(self._describe, self._tls)
+        server = PeerServer(self._describe, self._tls, assembly.partition_key(config))
         # PeerServer checks the names instead, so that the caller receives the reason for a refusal.
         tls = replace(self._tls, allowed_hostnames=(), allowed_common_names=())
         options = ListenerOptions(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import secrets
 import shutil
 import socket
 import time
@@ -69,7 +70,9 @@ class EtcdCluster:
             raise ServerError(f"nodes={nodes}: must be a number from 1 to {MAX_NODES}")
         self._ports = HeldPorts(2 * nodes)
         self._folder = TemporaryFolder()
+        self._key_file, partition_key = self._folder.path / "partition.key", secrets.token_hex()
         try:
+            self._key_file.write_text(partition_key)
             self._layout = plan(self._folder.path, nodes, self._ports.numbers[0], tls=tls)
             if tls:
                 from miniraft.cluster.run import make_certificates
@@ -88,6 +91,7 @@ class EtcdCluster:
         self._told: set[str] = set()  # the members whose process has links cut
         self._peer_client = Client(
             [self._layout.peer_url(member) for member in self._layout.members],
+            token=partition_key,
             **self._tls_files("n1-peer", "peer-ca"),
         )
 
@@ -281,7 +285,8 @@ class EtcdCluster:
         return client_certificate(self._layout.certificates, client, authority)._asdict()
 
     def _flags_of(self, member: MemberLayout) -> list[str]:
-        return [*self._layout.member_flags(member), *_FLAGS, *self._flags]
+        key = f"--partition-key-file={self._key_file}"
+        return [*self._layout.member_flags(member), *_FLAGS, key, *self._flags]
 
     def _close_client(self) -> None:
         if self._client is not None:

@@ -1,6 +1,7 @@
 """Observer.Cut, and Observer.Observe over the network: members in one process, with real sockets."""
 
 import asyncio
+import contextlib
 import json
 import logging
 import shutil
@@ -10,15 +11,17 @@ from itertools import permutations
 
 import pytest
 
+from miniraft.client import AsyncClient, PermissionDeniedError
 from miniraft.client.async_sockets import AsyncSocketGrpc
 from miniraft.client.certificates import TlsFiles, make_context
+from miniraft.client.rpcs import Rpc
 from miniraft.client.transport import RpcFailure
 from miniraft.errors import Code
 from miniraft.member.host import ASK_LEASES, PeerUnreachableError
 from miniraft.pb import observer_pb2 as pb
 from miniraft.pb.rpc_pb2 import PutRequest
 from miniraft.raft.observation import ElectionStarted
-from miniraft.server.server import RunningServer, start_server
+from miniraft.server.server import RunningServer, StartError, start_server
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, as_asyncio, get, put, single_config
@@ -67,6 +70,37 @@ def test_cut_is_refused_without_the_flag_and_for_bad_lists(tmp_path):
     assert "start it with --allow-partitions" in asyncio.run(refusal([1]))
     assert "from itself" in asyncio.run(refusal([], allow_partitions=True))
     assert "at most 64" in asyncio.run(refusal(list(range(1, 66)), allow_partitions=True))
+
+
+@pytest.mark.parametrize("key", ["secret", None])
+def test_the_peer_port_cuts_links_only_for_the_owner_of_the_key(tmp_path, key):
+    file = tmp_path / "key"
+    file.write_text(f"{key}\n")
+    config = single_config(tmp_path, allow_partitions=True, partition_key_file=str(file) if key else "")
+
+    async def accepted_tokens():
+        server, accepted = await start_server(config), []
+        rpc = Rpc("/miniraft.peer.Peer/Cut", lambda: pb.CutResponse, needs_leader=False)
+        try:
+            for number, token in enumerate(("", "secre", "secret"), start=1):
+                async with AsyncClient(server.peer_urls[0], token=token, timeout=PATIENCE_SECONDS) as client:
+                    with contextlib.suppress(PermissionDeniedError):
+                        await client.call(rpc, pb.CutRequest(members=[number]))
+                if server.node.service.cut_off == {number}:
+                    accepted.append(token)
+        finally:
+            await server.stop()
+        return accepted
+
+    assert asyncio.run(accepted_tokens()) == ([key] if key else [])
+
+
+@pytest.mark.parametrize("file", ["missing", "empty"])
+def test_a_key_file_without_a_key_is_refused(tmp_path, file):
+    (tmp_path / "empty").write_text("\n")
+    config = single_config(tmp_path, partition_key_file=str(tmp_path / file))
+    with pytest.raises(StartError, match="--partition-key-file"):
+        asyncio.run(start_server(config))
 
 
 @pytest.mark.parametrize("told", ["the leader", "the followers"])

@@ -165,8 +165,9 @@ def test_a_partition_holds_across_restarts_and_pauses_until_it_is_healed(etcd_cl
 
 
 @pytest.mark.slow
-def test_a_partition_needs_no_user_and_reset_heals_it():
-    with EtcdCluster(tls=True) as cluster:
+@pytest.mark.parametrize("tls", [True, False])
+def test_a_partition_needs_no_user_and_reset_heals_it(tls):
+    with EtcdCluster(tls=tls) as cluster:
         cluster.partition(["n1"], ["n2"])
         cluster.reset()
         auth = cluster.client.auth

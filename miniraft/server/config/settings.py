@@ -179,6 +179,9 @@ class ServerConfig:
         False,
         "Cut the links to other members on request, for tests and demonstrations. Not in etcd.",
     )
+    partition_key_file: str = flag(
+        TEXT, "", "Holds the secret for cutting links through the peer port. Not in etcd."
+    )
     pre_vote: bool = flag(BOOLEAN, True, "Run a pre-vote before each election.")
     max_learners: int = flag(NUMBER, 1, "Maximum number of learners in the cluster.")
     auto_compaction_mode: str = flag(TEXT, "periodic", "periodic or revision.")

@@ -10,6 +10,7 @@ rate of its requests are limited, and nothing it sends reaches Raft.
 from __future__ import annotations
 
 import asyncio
+import hmac
 import time
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, TypeVar, cast
@@ -59,6 +60,7 @@ _HELLO_SECONDS = 5.0  # for the first message of a call
 # Confirm costs less: while callers impersonate a member, its peers ask that member often.
 _OFFENCE, _OFFENCE_OF_CONFIRM = 50, 5
 _LOG_INTERVAL_SECONDS = 1.0  # between two log lines about refused calls
+_NO_KEY = "send the secret of --partition-key-file as the token, or call Observer.Cut on a client port"
 _NO_GRPC = b"This port is for the other members of the cluster: clients use --advertise-client-urls.\n"
 
 _Opening = TypeVar("_Opening", peer_pb2.Hello, peer_pb2.SnapshotChunk)
@@ -73,8 +75,12 @@ class PeerServer(Application):
 
     max_message_bytes = UNIDENTIFIED_MESSAGE_BYTES
 
-    def __init__(self, describe: Callable[[], peer_pb2.DescribeReply], tls: TlsOptions) -> None:
+    def __init__(
+        self, describe: Callable[[], peer_pb2.DescribeReply], tls: TlsOptions, partition_key: bytes = b""
+    ) -> None:
+        """`partition_key`: the token that a call of Cut must have; empty: all are refused."""
         self.transport: PeerTransport | None = None
+        self._partition_key = partition_key
         self._describe = describe
         self._tls = tls
         self._calls: dict[tuple[str, int], ServedCall] = {}  # of members, by method
@@ -258,8 +264,12 @@ class PeerServer(Application):
         is_own = self.transport is not None and question.call_key in self.transport.local.call_keys
         call.send_message(peer_pb2.ConfirmReply(is_own=is_own).SerializeToString())
 
+    # For the program that has started the member --------------------------------------------
     async def _answer_cut(self, call: ServedCall) -> None:
         await check_certificate(self._tls, call.connection.caller)
+        token = call.head.header(b"token")
+        if not (token and hmac.compare_digest(token, self._partition_key)):
+            raise EtcdError(Code.PERMISSION_DENIED, _NO_KEY)
         try:
             request = observer_pb2.CutRequest.FromString(await call.read() or b"")
         except DecodeError as error:
