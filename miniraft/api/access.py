@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import ipaddress
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Set as AbstractSet
 
-    from miniraft.http.exchange import Headers, RequestHead
+    from miniraft.http.exchange import Exchange, Headers, RequestHead
 
 ANY: Final = "*"  # an entry that allows all origins or hosts
+
+FOREIGN_ORIGIN: Final = (
+    b"miniraft's own operations are refused to the web pages of other sites. "
+    b"To allow a site, start the member with --cors ORIGIN; * is not enough.\n"
+)
 
 _METHODS = (b"access-control-allow-methods", b"POST, GET, OPTIONS, PUT, DELETE")
 _HEADERS = (b"access-control-allow-headers", b"accept, content-type, authorization")
@@ -38,9 +44,23 @@ class AccessControl:
         origin = head.header(b"origin")
         return origin is None or ANY in self._origins or origin.decode("latin-1") in self._origins
 
-    def allows_host(self, head: RequestHead) -> bool:
+    def is_foreign(self, exchange: Exchange) -> bool:
+        """Whether a request comes from a web page of a site that `--cors` does not name; `*` names none.
+
+        Some WebSocket libraries send the server's address as the origin. That counts as no page, unless it
+        is a name that a site may have pointed at this server (DNS rebinding).
+        """
+        head, is_secure = exchange.head, exchange.caller.is_secure
+        origin = head.header(b"origin")
+        if origin is None or origin.decode("latin-1") in self._origins - {ANY}:
+            return False
+        is_own = origin == (b"https://" if is_secure else b"http://") + head.authority
+        return not (is_own and (is_secure or _needs_no_dns(_host_name(head.authority))))
+
+    def allows_host(self, exchange: Exchange) -> bool:
         """Whether the Host header is allowed. Not checked with TLS, where the certificate has the names."""
-        return self._any_host or head.scheme == b"https" or _host_name(head.authority) in self._hosts
+        is_secure = exchange.caller.is_secure
+        return self._any_host or is_secure or _host_name(exchange.head.authority) in self._hosts
 
     def refusal(self, head: RequestHead) -> bytes:
         """Returns the response body for a request whose Host header is not allowed."""
@@ -50,6 +70,14 @@ class AccessControl:
             "check, a web page could access the server through DNS rebinding (CVE-2018-5702). "
             f"If the name is right, start the server with --host-whitelist {host or 'NAME'}.\n"
         ).encode()
+
+
+def _needs_no_dns(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return host == "localhost"
+    return True
 
 
 def _host_name(host: bytes) -> str:

@@ -9,7 +9,7 @@ import logging
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from miniraft.api.access import ANY, AccessControl
+from miniraft.api.access import ANY, FOREIGN_ORIGIN, AccessControl
 from miniraft.api.call import Route
 from miniraft.api.context import Context
 from miniraft.api.gateway import PLAIN_TEXT, Gateway, is_gateway_path
@@ -158,12 +158,14 @@ class _Pages:
 
     def open(self, exchange: Exchange) -> None:
         head = exchange.head
-        if not self._access.allows_host(head):
+        if not self._access.allows_host(exchange):
             exchange.respond(421, (PLAIN_TEXT,), self._access.refusal(head))
             return
         headers = self._access.headers(head)
         gateway = self._gateway if is_gateway_path(head.path) else None
-        if head.scheme in _WEBSOCKET and (gateway is None or not self._access.allows_origin(head)):
+        if gateway is not None and head.path in gateway.own_paths and self._access.is_foreign(exchange):
+            exchange.respond(403, (PLAIN_TEXT,), FOREIGN_ORIGIN)
+        elif head.scheme in _WEBSOCKET and (gateway is None or not self._access.allows_origin(head)):
             exchange.respond(403, ())
         elif head.method == b"OPTIONS":
             exchange.respond(200, headers)

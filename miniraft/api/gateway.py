@@ -97,6 +97,11 @@ class Gateway:
                 served = (endpoint, _Codecs(endpoint, context.max_message_bytes))
                 for path in endpoint.operation.json:
                     self._endpoints.update((prefix + path, served) for prefix in _PREFIXES)
+        self.own_paths = frozenset(  # of the operations that etcd does not have
+            path
+            for path, (endpoint, _) in self._endpoints.items()
+            if endpoint.operation.service.startswith("miniraft.")
+        )
 
     def open(self, exchange: Exchange, access_headers: Headers) -> None:
         """Serves one request."""

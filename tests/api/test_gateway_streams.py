@@ -411,6 +411,11 @@ def test_a_page_of_a_foreign_origin_is_refused():
         talk(api, "/v3/watch", lambda socket: socket.close())
 
 
+@pytest.mark.parametrize("path", ["/v3/observer/observe", "/v3beta/observer/cut"])
+def test_the_observers_operations_refuse_a_foreign_origin_although_cors_allows_all(api, path):
+    assert refusal(api, path, origin="https://other.example") == 403
+
+
 def test_a_foreign_host_is_refused():
     with served(MemoryService(), api=ApiOptions(host_whitelist=frozenset(["127.0.0.1"]))) as api:
         assert refusal(api, "/v3/watch", headers={"Host": "rebound.example"}) == 403

@@ -215,6 +215,30 @@ def test_cors_for_listed_origins():
             assert "access-control-allow-origin" not in api.get("/version", **headers).headers
 
 
+@pytest.mark.parametrize(
+    ("headers", "is_refused"),
+    [
+        ({}, False),
+        ({"Origin": "http://ui.example"}, False),
+        ({"Origin": "http://127.0.0.1:2379", "Host": "127.0.0.1:2379"}, False),
+        ({"Origin": "http://localhost:2379", "Host": "localhost:2379"}, False),
+        ({"Origin": "http://localhost:3000", "Host": "localhost:2379"}, True),
+        ({"Origin": "http://rebound.example:2379", "Host": "rebound.example:2379"}, True),
+        ({"Origin": "http://evil.example"}, True),
+        ({"Origin": "null"}, True),
+        ({"Origin": "*"}, True),
+    ],
+)
+def test_links_are_cut_only_for_pages_that_cors_names(headers, is_refused):
+    service, cuts = MemoryService(), []
+    service.cut = cuts.append
+    with served(service, api=ApiOptions(cors=frozenset(["*", "http://ui.example"]))) as api:
+        answer = api.post("/v3/observer/%63ut", {}, headers)
+        assert (answer.status, len(cuts)) == ((403, 0) if is_refused else (200, 1))
+        assert ("--cors" in answer.text) == is_refused
+        assert api.post("/v3/kv/put", {"key": "YQ=="}, headers).status == 200  # as in etcd
+
+
 def test_host_whitelist():
     options = ApiOptions(host_whitelist=frozenset(["known.example", "::1"]))
     with served(MemoryService(), api=options) as api:
