@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import ipaddress
+import warnings
+from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from cryptography import x509
+
+from miniraft.certs.hosts import CertificateNames
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -16,10 +21,36 @@ def satisfies(names: Sequence[x509.GeneralName], constraints: x509.NameConstrain
     Only DNS names and IP addresses are compared. A name of another kind fails if its kind is constrained,
     and so does every certificate if subjects are.
     """
+    known = {x509.DNSName, x509.IPAddress, x509.RFC822Name, x509.UniformResourceIdentifier}
+    return _kinds(constraints) <= known and _are_within(names, constraints)
+
+
+def are_hosts_allowed(chain: Sequence[bytes]) -> bool:
+    """Whether each authority of a verified chain may issue the DNS names and addresses below it.
+
+    OpenSSL compares them as text, and so misses that `*.a.test` and `b.a.test.` stand for an excluded
+    `b.a.test`. Certificates are in DER, the leaf first. Raises what `cryptography` does for unreadable ones.
+    """
+    hosts: list[x509.GeneralName] = []
+    with warnings.catch_warnings(action="ignore"):  # of serial number 0, for instance
+        for issued, issuer in pairwise(chain):
+            names = CertificateNames(x509.load_der_x509_certificate(issued))
+            hosts += map(x509.DNSName, names.dns_names)
+            hosts += (x509.IPAddress(ipaddress.ip_address(address)) for address in names.ip_addresses)
+            extensions = x509.load_der_x509_certificate(issuer).extensions
+            for one in extensions:
+                if isinstance(one.value, x509.NameConstraints) and not _are_within(hosts, one.value):
+                    return False
+    return True
+
+
+def _kinds(constraints: x509.NameConstraints) -> set[type]:
+    return set(map(type, (*(constraints.permitted_subtrees or ()), *(constraints.excluded_subtrees or ()))))
+
+
+def _are_within(names: Sequence[x509.GeneralName], constraints: x509.NameConstraints) -> bool:
     permitted, excluded = constraints.permitted_subtrees or [], constraints.excluded_subtrees or []
-    kinds = {type(tree) for tree in (*permitted, *excluded)}
-    if kinds - {x509.DNSName, x509.IPAddress, x509.RFC822Name, x509.UniformResourceIdentifier}:
-        return False
+    kinds = _kinds(constraints)
     return all(
         _is_allowed(name, _of_its_kind(name, permitted), _of_its_kind(name, excluded))
         for name in names

@@ -6,7 +6,8 @@ before OpenSSL processes it. If the other end's chain has one of those forms and
 (`chains.py`), that one connection continues with a context that trusts the verified certificate. If anything
 goes wrong on this way, OpenSSL decides by itself.
 
-Host names are matched by Go's rules (`hosts.py`) as the last step of the handshake.
+As the last step of the handshake, name constraints (`constraints.py`) and host names (`hosts.py`) are matched
+by Go's rules, whoever has verified the chain.
 """
 
 from __future__ import annotations
@@ -18,14 +19,15 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Self
 
 from miniraft.certs.hosts import is_address, names_cover
-from miniraft.certs.remedies import ADDRESS_MISMATCH, HOST_MISMATCH
+from miniraft.certs.remedies import ADDRESS_MISMATCH, EXCLUDED_NAME, HOST_MISMATCH
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
 
     File = str | os.PathLike[str]
 
 _HANDSHAKE, _CERTIFICATE = 22, 11  # a content type and a message type (RFC 8446, 5.1 and 4)
+_NAME_CONSTRAINTS = bytes.fromhex("0603551d1e")  # the identifier of that extension in DER
 _MAX_ANCHORS = 64
 _MAX_PRESENTED_CERTIFICATES = 10  # further ones are left to OpenSSL
 # Follows a certificate in OpenSSL's format "TRUSTED CERTIFICATE": trusted for serverAuth and clientAuth.
@@ -37,13 +39,16 @@ class _Handshake:
 
     context: Any
     getpeercert: Any
+    _sslobj: Any
     host = ""  # that the server's certificate must cover
     first_context: ssl.SSLContext  # keeps alive what OpenSSL still refers to
 
     def do_handshake(self, *arguments: Any) -> None:
-        """Raises ssl.SSLCertVerificationError also if the certificate is for another host."""
+        """Raises ssl.SSLCertVerificationError also if the certificate is for another or a barred host."""
         super().do_handshake(*arguments)  # type: ignore[misc]
         context = self.context
+        if self.first_context.verify_mode != ssl.CERT_NONE:
+            _check_constraints(self._sslobj.get_verified_chain() or ())  # public from Python 3.13 on
         if context.protocol == ssl.PROTOCOL_TLS_CLIENT and context.verify_mode != ssl.CERT_NONE:
             _check_host(self.getpeercert(), self.host)
         if getattr(context, "examines_chains", False):
@@ -216,7 +221,24 @@ def _check_host(certificate: dict[str, Any], host: str) -> None:
     if names_cover(dns_names, addresses, host if host.isascii() else host.encode("idna").decode()):
         return
     code, what = (ADDRESS_MISMATCH, "IP address") if is_address(host) else (HOST_MISMATCH, "Hostname")
-    message = f"{what} mismatch, certificate is not valid for {host!r}."
+    raise _refusal(code, f"{what} mismatch, certificate is not valid for {host!r}.")
+
+
+def _check_constraints(verified: Sequence[Any]) -> None:
+    chain = [ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in verified]
+    last = max((at for at, one in enumerate(chain) if _NAME_CONSTRAINTS in one), default=0)
+    if not last:
+        return  # nearly always, and without the import
+    from miniraft.certs.chains import UNREADABLE
+    from miniraft.certs.constraints import are_hosts_allowed
+
+    with suppress(*UNREADABLE):
+        if are_hosts_allowed(chain[: last + 1]):
+            return
+    raise _refusal(EXCLUDED_NAME, "excluded subtree violation")
+
+
+def _refusal(code: int, message: str) -> ssl.SSLCertVerificationError:
     error = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, f"certificate verify failed: {message}")
     error.verify_code, error.verify_message, error.reason = code, message, "CERTIFICATE_VERIFY_FAILED"
-    raise error
+    return error

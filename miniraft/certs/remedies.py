@@ -9,6 +9,7 @@ UNKNOWN_AUTHORITY = frozenset({2, 7, 18, 19, 20, 21, 27})  # 7: an authority has
 NOT_YET_VALID, EXPIRED = OUT_OF_DATE = 9, 10
 HOST_MISMATCH, ADDRESS_MISMATCH = NAME_MISMATCH = 62, 64
 WRONG_PURPOSE = 26
+EXCLUDED_NAME = 48
 
 
 class Weakness(NamedTuple):
@@ -43,6 +44,10 @@ _NOT_PERMITTED = Weakness(
     "one of its names is outside its authority's name constraints; without DNS names, the common name counts",
     f"issue it again with permitted names: {_REQUEST} OLD.key | {_SIGN} -subj /CN=NAME",
 )
+_EXCLUDED = Weakness(
+    "one of its names is or covers a name that its authority's name constraints exclude",
+    "issue it again without that name",
+)
 # By the reason of an error in loading our certificate, and by the code of one in verifying the other end's
 _WEAKNESSES: dict[str | int | None, Weakness] = {
     "EE_KEY_TOO_SMALL": _SHORT_KEY,
@@ -50,6 +55,7 @@ _WEAKNESSES: dict[str | int | None, Weakness] = {
     "CA_MD_TOO_WEAK": _WEAK_HASH,
     WRONG_PURPOSE: _PURPOSE,
     47: _NOT_PERMITTED,
+    EXCLUDED_NAME: _EXCLUDED,
     66: _SHORT_KEY,
     67: _SHORT_AUTHORITY_KEY,
     68: _WEAK_HASH,

@@ -12,6 +12,7 @@ ANY = {"extendedKeyUsage": "anyExtendedKeyUsage"}
 ENCIPHERS = {"keyUsage": "critical,keyEncipherment"}
 FOR_MAIL = {"extendedKeyUsage": "emailProtection"}
 UNKNOWN_CRITICAL = {"1.3.6.1.4.1.99999.1": "critical,ASN1:NULL"}
+NOT_DER = {"basicConstraints": "DER:30:03:01:01:00"}  # it spells out a default
 _AUTHORITY = {"basicConstraints": "critical,CA:TRUE", "keyUsage": "keyCertSign"}
 _LEAF = {"subjectAltName": "IP:127.0.0.1,DNS:localhost", "extendedKeyUsage": "serverAuth,clientAuth"}
 
@@ -156,6 +157,10 @@ ACCEPTED = {
     "version-1-authority": direct(ANY, dict.fromkeys(_AUTHORITY)),
     "sha1-authority": direct(ANY, ca_options={"options": "-sha1"}),
     "within-constraints": direct(ANY, limited_to("permitted;DNS:localhost,permitted;IP:127.0.0.0/255.0.0.0")),
+    "wildcard-and-mail-within-constraints": direct(
+        {"subjectAltName": "IP:127.0.0.1,DNS:*.c.test,email:a@c.test"} | NOT_DER,
+        limited_to("excluded;DNS:b.a.test,permitted;email:c.test"),
+    ),
     "common-name-outside-constraints": direct(
         {"subjectAltName": "IP:127.0.0.1"}, limited_to("permitted;DNS:inside.test"), subject="outside.test"
     ),
@@ -166,7 +171,7 @@ ACCEPTED = {
     "serial-zero": direct(options="-set_serial 0"),
     "serial-negative": direct(options="-set_serial -5"),
     "serial-zero-of-authority": direct(ANY, ca_options={"options": "-set_serial 0"}),
-    "explicit-default": direct({"basicConstraints": "DER:30:03:01:01:00"}),  # not DER, strictly
+    "explicit-default": direct(NOT_DER),
     "commented-files": commented_files,
 }  # fmt: skip
 
@@ -193,6 +198,15 @@ REFUSED = {
     "wildcard-over-excluded": direct(
         ANY | {"subjectAltName": "IP:127.0.0.1,DNS:*.a.test"}, limited_to("excluded;DNS:b.a.test")
     ),
+    "plain-wildcard-over-excluded": indirect(
+        {"subjectAltName": "IP:127.0.0.1,DNS:*.a.test"}, limited_to("excluded;DNS:b.a.test")
+    ),
+    "plain-wildcard-over-excluded-by-root": indirect(
+        {"subjectAltName": "IP:127.0.0.1,DNS:*.a.test"}, ca=limited_to("excluded;DNS:b.a.test")
+    ),
+    "plain-dot-after-excluded": direct(
+        {"subjectAltName": "IP:127.0.0.1,DNS:b.a.test."}, limited_to("excluded;DNS:b.a.test")
+    ),
     "mail-not-permitted": direct(
         ANY | {"subjectAltName": "IP:127.0.0.1,email:a@b.test"}, limited_to("permitted;email:c.test")
     ),
@@ -212,6 +226,7 @@ ONLY_GO_ACCEPTS = {
     "any-usage-of-leaf-and-intermediate": indirect(ANY, ANY),
 }
 ONLY_OPENSSL_ACCEPTS = {
+    "plain-policy-required": indirect(middle={"policyConstraints": "requireExplicitPolicy:0"}),
     "plain-sha224": direct(options="-sha224"),
     "authority-without-basic-constraints": direct(ca={"basicConstraints": None}),
 }
