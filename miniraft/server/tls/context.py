@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from miniraft.certs.contexts import EtcdContext
 from miniraft.certs.remedies import weakness
-from miniraft.server.tls.handshake import CertificateRules, ServerContext, enforce_rules
+from miniraft.server.tls.handshake import CertificateRules, ServerContext, enforce_rules, issue_no_tickets
 
 VERSIONS = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
 
@@ -99,6 +99,7 @@ def server_context(tls: TlsOptions) -> ssl.SSLContext:
     if tls.require_client_certificate:
         context.verify_mode = ssl.CERT_REQUIRED
         context.examine_chains()
+        issue_no_tickets(context)
     enforce_rules(context, replace(tls.name_rules, crl_file=tls.crl_file))
     return context
 

@@ -1,7 +1,7 @@
 """Further checks of the other end's certificates, as part of the handshake.
 
-OpenSSL has already verified the certificates. This module checks allowed names and revocation lists; if a
-check fails, the connection is closed, as in etcd.
+OpenSSL has already verified the certificates. This module checks allowed names, revocation lists and resumed
+sessions; if a check fails, the connection is closed, as in etcd.
 
 `cryptography` is imported only where needed: without TLS, the import would take a fifth of the startup.
 """
@@ -9,6 +9,7 @@ check fails, the connection is closed, as in etcd.
 from __future__ import annotations
 
 import ssl
+import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -114,6 +115,17 @@ class ServerConnection(Connection):
         except ssl.SSLError as error:
             error.alert = self.outgoing.read()  # type: ignore[attr-defined]
             raise
+        if self.session_reused:
+            self._check_resumed()
+
+    def _check_resumed(self) -> None:
+        """OpenSSL does not verify a resumed session again. Raises HandshakeRefused."""
+        presented = [one.get_info() for one in self._sslobj.get_unverified_chain() or ()]
+        if presented and self.session is not None:
+            began, now = self.session.time, time.time()
+            for certificate in (*presented, *self.first_context.get_ca_certs()):
+                if began <= ssl.cert_time_to_seconds(str(certificate["notAfter"])) < now:
+                    raise HandshakeRefused("a certificate has expired since the resumed session began")
 
 
 class ServerContext(EtcdContext):
@@ -160,9 +172,17 @@ def enforce_rules(context: ssl.SSLContext, rules: CertificateRules) -> None:
 
     context.sslobject_class = CheckedConnection
     if context.protocol is ssl.PROTOCOL_TLS_SERVER:
-        # A resumed session has only the client's own certificate, not its chain.
-        context.options |= ssl.OP_NO_TICKET
-        context.num_tickets = 0
+        issue_no_tickets(context)
+
+
+def issue_no_tickets(context: ssl.SSLContext) -> None:
+    """Turns off session tickets, which hold only the client's own certificate, and not its chain.
+
+    With TLS 1.2, a client can still resume a session by its id. Python cannot turn that off, but the server
+    has kept the chain then.
+    """
+    context.options |= ssl.OP_NO_TICKET
+    context.num_tickets = 0
 
 
 def presented_chain(connection: ssl.SSLObject) -> list[x509.Certificate]:

@@ -6,12 +6,15 @@ import datetime as dt
 import socket
 import ssl
 import threading
+import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
+from miniraft.server.tls.context import TlsOptions, server_context
 from miniraft.server.tls.handshake import CertificateRules, HandshakeRefused, enforce_rules
 from tests.support.certificates import Authority, Issued
 from tests.support.patience import PATIENCE_SECONDS
@@ -116,6 +119,48 @@ def test_a_revoked_client_cannot_resume_a_session(authority, tmp_path, version):
         authority.revoke(tmp_path / "crl.pem", client)
         assert not call(address, authority, client, session, context)[0]
         assert "revoked" in str(nth_refusal(refused, 1))
+
+
+def shake_hands(server, client, session=None):
+    """Returns both ends of a connection in memory. The server forgets its session once they are dropped."""
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = (
+        client.wrap_bio(to_client, to_server, server_hostname="localhost", session=session),
+        server.wrap_bio(to_server, to_client, server_side=True),
+    )
+    for end in ends * 3:
+        with contextlib.suppress(ssl.SSLWantReadError):
+            end.do_handshake()
+    with contextlib.suppress(ssl.SSLWantReadError):
+        ends[0].read()  # the tickets of TLS 1.3
+    return ends
+
+
+def contexts(authority, version, client_days):
+    own = authority.issue("server")
+    client = client_context(authority, authority.issue("client", valid_days=client_days))
+    client.maximum_version = version
+    return server_context(TlsOptions(own.cert_file, own.key_file, authority.cert_file, True)), client
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+def test_a_client_with_a_certificate_gets_no_ticket(authority, version):
+    client_end, _ = shake_hands(*contexts(authority, version, client_days=30))
+    assert not client_end.session.has_ticket
+
+
+@pytest.mark.parametrize(("client_days", "later_days"), [(30, 31), (5000, 3651)], ids=["own", "authority"])
+def test_a_session_is_resumed_by_its_id_only_until_a_certificate_expires(
+    authority, monkeypatch, client_days, later_days
+):
+    server, client = contexts(authority, ssl.TLSVersion.TLSv1_2, client_days)
+    first = shake_hands(server, client)
+    second = shake_hands(server, client, first[0].session)
+    assert second[1].session_reused
+    later = SimpleNamespace(time=lambda: time.time() + later_days * 86400)
+    monkeypatch.setattr("miniraft.server.tls.handshake.time", later)
+    with pytest.raises(HandshakeRefused, match="expired"):
+        shake_hands(server, client, first[0].session)
 
 
 def test_an_intermediate_ca_can_be_revoked(authority, tmp_path):
