@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import re
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -14,9 +15,10 @@ ANY: Final = "*"  # an entry that allows all origins or hosts
 
 FOREIGN_ORIGIN: Final = (
     b"miniraft's own operations are refused to the web pages of other sites. "
-    b"To allow a site, start the member with --cors ORIGIN; * is not enough.\n"
+    b"To allow a site, start the member with --cors SCHEME://HOST:PORT; * is not enough.\n"
 )
 
+_DEFAULT_PORT = re.compile(r"^(http://.*):80$|^(https://.*):443$")
 _METHODS = (b"access-control-allow-methods", b"POST, GET, OPTIONS, PUT, DELETE")
 _HEADERS = (b"access-control-allow-headers", b"accept, content-type, authorization")
 
@@ -25,7 +27,8 @@ class AccessControl:
     """`--cors` and `--host-whitelist`."""
 
     def __init__(self, cors: AbstractSet[str], host_whitelist: AbstractSet[str]) -> None:
-        self._origins = cors
+        # The flag needs a port, but browsers leave out the default one.
+        self._origins = {*cors, *(_DEFAULT_PORT.sub(r"\1\2", origin) for origin in cors)}
         self._hosts = host_whitelist
         self._any_host = ANY in host_whitelist or not host_whitelist
         self._any_origin: Headers = (_METHODS, (b"access-control-allow-origin", b"*"), _HEADERS)

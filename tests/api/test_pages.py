@@ -232,7 +232,7 @@ def test_cors_for_listed_origins():
 def test_links_are_cut_only_for_pages_that_cors_names(headers, is_refused):
     service, cuts = MemoryService(), []
     service.cut = cuts.append
-    with served(service, api=ApiOptions(cors=frozenset(["*", "http://ui.example"]))) as api:
+    with served(service, api=ApiOptions(cors=frozenset(["*", "http://ui.example:80"]))) as api:
         answer = api.post("/v3/observer/%63ut", {}, headers)
         assert (answer.status, len(cuts)) == ((403, 0) if is_refused else (200, 1))
         assert ("--cors" in answer.text) == is_refused
