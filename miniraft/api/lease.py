@@ -63,6 +63,9 @@ def _may_revoke(authorization: Authorization, caller: Caller, request: rpc.Lease
 
 async def _serve_revoke(call: Call, _request: rpc.LeaseRevokeRequest) -> bytes:
     await call.require_user()
+    permissions = call.service.authorization.users.permissions((await call.caller()).username)
+    if permissions is not None and permissions.is_root:
+        await call.service.read_index()  # apply ignores root's auth revision: the token must be valid now
     result = await call.propose(RequestKind.LEASE_REVOKE, call.raw)
     return call.header_field(result.revision)
 

@@ -7,7 +7,7 @@ from miniraft.errors import Code, EtcdError
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
 from miniraft.storage.steps import STEP_KEYS
-from tests.api.test_observer import Cluster
+from tests.api.test_observer import Cluster, Viewer
 
 KEY = b"secret"
 READ_ALL = Permission(permType=Permission.READ, key=b"a", range_end=b"z")
@@ -192,6 +192,14 @@ def test_a_long_read_is_checked_again_at_its_end(cluster, method, read):
     assert answers[0].code == Code.PERMISSION_DENIED
 
 
+def test_a_member_that_is_starting_shows_no_keys_even_to_root(cluster):
+    cluster.enable()
+    cluster.write(b"v")
+    assert KEY in [entry.key for entry in Viewer(cluster.late, cluster.root).state.log]
+    cluster.late.process.api.is_ready = False
+    assert not any(entry.key for entry in Viewer(cluster.late, cluster.root).state.log)
+
+
 # Changes --------------------------------------------------------------------------------------
 def changes(cluster):
     return {
@@ -203,13 +211,15 @@ def changes(cluster):
         "Auth/UserAdd": rpc.AuthUserAddRequest(name="eve", password="word"),
         "Auth/UserChangePassword": rpc.AuthUserChangePasswordRequest(name="root", password="mine"),
         "Auth/AuthDisable": rpc.AuthDisableRequest(),
+        "Lease/LeaseRevoke": rpc.LeaseRevokeRequest(ID=7),
         "KV/Put": rpc.PutRequest(key=KEY),
     }
 
 
 @pytest.mark.parametrize("missed", ["authentication", "a new password"])
 def test_nothing_is_changed_through_a_member_that_returns(cluster, missed):
-    cluster.write(b"v")
+    cluster.ask("Lease/LeaseGrant", rpc.LeaseGrantRequest(ID=7, TTL=600))
+    assert isinstance(cluster.ask("KV/Put", rpc.PutRequest(key=KEY, lease=7)), bytes)
     if missed != "authentication":
         cluster.enable()
     old_token = cluster.root
