@@ -48,6 +48,8 @@ GLOBAL_FLAGS = (
     Flag("discovery-srv", TEXT, "", "domain with SRV records of the endpoints", "d"),
     string("discovery-srv-name", "suffix of the service name in those SRV records"),
 )
+_SHARED = ("dial-timeout", "command-timeout", "keepalive-time", "keepalive-timeout")  # see `for_other`
+_OWN = ("cert", "key", "cacert", "user", "password", "insecure-transport")
 _OTHER_VARIABLES = frozenset({"ETCDCTL_API", "ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"})
 
 
@@ -108,6 +110,16 @@ class Options:
     def wants_tls(self) -> bool:
         """Whether to use TLS for an endpoint without a scheme, by etcdctl's rule."""
         return bool(self["cert"] or self["key"] or self["cacert"] or not self._values["insecure-transport"])
+
+    def for_other(self, endpoint: str, flags: Mapping[str, Any], prefix: str) -> Options:
+        """Returns the options for a second server: these timeouts, and the `flags` that begin with `prefix`.
+
+        No certificate or password that is meant for the first is sent to it.
+        """
+        own = {name: flags[prefix + name] for name in _OWN if prefix + name in flags}
+        values = {flag.long: flag.initial for flag in GLOBAL_FLAGS} | {name: self[name] for name in _SHARED}
+        given = self.given & frozenset(_SHARED) | {name for name in own if own[name] != values[name]}
+        return Options(values | own | {"endpoints": [endpoint]}, given)
 
     def as_given(self, hint: str) -> str:
         """Replaces flags in a hint by the variables that set them, since giving both is an error."""

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 # Earlier path: today's modules, and "earlier name=module:name" for what was renamed. All below `miniraft`.
 MOVED: dict[str, tuple[str, ...]] = {
+    "client.history": ("client.continuity", "History=client.continuity:Continuity"),
     "cluster.elections": ("view.model.elections",),
     "cluster.plain": ("view.terminal.plain",),
     "cluster.render": ("view.terminal.render",),

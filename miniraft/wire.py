@@ -69,6 +69,29 @@ def embedded_fields(message: memoryview) -> Iterator[tuple[int, memoryview | Non
         return
 
 
+def read_fields(message: bytes) -> list[tuple[int, int | bytes]] | None:
+    """Returns the number and content of each field, or None if the bytes are no such message.
+
+    For data that may be anything. Only varints and length-delimited fields are accepted.
+    """
+    view, position = memoryview(message), 0
+    fields: list[tuple[int, int | bytes]] = []
+    try:
+        while position < len(message):
+            key, position = _read_varint(view, position)
+            value, position = _read_varint(view, position)
+            if key >> 3 and key & 7 == _VARINT:
+                fields.append((key >> 3, value))
+            elif key >> 3 and key & 7 == _LENGTH_DELIMITED and position + value <= len(message):
+                fields.append((key >> 3, message[position : position + value]))
+                position += value
+            else:
+                return None
+    except IndexError:
+        return None
+    return fields
+
+
 def _read_varint(message: memoryview, position: int) -> tuple[int, int]:
     """Returns the varint at `position`, and its end. Raises IndexError if it has none."""
     value = 0

@@ -6,7 +6,7 @@ import sys
 from itertools import groupby
 from threading import Event as Signal
 from threading import Thread
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from etcdctl_py.cluster import connect
 from etcdctl_py.command import command
@@ -14,7 +14,6 @@ from etcdctl_py.commands.watch import receive_each
 from etcdctl_py.console import to_bytes
 from etcdctl_py.failure import bad_arguments
 from etcdctl_py.flags import number, string, switch, unsigned
-from etcdctl_py.options import Options
 from miniraft.client import messages as pb
 from miniraft.client import prefix, rpcs
 
@@ -109,7 +108,11 @@ def make_mirror(call: Invocation) -> None:
             "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one"
         )
     output, stopped = call.output, Signal()
-    target = connect(_target_options(call), call.console, prompt="Destination Password: ")
+    target = connect(
+        call.options.for_other(call.arguments[0], call.flags, "dest-"),
+        call.console,
+        prompt="Destination Password: ",
+    )
     target.client = target.client.idempotent()  # safe, because the copy has no other writer
     mirror = Mirror(call, target)
 
@@ -127,24 +130,3 @@ def make_mirror(call: Invocation) -> None:
     finally:
         stopped.set()
         target.client.close()
-
-
-def _target_options(call: Invocation) -> Options:
-    """Returns the global options, with those of the --dest- flags for the other cluster."""
-    values: dict[str, Any] = {name: call.options[name] for name in _KEPT}
-    for name in ("cert", "key", "cacert", "user", "password", "insecure-transport"):
-        values[name] = call.flags[f"dest-{name}"]
-    values |= {"endpoints": [call.arguments[0]], "auth-jwt-token": "", "discovery-srv": ""}
-    values["insecure-skip-tls-verify"] = False  # that flag applies to the source
-    return Options(values, call.options.given & frozenset(_KEPT))
-
-
-_KEPT = (
-    "write-out",
-    "hex",
-    "debug",
-    "dial-timeout",
-    "command-timeout",
-    "keepalive-time",
-    "keepalive-timeout",
-)

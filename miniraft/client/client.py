@@ -17,20 +17,23 @@ from miniraft.client.waiting import CleanUps, Flag
 if TYPE_CHECKING:
     import os
     import ssl
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from google.protobuf.message import Message
 
     from miniraft.client.administration import Auth, Cluster, Maintenance
     from miniraft.client.certificates import Files, TlsFiles
+    from miniraft.client.changes import Changes
     from miniraft.client.connection import Answer
     from miniraft.client.lease import Lease, Leases
     from miniraft.client.listing import FolderListing, Scan
     from miniraft.client.lock import Election, Lock
     from miniraft.client.mirror import Mirror
+    from miniraft.client.revert import RevertPlan, RevertResult
     from miniraft.client.rpcs import Rpc
     from miniraft.client.transport import Runtime, Transport
     from miniraft.client.watch import Watch, WatchResponses
+    from miniraft.progress import OnProgress
 
 _Self = TypeVar("_Self", bound="AnyClient[Any]")
 
@@ -168,6 +171,87 @@ class AnyClient(Handle[Mode]):
         With `physical` it returns only once the space is free inside the database.
         """
         await self._connection.call(COMPACT, pb.CompactionRequest(revision=revision, physical=physical))
+
+    # The past ----------------------------------------------------------------------------------
+    def history(
+        self,
+        keys: Keys | Text,
+        *,
+        start: int = 0,
+        previous: bool = False,
+        where: Callable[[bytes], bool] | None = None,
+        progress: OnProgress | None = None,
+    ) -> Changes[Mode]:
+        """Yields the changes that are not compacted, or those from the revision `start` on. See `Changes`.
+
+        `previous` adds the previous pair to each event. `where` chooses among the keys. `progress` is called
+        with the work that is done, and its total.
+        """
+        from miniraft.client.changes import Changes
+
+        return Changes(
+            self._connection, to_keys(keys), start, previous=previous, where=where, progress=progress
+        )
+
+    @sync_or_async
+    async def plan_revert(
+        self,
+        keys: Keys | Text,
+        to_revision: int,
+        *,
+        source: AnyClient[Any] | None = None,
+        only_deleted: bool = False,
+        drop_leases: bool = False,
+        allow_other_history: bool = False,
+        where: Callable[[bytes], bool] | None = None,
+        progress: OnProgress | None = None,
+    ) -> RevertPlan[Mode]:
+        """Finds the writes that make keys what they were at a revision. Changes nothing; see `RevertPlan`.
+
+        `source` is a client for another server that has the revision, such as an opened backup; 0 is then its
+        newest. If it contradicts this cluster, that is an OtherHistoryError, unless `allow_other_history`.
+        `only_deleted` leaves the keys alone that exist. A key whose lease has ended is left out, or with
+        `drop_leases` put without one. `where` and `progress` are as in `history`.
+        """
+        from miniraft.client.revert import Planner
+
+        planner = Planner(
+            self._connection,
+            source._connection if source else None,
+            to_keys(keys),
+            allow_other_history=allow_other_history,
+            progress=progress,
+        )
+        return await planner.plan(to_revision, where, only_deleted=only_deleted, drop_leases=drop_leases)
+
+    @sync_or_async
+    async def revert(
+        self,
+        keys: Keys | Text,
+        to_revision: int,
+        *,
+        source: AnyClient[Any] | None = None,
+        only_deleted: bool = False,
+        drop_leases: bool = False,
+        allow_other_history: bool = False,
+        where: Callable[[bytes], bool] | None = None,
+        progress: OnProgress | None = None,
+    ) -> RevertResult:
+        """Makes keys what they were at a revision, by new writes: `plan_revert`, then its `apply`.
+
+        `progress` counts the writes.
+        """
+        from miniraft.client.revert import Planner
+
+        planner = Planner(
+            self._connection,
+            source._connection if source else None,
+            to_keys(keys),
+            allow_other_history=allow_other_history,
+            progress=None,
+        )
+        plan = await planner.plan(to_revision, where, only_deleted=only_deleted, drop_leases=drop_leases)
+        return await plan._apply(progress)
 
     # Watches, leases, locks --------------------------------------------------------------------
     def watch(

@@ -16,6 +16,7 @@ such as the failure at each member.
     ├── InvalidRequestError         the request is invalid; retrying does not help
     │   └── RequestTooLargeError    the request exceeds a limit of the server
     ├── RefusedError                the state of the cluster does not allow the request
+    │   ├── OtherHistoryError       the source of a revert does not have this cluster's past
     │   └── NoSpaceError            the quota is used up: compact, defragment, then disarm the alarm
     ├── CorruptError                members have different data; writes are disabled
     ├── UnsupportedError            the server does not implement the request
@@ -98,6 +99,10 @@ class RequestTooLargeError(InvalidRequestError):
 
 class RefusedError(EtcdError):
     """The state of the cluster does not allow this request."""
+
+
+class OtherHistoryError(RefusedError):
+    """The source of a revert contradicts the cluster: it is of another one, or from before a restore."""
 
 
 class NoSpaceError(RefusedError):

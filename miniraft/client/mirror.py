@@ -6,9 +6,9 @@ import os
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
+from miniraft.client.continuity import Continuity
 from miniraft.client.errands import within
 from miniraft.client.errors import ClosedError, CompactedError, UnavailableError, inherited
-from miniraft.client.history import History
 from miniraft.client.keyspace import Keys, KeyValue, Text, get_range, to_bytes, to_pair
 from miniraft.client.rpcs import RANGE
 from miniraft.client.sync_or_async import Handle, Mode, sync_or_async
@@ -52,8 +52,8 @@ def _revision(number: int, era: _Era) -> Revision:
     return revision
 
 
-class _WholeHistory(History):
-    """The history of a copy, which can compare every pair."""
+class _WholeContinuity(Continuity):
+    """The evidence of a copy, which can compare every pair."""
 
     def __init__(self, keys: Keys, pairs: dict[bytes, KeyValue]) -> None:
         super().__init__(keys, has_puts=True)
@@ -78,7 +78,7 @@ class Copy:
         self.revision = _revision(0, _Era())  # of the last change in `pairs`
         self.watch: Watch[Any] = Watch(connection, keys)
         self.is_closed = False
-        self._history = _WholeHistory(keys, {})
+        self._continuity = _WholeContinuity(keys, {})
         self._gap = ""  # why the range has to be read again
         self._changed = changed
         self._connection = connection
@@ -87,7 +87,7 @@ class Copy:
     @property
     def pairs(self) -> dict[bytes, KeyValue]:
         """The pairs by key."""
-        return self._history.pairs
+        return self._continuity.pairs
 
     @property
     def trouble(self) -> str:
@@ -97,18 +97,20 @@ class Copy:
     async def load(self, connection: Connection) -> None:
         """Reads the whole range, and starts a watch from that revision."""
         found = await connection.call(RANGE, get_range(self._keys).request)
-        history = _WholeHistory(self._keys, {pair.key: pair for pair in map(to_pair, found.kvs)})
-        history.begin(found.header)
+        continuity = _WholeContinuity(self._keys, {pair.key: pair for pair in map(to_pair, found.kvs)})
+        continuity.begin(found.header)
         self._connection = self._connection._replace(in_background=True, wait_for_ready=True)  # from now on
-        watch: Watch[Any] = Watch(self._connection, self._keys, start=history.revision + 1)
-        watch._continue(history, self._changed)
+        watch: Watch[Any] = Watch(self._connection, self._keys, start=continuity.revision + 1)
+        watch._continue(continuity, self._changed)
         self.watch = watch
         earlier = self.revision
         # Otherwise `wait_for(earlier + 1)` ends anyway, or has nothing to report.
-        is_back = history.revision < earlier or (history.revision == earlier and history.pairs != self.pairs)
-        self._history, self.revision = (
-            history,
-            _revision(history.revision, _Era() if is_back else earlier.era),
+        is_back = continuity.revision < earlier or (
+            continuity.revision == earlier and continuity.pairs != self.pairs
+        )
+        self._continuity, self.revision = (
+            continuity,
+            _revision(continuity.revision, _Era() if is_back else earlier.era),
         )
         earlier.era.is_over, self._gap = is_back, ""
         if self.is_closed:
@@ -137,7 +139,7 @@ class Copy:
                     pairs.pop(event.key, None)
                 else:
                     pairs[event.key] = event.pair
-            self._history.pairs, self.revision = pairs, _revision(events[-1].revision, self.revision.era)
+            self._continuity.pairs, self.revision = pairs, _revision(events[-1].revision, self.revision.era)
             self._changed()
 
     def close(self) -> None:
@@ -234,7 +236,8 @@ class Mirror(Handle[Mode], Mapping[Text, KeyValue]):
 
     async def _open(self) -> None:
         copy = Copy(self._connection, self._keys, self._wake)
-        copy.revision, copy._history = self._copy.revision, self._copy._history  # to tell what has changed
+        # To tell what has changed
+        copy.revision, copy._continuity = self._copy.revision, self._copy._continuity
         await copy.load(self._connection)
         earlier, self._copy, self._failure, self._process_id = self._copy, copy, None, os.getpid()
         try:

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft import errors
 from miniraft.client import messages as pb
+from miniraft.client.continuity import Continuity, reports_progress
 from miniraft.client.errands import GRACE_SECONDS, Errand, within
 from miniraft.client.errors import CompactedError, UnavailableError, explain
-from miniraft.client.history import History, reports_progress
 from miniraft.client.keyspace import Keys, KeyValue, to_pair
 from miniraft.client.retry import STALE_TOKEN
 from miniraft.client.rpcs import WATCH
@@ -71,12 +71,13 @@ def compacted(oldest: int, wanted: int) -> CompactedError:
     return explain(error, f"revision {wanted} has been compacted; the oldest available is {oldest}")
 
 
-def _to_event(message: pb.Event) -> Event:
+def to_event(message: pb.Event) -> Event:
+    """Converts a message to an Event."""
     previous = to_pair(message.prev_kv) if message.HasField("prev_kv") else None
     return Event(to_pair(message.kv), message.type == pb.Event.DELETE, previous)
 
 
-def _cancellation(reason: str) -> RpcFailure:
+def cancellation(reason: str) -> RpcFailure:
     """Parses a reason such as `rpc error: code = PermissionDenied desc = etcdserver: permission denied`."""
     head, _, message = reason.partition(" desc = ")
     if message:
@@ -272,8 +273,8 @@ class Watch(ResumingFeed[Mode, Event]):
         )
         super().__init__(connection, create)
         self._fragments: list[pb.Event] = []
-        self._history = History(keys, has_puts=puts)
-        self._history.quiet_from = start
+        self._continuity = Continuity(keys, has_puts=puts)
+        self._continuity.quiet_from = start
         self._is_in_doubt = False  # whether the history has to be checked before the stream is read
         self._check: Errand[None] | None = None
         self._reports_progress: Errand[bool] | None = None  # about the member that serves the stream
@@ -298,14 +299,14 @@ class Watch(ResumingFeed[Mode, Event]):
         self._ready.clear()
         return events
 
-    def _continue(self, history: History, on_resumed: Callable[[], None]) -> None:
+    def _continue(self, continuity: Continuity, on_resumed: Callable[[], None]) -> None:
         """Takes up a history that was just read. Its first stream then counts as one that resumes."""
-        self._history, self._on_resumed, self._opened = history, on_resumed, True
+        self._continuity, self._on_resumed, self._opened = continuity, on_resumed, True
 
     async def _start(self, connection: Connection) -> None:
         if not self._create.start_revision:
-            self._history.begin(await self._history.read_header(connection))
-            self._create.start_revision = self._history.revision + 1
+            self._continuity.begin(await self._continuity.read_header(connection))
+            self._create.start_revision = self._continuity.revision + 1
         await super()._start(connection)
 
     async def _step(self, connection: Connection, timeout: float) -> None:
@@ -322,7 +323,7 @@ class Watch(ResumingFeed[Mode, Event]):
         """Raises RestoredError, RpcFailure, TimeoutError."""
         check = self._check
         if check is None or check.is_inherited:
-            check = self._check = Errand(self._connection, self._history.check(self._connection), "watch")
+            check = self._check = Errand(self._connection, self._continuity.check(self._connection), "watch")
         if not self._closed and not await check.done.wait(timeout):
             raise TimeoutError
         self._check = None
@@ -349,39 +350,39 @@ class Watch(ResumingFeed[Mode, Event]):
         return self._ask_at - now
 
     def _drop_stream(self) -> None:
-        self._is_in_doubt = self._opened and self._history.revision > 0
+        self._is_in_doubt = self._opened and self._continuity.revision > 0
         super()._drop_stream()
         check, self._check, self._reports_progress = self._check, None, None
         if check is not None:
             check.done.set()
 
     def _accept(self, response: pb.WatchResponse) -> None:
-        history, position = self._history, self._create.start_revision
+        continuity, position = self._continuity, self._create.start_revision
         if response.compact_revision:
             raise compacted(response.compact_revision, position)
         if response.canceled:
-            raise _cancellation(response.cancel_reason)
+            raise cancellation(response.cancel_reason)
         idle = _FIRST_IDLE_SECONDS if self._reports_progress is None else _PROGRESS_INTERVAL_SECONDS
         self._ask_at = self._connection.runtime.now() + idle
         if response.created:
             self._fragments.clear()  # of the previous stream
-            self._is_in_doubt = self._is_in_doubt or history.is_doubted_by(response.header)
-            if history.cluster_id is None:
-                history.cluster_id = response.header.cluster_id
-                history.revision = min(position - 1, response.header.revision)
+            self._is_in_doubt = self._is_in_doubt or continuity.is_doubted_by(response.header)
+            if continuity.cluster_id is None:
+                continuity.cluster_id = response.header.cluster_id
+                continuity.revision = min(position - 1, response.header.revision)
         self._fragments.extend(response.events)
         if response.created or response.fragment:
             return
-        events = [_to_event(one) for one in self._fragments if one.kv.mod_revision >= position]
+        events = [to_event(one) for one in self._fragments if one.kv.mod_revision >= position]
         if events:
             last, position = events[-1], events[-1].revision + 1
             # No call comes between these statements, so no KeyboardInterrupt does.
             self._ready += events
-            self._create.start_revision = history.quiet_from = position
-            history.revision, history.last = position - 1, (last.pair, last.deleted)
+            self._create.start_revision = continuity.quiet_from = position
+            continuity.revision, continuity.last = position - 1, (last.pair, last.deleted)
         elif not self._fragments and response.header.revision >= position:  # no events up to this revision
             self._create.start_revision = response.header.revision + 1
-            history.revision = response.header.revision
+            continuity.revision = response.header.revision
         self._fragments.clear()
 
 
@@ -404,7 +405,7 @@ class WatchResponses(ResumingFeed[Mode, "pb.WatchResponse"]):
 
     def _accept(self, response: pb.WatchResponse) -> None:
         if response.canceled:
-            failure = _cancellation(response.cancel_reason)
+            failure = cancellation(response.cancel_reason)
             if self._connection.has_password and failure.message in STALE_TOKEN:
                 raise failure
             self._closed = True

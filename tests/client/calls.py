@@ -14,6 +14,7 @@ import miniraft.client
 from miniraft.client import key, prefix, put, rpcs
 from miniraft.client import messages as pb
 from miniraft.client.administration import Alarm
+from miniraft.client.revert import RevertPlan, Step
 from miniraft.client.sync_or_async import Feed, Handle, OperationMethod, Part
 
 TTL = 100_000  # seconds: what is left behind does not expire, and stays to be found
@@ -61,13 +62,26 @@ NEVER_WAIT = {
                 "lease",
                 "lock",
             ),
-            *("election", "stream", "scan", "list_folder"),
+            *("election", "stream", "scan", "list_folder", "history"),
         )
     ),
     *("Election.campaign", "Election.observe", "Maintenance.snapshot"),
     *("Lease.check", "Lock.check", "Leadership.check"),
     *("Mirror.get", "Mirror.keys", "Mirror.values", "Mirror.items"),
 }
+
+_STEP = Step(b"never", "delete", mod_revision=1)
+# Their timeout applies to each of several requests.
+OF_MANY_REQUESTS = {
+    *("AnyClient.plan_revert", "AnyClient.revert", "RevertPlan.pairs", "RevertPlan.apply", "Changes.enter")
+}
+
+
+def _plan(client):
+    plan = RevertPlan(client._connection, client._connection, key("never"), drop_leases=False)
+    plan.steps = (_STEP,)
+    return plan
+
 
 # How to make an object from a client, a name for its keys, and the timeout of entering it.
 SUBJECTS = {
@@ -90,6 +104,8 @@ SUBJECTS = {
     ),
     "Responses": lambda client, name, timeout: client.stream(rpcs.HEALTH_WATCH, pb.HealthCheckRequest()),
     "Scan": lambda client, name, timeout: client.scan(prefix("listed/"), page_size=1),
+    "Changes": lambda client, name, timeout: client.history(prefix("listed/")),
+    "RevertPlan": lambda client, name, timeout: _plan(client),
     "FolderListing": lambda client, name, timeout: client.list_folder("listed"),
 }
 
@@ -151,6 +167,8 @@ CALLS = {
         put=("a", "1"),
         delete=("a",),
         compact=(2**60,),
+        plan_revert=("never", 1),
+        revert=("never", 1),
         call=(rpcs.HASH, pb.HashRequest()),
     ),
     "AnyClient.put(ttl)": Call(("a", "1"), (("ttl", TTL),)),
@@ -202,4 +220,6 @@ CALLS = {
     **_feed("Responses"),
     **_feed("Scan"),
     **_feed("FolderListing"),
+    **_feed("Changes"),
+    **_with_arguments("RevertPlan", pairs=(_STEP,), apply=()),
 }

@@ -37,7 +37,7 @@ from miniraft.client import (
     threads,
 )
 from miniraft.client.sync_or_async import Feed, Handle
-from tests.client.calls import CALLS, SUBJECTS
+from tests.client.calls import CALLS, OF_MANY_REQUESTS, SUBJECTS
 from tests.client.relay import Relay
 from tests.support.patience import PATIENCE_SECONDS
 
@@ -59,7 +59,8 @@ def applies(call, injection):
     owner, _, method = call.partition(".")
     if injection == "close-object":
         return f"{owner}.close" in CALLS and method in ("next", "read", "iterate", "wait_for", "wait_lost")
-    return injection != "timeout" or method != "iterate"  # a loop has no timeout
+    has_timeout = method != "iterate" and call not in OF_MANY_REQUESTS  # a loop has none
+    return injection != "timeout" or has_timeout
 
 
 class Trial:

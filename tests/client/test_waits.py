@@ -28,6 +28,7 @@ ENDS_AT_ONCE = {
             "Responses",
             "Scan",
             "FolderListing",
+            "Changes",
             "AnyClient",
         )
         for method in ("exit", "close")

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 _MAX_SEARCHED_KEYS: Final = 10_000  # a member reads every key of a range to find those that changed
 
 
-class History:
+class Continuity:
     """The evidence that one watch has of the history that it follows."""
 
     def __init__(self, keys: Keys, *, has_puts: bool) -> None:

@@ -1,0 +1,74 @@
+"""Writes command lines that a user can copy into bash or zsh, to reach the same cluster again."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from etcdctl_py.console import to_bytes
+from etcdctl_py.options import variable
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from etcdctl_py.console import Console
+    from etcdctl_py.options import Options
+
+_FILES = ("cacert", "cert", "key")
+_CONNECTION = (
+    *("endpoints", "discovery-srv", "discovery-srv-name", "insecure-discovery", *_FILES),
+    *("insecure-transport", "insecure-skip-tls-verify", "user"),
+)
+
+
+def shell_word(text: str) -> str:
+    """Quotes a word. Unlike shlex, it knows that zsh expands `=name`, and writes no control characters."""
+    if re.fullmatch(r"[\w@%+:,./-][\w@%+=:,./-]*", text, re.ASCII):
+        return text
+    if text.isprintable():
+        return "'" + text.replace("'", "'\\''") + "'"
+    escaped = re.sub(rb"[^\w/.-]", lambda byte: b"\\x%02x" % ord(byte[0]), to_bytes(text))
+    return f"$'{escaped.decode()}'"
+
+
+def settings(options: Options) -> dict[str, str]:
+    """Returns the options that say which cluster this is and who asks, without a password or token."""
+    found = {}
+    for name in _CONNECTION:
+        value = options[name] if name in options.given or name == "endpoints" else ""
+        if name == "endpoints":
+            value = "" if options["discovery-srv"] else ",".join(value)
+        elif isinstance(value, bool):
+            value = str(value).lower()
+        elif name in _FILES and value:
+            value = str(Path(value).absolute())
+        elif name == "user" and not options["password"]:
+            value = value.partition(":")[0]
+        if value:
+            found[name] = value
+    return found
+
+
+def command_line(console: Console, options: Options, words: Iterable[str]) -> str:
+    """Returns a command of this program, with the settings of `options`.
+
+    What came from a variable is set as one: the flag would conflict with it in this shell, and another shell
+    would lack it. A command with a user prompts for the password, unless ETCDCTL_PASSWORD is set.
+    """
+    variables, flags = [], []
+    for name, value in settings(options).items():
+        if name in options.from_variables:
+            variables.append(f"{variable(name)}={shell_word(value)}")
+        else:
+            flags.append(f"--{name}={shell_word(value)}")
+    return " ".join((*variables, *map(shell_word, _program(console)), *flags, *map(shell_word, words)))
+
+
+def _program(console: Console) -> list[str]:
+    if not console.uses_process_streams or shutil.which("etcdctl-py"):
+        return ["etcdctl-py"]
+    script = Path(sys.argv[0]).absolute()
+    return [str(script)] if script.stem == "etcdctl-py" else [sys.executable, "-m", "etcdctl_py"]

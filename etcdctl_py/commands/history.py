@@ -1,0 +1,243 @@
+"""`history`: the changes that a cluster still has, and the way back from the last deletion."""
+
+from __future__ import annotations
+
+import time
+from contextlib import ExitStack, contextmanager
+from typing import TYPE_CHECKING, Any
+
+from etcdctl_py import kubernetes, values
+from etcdctl_py.command import command
+from etcdctl_py.command_lines import command_line
+from etcdctl_py.failure import CommandError, bad_arguments
+from etcdctl_py.flags import number
+from etcdctl_py.selection import (
+    SELECTING,
+    SHOWING,
+    Selection,
+    counted,
+    key_fields,
+    progress_if_long,
+    select,
+    value_fields,
+    wants_json,
+    write_json_list,
+)
+from etcdctl_py.source import SOURCE, open_source, source_words, where_to_look
+from miniraft.client import CompactedError, EtcdError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from etcdctl_py.cli import Invocation
+    from miniraft.client import Client, Event, KeyValue
+
+_SILENCE_SECONDS = 15.0
+
+
+@command(
+    "history [options] <key>",
+    *SELECTING,
+    number("rev", "only changes at this revision or later"),
+    *SHOWING,
+    *SOURCE,
+)
+def history(call: Invocation) -> None:
+    """List the changes of a key or prefix that are not yet compacted, deletions too.
+
+    It ends at the current revision. After a deletion, it prints the command that brings the keys back.
+      history /app/ --prefix
+      history /app/settings --diff
+      history --namespace shop --from 127.0.0.1:2389
+    The global flags and ETCDCTL_* variables do not apply to --from.
+    With --namespace, <key> is the API server's --etcd-prefix, if that is not /registry.
+    """
+    selection, is_json = select(call), wants_json(call)
+    if call.flags["rev"] < 0:
+        raise bad_arguments("--rev cannot be negative")
+    findings = _Findings(selection)
+    with _client(call, selection) as client, _Waiting(call) as waiting:
+        changes = client.history(
+            selection.keys, start=call.flags["rev"], previous=True, where=selection.where, progress=waiting
+        )
+        try:
+            with changes:
+                events = waiting.until_first(map(findings.add, changes))
+                if is_json:
+                    head = {"revision": changes.revision, "compact_revision": changes.compact_revision}
+                    write_json_list(call, head, "changes", (_fields(call, event) for event in events))
+                    call.console.line("}")
+                else:
+                    _show(call, events, changes.compact_revision)
+        except CompactedError:
+            raise CommandError(
+                "the cluster was compacted while its history was read, so the list is not complete",
+                notes=("Run the command again.",),
+            ) from None
+    for line in findings.lines(call, changes.compact_revision, changes.revision):
+        call.console.error_line(line)
+
+
+@contextmanager
+def _client(call: Invocation, selection: Selection) -> Iterator[Client]:
+    """With --from, the cluster is not asked; its settings are only for the command that is printed."""
+    try:
+        with open_source(call, selection.keys) as source, ExitStack() as stack:
+            yield source or stack.enter_context(call.cluster.requesting())
+    except EtcdError as error:
+        raise CommandError(f"--from: {error}") from None
+
+
+class _Waiting(ExitStack):
+    """Shows progress, but not between lines on a terminal. Says once what a long silence may mean."""
+
+    def __init__(self, call: Invocation) -> None:
+        super().__init__()
+        self._console = call.console
+        self._progress = self.enter_context(progress_if_long(call, "Reading the history"))
+        self._is_shown = True
+        self._done, self._notice_at = 0, time.monotonic() + _SILENCE_SECONDS
+
+    def __call__(self, done: int, total: int) -> None:
+        if self._is_shown:
+            self._progress(done, total)
+        elif done == self._done:
+            self._console.flush()
+        if done != self._done:
+            self._done, self._notice_at = done, max(self._notice_at, time.monotonic() + _SILENCE_SECONDS)
+        elif time.monotonic() > self._notice_at:
+            self._notice_at = float("inf")
+            self._console.error_line(
+                "\nStill reading. If this endpoint is a gRPC proxy, name a member: a proxy reports no end."
+            )
+
+    def until_first(self, events: Iterable[Event]) -> Iterator[Event]:
+        for event in events:
+            if self._is_shown and self._console.stdout.isatty():
+                self._is_shown = False
+                self.close()
+            yield event
+
+
+# Output -------------------------------------------------------------------------------------
+def _kind(event: Event) -> str:
+    return "deleted" if event.deleted else "created" if event.pair.version == 1 else "changed"
+
+
+def _subject(event: Event) -> KeyValue | None:
+    """Returns what was put, or what was deleted if that is still known."""
+    return event.previous if event.deleted else event.pair
+
+
+def _difference(call: Invocation, event: Event) -> list[str]:
+    old, new = event.previous and event.previous.value, None if event.deleted else event.value
+    return values.difference(event.key, old, new, show_secrets=call.flags["show-secrets"])
+
+
+def _show(call: Invocation, events: Iterable[Event], compact_revision: int) -> None:
+    line, is_before_cut = call.console.line, False
+    for count, event in enumerate(events):
+        if not count:
+            line("REVISION  CHANGE   VERSION  KEY")
+        if is_before_cut and event.revision >= compact_revision:
+            line(f"{'':8}  (above, only the last put of each key: revision {compact_revision} is compacted)")
+        is_before_cut, pair = event.revision < compact_revision, _subject(event)
+        details = "(its value is compacted)"
+        if pair is not None:
+            details = values.summary(event.key, pair.value, show_secrets=call.flags["show-secrets"])
+            details = "was " * event.deleted + details + (f"  lease {pair.lease:016x}" if pair.lease else "")
+        version = pair.version if pair else "-"
+        line(f"{event.revision:8}  {_kind(event):7}  {version:>7}  {values.word(event.key)}  {details}")
+        if call.flags["diff"]:
+            if _kind(event) == "changed" and event.previous is None:
+                line(f"{'':10}  (the value before is compacted)")
+            for text in _difference(call, event):
+                line(f"{'':10}{text}")
+
+
+def _fields(call: Invocation, event: Event) -> dict[str, Any]:
+    """Of a deletion, the version, lease and value are those that the key had."""
+    fields = {"revision": event.revision, "change": _kind(event), **key_fields(event.key)}
+    if pair := _subject(event):
+        fields |= {"create_revision": pair.create_revision, "version": pair.version, "lease": pair.lease}
+        fields |= value_fields(event.key, pair.value, show_secrets=call.flags["show-secrets"])
+    if call.flags["diff"]:
+        fields["diff"] = _difference(call, event)
+    return fields
+
+
+# Conclusions --------------------------------------------------------------------------------
+class _Findings:
+    """Finds the last accident among the changes: the last deletions that no put separates.
+
+    The deletion of a Kubernetes object begins where it becomes Terminating. A later revision would bring back
+    an object that Kubernetes deletes again. For a namespace, only the Namespace object counts.
+    """
+
+    def __init__(self, selection: Selection) -> None:
+        self._selection = selection
+        self._count = 0
+        self._first = self._last = self._deleted = 0  # the revisions of the accident, and its deletions
+        self._is_going_on = False
+        self._terminating: dict[bytes, int] = {}  # since which revision; 0: since before the first change
+        self._namespace = b""  # one that the accident has taken
+        self._has_secrets = False
+
+    def add(self, event: Event) -> Event:
+        self._count += 1
+        pair = _subject(event)
+        self._has_secrets = self._has_secrets or bool(pair and values.is_secret(event.key, pair.value))
+        if self._selection.namespace_key not in (None, event.key) or (pair and pair.lease):
+            return event  # keys with a lease come and go by design
+        found = kubernetes.read_object(pair.value) if pair else None
+        began = event.revision
+        if found and found.is_terminating:
+            before = kubernetes.read_object(event.previous.value) if event.previous else None
+            began = self._terminating.setdefault(event.key, 0 if before and before.is_terminating else began)
+        if event.deleted or not (found and found.is_terminating):
+            self._terminating.pop(event.key, None)
+        if event.deleted or (self._selection.namespace and event.key in self._terminating):
+            if not self._is_going_on:
+                self._first, self._deleted, self._namespace = began, 0, b""
+            self._first, self._last = min(self._first, began), event.revision
+            self._deleted, self._is_going_on = self._deleted + 1, True
+            self._namespace = found.name if found and found.kind == b"Namespace" else self._namespace
+        elif event.revision > self._last and event.key not in self._terminating:
+            self._is_going_on = False
+        return event
+
+    def lines(self, call: Invocation, compact_revision: int, revision: int) -> Iterator[str]:
+        selection = self._selection
+        if self._count:
+            yield ""
+        yield f"{counted(self._count, 'change')} of {selection}, up to revision {revision}."
+        if not self._count and not selection.is_prefix:
+            yield "For all keys that begin with it, add --prefix."
+        if self._has_secrets and call.flags["diff"] and not call.flags["show-secrets"]:
+            yield "The values of Secrets are hidden; --show-secrets shows them."
+        if compact_revision:
+            yield (
+                f"The history is compacted at revision {compact_revision}: "
+                "older values are gone, and a deletion up to then may have left no trace."
+            )
+        if self._first > compact_revision:
+            yield from self._way_back(call)
+        elif compact_revision:
+            yield from where_to_look(call)
+        elif self._deleted:
+            yield f"The last deletion began before revision {call.flags['rev']}: leave out --rev."
+
+    def _way_back(self, call: Invocation) -> Iterator[str]:
+        selection, first, last = self._selection, self._first, self._last
+        flags = ["--to-rev", str(first - 1), *source_words(call)]
+        if selection.namespace:
+            yield f"Its deletion began at revision {first}. To see the plan that brings it back:"
+        else:
+            flags.append("--only-deleted")
+            when = f"revisions {first} to {last}" if last > first else f"revision {last}"
+            keys = counted(self._deleted, "key")
+            yield f"The last deletion took {keys}, at {when}. To see the plan that undoes it:"
+        yield f"  {command_line(call.console, call.options, selection.words('revert', *flags))}"
+        if self._namespace and not selection.namespace:
+            name = values.word(self._namespace)
+            yield f"For all that was in that namespace, run 'history' with --namespace {name} and no key."

@@ -1,0 +1,259 @@
+"""`history` and `revert`. `tests/client/test_undo.py` tests what they stand on."""
+
+import base64
+import json
+import os
+import pty
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from miniraft.client import Client, delete, prefix, put
+from tests.support.etcdctl import run_ours, running
+from tests.support.free_ports import free_port
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import require
+from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, Tls, running_server
+from tests.support.stored_objects import secret, stored
+
+
+def start(folder, *flags, program="miniraft", tls=None):
+    return running_server(folder, *FAST_ELECTION, *flags, program=PROGRAMS[program](), tls=tls)
+
+
+class Operator:
+    def __init__(self, address, client):
+        self.address, self.client = address, client
+
+    def run(self, *words, code=0):
+        """Returns standard output and standard error."""
+        done = run_ours("--endpoints", self.address, *words)
+        assert done.code == code, done.error_text
+        return done.out.decode(), done.error_text
+
+    def values(self, start):
+        return [pair.value for pair in self.client.get_range(prefix(start))]
+
+
+@pytest.fixture(scope="module")
+def operator(tmp_path_factory):
+    with (
+        start(tmp_path_factory.mktemp("member")) as address,
+        Client(address, timeout=PATIENCE_SECONDS) as client,
+    ):
+        yield Operator(address, client)
+
+
+def printed_command(text):
+    return re.findall(r"^  (.*etcdctl.py .*)$", text, re.MULTILINE)[-1]
+
+
+def test_from_the_accident_back_to_the_keys(operator):
+    client = operator.client
+    lease = int(client.leases.grant(1000))
+    r = client.put("app/mode", "fast").revision
+    client.put("app/mode", "safe")
+    client.put("app/\x1b[2J x", b"\xff")
+    client.put("app/lock", "me", lease=lease)
+    client.delete("app/mode")
+    client.leases.revoke(lease)
+    client.delete(prefix("app/"))
+    client.put("app/new", "1")
+    out, err = operator.run("history", "app/", "--prefix")
+    assert [" ".join(line.split()) for line in out.splitlines()] == [
+        "REVISION CHANGE VERSION KEY",
+        f'{r} created 1 app/mode "fast"',
+        f'{r + 1} changed 2 app/mode "safe"',
+        rf'{r + 2} created 1 "app/\x1b[2J x" "\xff"',
+        f'{r + 3} created 1 app/lock "me" lease {lease:016x}',
+        f'{r + 4} deleted 2 app/mode was "safe"',
+        f'{r + 5} deleted 1 app/lock was "me" lease {lease:016x}',
+        rf'{r + 6} deleted 1 "app/\x1b[2J x" was "\xff"',
+        f'{r + 7} created 1 app/new "1"',
+    ]
+    assert f"took 2 keys, at revisions {r + 4} to {r + 6}" in err
+    words = printed_command(err).split()[2:]
+    assert words == ["revert", "app/", "--prefix", "--to-rev", str(r + 3), "--only-deleted"]
+
+    out, err = operator.run(*words, code=1)
+    assert '  + app/mode  "safe"\n' in out
+    assert "2 to bring back, 0 to change, 0 to delete." in out
+    assert "their lease has ended: app/lock" in err
+    assert "add --yes" in err
+    operator.run(*words, "--dry-run", "--yes")
+    assert operator.values("app/") == [b"1"]
+    assert "Reverted 2 keys." in operator.run(*words, "--yes")[0]
+    assert operator.values("app/") == [b"\xff", b"safe", b"1"]
+    assert "Nothing to do" in operator.run(*words)[0]
+
+
+def test_json(operator):
+    r = operator.client.put(b"json/\xff", '{"a":1}').revision
+    operator.client.put(b"json/\xff", '{"a":2}')
+    found = json.loads(operator.run("history", "json/", "--prefix", "--diff", "-w", "json")[0])
+    assert found["revision"] == r + 1
+    assert found["changes"][1] == {
+        "revision": r + 1,
+        "change": "changed",
+        "key": "anNvbi//",
+        "key_text": "json/\ufffd",
+        "create_revision": r,
+        "version": 2,
+        "lease": 0,
+        "value": base64.b64encode(b'{"a":2}').decode(),
+        "diff": ["- a: 1", "+ a: 2"],
+    }
+    words = ("revert", "json/", "--prefix", "--to-rev", str(r), "-w", "json")
+    assert [step["action"] for step in json.loads(operator.run(*words, "--dry-run")[0])["steps"]] == [
+        "change"
+    ]
+    found = json.loads(operator.run(*words, "--yes")[0])
+    assert found["result"] == {"written": 1, "conflicts": [], "expired": [], "too_large": []}
+    assert found["undo"].endswith(f"revert json/ --prefix --to-rev {r + 1}")
+    assert json.loads(operator.run("history", "none", "-w", "json")[0])["changes"] == []
+
+
+def test_a_namespace(operator):
+    client, name = operator.client, "/registry/namespaces/shop"
+    client.put(name, stored("Namespace", "", "shop"))
+    client.put("/registry/secrets/shop/db", secret("hunter2"))
+    client.put("/registry/services/specs/shop/web", b"k8s:enc:aescbc:v1:key1:\0")
+    others = ["/registry/clusterroles/shop", "/registry/secrets/shop2/db"]
+    past = client.transaction(then=[put(other, "1") for other in others]).revision
+    client.put(name, stored("Namespace", "", "shop", is_terminating=True))
+    client.transaction(then=[delete(prefix("/registry/s")), delete(others[0])])
+    client.put(name, stored("Namespace", "", "shop", (3, 1), is_terminating=True))
+    assert f"--namespace shop --to-rev {past}\n" in operator.run("history", "-n", "shop")[1]
+    plan = ("revert", "-n", "shop", "--dry-run", "--to-rev")
+    assert "Leave out --only-deleted" in operator.run(*plan, str(past), "--only-deleted")[1]
+    client.delete(name)
+    assert f"--to-rev {past} " in operator.run("history", name)[1]
+    assert "leave out --rev" in operator.run("history", "-n", "shop", "--rev", str(past + 2))[1]
+    assert "will be Terminating" in operator.run(*plan, str(past + 1))[1]
+
+    for words in (("history", "-n", "shop", "--diff"), (*plan, str(past), "--diff")):
+        out = operator.run(*words)[0]
+        assert "Secret shop/db" in out
+        assert "encrypted by aescbc" in out
+        out += operator.run(*words, "-w", "json")[0]
+        assert "hunter2" not in out
+        assert base64.b64encode(secret("hunter2")).decode() not in out
+        assert "hunter2" in operator.run(*words, "--show-secrets")[0]
+    assert "Reverted 3 keys." in operator.run("revert", "-n", "shop", "--to-rev", str(past), "-y")[0]
+    assert [client.get(other) for other in others] == [None, None]
+
+
+def test_after_a_compaction_it_says_where_to_look(operator):
+    past = operator.client.put("cut/gone", "1").revision
+    operator.client.compact(operator.client.delete("cut/gone").revision)
+    out, err = operator.run("history", "cut/", "--prefix")
+    assert "cut/gone  (its value is compacted)" in out
+    assert f"compacted at revision {past + 1}" in err
+    assert "--to-rev" not in err
+    assert "miniraft open BACKUP --log COPY" in err
+    err = operator.run("revert", "cut/gone", "--to-rev", str(past), code=1)[1]
+    assert f"the oldest available is {past + 1}" in err
+    assert "miniraft open BACKUP --log COPY" in err
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "said"),
+    [
+        ("history", 128, "needs one key"),
+        ("history a -w table", 4, "Use simple or json"),
+        ("history -n Shop/", 128, "not the name of a namespace"),
+        ("history -n shop --prefix", 128, "Leave out --prefix"),
+        ("history a --from-user ann", 128, "only for --from"),
+        ("revert a", 128, "history a"),
+        ("revert a --to-rev 0 --from 127.0.0.1:1", 128, "from 1 on"),
+        ("revert a --to-rev 1 --from=", 128, "--from is empty"),
+        ("revert a --to-rev 1 -w json", 128, "--dry-run or --yes"),
+        ("revert a --to-rev 99999", 1, "there is no revision 99999"),
+        ("revert a --from 127.0.0.1:{closed}", 1, "To serve a backup: miniraft open"),
+    ],
+)
+def test_mistakes(operator, line, code, said):
+    assert said in operator.run(*line.format(closed=free_port()).split(), code=code)[1]
+
+
+def test_on_a_terminal_it_asks(operator, tmp_path):
+    client = operator.client
+    past = client.transaction(then=[put("ask/a", "old"), put("ask/b", "old")]).revision
+    client.delete(prefix("ask/"))
+    words = ("--endpoints", operator.address, "revert", "ask/", "--prefix", "--to-rev", str(past))
+    for answer, said, expected in (
+        (b"\n", b"nothing was changed", []),
+        (b"y\n", b"Changed by someone else after the plan: ask/b", [b"old", b"theirs"]),
+    ):
+        keyboard, terminal = pty.openpty()
+        with running(tmp_path, *words, stdin=terminal) as command:
+            command.wait_for(b"[y/N]")
+            if expected:
+                client.put("ask/b", "theirs")
+            os.write(keyboard, answer)
+            assert command.process.wait(PATIENCE_SECONDS) == 1
+        os.close(keyboard)
+        os.close(terminal)
+        assert said in command.err
+        assert operator.values("ask/") == expected
+
+
+@pytest.mark.slow
+@pytest.mark.programs
+@pytest.mark.parametrize(("program", "shell"), [("miniraft", "zsh"), ("etcd", "bash"), ("etcd-3.4", "zsh")])
+def test_with_tls_and_a_user_who_may_use_only_a_prefix(tmp_path, authority, program, shell):
+    """The printed commands are typed in another folder, and one of them without the variables."""
+    require(shutil.which(shell) is not None, shell, f"install {shell}")
+    name = b"=it's $x\xff*/"
+    issued = authority.issue("undo")
+    shutil.copy(authority.cert_file, tmp_path / "my ca.crt")
+    variables = {"ETCDCTL_CACERT": "my ca.crt", "ETCDCTL_USER": "ann:hunter2"}
+
+    def typed(line, folder, variables, code=0):
+        path = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+        options = {"cwd": folder, "env": path | variables, "timeout": PATIENCE_SECONDS, "text": True}
+        done = subprocess.run([shell, "-c", line], input="hunter2\n", capture_output=True, **options)
+        assert done.returncode == code, done.stderr
+        assert "hunter2" not in done.stdout + done.stderr
+        return done.stderr
+
+    with (
+        start(
+            tmp_path / "live", "--bcrypt-cost=4", program=program, tls=Tls(issued.cert_file, issued.key_file)
+        ) as live,
+        start(tmp_path / "past") as past,
+        Client(live, cacert=authority.cert_file, user="root", password="r", timeout=PATIENCE_SECONDS) as root,
+        Client(past, timeout=PATIENCE_SECONDS) as backup,
+    ):
+        for user, password in (("root", "r"), ("ann", "hunter2")):
+            root.auth.add_user(user, password)
+            root.auth.add_role(user)
+            root.auth.grant_role(user, user)
+        root.auth.permit("ann", prefix(name), "READWRITE")
+        root.auth.add_user("bob", "hunter2")
+        root.auth.add_role("bob")
+        root.auth.grant_role("bob", "bob")
+        root.auth.permit("bob", prefix(name), "READ")
+        root.auth.enable()
+        for client in (root, backup):
+            client.transaction(then=[put("forbidden", "1"), put(name + b"a", "1"), put(name + b"b", "1")])
+            client.delete(name + b"a")
+        root.compact(root.put("forbidden", "2").revision)
+
+        history = rf"etcdctl-py --endpoints {live} history $'=it\'s $x\xff*/' --prefix"
+        reader = variables | {"ETCDCTL_USER": "bob:hunter2"}
+        assert "1 change of" in typed(history, tmp_path, reader)
+        assert "permission denied" in typed(
+            f"etcdctl-py --endpoints {live} history forbidden", tmp_path, reader, 1
+        )
+        revert = printed_command(typed(f"{history} --from {past}", tmp_path, reader))
+        assert "permission denied" in typed(f"{revert} --yes", tmp_path / "past", reader, 1)
+        revert = printed_command(typed(f"{history} --from {past}", tmp_path, variables))
+        undo = printed_command(typed(f"{revert} --yes", tmp_path / "past", variables))
+        assert root.get(name + b"a").text == "1"
+        typed(f"{undo} --yes", tmp_path / "live", {})
+        assert [pair.key for pair in root.get_range(prefix(name))] == [name + b"b"]
