@@ -32,6 +32,7 @@ nav:
       - An etcd in your tests: testing.md
       - Read the code: read-the-code.md
   - How to:
+      - I deleted something: undo.md
       - Guide: guide.md
       - Backups: backups.md
       - Members by hand: members.md

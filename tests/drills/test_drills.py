@@ -222,3 +222,18 @@ def test_lost_majority(tmp_path):
         learner.solved()
         with learner.edited(("- etcd\n", "- etcd\n    - --force-new-cluster\n")):
             learner.told("--force-new-cluster is still in its manifest")
+
+
+@pytest.mark.slow
+def test_undo(tmp_path):
+    with started("undo", tmp_path) as learner:
+        learner.told("etcd lacks 3 keys")
+        solution = learner.drill("solution")
+        learner.shell(re.sub(r" --log \S+| --to-rev \d+", "", solution) + "wait")
+        learner.told("shop/payments is missing", "only the log")
+        shown = learner.shell(solution.replace(" --only-deleted", "") + "wait")
+        learner.told("blog/admin was written after the accident")
+        undo = re.findall(r"^  (.* revert .*)$", shown, re.MULTILINE)[-1]
+        learner.shell(f"{undo} --yes")
+        learner.follow_the_solution()
+        learner.solved()

@@ -19,6 +19,7 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, Tls, running_server
 from tests.support.stored_objects import secret, stored
+from tests.support.undo_page import reader_of_the_page
 
 
 def start(folder, *flags, program="miniraft", tls=None):
@@ -257,3 +258,25 @@ def test_with_tls_and_a_user_who_may_use_only_a_prefix(tmp_path, authority, prog
         assert root.get(name + b"a").text == "1"
         typed(f"{undo} --yes", tmp_path / "live", {})
         assert [pair.key for pair in root.get_range(prefix(name))] == [name + b"b"]
+
+
+@pytest.mark.slow
+@pytest.mark.programs
+@pytest.mark.parametrize("program", ["miniraft", "etcd", "etcd-3.4"])
+def test_the_page(tmp_path, program):
+    with reader_of_the_page(tmp_path, program) as reader:
+        client = reader.client
+        client.put("/app/mode", "safe")
+        reader.back_up()
+        client.put("/app/token", "e3b0")
+        client.delete(prefix("/app/"))
+        client.put("/app/since", "stays")
+        reader.compact()
+        reader.follow("1.")
+        assert "miniraft open" in reader.follow("2.")
+        assert "The last deletion took 2 keys" in reader.follow("3.")
+        shown = reader.follow("4.")
+        assert "Reverted 2 keys." in shown
+        assert [pair.text for pair in client.get_range(prefix("/app/"))] == ["safe", "stays", "e3b0"]
+        assert "Reverted 2 keys." in reader.shell.run(f"{printed_command(shown)} --yes")[1]
+        assert [pair.text for pair in client.get_range(prefix("/app/"))] == ["stays"]

@@ -23,7 +23,12 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 # The programs that tasks and solutions name, and the modules that stand in for them
-_TOOLS = {"etcdctl": "etcdctl_py", "etcdutl": "miniraft.migrate.etcdutl", "miniraft": "miniraft"}
+_TOOLS = {
+    "etcdctl": "etcdctl_py",
+    "etcdctl-py": "etcdctl_py",
+    "etcdutl": "miniraft.migrate.etcdutl",
+    "miniraft": "miniraft",
+}
 
 
 def begin(name: str, folder: Path, base_port: int | None, progress: Callable[[str], None]) -> Site:

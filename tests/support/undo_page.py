@@ -1,0 +1,81 @@
+"""Follows docs/undo.md, "I deleted something", on a cluster of the test."""
+
+import contextlib
+import re
+import shlex
+import sys
+from pathlib import Path
+
+from miniraft.client import Client
+from tests.documentation.pages import blocks, commands
+from tests.documentation.typist import Shell
+from tests.support.certificates import Authority
+from tests.support.etcdctl import Running
+from tests.support.free_ports import free_port
+from tests.support.local_cluster import ENVIRONMENT, ROOT
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.server_under_test import PROGRAMS, Tls, running_server
+
+
+@contextlib.contextmanager
+def reader_of_the_page(folder, program):
+    """Starts a member that asks for certificates, and yields a Reader."""
+    authority = Authority(folder)
+    issued = authority.issue("server")
+    tls = Tls(issued.cert_file, issued.key_file, authority.cert_file)
+    with contextlib.ExitStack() as stack:
+        address = stack.enter_context(
+            running_server(folder, program=PROGRAMS[program](), tls=tls, own_flags=())
+        )
+        yield Reader(folder, f"https://{address}", tls, stack)
+
+
+class Reader:
+    """Types the page's commands, with this cluster's paths and the revision that `history` has printed."""
+
+    def __init__(self, folder, url, tls, stack):
+        self.url, self.tls, self._folder, self._stack = url, tls, folder, stack
+        files = {"cacert": tls.authority, "cert": tls.cert_file, "key": tls.key_file}
+        self.client = stack.enter_context(Client(url, **files, timeout=PATIENCE_SECONDS))
+        path = f"{Path(sys.executable).parent}:{ENVIRONMENT['PATH']}"
+        self.shell = stack.enter_context(contextlib.closing(Shell(folder, ENVIRONMENT | {"PATH": path})))
+        self._past, self._revision = f"127.0.0.1:{free_port()}", ""
+        self._places = {
+            "/var/lib/etcd": folder / "data",
+            "https://127.0.0.1:2379": url,
+            "127.0.0.1:2389": self._past,
+            "/etc/kubernetes/pki/etcd/ca.crt": tls.authority,
+            "/etc/kubernetes/pki/etcd/server.crt": tls.cert_file,
+            "/etc/kubernetes/pki/etcd/server.key": tls.key_file,
+        }
+
+    def back_up(self):
+        with (self._folder / "backup.db").open("wb") as file, self.client.maintenance.snapshot() as chunks:
+            file.writelines(chunks)
+
+    def compact(self):
+        self.client.compact(self.client.get_range("any").revision, physical=True)
+        self.client.maintenance.defragment()
+
+    def follow(self, section):
+        """Returns the output of the section whose heading begins so."""
+        page = blocks((ROOT / "docs" / "undo.md").read_text())
+        found = [block for block in page if block.kind == "shell" and block.section.startswith(section)]
+        assert found, section
+        return "".join(self.type(command.text) for block in found for command in commands(block.text))
+
+    def type(self, line):
+        for place, here in self._places.items():
+            line = line.replace(place, shlex.quote(str(here)))
+        if line.startswith("miniraft open"):
+            line = f"cd {shlex.quote(str(self._folder))}; exec {sys.executable} -m {line}"
+            opened = Running(self._folder, ["bash", "-c", f"{line} --listen-client-urls http://{self._past}"])
+            self._stack.callback(opened.interrupt)
+            opened.wait_for(b"Serving read-only")
+            return ""
+        line = re.sub(r"--to-rev \d+", f"--to-rev {self._revision} --yes", line)
+        code, output = self.shell.run(line)
+        assert code == 0, f"{line}\n{output}"
+        if " history " in line:
+            self._revision = "".join(re.findall(r"--to-rev (\d+)", output))
+        return output
