@@ -38,6 +38,7 @@ from miniraft.sim.world import Violation
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
+    from miniraft.sim.access import AccessChecker
     from miniraft.sim.membership import MembershipModel
     from miniraft.sim.model import Model, Outcome
     from miniraft.sim.server import SimServer
@@ -58,10 +59,11 @@ class Invocation:
     request: Any
     data: bytes  # the request, serialized
     server: SimServer
-    user: str  # the owner of the request's token; empty without a token
+    user: str  # the owner of the request's token or certificate; empty without either
     expected_error: str  # the error message for an invalid request; empty for a valid one
     floor: int  # the highest index that any client had observed at the start
     applied_index: int  # of the server at the start
+    oldest_rules: int  # see `AccessChecker.oldest_rules`
     reported: dict[str, int]  # the highest term and revision from this incarnation of the server
     server_floor: tuple[int, int]  # the term and revision in `reported` at the start
 
@@ -74,12 +76,15 @@ class Invocation:
 class AnswerChecker:
     """Checks all answers of a run."""
 
-    def __init__(self, world: World, model: Model, membership: MembershipModel) -> None:
+    def __init__(
+        self, world: World, model: Model, membership: MembershipModel, access: AccessChecker
+    ) -> None:
         self.observed_index = FIRST_INDEX  # the highest index that any client has observed
         self.counts: Counter[str] = Counter()  # of answers, by request type and outcome
         self._world = world
         self._model = model
         self._membership = membership
+        self._access = access
         self._number = 0  # of the last invocation
         self._sent: Counter[tuple[int, object]] = Counter()  # requests, by `_entry_key`
         self._claimed: set[int] = set()  # indexes of the entries already matched to an answer
@@ -109,6 +114,7 @@ class AnswerChecker:
             expected_error,
             self.observed_index,
             server.applied_index,
+            self._access.oldest_rules(server),
             reported,
             floor,
         )
@@ -120,6 +126,10 @@ class AnswerChecker:
         self._world.trace.add("client", f"{invocation}: {error_text or f'done at entry {index}'}")
         if error_text.startswith("unexpected error"):
             raise Violation(f"{invocation} fails with an {error_text}")
+        if error is None and self._world.options.users:
+            self._access.check_allowed(
+                invocation, invocation.user, invocation.request, invocation.oldest_rules
+            )
         if isinstance(error, _DEFINITE_ERRORS):
             self._failed.append((invocation, error_text))
         elif error is None or not self._may_fail(invocation, error, index):

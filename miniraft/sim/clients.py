@@ -11,10 +11,10 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.api.direct import DirectStreamCall, DirectUnaryCall
 from miniraft.api.operations import OPERATIONS
 from miniraft.errors import AuthRevisionOld, Code, EtcdError, InvalidAuthToken, KnownError, UserNameEmpty
 from miniraft.pb.rpc_pb2 import AuthenticateRequest
+from miniraft.sim.credentials import SimStreamCall, SimUnaryCall
 from miniraft.sim.world import Observer, must_not_fail
 from miniraft.tasks import Future, Signal, Task
 
@@ -30,8 +30,6 @@ if TYPE_CHECKING:
     from miniraft.sim.world import World
 
 PASSWORD = "simulated"  # noqa: S105 (shared by all users)
-_MEAN_TIMEOUT_US = 1_500_000  # of one request
-_LONG_TIMEOUT_SHARE = 0.1  # share of requests whose client waits long enough for any answer
 _LONG_TIMEOUT_US = 60_000_000
 _RETRY_US = 100_000  # delay until a request to a server that is down fails
 _UNARY = {operation.request: operation for operation in OPERATIONS if operation.is_unary}
@@ -96,12 +94,15 @@ class Clients(Observer):
             server = self.random.choice(self.world.servers)
         future: Future[Answer] = Future()
         self._waiting[future] = server
-        calls: list[DirectUnaryCall] = []
+        calls: list[SimUnaryCall] = []
         metadata, process, operation = self.metadata(user), server.process, _UNARY[type(request)]
-        invocation = self.checker.invoked(request, server, user if metadata else "", expected_error)
+        invocation = self.checker.invoked(request, server, self.known_as(user), expected_error)
+        certified = self._certified(user)
 
         def call(api: Context) -> None:
-            calls.append(DirectUnaryCall(api, operation.path, invocation.data, answered, metadata))
+            calls.append(
+                SimUnaryCall(api, operation.path, invocation.data, answered, metadata, certified=certified)
+            )
 
         def answered(data: bytes, error: EtcdError | None) -> None:
             self.world.scheduler.after(0, partial(end, data, error, server.applied_index))
@@ -132,13 +133,13 @@ class Clients(Observer):
         future.resolve(answer)
 
     def _draw_timeout_us(self) -> int:
-        if self.random.random() < _LONG_TIMEOUT_SHARE:
+        if self.random.random() < self.world.options.patient_share:
             return _LONG_TIMEOUT_US
-        return int(self.random.expovariate(1 / _MEAN_TIMEOUT_US))
+        return int(self.random.expovariate(1 / self.world.options.timeout_us))
 
-    def open(self, path: str, server: SimServer, max_unread: int = 1) -> Stream:
-        """Opens a stream as root."""
-        stream = Stream(self.world, path, server, self.metadata("root"), max_unread)
+    def open(self, path: str, server: SimServer, max_unread: int = 1, *, user: str = "root") -> Stream:
+        """Opens a stream."""
+        stream = Stream(self.world, path, server, (self.metadata(user), self._certified(user)), max_unread)
         self._streams[stream] = None
         return stream
 
@@ -148,10 +149,17 @@ class Clients(Observer):
         token = self._tokens.get(user)
         return {} if token is None else {b"token": token}
 
+    def known_as(self, user: str) -> str:
+        """Returns the user that a call would prove to be: none while it has neither token nor certificate."""
+        return user if user in self._tokens else self._certified(user)
+
+    def _certified(self, user: str) -> str:
+        return user if user in self.world.options.certified else ""
+
     async def log_in(self, user: str) -> None:
         """Discards a user's token and tries once to get a new one."""
         self._tokens.pop(user, None)
-        if user:
+        if user and not self._certified(user):
             answer = await self.ask(AuthenticateRequest(name=user, password=PASSWORD), user="")
             if answer.error is None:
                 self._tokens[user] = answer.response.token.encode()
@@ -170,21 +178,30 @@ class Stream:
     """The client's side of a stream. Unread responses are lost when it is closed."""
 
     def __init__(
-        self, world: World, path: str, server: SimServer, metadata: Mapping[bytes, bytes], max_unread: int
+        self,
+        world: World,
+        path: str,
+        server: SimServer,
+        proof: tuple[Mapping[bytes, bytes], str],
+        max_unread: int,
     ) -> None:
-        """`max_unread`: the number of responses that may arrive before `read` is called."""
+        """`proof`: the metadata, and the user in the client's certificate. `max_unread`: the number of
+        responses that may arrive before `read` is called."""
+        metadata, certified = proof
         self.server = server
         self.is_closed = False
         self._scheduler = world.scheduler
         self._response = _STREAMS[path]
         self._process = server.process
-        self._call: DirectStreamCall | None = None
+        self._call: SimStreamCall | None = None
         self._unread: deque[bytes] = deque()
         self._changed = Signal()
 
         def call(api: Context) -> None:
             ended: Callable[[EtcdError | None], None] = lambda _: self.close()  # noqa: E731
-            self._call = DirectStreamCall(api, path, self._responded, ended, metadata, max_unread=max_unread)
+            self._call = SimStreamCall(
+                api, path, self._responded, ended, metadata, max_unread=max_unread, certified=certified
+            )
 
         if not server.ask(call):
             self.is_closed = True

@@ -34,7 +34,7 @@ class Faults:
         self._clients = clients
         self._operators = operators
         self.mix_ups = MixUps(world, random)
-        self._is_healed = False
+        self.is_healed = False
         self._kept_down: set[SimServer] = set()  # these are started when their fault ends
 
     def start(self) -> None:
@@ -52,19 +52,18 @@ class Faults:
             (options.disk_failure_rate, self._fail_disk),
             (options.bit_flip_rate, self._flip_bit),
             (options.clock_jump_rate, self._move_clock),
-            (options.transfer_rate, self._transfer),
+            (options.transfer_rate, self.transfer),
             (options.disconnect_rate, self._disconnect),
             (options.value_damage_rate, self._damage_value),
             (options.mix_up_rate, self._mix_up),
             (options.mix_up_rate / 2, self._back_up),
         ):
-            if rate > 0:
-                self._schedule(rate, fault)
+            self.repeat(rate, fault)
         self._world.scheduler.after(500_000, self._restart_failed)
 
     def heal(self) -> None:
         """Stops injecting faults, repairs links and disks, and restarts the servers."""
-        self._is_healed = True
+        self.is_healed = True
         self._trace("all faults end: links restored, disks free, servers up")
         self._world.network.heal()
         self.mix_ups.end_all()
@@ -79,19 +78,22 @@ class Faults:
     def _trace(self, text: str) -> None:
         self._world.trace.add(_TRACE_SOURCE, text)
 
-    def _schedule(self, rate: float, fault: Callable[[], None]) -> None:
-        def inject() -> None:
-            if not self._is_healed:
-                fault()
-                self._schedule(rate, fault)
+    def repeat(self, rate: float, fault: Callable[[], None]) -> None:
+        """Injects a fault at random times, `rate` times a second on average."""
 
-        self._world.scheduler.after(int(self._random.expovariate(rate) * 1e6), inject)
+        def inject() -> None:
+            if not self.is_healed:
+                fault()
+                self.repeat(rate, fault)
+
+        if rate > 0:
+            self._world.scheduler.after(int(self._random.expovariate(rate) * 1e6), inject)
 
     def _end_later(self, action: Callable[[], None], duration_ms: tuple[int, int] | None = None) -> None:
         """Schedules the end of a fault."""
 
         def end() -> None:
-            if not self._is_healed:
+            if not self.is_healed:
                 action()
 
         self._world.scheduler.after(
@@ -100,7 +102,7 @@ class Faults:
 
     def _restart_failed(self) -> None:
         """Restarts the processes that have exited by themselves, as a supervisor would."""
-        if not self._is_healed:
+        if not self.is_healed:
             for server in [*self._servers]:
                 if server not in self._kept_down:
                     self._start(server)
@@ -112,17 +114,18 @@ class Faults:
 
     # Processes --------------------------------------------------------------------------------
     def _crash_one(self) -> None:
-        self._crash(self._random.choice(self._servers))
+        self.crash(self._random.choice(self._servers))
 
     def _crash_all(self) -> None:
         for server in [*self._servers]:
-            self._crash(server)
+            self.crash(server)
 
-    def _crash(self, server: SimServer) -> None:
+    def crash(self, server: SimServer, duration_ms: tuple[int, int] | None = None) -> None:
+        """Kills a server or cuts its power, and starts it again later."""
         if server.process is not None:
             self._kept_down.add(server)
             server.crash(power_loss=self._random.random() < 0.7, reason="fault")
-            self._end_later(partial(self._start, server))
+            self._end_later(partial(self._start, server), duration_ms)
 
     def _stop_one(self) -> None:
         server = self._random.choice(self._servers)
@@ -132,16 +135,20 @@ class Faults:
             self._end_later(partial(self._start, server))
 
     def _pause_one(self) -> None:
-        server = self._random.choice(self._servers)
+        self.pause(self._random.choice(self._servers))
+
+    def pause(self, server: SimServer, duration_ms: tuple[int, int] | None = None) -> None:
+        """Pauses a server's process for a while."""
         server.pause()
-        self._end_later(server.resume)
+        self._end_later(server.resume, duration_ms)
 
     def _move_clock(self) -> None:
         server = self._random.choice(self._servers)
         server.wall_clock_error_seconds = self._random.uniform(-_CLOCK_JUMP_SECONDS, _CLOCK_JUMP_SECONDS)
         self._trace(f"the clock of {server.name} is {server.wall_clock_error_seconds:.0f} s fast")
 
-    def _transfer(self) -> None:
+    def transfer(self) -> None:
+        """Asks a leader to hand over to a random member."""
         leaders = [server for server in self._servers if server.leads]
         if leaders:
             request = MoveLeaderRequest(targetID=self._random.choice(self._servers).member_id)
@@ -170,6 +177,11 @@ class Faults:
             if len(ids) >= 5 and self._random.random() < 0.5:  # it still gets replies, but too few
                 minority.add(self._random.choice([other for other in ids if other not in minority]))
             self._cut(_links_around(minority, ids), _ISOLATION_MS)
+
+    def isolate(self, group: Collection[int], duration_ms: tuple[int, int], *, out_of: bool = True) -> None:
+        """Cuts the links into a group of members, and by default those out of it."""
+        ids = [other.member_id for other in self._servers]
+        self._cut(_links_around(group, ids, out_of=out_of), duration_ms)
 
     def _cut(self, links: Sequence[tuple[int, int]], duration_ms: tuple[int, int] | None = None) -> None:
         names = self._world.names

@@ -2,6 +2,9 @@
 
 - a lease that is not revoked lasts for its TTL, counted from when the client sent the grant or the last
   acknowledged renewal;
+- a leader renews no lease once another leader has committed an entry;
+- the log holds no checkpoint from before an acknowledged renewal, by which the next leader would shorten it;
+- the members have the leases and checkpoints of the log, without what deposed leaders proposed;
 - a lease is reported as not found only if it does not exist;
 - a lease that is no longer renewed eventually expires.
 
@@ -17,6 +20,7 @@ from miniraft.member.commands import RequestKind
 from miniraft.member.proposals import decode_proposal
 from miniraft.pb.log_pb2 import ProposalHeader
 from miniraft.pb.rpc_pb2 import (
+    LeaseCheckpointRequest,
     LeaseGrantRequest,
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
@@ -25,9 +29,11 @@ from miniraft.pb.rpc_pb2 import (
     PutRequest,
 )
 from miniraft.raft.entry import EntryKind
-from miniraft.sim.world import Violation
+from miniraft.sim.world import Observer, Violation
 
 if TYPE_CHECKING:
+    from miniraft.member.effects import Effects
+    from miniraft.member.member import Member
     from miniraft.raft.entry import Entry
     from miniraft.sim.clients import Clients
     from miniraft.sim.model import Model
@@ -50,9 +56,11 @@ class _Lease:
     may_be_revoked: bool = False  # a client has sent a revocation
     exists: bool = False
     ended_us: int | None = None
+    checkpoint_seconds: int = 0  # the remaining TTL in the log; 0: all of it
+    checkpoint_us: int = 0  # when that was committed
 
 
-class LeaseChecker:
+class LeaseChecker(Observer):
     """Tracks all leases of a run. An entry takes effect when the first server applies it."""
 
     def __init__(self, world: World, model: Model) -> None:
@@ -60,6 +68,8 @@ class LeaseChecker:
         self._world = world
         self._model = model
         self._leases: dict[int, _Lease] = {}
+        self._changed: set[int] = set()  # leases that entries have named since the last comparison
+        self._term = 0  # of the last committed entry
 
     # Reports from clients ---------------------------------------------------------------------
     def granting(self, lease_id: int, ttl_seconds: int) -> None:
@@ -70,7 +80,17 @@ class LeaseChecker:
         """Records that a grant or renewal, sent at `started_us`, was acknowledged."""
         lease = self._leases[lease_id]
         lease.until_us = max(lease.until_us, started_us + lease.ttl_us)
+        if lease.exists and lease.checkpoint_seconds and lease.checkpoint_us < started_us:
+            raise Violation(
+                f"lease {lease_id} ends early under another leader: it is renewed, but the log still gives it"
+                f" {lease.checkpoint_seconds} s"
+            )
         self._check_end(lease_id, lease)
+
+    def deposed_term(self, server: SimServer) -> int:
+        """Returns the term that a server believes to lead, if a later one has begun. Otherwise 0."""
+        term = server.member.raft.term if server.member is not None and server.leads else 0
+        return term if term < self._term else 0
 
     def not_found(self, lease_id: int) -> None:
         """Checks that a lease that was reported as not found does not exist."""
@@ -90,6 +110,7 @@ class LeaseChecker:
 
     def follow(self, entry: Entry) -> None:
         """Processes the next committed entry, after the model has applied it."""
+        self._term = entry.term
         if entry.kind != EntryKind.NORMAL or not entry.data:
             return
         _, kind, header, request = decode_proposal(entry.data)
@@ -100,11 +121,31 @@ class LeaseChecker:
         elif kind == RequestKind.LEASE_REVOKE:
             lease_id = LeaseRevokeRequest.FromString(request).ID
             lease = self._leases.get(lease_id)
+            self._changed.add(lease_id)
             if lease is not None and lease.exists and lease_id not in self._model.leases:
                 lease.exists = False
                 lease.ended_us = self._world.scheduler.now_us
                 self.expired_count += bool(ProposalHeader.FromString(header).leader_term)
                 self._check_end(lease_id, lease)
+        elif kind == RequestKind.LEASE_CHECKPOINT:
+            is_valid = ProposalHeader.FromString(header).leader_term == entry.term
+            for checkpoint in LeaseCheckpointRequest.FromString(request).checkpoints:
+                self._changed.add(checkpoint.ID)
+                if is_valid and (lease := self._leases.get(checkpoint.ID)):
+                    lease.checkpoint_seconds = checkpoint.remaining_TTL
+                    lease.checkpoint_us = self._world.scheduler.now_us
+
+    def drained(self, server: SimServer, member: Member, effects: Effects) -> None:  # noqa: ARG002
+        """Compares the changed leases on the first member that has applied the whole log."""
+        if not self._changed or server.applied_index != self._model.last_index:
+            return
+        changed, self._changed = self._changed, set()
+        for lease_id in sorted(changed & self._leases.keys()):
+            lease, found = self._leases[lease_id], member.keyspace.leases.find(lease_id)
+            expected = (lease.checkpoint_seconds or lease.ttl_us // 1_000_000) if lease.exists else None
+            seconds = None if found is None else found.seconds_left
+            if seconds != expected:
+                raise Violation(f"{server.name} gives lease {lease_id} {seconds} s, the log {expected} s")
 
     def _check_end(self, lease_id: int, lease: _Lease) -> None:
         if lease.ended_us is None or lease.may_be_revoked:
@@ -176,11 +217,14 @@ class LeaseClients:
 
     async def _renew(self, lease_id: int, server: SimServer) -> LeaseKeepAliveResponse | None:
         """Renews a lease once. Returns the response, or None after an error or a timeout."""
+        deposed_term = self._checker.deposed_term(server)
         stream = self._clients.open(_KEEP_ALIVE, server)
         stream.send(LeaseKeepAliveRequest(ID=lease_id))
         self._clients.world.scheduler.after(_TIMEOUT_US, stream.close)
         response: LeaseKeepAliveResponse | None = await stream.read()
         stream.close()
+        if response is not None and deposed_term and self._checker.deposed_term(server) == deposed_term:
+            raise Violation(f"{server.name} answers the renewal of lease {lease_id} as a deposed leader")
         return response
 
     async def _check_time_to_live(self, lease_id: int) -> None:

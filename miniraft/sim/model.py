@@ -153,6 +153,11 @@ class Model:
         """The revision at the end of the committed log."""
         return self._state.revision
 
+    @property
+    def last_index(self) -> int:
+        """The end of the committed log."""
+        return len(self._states) - 1
+
     def state(self, index: int) -> State:
         """Returns the state after an entry; -1: at the end."""
         return self._states[index]

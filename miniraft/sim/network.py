@@ -49,6 +49,8 @@ class Network:
         self.is_healed = False  # if set, no more messages are lost, duplicated or late
         # Whether the transport rejects removed members. If not, the run tests that Raft tolerates them.
         self.rejects_removed = not options.accept_removed_peers
+        # By receiver: each sender's first message of each kind in each term, and when it was sent
+        self._echoes: dict[int, dict[tuple[int, type, int], tuple[int, Callable[[], None]]]] = {}
         self._scheduler = scheduler
         self._random = random
         self._options = options
@@ -102,12 +104,22 @@ class Network:
     def send(self, sender: Connections, message: Message, urls: Urls, lost: Callable[[], None]) -> None:
         """Sends a message; `lost` is called if the sender's transport notices that it is lost."""
         if not self.is_healed:
+            if self._options.echo_share:
+                echo = (self._scheduler.now_us, partial(self._deliver, sender, message, urls))
+                kind = (message.sender, type(message), message.term)
+                self._echoes.setdefault(message.receiver, {}).setdefault(kind, echo)
             if self._is_lost():
                 self._notice(lost)
                 return
             if self._random.random() < self._options.duplicate_share:
                 self._scheduler.after(self._delay(), partial(self._deliver, sender, message, urls))
         self._scheduler.after(self._delay(), partial(self._deliver, sender, message, urls, lost))
+
+    def echo(self, receiver: int) -> None:
+        """Delivers late duplicates of messages that were sent to a member in the last few seconds."""
+        for sent_us, deliver in self._echoes.pop(receiver, {}).values():
+            if self._scheduler.now_us < sent_us + MAX_LATE_DELAY_US:
+                self._scheduler.after(0, deliver)
 
     def send_snapshot(
         self,

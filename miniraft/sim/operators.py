@@ -23,7 +23,7 @@ from miniraft.sim.server import peer_url
 from miniraft.sim.world import Violation
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from miniraft.member.member import Member
     from miniraft.member.membership import MemberInfo
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 _SIZES = (1, 2, 3, 3, 3, 4, 5, 5)  # target numbers of voters
 _NEW_SIZE_SHARE = 0.15  # probability of drawing a new target size before a request
-_TIMEOUT_US = (300_000, 3_000_000)
+_TIMEOUT_US = (200_000, 1_500_000)
 _MOVE_DELAY_US = (0, 1_000_000)
 _MIN_SIZE_TO_LOSE_ONE = 3  # voters
 _LOST_SHARE = 0.3  # share of replacements in which the server is destroyed before its member is removed
@@ -51,6 +51,8 @@ class Operators:
         self._model = model
         self._target_size = clients.world.options.nodes
         self.pending_requests = 0
+        # Returns whether it has injected a fault, which the server then gets time to notice
+        self.before_change: Callable[[SimServer, ChangeRequest], bool] = lambda _server, _request: False
 
     def start(self) -> None:
         """Starts the operators."""
@@ -76,6 +78,8 @@ class Operators:
             request = None if server.member is None else self._choose(server, server.member)
             if request is not None:
                 self.pending_requests += 1
+                if self.before_change(server, request):
+                    await self._clients.pause(*self._world.options.probe_interval_us)
                 timeout_us = self._random.randint(*_TIMEOUT_US)
                 answer = await self._clients.ask(request, server, timeout_us=timeout_us)
                 self.pending_requests -= 1
@@ -108,7 +112,7 @@ class Operators:
         voters = [listed for listed in members if not listed.is_learner]
         if not voters:
             return None  # the member has no member list yet
-        if random.random() < 0.1:
+        if random.random() < 0.2:
             return self._invalid_request(members)
         if random.random() < 0.1:
             return MemberUpdateRequest(ID=random.choice(members).id, peerURLs=[self._free_url()])

@@ -1,10 +1,15 @@
-"""The parameters of a run. They are drawn from the seed, so different seeds test different fault mixes."""
+"""The parameters of a run, and how they are drawn from its seed.
+
+With all faults in every run, the cluster would mostly be down, and one fault would hide what another is about
+to reveal. So each seed has one of a few themes, with much of some faults, and a random few of the others
+(swarm testing). The sizes and the kinds of clients are drawn independently, unless the theme needs some.
+"""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from random import Random
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,11 +46,14 @@ class Options:
     clients: int = 6
     keys: int = 5
     think_us: tuple[int, int] = (1_000, 30_000)  # between two requests of one client
+    timeout_us: int = 1_500_000  # the mean for one request
+    patient_share: float = 0.1  # requests whose client waits long enough for any answer
     lease_clients: int = 3
     watch_clients: int = 0
     watch_pause_us: int = 0  # not 0: even a single watcher pauses, this long for each message
     lock_clients: int = 0
     users: tuple[str, ...] = ()  # the users that clients act as; empty: authentication stays disabled
+    certified: tuple[str, ...] = ()  # those of them with a certificate; the others log in for a token
     # Membership
     operators: int = 0  # clients that change the membership
     operator_think_us: tuple[int, int] = (20_000, 1_500_000)  # between two requests of one operator
@@ -69,6 +77,14 @@ class Options:
     mix_up_rate: float = 0.0  # a member is started on a wiped, restored or copied directory
     crash_in_install_share: float = 0.3  # snapshot installations that crash between log and store
     fault_ms: tuple[int, int] = (50, 4_000)  # duration of a fault
+    # Faults aimed at an event: see `aimed_faults.py`
+    after_vote_share: float = 0.0
+    after_election_share: float = 0.0
+    after_change_share: float = 0.0
+    before_change_share: float = 0.0
+    echo_share: float = 0.0  # new leaders that receive duplicates of old messages
+    after_append_rate: float = 0.0
+    after_forwarding_rate: float = 0.0
 
     def __post_init__(self) -> None:
         if not 1 <= self.nodes <= 9:
@@ -97,22 +113,162 @@ class Overrides(NamedTuple):
     watch_clients: int | None = None
 
 
+USERS = ("", "root", "alice", "bob")  # the first is anonymous
+_USUAL = {  # how frequent each fault is, on average, in a run that has it
+    "crash_rate": 0.3,
+    "all_crash_rate": 0.05,
+    "stop_rate": 0.1,
+    "pause_rate": 0.2,
+    "partition_rate": 0.4,
+    "isolated_leader_rate": 0.15,
+    "disk_full_rate": 0.06,
+    "disk_hang_rate": 0.1,
+    "disk_failure_rate": 0.1,
+    "bit_flip_rate": 0.1,
+    "value_damage_rate": 0.3,
+    "clock_jump_rate": 0.2,
+    "transfer_rate": 0.3,
+    "disconnect_rate": 0.5,
+    "mix_up_rate": 0.4,
+    "after_vote_share": 0.2,
+    "after_election_share": 0.15,
+    "after_change_share": 0.1,
+    "before_change_share": 0.2,
+    "echo_share": 0.5,
+    "after_append_rate": 0.2,
+    "after_forwarding_rate": 0.2,
+}
+_OTHER_FAULTS_SHARE = 0.15  # the chance of each fault that a theme does not name
+_SEVERAL = (3, 3, 3, 5)
+_FAST_NETWORK = ((100, 1_000), (100, 5_000))
+_BUSY_OPERATORS = {
+    "operators": (2,),
+    "operator_think_us": ((20_000, 200_000),),
+    "mix_up_rate": (0.0,),
+    "clients": (1, 2),
+    "think_us": ((20_000, 200_000),),
+    "lock_clients": (0,),
+    "delay_us": _FAST_NETWORK,
+    "drop_share": (0.0, 0.01),
+    "safety_ms": (10_000,),
+}
+# For each theme, the values that some options are drawn from. Consecutive seeds take the themes in turn.
+_THEMES: dict[str, dict[str, tuple[Any, ...]]] = {
+    "a bit of everything": {name: (0.0, usual / 2, usual) for name, usual in _USUAL.items()}
+    | {"safety_ms": (8_000, 14_000)},
+    "deposed leaders": {
+        "nodes": (3, 5, 5),
+        "safety_ms": (6_000,),
+        "after_append_rate": (1.0,),
+        "think_us": ((500, 200_000),),
+        "check_quorum": (True, False),
+        "lease_clients": (10,),
+        "operators": (0,),
+    },
+    "changing membership": _BUSY_OPERATORS
+    | {
+        "strict_share": (0.0, 0.0, 0.3),
+        "transfer_rate": (0.3, 1.5),
+        "after_change_share": (0.0, 0.2),
+        "before_change_share": (0.0, 0.3),
+    },
+    "changing leaders, late messages": {
+        "nodes": (3,),
+        "transfer_rate": (1.5, 4.0),
+        "echo_share": (1.0,),
+        "late_share": (0.02, 0.1),
+        "duplicate_share": (0.05,),
+        "delay_us": _FAST_NETWORK,
+        "lease_clients": (10,),
+        "operators": (0,),
+    },
+    "brief crashes, small batches": {
+        "nodes": _SEVERAL,
+        "safety_ms": (5_000,),
+        "crash_rate": (0.5, 1.0),
+        "all_crash_rate": (0.0, 0.2),
+        "disk_hang_rate": (2.0,),  # so that followers have batches which they have not acknowledged
+        "drop_share": (0.05,),
+        "delay_us": _FAST_NETWORK,
+        "clients": (6,),
+        "think_us": ((500, 40_000),),
+        "max_inflight_appends": (256,),
+        "after_vote_share": (0.0, 0.4),
+        "after_election_share": (0.0, 0.3),
+        "fault_ms": ((10, 300),),
+        "max_append_bytes": (128, 256),
+        "pre_vote": (True, False),
+        "users": ((), USERS),
+    },
+    "membership with a fragile quorum": _BUSY_OPERATORS
+    | {
+        "nodes": (1, 1, 3, 3),
+        "safety_ms": (12_000,),  # a connection counts as healthy after five seconds
+        "strict_share": (0.7, 1.0),
+        "before_change_share": (0.6,),
+        "lease_clients": (0,),
+    },
+    "lagging followers": {
+        "nodes": (3,),
+        "after_forwarding_rate": (1.0,),
+        "transfer_rate": (1.0,),
+        "snapshot_count": (5,),
+        "catchup_entries": (1,),
+        "crash_in_install_share": (0.0, 0.1),
+        "delay_us": _FAST_NETWORK,
+        "watch_clients": (6,),
+        "watch_pause_us": (0, 50_000, 50_000),
+        "keys": (3, 10),
+        "think_us": ((500, 60_000),),
+        "pre_vote": (True,),
+        "operators": (0,),
+    },
+    "removed members that linger": _BUSY_OPERATORS
+    | {
+        "nodes": (3, 5),
+        "safety_ms": (6_000,),
+        "strict_share": (0.0,),
+        "before_change_share": (0.5,),
+        "accept_removed_peers": (True,),
+        "pre_vote": (True,),
+    },
+    "wrong directories, bad disks": {
+        "nodes": _SEVERAL,
+        "safety_ms": (12_000,),
+        "mix_up_rate": (1.0, 2.0),
+        "fault_ms": ((500, 1_500),),
+        "bit_flip_rate": (0.0, 0.0, 0.1),
+        "value_damage_rate": (0.0, 0.2),
+        "clients": (1, 2),
+        "think_us": ((20_000, 200_000),),
+        "operators": (0,),
+    },
+}
+
+
 def draw_options(seed: int, overrides: Overrides = Overrides()) -> Options:  # noqa: B008 (it is immutable)
-    """Returns the options for a seed. Half of the runs drop no messages; each kind of fault may be off."""
+    """Returns the options for a seed."""
     random = Random(f"{seed} options")
-    slow_network = random.random() < 0.3
-    lossy = random.random() < 0.5
+    theme = [*_THEMES.values()][seed % len(_THEMES)]
+    values: dict[str, Any] = {
+        name: usual * random.uniform(0.3, 2) if random.random() < _OTHER_FAULTS_SHARE else 0.0
+        for name, usual in _USUAL.items()
+    }
+    values |= {name: random.choice(choices) for name, choices in theme.items()}
+    values |= {name: value for name, value in overrides._asdict().items() if value is not None}
+    return replace(_draw_sizes_and_clients(random), **values)
 
-    def sometimes(rate: float, chance: float = 0.7) -> float:
-        return rate * random.uniform(0.3, 2) if random.random() < chance else 0.0
 
-    drawn = Options(
-        nodes=random.choice((1, 3, 3, 3, 5)),
-        safety_ms=random.randrange(6_000, 14_000),
+def _draw_sizes_and_clients(random: Random) -> Options:
+    slow_network = random.random() < 0.2
+    lossy = random.random() < 0.4
+    return Options(
+        nodes=random.choice((1, 3, 3, 3, 3, 5)),
+        safety_ms=random.randrange(5_000, 9_000),
         delay_us=(500, 60_000) if slow_network else (100, random.choice((1_000, 5_000))),
         slow_share=random.choice((0.0, 0.02, 0.1)),
         late_share=random.choice((0.0, 0.001, 0.01)),
-        drop_share=random.uniform(0.01, 0.15) if lossy else 0.0,
+        drop_share=random.choice((0.01, 0.03, 0.15)) if lossy else 0.0,
         duplicate_share=random.uniform(0.01, 0.1) if lossy else 0.0,
         sync_us=(50, random.choice((500, 5_000, 40_000))),
         commit_us=(500, random.choice((5_000, 50_000, 400_000))),
@@ -122,37 +278,24 @@ def draw_options(seed: int, overrides: Overrides = Overrides()) -> Options:  # n
         catchup_entries=random.choice((1, 10, 50, 200)),
         pre_vote=random.random() < 0.8,
         check_quorum=random.random() < 0.8,
-        max_append_bytes=random.choice((256, 4_096, 1_048_576)),
+        max_append_bytes=random.choice((1, 256, 4_096, 1_048_576)),
         max_inflight_appends=random.choice((1, 4, 256)),
-        quota_bytes=random.choice((0, 0, 0, 0, 10_000)),
-        clients=random.randrange(2, 9),
+        quota_bytes=random.choice((0, 0, 0, 0, 0, 10_000)),
+        lineage=random.choice((0, 0, 1)),
+        clients=random.randrange(2, 7),
         keys=random.choice((1, 3, 3, 10, 10, 200)),
-        think_us=(500, random.choice((20_000, 40_000, 200_000))),
-        lease_clients=random.choice((0, 3)),
-        watch_clients=random.choice((0, 2, 4)),
-        lock_clients=random.choice((0, 0, 2)),
-        users=random.choice(((), (), (), ("", "root", "alice", "bob"))),
+        think_us=(500, random.choice((40_000, 100_000, 200_000))),
+        timeout_us=random.choice((300_000, 1_500_000)),
+        patient_share=random.choice((0.02, 0.1)),
+        lease_clients=random.choice((0, 0, 3)),
+        watch_clients=random.choice((0, 3, 6)),
+        watch_pause_us=random.choice((0, 2_000, 50_000)),
+        lock_clients=random.choice((0, 0, 0, 2)),
+        users=random.choice(((), (), USERS)),
+        certified=random.choice(((), ("bob",), ("bob", "root"), ("alice", "bob", "root"))),
         operators=random.choice((0, 0, 1, 2)),
         operator_think_us=(20_000, random.choice((300_000, 1_500_000))),
         strict_share=random.choice((0.0, 0.5, 1.0)),
         accept_removed_peers=random.random() < 0.5,
-        crash_rate=sometimes(0.3),
-        all_crash_rate=sometimes(0.05),
-        stop_rate=sometimes(0.1),
-        pause_rate=sometimes(0.2),
-        partition_rate=sometimes(0.4),
-        isolated_leader_rate=sometimes(0.15, 0.5),
-        disk_full_rate=sometimes(0.06, 0.3),
-        disk_hang_rate=sometimes(0.1, 0.3),
-        disk_failure_rate=sometimes(0.1, 0.3),
-        bit_flip_rate=sometimes(0.1, 0.3),
-        clock_jump_rate=sometimes(0.2, 0.5),
-        transfer_rate=sometimes(0.2),
-        disconnect_rate=sometimes(0.5),
-        value_damage_rate=sometimes(0.3, 0.5),
-        mix_up_rate=sometimes(0.6, 0.5),
-        lineage=random.choice((0, 0, 1)),
-        watch_pause_us=random.choice((0, 2_000, 20_000)),
+        fault_ms=(50, random.choice((1_000, 4_000))),
     )
-    given = {name: value for name, value in overrides._asdict().items() if value is not None}
-    return replace(drawn, **given)

@@ -14,12 +14,13 @@ from miniraft.api.call import ClientGone
 from miniraft.api.context import Context
 from miniraft.api.operations import OPERATIONS
 from miniraft.errors import Code, EtcdError, KnownError
-from miniraft.member.auth.credentials import CredentialSettings
 from miniraft.member.comparison import check_before_serving
 from miniraft.member.host import Host
 from miniraft.member.member import REMOVED
 from miniraft.member.service import Service, ServiceSettings
 from miniraft.raft.narration import Narrator
+from miniraft.raft.state import HardState
+from miniraft.sim.credentials import credential_settings
 from miniraft.sim.network import Connections
 from miniraft.sim.world import Violation
 from miniraft.storage.keyspace.keyspace import Keyspace
@@ -49,7 +50,6 @@ _MAX_WATCH_MESSAGES = (2, 16, None)  # queue limit of a stream; low limits produ
 _THREAD_US = (1_000, 100_000)  # duration of a job in a thread
 _PROGRESS_INTERVAL_MS = 300
 _FIRST_UNIX_SECONDS = 1_700_000_000
-_BCRYPT_COST = 4  # the minimum
 
 
 class _NoFiles(KnownError):
@@ -81,7 +81,7 @@ class Process(Host):
         """Starts the member's ticks, peer connections and API."""
         self.member = member
         self.connections = Connections(self, self._server, self._world)
-        credentials = CredentialSettings(bcrypt_cost=_BCRYPT_COST)
+        credentials = credential_settings(self._world.options)
         service = Service(member, self, ServiceSettings(credentials, self._server.is_strict))
         member.requests.writes.check_change = self._check_change
         self.api = Context(service, OPERATIONS, _PROGRESS_INTERVAL_MS)
@@ -174,7 +174,11 @@ class Process(Host):
         """Passes a peer's message to the member."""
         if self.connections.accepts_from(message.sender):
             self.api.service.history.heard_from(message.sender)
+            raft = self.member.raft
+            before = HardState(raft.term, raft.vote, raft.committed)
             self.member.receive((message,))
+            for observer in self._world.observers:
+                observer.received(self._server, message, before, raft)
 
     def peer_disconnected(self, member_id: int) -> None:
         """Reports to the member that a peer's connection has closed."""

@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 from random import Random
+from traceback import format_exc
 from typing import TYPE_CHECKING
 
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import RangeRequest
+from miniraft.sim.access import AccessChecker
 from miniraft.sim.administrators import Administrators
+from miniraft.sim.aimed_faults import AimedFaults
 from miniraft.sim.answers import AnswerChecker
 from miniraft.sim.clients import Clients
 from miniraft.sim.faults import Faults
 from miniraft.sim.leases import LeaseChecker, LeaseClients
 from miniraft.sim.locks import LockChecker, LockClients
 from miniraft.sim.membership import MembershipChecker, MembershipModel, is_majority
+from miniraft.sim.message_rules import MessageRules
 from miniraft.sim.model import Model
 from miniraft.sim.network import Network
 from miniraft.sim.operators import Operators
+from miniraft.sim.opportunists import Opportunists
 from miniraft.sim.options import Overrides, draw_options
 from miniraft.sim.raft_checker import RaftChecker
 from miniraft.sim.server import Servers
@@ -53,7 +58,8 @@ class Simulation:
         self.membership = MembershipModel(self.servers.first)
         self.membership.on_added = self.servers.add
         self.raft = RaftChecker(self.world.all_servers, self.membership, self.model)
-        self.answers = AnswerChecker(self.world, self.model, self.membership)
+        self.access = AccessChecker(self.model)
+        self.answers = AnswerChecker(self.world, self.model, self.membership, self.access)
         self.leases = LeaseChecker(self.world, self.model)
         self.raft.on_committed.append(self.leases.follow)
         self.watches = WatchChecker(self.model)
@@ -64,7 +70,7 @@ class Simulation:
         self.operators = Operators(self.clients, self.membership)
         self.faults = Faults(self.world, self._random("faults"), self.clients, self.operators)
         members = MembershipChecker(self.membership, self.raft)
-        self.world.observers += [self.raft, members, self.clients]
+        self.world.observers += [self.raft, MessageRules(), members, self.access, self.leases, self.clients]
 
     def _random(self, purpose: str) -> Random:
         return Random(f"{self.seed} {purpose}")
@@ -96,8 +102,12 @@ class Simulation:
         LockClients(self.clients, lease_clients, self.locks).start()
         self.watch_clients.start()
         self.operators.start()
-        Administrators(self.clients).start()
+        Administrators(self.clients, self.faults).start()
+        Opportunists(self.clients, self.access).start()
         self.faults.start()
+        aimed = AimedFaults(self.world, self._random("aimed faults"), self.faults)
+        self.operators.before_change = aimed.before_change
+        aimed.start()
 
     def settle(self) -> None:
         """Ends the faults, then runs the liveness phase and the final checks. Raises Violation."""
@@ -163,6 +173,8 @@ def run_one(seed: int, overrides: Overrides, echo: Callable[[str], None] | None 
             f"seed {seed}: VIOLATION after {simulation.scheduler.now_us / 1e6:.6f} s: {violation}\n"
             f"to replay: {replay_command(seed, overrides)}"
         )
+    except Exception:  # noqa: BLE001 (a member's or the simulator's; the other seeds should still run)
+        return False, f"seed {seed}: ERROR: {format_exc()}to replay: {replay_command(seed, overrides)}"
     return True, (
         f"seed {seed}: {options.nodes} servers, {simulation.scheduler.now_us / 1e6:.1f} virtual seconds,"
         f" {len(simulation.raft.leaders)} leaders, {simulation.raft.last_committed} entries,"

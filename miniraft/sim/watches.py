@@ -35,13 +35,13 @@ if TYPE_CHECKING:
     from miniraft.sim.model import Change, Model
     from miniraft.sim.server import SimServer
 
-_WATCH = "/etcdserverpb.Watch/Watch"
+WATCH = "/etcdserverpb.Watch/Watch"
 _WHOLE_STREAM = -1
 _PAUSE_US = (1_000, 200_000)  # between two connections
 _THINK_US = (50_000, 1_500_000)  # between two random actions of one client
-_STALL_SHARE = 0.002  # probability that a client stops reading for a while after a response
-_STALL_US = (100_000, 3_000_000)
-_WINDOWS = (1, 8, 64)  # limits on the number of unread responses
+_STALL_SHARE = 0.02  # probability that a client stops reading for a while after a response
+_STALL_US = (50_000, 1_500_000)
+_WINDOWS = (1, 1, 8, 64)  # limits on the number of unread responses
 _MAX_WATCHES = 4
 _RANGES = ((b"key0", b""), (b"key", b"kez"), (b"lease", b"leasf"), (b"key1", b"\0"), (b"\0", b"\0"))
 
@@ -200,12 +200,14 @@ class WatchClients:
         while True:
             await clients.pause(*_PAUSE_US)
             server = random.choice(clients.world.servers)
-            stream = client.stream = clients.open(_WATCH, server, random.choice(_WINDOWS))
+            stream = client.stream = clients.open(WATCH, server, random.choice(_WINDOWS))
             client.pending.clear()
             client.active.clear()
             for watch in client.watches:
                 if not clients.is_stopping or self._checker.is_behind(watch):
                     client.create(watch)
+            if random.random() < 0.3:  # while the watches are behind
+                client.send(progress_request=WatchProgressRequest())
             while (response := await stream.read()) is not None:
                 await self._handle(client, response, server)
                 if not clients.is_stopping and random.random() < _STALL_SHARE:

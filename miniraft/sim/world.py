@@ -13,8 +13,10 @@ if TYPE_CHECKING:
     from miniraft.member.effects import Effects
     from miniraft.member.member import Member
     from miniraft.pb.log_pb2 import ConfigChange
+    from miniraft.raft.message import Message
     from miniraft.raft.narration import Line
-    from miniraft.raft.state import SnapshotMetadata
+    from miniraft.raft.raft import Raft
+    from miniraft.raft.state import HardState, SnapshotMetadata
     from miniraft.sim.network import Network
     from miniraft.sim.options import Options
     from miniraft.sim.server import SimServer
@@ -80,6 +82,9 @@ class Observer:
 
     def started(self, server: SimServer, recovered: RecoveredLog) -> None:
         """The server has started and recovered its log."""
+
+    def received(self, server: SimServer, message: Message, before: HardState, raft: Raft) -> None:
+        """The member has handled a message; `before` has its term, vote and commit index until then."""
 
     def drained(self, server: SimServer, member: Member, effects: Effects) -> None:
         """The member has handled a batch; its `effects` have not been executed yet."""

@@ -1,4 +1,8 @@
-"""Runs of the simulator in which a planted bug has to be found."""
+"""Runs of the simulator in which a planted bug has to be found.
+
+A test in `test_planted_*.py` takes only `monkeypatch`, plants its bug, and ends with `expect_violation`.
+`strength.py` relies on that: it plants the same bugs, and looks for them with the default options.
+"""
 
 from dataclasses import replace
 
@@ -8,17 +12,20 @@ from miniraft.sim import server
 from miniraft.sim.simulation import Simulation
 from miniraft.sim.world import Violation
 
-SEEDS = 40
+SEEDS = 200  # far more than any test needs, because any change to a member changes all runs
 
 
-def expect_violation(text, options=None, first_seed=1):
+def expect_violation(text, options=None):
     """Runs seeds until a violation's message contains `text`, or one item if it is a list.
 
-    `first_seed`, a seed known to find the bug, only saves time: all other seeds are tried after it.
+    `options` that provoke the bug only save time.
     """
-    texts = [text] if isinstance(text, str) else text
+    search([text] if isinstance(text, str) else text, options)
+
+
+def search(texts, options):
     others = []
-    for seed in [*range(first_seed, SEEDS + 1), *range(1, first_seed)]:
+    for seed in range(1, SEEDS + 1):
         try:
             Simulation(seed, options).run()
         except Violation as violation:

@@ -3,8 +3,6 @@
 from contextlib import aclosing
 from dataclasses import replace
 
-import pytest
-
 from miniraft.api.key_queue import KeyQueue
 from miniraft.errors import TooManyRequests
 from miniraft.member.commands import RequestKind
@@ -31,7 +29,7 @@ def test_a_leader_that_answers_reads_without_confirming_that_it_leads(monkeypatc
             ask(self, raft, now_ms)
 
     monkeypatch.setattr(ReadRequests, "ask", skip_confirmation)
-    expect_violation("stale read", ISOLATED_LEADERS, first_seed=3)
+    expect_violation("stale read", ISOLATED_LEADERS)
 
 
 def test_a_transaction_that_evaluates_only_its_first_comparison(monkeypatch):
@@ -40,7 +38,7 @@ def test_a_transaction_that_evaluates_only_its_first_comparison(monkeypatch):
         return state.keyspace.txn_in_steps(request)
 
     plant_command(monkeypatch, RequestKind.TXN, apply=txn)
-    expect_violation(["is at revision", "which matches none of"], first_seed=2)
+    expect_violation(["is at revision", "which matches none of"])
 
 
 def test_a_range_delete_that_skips_a_key(monkeypatch):
@@ -50,7 +48,7 @@ def test_a_range_delete_that_skips_a_key(monkeypatch):
         return state.keyspace.delete_range_in_steps(request)
 
     plant_command(monkeypatch, RequestKind.DELETE_RANGE, apply=delete_range)
-    expect_violation(["is at revision", "which matches none of"], first_seed=5)
+    expect_violation(["is at revision", "which matches none of"])
 
 
 def test_no_authorization_when_a_write_is_applied(monkeypatch):
@@ -59,8 +57,7 @@ def test_no_authorization_when_a_write_is_applied(monkeypatch):
     expect_violation("is at revision", users)
 
 
-@pytest.mark.parametrize("refused", [RequestKind.PUT, RequestKind.LEASE_GRANT], ids=["put", "grant"])
-def test_a_refused_write_that_is_proposed_anyway(monkeypatch, refused):
+def propose_refused_writes(monkeypatch, refused):
     add = WriteRequests.add
 
     def refuse_some(self, future, kind, request, *more):
@@ -76,6 +73,14 @@ def test_a_refused_write_that_is_proposed_anyway(monkeypatch, refused):
     )
 
 
+def test_a_refused_put_that_is_proposed_anyway(monkeypatch):
+    propose_refused_writes(monkeypatch, RequestKind.PUT)
+
+
+def test_a_refused_grant_that_is_proposed_anyway(monkeypatch):
+    propose_refused_writes(monkeypatch, RequestKind.LEASE_GRANT)
+
+
 def test_reads_of_old_revisions_that_see_the_newest(monkeypatch):
     read = Keyspace.range
 
@@ -84,7 +89,7 @@ def test_reads_of_old_revisions_that_see_the_newest(monkeypatch):
         return read(self, request)
 
     monkeypatch.setattr(Keyspace, "range", newest)
-    expect_violation("but the model has", first_seed=11)
+    expect_violation("but the model has")
 
 
 def test_a_lock_with_two_holders(monkeypatch):
@@ -111,4 +116,4 @@ def test_an_election_that_is_observed_out_of_order(monkeypatch):
                 kept = None
 
     monkeypatch.setattr(KeyQueue, "events", swapped)
-    expect_violation(["is observed at revision", "an observer of", "the leader of"], LOCKS, first_seed=2)
+    expect_violation(["is observed at revision", "an observer of", "the leader of"], LOCKS)

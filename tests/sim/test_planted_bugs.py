@@ -10,9 +10,10 @@ from miniraft.member.requests import Requests
 from miniraft.member.writes import WriteRequests
 from miniraft.raft import election, following, proposals, raft, read_index, replication
 from miniraft.raft import ready as ready_module
-from miniraft.raft.message import ForwardProposals, RejectReason
+from miniraft.raft.message import AppendEntries, ForwardProposals, RejectReason
 from miniraft.raft.quorum import majority_index
 from miniraft.raft.read_index import ReadState
+from miniraft.raft.state import Role
 from miniraft.sim.options import Options
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.log.write_ahead_log import WriteAheadLog
@@ -39,7 +40,7 @@ def test_voting_twice_in_a_term(monkeypatch):
         all_crash_rate=1,
         fault_ms=(50, 300),
     )
-    expect_violation(["election safety", "elections: ", "log matching: "], contested)
+    expect_violation("votes twice", contested)
 
 
 @pytest.mark.slow
@@ -49,7 +50,7 @@ def test_voting_for_a_log_that_is_behind(monkeypatch):
         return RejectReason.ALREADY_VOTED if taken else RejectReason.NONE
 
     monkeypatch.setattr(election, "_refusal", refusal)
-    expect_violation("leader completeness", first_seed=6)
+    expect_violation("votes for a log that ends at")
 
 
 def test_acknowledging_before_it_is_durable(monkeypatch):
@@ -121,13 +122,13 @@ def test_confirming_a_read_with_a_minority(monkeypatch):
     isolated = Options(
         nodes=5,
         check_quorum=False,
-        isolated_leader_rate=0.5,
+        after_append_rate=1,
         partition_rate=0,
         crash_rate=0,
         all_crash_rate=0,
         lease_clients=0,
     )
-    expect_violation("stale read", isolated, first_seed=2)
+    expect_violation("stale read", isolated)
 
 
 def test_reading_without_read_index(monkeypatch):
@@ -159,7 +160,26 @@ def test_appending_without_checking_the_previous_entry(monkeypatch):
         partition_rate=0,
         lease_clients=0,
     )
-    expect_violation("log matching", divided, first_seed=5)
+    expect_violation("log matching", divided)
+
+
+def test_a_follower_that_commits_beyond_the_last_new_entry(monkeypatch):
+    def append_entries(raft, message):
+        following.handle_append_entries(raft, message)
+        is_accepted = raft.log.term(message.previous_index) == message.previous_term
+        if is_accepted and raft.installing is None and message.commit > raft.committed:
+            raft.log.commit_to(min(message.commit, raft.last_index))
+
+    monkeypatch.setitem(raft.HANDLERS[Role.FOLLOWER], AppendEntries, append_entries)
+    small_batches = Options(
+        safety_ms=5_000,
+        max_append_bytes=128,
+        max_inflight_appends=256,
+        drop_share=0.05,
+        disk_hang_rate=2,
+        fault_ms=(10, 300),
+    )
+    expect_violation("following: ", small_batches)
 
 
 CHANGING_LEADERS = Options(  # messages from followers arrive late, often after a change of leader
@@ -185,7 +205,7 @@ CHANGING_LEADERS = Options(  # messages from followers arrive late, often after 
 def test_accepting_proposals_of_an_earlier_term(monkeypatch):
     valid = raft._VALID_IN_A_LATER_TERM | {ForwardProposals}
     monkeypatch.setattr(raft, "_VALID_IN_A_LATER_TERM", valid)
-    expect_violation("is in the log twice", CHANGING_LEADERS)
+    expect_violation("is in the log twice", replace(CHANGING_LEADERS, echo_share=1, late_share=0))
 
 
 def test_accepting_a_message_with_proposals_twice(monkeypatch):
@@ -209,7 +229,7 @@ def test_proposing_again_what_a_snapshot_may_hold(monkeypatch):
     behind = replace(
         CHANGING_LEADERS, snapshot_count=5, catchup_entries=1, partition_rate=1, isolated_leader_rate=0.5
     )
-    expect_violation("is in the log twice", behind, first_seed=8)
+    expect_violation("is in the log twice", behind)
 
 
 def test_not_proposing_again_what_was_lost_with_a_leader(monkeypatch):
@@ -227,7 +247,7 @@ def test_answering_twice(monkeypatch):
 def test_never_answering(monkeypatch):
     monkeypatch.setattr(WriteRequests, "take", lambda self, request_id: None)
     monkeypatch.setattr(WriteRequests, "tick", lambda self, raft, now_ms: self._buffer.resume())
-    expect_violation("liveness", first_seed=4)
+    expect_violation("liveness")
 
 
 def test_never_campaigning_again(monkeypatch):
@@ -259,7 +279,7 @@ def test_applied_index_that_is_not_in_the_commit(monkeypatch):
     monkeypatch.setattr(
         committed, "store_position", lambda store, index, term: store_position(store, max(index - 1, 1), term)
     )
-    expect_violation("is at revision", first_seed=25)
+    expect_violation("is at revision")
 
 
 def test_keyspace_that_differs_between_members(monkeypatch):
@@ -273,4 +293,4 @@ def test_keyspace_that_differs_between_members(monkeypatch):
         return put(self, request, is_awaited)
 
     monkeypatch.setattr(Keyspace, "put", put_wrongly)
-    expect_violation(["the keyspaces of", "but the model has"], first_seed=3)
+    expect_violation(["the keyspaces of", "but the model has"])

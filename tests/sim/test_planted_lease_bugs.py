@@ -33,7 +33,7 @@ def test_a_renewal_that_leaves_an_old_checkpoint_in_force(monkeypatch):
     calm = Options(
         crash_rate=0, partition_rate=0, clock_drift=0, lease_clients=10, clients=1, transfer_rate=1
     )
-    expect_violation("ends early", calm, first_seed=3)
+    expect_violation("ends early", calm)
 
 
 def test_renewing_without_confirming_leadership(monkeypatch):
@@ -53,7 +53,7 @@ def test_renewing_without_confirming_leadership(monkeypatch):
         lease_clients=15,
         clients=0,
     )
-    expect_violation(["ends early", "is reported as not found"], cut_off, first_seed=3)
+    expect_violation("as a deposed leader", cut_off)
 
 
 def test_applying_lease_proposals_of_a_deposed_leader(monkeypatch):
@@ -65,16 +65,14 @@ def test_applying_lease_proposals_of_a_deposed_leader(monkeypatch):
 
     monkeypatch.setattr(StateMachine, "_read_header", in_its_term)
     deposed = Options(
-        partition_rate=1,
+        after_append_rate=1,
         transfer_rate=1,
         check_quorum=False,
         sync_us=(100, 40_000),
         lease_clients=10,
         clients=1,
     )
-    expect_violation(
-        ["ends early", "have not ended", "is reported as not found", "is at revision"], deposed, first_seed=4
-    )
+    expect_violation(["gives lease", "is at revision"], deposed)
 
 
 def test_leases_that_never_expire(monkeypatch):

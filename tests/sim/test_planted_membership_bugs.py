@@ -57,7 +57,7 @@ def test_counting_majorities_over_the_membership_before_the_last_change(monkeypa
 
     monkeypatch.setattr(Raft, "apply_config_change", remember)
     monkeypatch.setattr(replication, "advance_commit", advance_commit)
-    expect_violation("counts as committed", BUSY, first_seed=3)
+    expect_violation("counts as committed", BUSY)
 
 
 def test_counting_votes_over_the_first_membership(monkeypatch):
@@ -68,7 +68,7 @@ def test_counting_votes_over_the_first_membership(monkeypatch):
         return tally(votes, first[0])
 
     monkeypatch.setattr(election, "tally", tally_of_first)
-    expect_violation("with the votes of", replace(BUSY, nodes=1), first_seed=2)
+    expect_violation("with the votes of", replace(BUSY, nodes=1))
 
 
 def test_two_uncommitted_changes(monkeypatch):
@@ -84,7 +84,6 @@ def test_a_change_before_anything_was_committed_in_the_term(monkeypatch):
     expect_violation(
         "in which it has committed nothing yet",
         replace(BUSY, transfer_rate=1, sync_us=(100, 40_000)),
-        first_seed=5,
     )
 
 
@@ -97,7 +96,7 @@ def test_campaigning_with_a_membership_two_changes_old(monkeypatch):
 
     monkeypatch.setattr(election, "may_campaign", lambda raft: raft.member_id in raft.config.voters)
     monkeypatch.setattr(ready_module, "_deliverable", deliver_when_leading)
-    expect_violation("changes were committed", BUSY, first_seed=2)
+    expect_violation("changes were committed", BUSY)
 
 
 def test_a_refused_change_that_takes_effect(monkeypatch):
@@ -118,7 +117,7 @@ def test_a_removed_leader_that_keeps_leading(monkeypatch):
         replication.advance_commit(raft)
 
     monkeypatch.setattr(leadership, "membership_changed", update)
-    expect_violation("but it is no longer a voter", BUSY, first_seed=4)
+    expect_violation("but it is no longer a voter", BUSY)
 
 
 def test_a_removed_member_that_keeps_running(monkeypatch):
@@ -166,11 +165,10 @@ def test_promoting_a_member_at_the_cost_of_the_quorum(monkeypatch):
         safety_ms=15_000,
         strict_share=0.7,
         clients=1,
-        partition_rate=2,
-        fault_ms=(1_000, 3_000),
+        before_change_share=0.6,
         operator_think_us=(100_000, 500_000),
     )
-    expect_violation("accepts the change PROMOTE", cut_off, first_seed=8)
+    expect_violation("accepts the change PROMOTE", cut_off)
 
 
 def test_a_member_list_that_forgets_urls(monkeypatch):
@@ -191,7 +189,7 @@ def test_a_restart_with_the_first_membership(monkeypatch):
 
 def test_applying_a_change_before_its_commitment_is_durable(monkeypatch):
     monkeypatch.setattr(ready_module, "_waiting_change", lambda raft: 0)
-    expect_violation("knows only", BUSY, first_seed=4)
+    expect_violation("knows only", BUSY)
 
 
 def test_removed_members_that_disrupt_the_leader(monkeypatch):
@@ -202,7 +200,7 @@ def test_removed_members_that_disrupt_the_leader(monkeypatch):
 
     monkeypatch.setattr(election, "campaign", forced_campaign)
     expect_violation(
-        "stability: ", replace(BUSY, accept_removed_peers=True, check_quorum=False), first_seed=6
+        "stability: ", replace(BUSY, accept_removed_peers=True, check_quorum=False, before_change_share=0.5)
     )
 
 
@@ -214,4 +212,4 @@ def test_acknowledging_a_change_that_was_not_made(monkeypatch):
         return change, applied._replace(error=None, result=self.cluster.members())
 
     monkeypatch.setattr(StateMachine, "apply_config_change", ignore_error)
-    expect_violation("acknowledges the change", BUSY, first_seed=3)
+    expect_violation("acknowledges the change", BUSY)

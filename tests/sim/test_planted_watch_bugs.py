@@ -58,7 +58,7 @@ def test_skipping_the_history(monkeypatch):
         self._join_synced(watcher)
 
     monkeypatch.setattr(WatchHub, "add", begin_at_once)
-    expect_violation(", receives", WATCHED, first_seed=2)
+    expect_violation(", receives", WATCHED)
 
 
 def test_dropping_events_when_the_stream_is_full(monkeypatch):
@@ -66,7 +66,7 @@ def test_dropping_events_when_the_stream_is_full(monkeypatch):
         watcher.stream.push_events(watcher, events[-1].revision, events)
 
     monkeypatch.setattr(WatchHub, "_send", send)
-    expect_violation([", receives", "reports progress"], WATCHED, first_seed=2)
+    expect_violation([", receives", "reports progress"], WATCHED)
 
 
 def test_skipping_the_events_in_a_snapshot(monkeypatch):
@@ -96,14 +96,18 @@ def test_a_revision_in_two_messages(monkeypatch):
 @pytest.mark.slow
 def test_progress_ahead_of_events(monkeypatch):
     monkeypatch.setattr(WatchStream, "_is_complete", lambda self, watcher: True)
-    expect_violation("reports progress up to", WATCHED, first_seed=11)
+    expect_violation("reports progress up to", WATCHED)
 
 
 def test_progress_ahead_of_gathered_events(monkeypatch):
+    request = WatchStream.request_progress
+
     def request_progress(self):
         synced = [one.state is WatcherState.SYNCED for one in self.watchers.values()]
         if synced and all(synced) and any(one.gathered for one in self.watchers.values()):
             self._push_notice(Notice(-1, self._hub.revision))
+        else:
+            request(self)
 
     monkeypatch.setattr(WatchStream, "request_progress", request_progress)
     expect_violation("reports progress up to", PAUSING)
@@ -118,7 +122,7 @@ def test_replaying_only_the_last_of_the_gathered_events(monkeypatch):
             watcher.next_revision = events[-1].revision
 
     monkeypatch.setattr(WatchHub, "_send", from_the_last)
-    expect_violation([", receives", "reports progress"], PAUSING, first_seed=5)
+    expect_violation([", receives", "reports progress"], PAUSING)
 
 
 def test_progress_between_the_events_of_a_revision(monkeypatch):

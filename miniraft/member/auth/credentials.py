@@ -21,6 +21,21 @@ _MAX_WAITING = 1000  # passwords that are being hashed or checked, or are queued
 _INDEX_POLL_MS = 10
 
 
+def _hash(password: bytes, cost: int) -> bytes:
+    import bcrypt
+
+    return bcrypt.hashpw(password, bcrypt.gensalt(cost, prefix=b"2a"))
+
+
+def _matches(password: bytes, password_hash: bytes) -> bool:
+    import bcrypt
+
+    try:
+        return bcrypt.checkpw(password[:_MAX_PASSWORD_BYTES], password_hash)
+    except ValueError:
+        return False  # not a bcrypt hash: the user has no password
+
+
 class CredentialSettings(NamedTuple):
     """Authentication settings. The defaults are etcd's."""
 
@@ -29,6 +44,8 @@ class CredentialSettings(NamedTuple):
     bcrypt_cost: int = 10
     accepts_certificates: bool = False  # --client-cert-auth: the certificate's common name is the user name
     index_wait_ms: int = 7000  # how long to wait until the entry that created a token is applied here
+    hash_password: Callable[[bytes, int], bytes] = _hash  # the simulator replaces these two
+    is_password: Callable[[bytes, bytes], bool] = _matches
 
 
 class Credentials:
@@ -93,11 +110,11 @@ class Credentials:
         raw = password.encode()
         if len(raw) > _MAX_PASSWORD_BYTES:
             raise PasswordTooLong
-        return await self._in_thread(_hash, raw, self._settings.bcrypt_cost)
+        return await self._in_thread(self._settings.hash_password, raw, self._settings.bcrypt_cost)
 
     async def is_password(self, password: str, password_hash: bytes) -> bool:
         """Whether a password matches a hash. Raises TooManyRequests."""
-        return await self._in_thread(_matches, password.encode(), password_hash)
+        return await self._in_thread(self._settings.is_password, password.encode(), password_hash)
 
     async def _in_thread(self, function: Callable[..., Result], *arguments: Any) -> Result:
         if self._waiting >= _MAX_WAITING:
@@ -115,18 +132,3 @@ def _jwt_tokens(options: JwtOptions | None) -> JwtTokens | None:
     from miniraft.member.auth.jwt_tokens import JwtTokens  # slow to import and rarely needed
 
     return JwtTokens(options)
-
-
-def _hash(password: bytes, cost: int) -> bytes:
-    import bcrypt
-
-    return bcrypt.hashpw(password, bcrypt.gensalt(cost, prefix=b"2a"))
-
-
-def _matches(password: bytes, password_hash: bytes) -> bool:
-    import bcrypt
-
-    try:
-        return bcrypt.checkpw(password[:_MAX_PASSWORD_BYTES], password_hash)
-    except ValueError:
-        return False  # not a bcrypt hash: the user has no password
