@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.client.errors import CompactedError, UnavailableError, explain
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
 _FIRST_PAGE_KEYS = 16  # few, because the size of the values is not known yet
 _PAGE_BYTES = 4 << 20
 _FOLDER_PAGE_KEYS = 1000
+_WIDE_RANGE_KEYS = 20_000
 
 
 class _Pages(Feed[Mode, Item]):
@@ -28,6 +30,9 @@ class _Pages(Feed[Mode, Item]):
         self._keys_only = keys_only
         self._limit = _FIRST_PAGE_KEYS
         self._items: deque[Item] = deque()
+        # etcd walks the whole range for each page, to count it, and writes wait meanwhile. So in a wide
+        # range, requests ask only for the keys that begin with this.
+        self._stem = b""
 
     def _take(self, page: RangeResult) -> bytes | None:
         """Adds the items of a page and sets the size of the next. Returns the key at which that begins."""
@@ -48,12 +53,20 @@ class _Pages(Feed[Mode, Item]):
 
     async def _read(self, timeout: float | None) -> None:
         while (rest := self._rest) is not None and not self._items:
-            page = await self._request(rest, timeout)
+            self._stem = _common_start(self._stem, rest.start)
+            end = prefix(self._stem).end
+            is_part = end != b"\0" and (rest.end == b"\0" or end < rest.end)
+            page = await self._request(Keys(rest.start, end) if is_part else rest, timeout)
             if self._rest is not rest:
                 continue  # closed meanwhile, or another thread has taken this page
             self.revision = self.revision or page.revision
             start = self._take(page)
-            is_over = start is None or not page.more or (rest.end != b"\0" and start >= rest.end)
+            has_more = page.more or is_part
+            if is_part and not page.more:
+                start = max(start or end, end)
+            elif page.total > _WIDE_RANGE_KEYS and len(page) >= _FIRST_PAGE_KEYS:
+                self._stem = _common_start(page[0].key, page[-1].key)
+            is_over = start is None or not has_more or (rest.end != b"\0" and start >= rest.end)
             self._rest = None if start is None or is_over else Keys(start, rest.end)
 
     async def _request(self, keys: Keys, timeout: float | None) -> RangeResult:
@@ -69,6 +82,10 @@ class _Pages(Feed[Mode, Item]):
             if timeout is None:
                 raise
             raise TimeoutError(f"no page within {timeout:g} s: {error}") from None
+
+
+def _common_start(one: bytes, other: bytes) -> bytes:
+    return commonprefix([one, other]) or b""  # noqa: RUF071 (keys are not paths)
 
 
 class Scan(_Pages[Mode, KeyValue]):

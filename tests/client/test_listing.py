@@ -148,3 +148,18 @@ def test_a_refused_put_leaves_no_lease(client):
             client.put("a", "1", **wrong)
     assert set(client.leases.list()) <= before
     assert client.get("a") is None
+
+
+def test_pages_of_a_wide_range_make_the_server_count_few_keys(client, pages, monkeypatch):
+    monkeypatch.setattr("miniraft.client.listing._WIDE_RANGE_KEYS", 100)
+    random = Random(1)
+    names = sorted({bytes(random.choices(b"\0/ab\xff", k=random.randint(1, 8))) for _ in range(4000)})
+    for start in range(0, len(names), 100):
+        client.transaction(then=[put(name, "") for name in names[start : start + 100]])
+    assert [pair.key for pair in client.scan(prefix(""), page_size=20)] == names
+    unnarrowed = sum(range(len(names), 0, -20))
+    assert sum(page.count for page in pages) < unnarrowed / 5
+    inner = [name for name in names if b"/a" <= name < b"ba"]
+    assert [pair.key for pair in client.scan(key_range(b"/a", b"ba"), page_size=20)] == inner
+    folders = dict.fromkeys(b"".join(name.partition(b"/")[:2]) for name in names)
+    assert [entry.key for entry in client.list_folder()] == list(folders)
