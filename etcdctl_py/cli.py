@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 _COMMANDS = {
     "alarm": "maintenance:ALARM",
     "auth": "users:AUTH",
-    "backup": "backup:backup",
     "check": "check:CHECK",
     "compaction": "keys:compaction",
     "completion": "help:COMPLETION",
@@ -35,7 +34,6 @@ _COMMANDS = {
     "endpoint": "maintenance:ENDPOINT",
     "get": "keys:get",
     "help": "help:show_help",
-    "history": "history:history",
     "lease": "lease:LEASE",
     "lock": "locks:lock",
     "ls": "keys:list_folder",
@@ -44,7 +42,6 @@ _COMMANDS = {
     "move-leader": "maintenance:move_leader",
     "options": "help:options",
     "put": "keys:put",
-    "revert": "revert:revert",
     "role": "users:ROLE",
     "snapshot": "snapshot:SNAPSHOT",
     "txn": "txn:txn",
@@ -52,7 +49,20 @@ _COMMANDS = {
     "version": "help:version",
     "watch": "watch:watch",
 }
-ROOT = Group("etcdctl-py", "a command-line client for etcd", *GLOBAL_FLAGS, commands=_COMMANDS)
+# These cannot be abbreviated, so that `r` still means `role`, as in etcdctl.
+_OWN_COMMANDS = {
+    "backup": "backup:backup",
+    "du": "du:du",
+    "history": "history:history",
+    "revert": "revert:revert",
+}
+ROOT = Group(
+    "etcdctl-py",
+    "a command-line client for etcd",
+    *GLOBAL_FLAGS,
+    commands=_COMMANDS | _OWN_COMMANDS,
+    unabbreviated=_OWN_COMMANDS,
+)
 
 
 class Invocation(Call):

@@ -22,7 +22,7 @@ from etcdctl_py.failure import CommandError, bad_arguments
 from etcdctl_py.flags import HELP, Flag, FlagError, FlagSet
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Container, Mapping
 
     from etcdctl_py.console import Console
 
@@ -64,12 +64,18 @@ class Group:
     """
 
     def __init__(
-        self, name: str, summary: str, *flags: Flag, commands: Mapping[str, Command | Group | str] = {}
+        self,
+        name: str,
+        summary: str,
+        *flags: Flag,
+        commands: Mapping[str, Command | Group | str] = {},
+        unabbreviated: Container[str] = (),
     ) -> None:
         self.name = name
         self.summary = summary
         self.flags = flags  # of all its commands
         self._commands = dict(commands)
+        self._unabbreviated = unabbreviated
 
     def command(self, usage: str, *flags: Flag) -> Callable[[Run], Command]:
         """Declares a command of this group."""
@@ -86,9 +92,10 @@ class Group:
 
     def get_command(self, name: str) -> Command | Group | None:
         """Returns the sub-command with this name or unambiguous prefix, or None."""
-        names = (
-            [name] if name in self._commands else [each for each in self._commands if each.startswith(name)]
-        )
+        longer = [
+            each for each in self._commands if each.startswith(name) and each not in self._unabbreviated
+        ]
+        names = [name] if name in self._commands else longer
         if len(names) != 1:
             return None
         found = self._commands[names[0]]

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 ROOT: Final = b"/registry/"  # the API server's --etcd-prefix, by default
 MAGIC: Final = b"k8s\0"
+_RESOURCE: Final = re.compile(ROOT + rb"(?:(?:services|[^/.]*\.[^/]*)/)?[^/]+/")
 _ENCRYPTED: Final = re.compile(rb"k8s:enc:([\w-]{1,20}):v\d:([^:]{1,100}):")
 _METADATA: Final = {
     1: "name",
@@ -77,6 +78,12 @@ def namespace_of(key: bytes, root: bytes = ROOT) -> bytes:
     if first == b"services" or b"." in first:
         rest = rest[1:]
     return rest[0] if len(rest) == 2 else b""
+
+
+def resource_of(key: bytes) -> bytes:
+    """Returns what the keys of the same resource begin with; empty for a key that is not below ROOT."""
+    match = _RESOURCE.match(key)
+    return match[0] if match else b""
 
 
 def namespace_key(name: bytes, root: bytes = ROOT) -> bytes:

@@ -77,7 +77,15 @@ def sections(page):
 
 
 @pytest.mark.parametrize(
-    "page", ["README.md", "docs/first-cluster.md", "docs/guide.md", "docs/backups.md", "docs/drills.md"]
+    "page",
+    [
+        "README.md",
+        "docs/first-cluster.md",
+        "docs/guide.md",
+        "docs/backups.md",
+        "docs/du.md",
+        "docs/drills.md",
+    ],
 )
 def test_a_whole_page(clone, page):
     run_page(clone, page)

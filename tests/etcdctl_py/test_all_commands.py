@@ -120,3 +120,8 @@ def test_global_flags_exist():
 def test_help_lists_every_command():
     listing = run_ours("--help").out.decode().partition("COMMANDS:\n")[2].partition("\n\n")[0]
     assert {line.strip().partition("  ")[0] for line in listing.splitlines()} >= set(COMMANDS)
+
+
+@pytest.mark.parametrize(("short", "name"), [("h", "help"), ("r", "role"), ("do", "downgrade"), ("t", "txn")])
+def test_our_own_commands_take_no_abbreviation_away(short, name):
+    assert run_ours(short, "--help").out.decode().startswith(f"NAME:\n\t{name} - ")

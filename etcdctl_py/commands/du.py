@@ -1,0 +1,149 @@
+"""`du`: what takes the room in the database."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any
+
+from etcdctl_py import values
+from etcdctl_py.command import command
+from etcdctl_py.command_lines import command_line
+from etcdctl_py.console import to_bytes
+from etcdctl_py.failure import CommandError, bad_arguments
+from etcdctl_py.flags import number, switch
+from etcdctl_py.selection import counted, key_fields, progress_if_long, to_json, wants_json
+from etcdctl_py.survey import survey
+from etcdctl_py.usage import DIRECT, FURTHER, MAX_GROUPS, Group, Usage, sum_of
+from miniraft.client import CompactedError
+from miniraft.gotext import humanize_bytes
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdctl_py.cli import Invocation
+
+_BAR_CHARACTERS = 20
+_MAX_DEPTH = 100
+_SHOWN_KEYS = 5
+_WORTH_MENDING_BYTES = 1_000_000
+
+
+@command(
+    "du [options] [prefix]",
+    number("depth", "levels of / below the prefix by which keys are grouped", 1),
+    number("limit", "number of groups to list (0: all)", 20),
+    switch("exact", "replay the history, however long; =false always estimates it"),
+)
+def du(call: Invocation) -> None:
+    """Show what fills the database: live data and history by prefix, largest first.
+
+    Bytes are those of keys and values. History is earlier values and deletions that are not yet compacted.
+    Keys of Kubernetes are grouped by resource. No value is shown, and nothing is written.
+      du
+      du /registry/pods/ --depth 2
+
+    Replaying a long history delays etcd's writes, so beyond 10,000 revisions or 100 MB it is estimated from
+    the keys' versions. To count it without a burden on the cluster, use --exact on a backup: miniraft open.
+    """
+    if len(call.arguments) > 1:
+        raise bad_arguments("du takes at most one prefix")
+    if not 1 <= call.flags["depth"] <= _MAX_DEPTH or call.flags["limit"] < 0:
+        raise bad_arguments(f"--depth must be from 1 to {_MAX_DEPTH}, and --limit not negative")
+    base, is_json = to_bytes("".join(call.arguments)), wants_json(call)
+    with call.cluster.requesting() as client, progress_if_long(call, "Reading") as progress:
+        try:
+            usage = survey(
+                client, base, call.flags["depth"], exact=call.given.get("exact"), progress=progress
+            )
+        except CompactedError:
+            advice = "Run the command again, or on a backup that 'miniraft open' serves."
+            raise CommandError("the cluster was compacted while it was read", notes=(advice,)) from None
+    limit = call.flags["limit"] or len(usage.groups)
+    for line in [to_json(_fields(usage, limit))] if is_json else _lines(call, usage, limit):
+        call.console.line(line)
+
+
+def _fields(usage: Usage, limit: int) -> dict[str, Any]:
+    groups = usage.by_size()
+    return {
+        "revision": usage.revision,
+        "compact_revision": usage.compact_revision,
+        "exact": usage.is_exact,
+        "total": asdict(usage.total()),
+        "groups": [key_fields(name) | asdict(group) for name, group in groups[:limit]],
+        "other_groups": asdict(sum_of([group for _, group in groups[limit:]])),
+        "largest": [key_fields(key) | {"bytes": size_bytes} for size_bytes, key in usage.largest()],
+        "most_rewritten": [
+            key_fields(one.key) | {"history_revisions": one.revisions, "history_bytes": one.size_bytes}
+            for one in usage.most_rewritten()
+        ],
+        "file_bytes": usage.file_parts(),
+    }
+
+
+def _lines(call: Invocation, usage: Usage, limit: int) -> Iterator[str]:
+    if usage.groups:
+        yield from _table(usage, limit)
+    else:
+        yield f"No key begins with {values.word(usage.base)}." if usage.base else "There are no keys."
+    if largest := usage.largest()[:_SHOWN_KEYS]:
+        yield "\nLargest keys:"
+        yield from (f"{humanize_bytes(size_bytes):>9}  {values.word(key)}" for size_bytes, key in largest)
+    if rewritten := usage.most_rewritten()[:_SHOWN_KEYS]:
+        yield "\nMost rewritten keys, and their history:"
+        for revisions, size_bytes, key in rewritten:
+            yield f"{humanize_bytes(size_bytes):>9}  {values.word(key)}  ({counted(revisions, 'revision')})"
+    since = f"since revision {usage.compact_revision}" if usage.compact_revision else "never compacted"
+    yield f"\nAt revision {usage.revision}; history: {since}."
+    if not usage.is_exact:
+        yield "History is estimated, without keys that were created and deleted since; --exact counts it."
+    if usage.file is not None:
+        yield from _file_lines(call, usage, usage.file.size_bytes)
+
+
+def _table(usage: Usage, limit: int) -> Iterator[str]:
+    groups = usage.by_size()
+    rows = [(_name(name), group) for name, group in groups[:limit]]
+    if rest := [group for _, group in groups[limit:]]:
+        rows.append((f"({len(rest)} more; --limit 0 lists all)", sum_of(rest)))
+    scale = _BAR_CHARACTERS / max(group.total_bytes for _, group in rows)
+    yield f"{'KEYS':>9} {'LIVE':>8} {'HISTORY':>8} {'REVISIONS':>10}  {'█ live ░ history':20}  PREFIX"
+    for name, group in rows:
+        live = round(group.live_bytes * scale)
+        yield _row(group, ("█" * live).ljust(round(group.total_bytes * scale), "░"), name)
+    if len(rows) > 1:
+        yield _row(usage.total(), "", "(all)")
+
+
+def _name(name: bytes) -> str:
+    if name == FURTHER:
+        return f"(all after the first {MAX_GROUPS:,} prefixes)"
+    return "(keys without a /)" if name == DIRECT else values.word(name)
+
+
+def _row(group: Group, bar: str, name: str) -> str:
+    live, history = humanize_bytes(group.live_bytes), humanize_bytes(group.history_bytes)
+    revisions = group.keys + group.history_revisions
+    return f"{group.keys:9,} {live:>8} {history:>8} {revisions:10,}  {bar:{_BAR_CHARACTERS}}  {name}"
+
+
+def _file_lines(call: Invocation, usage: Usage, size_bytes: int) -> Iterator[str]:
+    parts = usage.file_parts()
+    uncounted = ["other keys"] * bool(usage.base) + ["uncounted history"] * (not usage.is_exact)
+    names = {"live": "live data", "history": "history", "free": "free space"}
+    names["other"] = ", ".join([*uncounted, "the database's own structures"])
+    yield f"\nThe member's file has {humanize_bytes(size_bytes)}:"
+    for part, part_bytes in parts.items():
+        share = part_bytes / max(size_bytes, 1)
+        bar = "█" * round(share * _BAR_CHARACTERS)
+        yield f"{humanize_bytes(part_bytes):>9} {share:4.0%}  {bar:{_BAR_CHARACTERS}}  {names[part]}"
+    worth_bytes = max(size_bytes / 4, _WORTH_MENDING_BYTES)
+    steps = [["defrag", "--cluster"]]
+    if parts["history"] > worth_bytes:
+        yield "\nTo make it smaller, at the cost of all history:"
+        steps.insert(0, ["compaction", "--physical", str(usage.revision)])
+    elif parts["free"] > worth_bytes:
+        yield "\nTo return the free space:"
+    else:
+        return
+    yield from (f"  {command_line(call.console, call.options, words)}" for words in steps)
