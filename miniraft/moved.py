@@ -17,6 +17,11 @@ if TYPE_CHECKING:
 MOVED: dict[str, tuple[str, ...]] = {
     "client.history": ("client.continuity", "History=client.continuity:Continuity"),
     "cluster.elections": ("view.model.elections",),
+    "cluster.events": ("local.logs", "view.model.events", "LogTail=local.logs:MemberLog"),
+    "cluster.fork_server": ("local.fork_server",),
+    "cluster.layout": ("local.layout",),
+    "cluster.member_process": ("local.process", "local.state", "MemberProcess=local.process:Process"),
+    "cluster.membership": ("local.membership",),
     "cluster.plain": ("view.terminal.plain",),
     "cluster.render": ("view.terminal.render",),
     "cluster.screen": ("view.terminal.screen",),
@@ -30,6 +35,8 @@ MOVED: dict[str, tuple[str, ...]] = {
     "cluster.web.records": ("view.model.records",),
     "cluster.web.requests": ("view.model.requests",),
     "cluster.web.server": ("view.web.server", "view.sources.member_client", "cluster.page"),
+    "lab.launch": (),
+    "lab.tail": ("local.logs",),
     "server.storage": (),
     "server.storage.committed_state": ("datadir.committed_state",),
     "server.storage.data_dir": (
@@ -48,7 +55,6 @@ MOVED: dict[str, tuple[str, ...]] = {
     "server.storage.uncommitted": ("datadir.uncommitted",),
     "view.caller": ("view.sources.caller",),
     "view.counted_writes": ("view.sources.counted_writes",),
-    "view.cutter": ("view.sources.cutter",),
     "view.elections": ("view.model.elections",),
     "view.events": ("view.model.events",),
     "view.follower": ("view.sources.tracker", "Follower=view.sources.tracker:Tracker"),

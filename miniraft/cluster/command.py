@@ -12,16 +12,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from miniraft.cluster import layout as layouts
-from miniraft.cluster.member_process import CHANGES, COMMANDS
+from miniraft.local import layout as layouts
+from miniraft.local.state import CHANGES, COMMANDS, ClusterError
 from miniraft.program import run_command
-from miniraft.view.model.state import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from miniraft.cluster.extension import Extension
-    from miniraft.cluster.layout import ClusterLayout
+    from miniraft.local.layout import ClusterLayout
 
 FOLLOW_SECONDS = 0.3
 _CONTEXT = {"help_option_names": ["-h", "--help"]}
@@ -254,21 +253,22 @@ def env(context: click.Context, member: str | None, data_dir: str | None) -> Non
 @click.pass_context
 def logs(context: click.Context, member: str, data_dir: str | None, follow: bool) -> None:
     """Print a member's log in readable form."""
+    from miniraft.local.logs import Tail
     from miniraft.server.log import readable
 
     layout = _layout(_folder(context, data_dir))
     others = (extension.log_file(layout, member) for extension in _extensions(context))
     file = next(filter(None, others), None) or layout.log_file(layout.member(member))
-    try:
-        with file.open(encoding="utf-8", errors="replace") as lines:
-            while True:
-                for line in lines:
-                    click.echo(readable(line), nl=False)
-                if not follow:
-                    return
-                time.sleep(FOLLOW_SECONDS)
-    except FileNotFoundError:
-        raise ClusterError(f"{file} does not exist: {member} was never started") from None
+    if not file.exists():
+        raise ClusterError(f"{file} does not exist: {member} was never started")
+    file.open().close()  # raises if it cannot be read, which a Tail would wait out
+    tail = Tail(file, from_start=True)
+    while (lines := tail.read()) or follow:
+        for line in lines:
+            click.echo(readable(f"{line}\n"), nl=False)
+        if not lines:
+            time.sleep(FOLLOW_SECONDS)
+    click.echo(tail.unfinished, nl=False)
 
 
 def extended(extensions: Sequence[Extension]) -> click.Group:

@@ -1,111 +1,53 @@
-"""Controls a running cluster from another terminal, over a Unix socket.
-
-A request is one JSON line, and so is its reply. Before that, long work sends a line {"step"} for each step.
-The socket is in the cluster's folder, which only its owner can access. If the path would be too long for a
-socket, it is in a private temporary folder instead. The file `control` in the cluster's folder has its path.
-"""
+"""The requests that another terminal sends to a running `miniraft cluster`, and their replies."""
 
 from __future__ import annotations
 
-import contextlib
-import json
-import socket
-import tempfile
 import time
-from pathlib import Path
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from miniraft.cluster.layout import ClusterError, as_typed
-from miniraft.cluster.member_process import CHANGES, COMMANDS
+from miniraft.local import control
+from miniraft.local.layout import as_typed
+from miniraft.local.state import CHANGES, ClusterError
 from miniraft.view.terminal.render import status_text
 
 if TYPE_CHECKING:
-    import asyncio  # slower to import than everything else that the other terminal needs
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import Callable
+    from contextlib import AbstractAsyncContextManager
+    from pathlib import Path
 
     from miniraft.cluster.supervisor import Supervisor
 
-MAX_LINE_BYTES = 1 << 16
-MAX_SOCKET_PATH = 100  # bytes; the kernel takes 107
 REPLY_TIMEOUT_SECONDS = 30.0
 CHANGE_TIMEOUT_SECONDS = 180.0  # between two steps of add, remove or replace
 READY_TIMEOUT_SECONDS = 30.0
-LAST_REPLIES_SECONDS = 1.0
-_NAME_FILE = "control"
 
 
-@contextlib.asynccontextmanager
-async def control_server(supervisor: Supervisor) -> AsyncIterator[None]:
+def control_server(supervisor: Supervisor) -> AbstractAsyncContextManager[None]:
     """Serves commands from other terminals while the body runs."""
-    import asyncio
-
-    folder = supervisor.layout.folder
-    with contextlib.ExitStack() as stack:
-        path = folder / "control.sock"
-        if len(bytes(path)) > MAX_SOCKET_PATH:
-            path = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="miniraft-"))) / "control.sock"
-        path.unlink(missing_ok=True)
-        answers: set[asyncio.Task[None]] = set()
-
-        def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            task = asyncio.get_running_loop().create_task(_answer(supervisor, reader, writer))
-            answers.add(task)
-            task.add_done_callback(answers.discard)
-
-        server = await asyncio.start_unix_server(answer, path, limit=MAX_LINE_BYTES)
-        (folder / _NAME_FILE).write_text(str(path))
-        try:
-            yield
-        finally:
-            server.close()
-            if answers:  # for example, why the last member has exited, which ends the cluster
-                await asyncio.wait(answers, timeout=LAST_REPLIES_SECONDS)
-            path.unlink(missing_ok=True)
-            (folder / _NAME_FILE).unlink(missing_ok=True)
+    return control.serving(supervisor.cluster.layout.folder, partial(_reply, supervisor))
 
 
-async def _answer(supervisor: Supervisor, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    import asyncio
-
-    def send(message: dict[str, Any]) -> None:
-        if not writer.is_closing():
-            writer.write(json.dumps(message).encode() + b"\n")
-
-    try:
-        line = await asyncio.wait_for(reader.readline(), REPLY_TIMEOUT_SECONDS)
-        send(await _reply(supervisor, line, lambda step: send({"step": step})))
-        await writer.drain()
-    except (OSError, ValueError, TimeoutError):
-        pass  # the other terminal has disconnected, or was not `miniraft cluster`
-    finally:
-        writer.close()
-
-
-async def _reply(supervisor: Supervisor, line: bytes, report: Callable[[str], None]) -> dict[str, Any]:
+async def _reply(
+    supervisor: Supervisor, request: dict[str, Any], report: Callable[[str], None]
+) -> dict[str, Any]:
     from miniraft.view.web.session import carry_out  # the other terminal does not need it
 
-    try:
-        request = json.loads(line)
-        command, member = str(request["command"]), str(request.get("member", ""))
-        if command == "status":
-            text = "\n".join((status_text(supervisor.view()), *supervisor.lines()))
-            return {"ok": True, "status": status_of(supervisor), "message": text}
-        if command == "leader":
-            return {"ok": True, "message": (await supervisor.find_leader()).name}
-        is_for_members = not any(extension.owns(command, member) for extension in supervisor.extensions)
-        if is_for_members and command in CHANGES:
-            return {"ok": True, "message": await supervisor.change(command, member, report)}
-        message = await carry_out(supervisor, command, member)
-    except ClusterError as error:
-        return {"ok": False, "message": str(error)}
-    except (ValueError, KeyError, TypeError, AttributeError):
-        return {"ok": False, "message": f"unknown request; use one of status, {', '.join(COMMANDS)}"}
-    return {"ok": True, "message": message, "is_for_members": is_for_members}
+    source, command, member = supervisor.source, str(request["command"]), str(request.get("member", ""))
+    if command == "status":
+        text = "\n".join((status_text(source.view()), *source.offer.lines()))
+        return {"status": status_of(supervisor), "message": text}
+    if command == "leader":
+        return {"message": (await supervisor.find_leader()).name}
+    is_for_members = not any(extension.owns(command, member) for extension in supervisor.extensions)
+    if is_for_members and command in CHANGES:
+        return {"message": await supervisor.change(command, member, report)}
+    return {"message": await carry_out(source, command, member), "is_for_members": is_for_members}
 
 
 def status_of(supervisor: Supervisor) -> dict[str, Any]:
     """Returns the cluster's status as JSON."""
-    view = supervisor.view()
+    view = supervisor.source.view()
     leader = view.leader
     return {
         "members": [
@@ -122,7 +64,7 @@ def status_of(supervisor: Supervisor) -> dict[str, Any]:
             }
             for member in view.members
         ],
-        "folder": str(supervisor.layout.folder),
+        "folder": str(supervisor.cluster.layout.folder),
         "page_url": view.page_url,
         "leader": leader.name if leader else "",
         "term": view.term,
@@ -169,25 +111,13 @@ def ask(
     """
     name = as_typed(folder)
     try:
-        path = (folder / _NAME_FILE).read_text().strip()
-        with socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(CHANGE_TIMEOUT_SECONDS if command in CHANGES else REPLY_TIMEOUT_SECONDS)
-            connection.connect(path)
-            connection.sendall(json.dumps({"command": command, "member": member}).encode() + b"\n")
-            with connection.makefile("rb") as lines:
-                while True:
-                    reply: dict[str, Any] = json.loads(lines.readline(1 << 20))
-                    if "step" not in reply:
-                        break
-                    report(reply["step"])
+        timeout_seconds = CHANGE_TIMEOUT_SECONDS if command in CHANGES else REPLY_TIMEOUT_SECONDS
+        return control.send(folder, {"command": command, "member": member}, timeout_seconds, report)
     except TimeoutError:
         raise ClusterError(f"the cluster in {name} does not answer; check its terminal") from None
     except PermissionError:
         raise ClusterError(f"the cluster in {name} belongs to another user; run this as that user") from None
-    except (OSError, ValueError):
+    except OSError:
         raise ClusterError(
             f"no cluster runs in {name}; start one with: miniraft cluster --data-dir {name}"
         ) from None
-    if not reply.get("ok"):
-        raise ClusterError(str(reply.get("message", "refused")))
-    return reply

@@ -14,8 +14,9 @@ if TYPE_CHECKING:
 
     import click
 
-    from miniraft.cluster.layout import ClusterLayout
     from miniraft.cluster.supervisor import Supervisor
+    from miniraft.local.cluster import LocalCluster
+    from miniraft.local.layout import ClusterLayout
 
 
 class Extension:
@@ -27,7 +28,7 @@ class Extension:
     def check(self, values: Mapping[str, Any]) -> None:
         """Checks the options, before anything is deleted or created."""
 
-    def prepare(self, layout: ClusterLayout, values: Mapping[str, Any]) -> Running | None:
+    def prepare(self, cluster: LocalCluster, values: Mapping[str, Any]) -> Running | None:
         """Returns what is to run with the cluster, if anything. The members have not started yet."""
         return None
 
@@ -51,7 +52,7 @@ class Running:
     """The part that starts and stops with the cluster."""
 
     name = ""  # its key in `miniraft cluster status --json`
-    # Additions to the page, by the path of their URL; see `Source`
+    # Additions to the page, by the path of their URL; see `Offer`
     files: Mapping[str, Path] = {}
     modules: Sequence[str] = ()
     posts: Mapping[str, Callable[[bytes], Awaitable[dict[str, Any]]]] = {}
@@ -59,7 +60,7 @@ class Running:
     async def start(self, host: Supervisor) -> None:
         """Starts, after the members' processes, without waiting for anything.
 
-        It may use the host's `layout`, `processes`, `view`, `execute`, `say`, `record` and `line`.
+        It may use the host's `cluster`, `source`, `execute`, `record` and `line`.
         """
 
     async def shut_down(self) -> None:

@@ -5,18 +5,18 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING
 
-from miniraft.view.model.state import ClusterError
+from miniraft.local.state import ClusterError
 from miniraft.view.web.server import listen, serving
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from miniraft.cluster.layout import WebPort
-    from miniraft.cluster.supervisor import Supervisor
+    from miniraft.local.layout import WebPort
+    from miniraft.view.sources.source import Source
 
 
 @contextlib.asynccontextmanager
-async def served_page(supervisor: Supervisor, where: WebPort) -> AsyncIterator[str]:
+async def served_page(source: Source, where: WebPort) -> AsyncIterator[str]:
     """Serves the page while the body runs. Yields an empty text, or the reason if it cannot be served.
 
     Raises ClusterError if the port was set by the user and cannot be used. If the default port cannot be
@@ -33,5 +33,5 @@ async def served_page(supervisor: Supervisor, where: WebPort) -> AsyncIterator[s
             raise ClusterError(f"{problem}; choose another --web-port, or --no-web") from None
         yield f"no page in the browser: {problem}; choose one with --web-port"
         return
-    async with serving(supervisor, listener):
+    async with serving(source, listener):
         yield ""

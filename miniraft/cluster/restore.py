@@ -10,15 +10,16 @@ from typing import TYPE_CHECKING
 
 from miniraft import system
 from miniraft.cluster.control import ask, is_running, wait_until_ready
-from miniraft.cluster.layout import ClusterError, as_typed
 from miniraft.cluster.run import locked
+from miniraft.local.layout import as_typed
+from miniraft.local.state import ClusterError
 from miniraft.program import module_command
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from pathlib import Path
 
-    from miniraft.cluster.layout import ClusterLayout, MemberLayout
+    from miniraft.local.layout import ClusterLayout, MemberLayout
 
 
 def restore(

@@ -12,11 +12,12 @@ import signal
 import sys
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.cluster import layout as layouts
 from miniraft.cluster.control import control_server
-from miniraft.cluster.fork_server import ForkServer
-from miniraft.cluster.layout import ClusterError, WebPort
-from miniraft.cluster.layout import make_certificates as make_certificates  # noqa: PLC0414 (it was defined here)
+from miniraft.local import layout as layouts
+from miniraft.local.cluster import LocalCluster
+from miniraft.local.fork_server import ForkServer
+from miniraft.local.layout import WebPort
+from miniraft.local.state import ClusterError
 from miniraft.view.terminal.plain import PlainOutput
 from miniraft.view.terminal.screen import Screen
 
@@ -25,8 +26,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from miniraft.cluster.extension import Extension, Running
-    from miniraft.cluster.layout import ClusterLayout
     from miniraft.cluster.supervisor import Supervisor
+    from miniraft.local.layout import ClusterLayout
 
 
 class Options(NamedTuple):
@@ -58,8 +59,9 @@ def run(
     ):
         layout = prepare(options)
         page = page_place(layout, options)
-        parts = [part for extension in extensions if (part := extension.prepare(layout, values or {}))]
-        return asyncio.run(_run(layout, forks, page, parts, interactive=interactive))
+        cluster = LocalCluster(layout, forks)
+        parts = [part for extension in extensions if (part := extension.prepare(cluster, values or {}))]
+        return asyncio.run(_run(cluster, page, parts, interactive=interactive))
 
 
 def prepare(options: Options) -> ClusterLayout:
@@ -77,7 +79,7 @@ def prepare(options: Options) -> ClusterLayout:
     page_place(layout, options)  # likewise
     layouts.save(layout)  # first, so that the next start recognizes the folder if this one is interrupted
     if layout.tls:
-        make_certificates(layout)
+        layouts.make_certificates(layout)
     return layout
 
 
@@ -153,14 +155,13 @@ def _wipe(folder: Path, extensions: Sequence[Extension]) -> None:
     (folder / layouts.LAYOUT_FILE).unlink()
 
 
-async def _run(
-    layout: ClusterLayout, forks: ForkServer, place: WebPort, parts: Sequence[Running], *, interactive: bool
-) -> int:
+async def _run(cluster: LocalCluster, place: WebPort, parts: Sequence[Running], *, interactive: bool) -> int:
     # Imported while the fork server starts
     from miniraft.cluster.page import served_page
     from miniraft.cluster.supervisor import Supervisor
 
-    supervisor = Supervisor(layout, forks, parts)
+    supervisor = Supervisor(cluster, parts)
+    source = supervisor.source
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
 
@@ -171,15 +172,13 @@ async def _run(
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         loop.add_signal_handler(number, ask_to_stop)
-    async with control_server(supervisor), served_page(supervisor, place) as why_no_page:
+    async with control_server(supervisor), served_page(source, place) as why_no_page:
         try:
             view: Screen | PlainOutput = (
-                Screen(supervisor, ask_to_stop, why_no_page)
-                if interactive
-                else PlainOutput(supervisor, why_no_page)
+                Screen(source, ask_to_stop, why_no_page) if interactive else PlainOutput(source, why_no_page)
             )
             await supervisor.start()
-            supervisor.observers.append(view.changed)
+            source.observers.append(view.changed)
             if isinstance(view, PlainOutput):
                 supervisor.line = view.line
             with view.shown():
@@ -187,13 +186,13 @@ async def _run(
                 await _until_stopped(supervisor, stop)
                 await supervisor.shut_down()
         finally:
-            supervisor.observers.clear()
+            source.observers.clear()
             await supervisor.shut_down()
     if not stop.is_set():
         _print_problems(supervisor)
         return 1
     if interactive:
-        _print_how_to_continue(layout.folder)
+        _print_how_to_continue(cluster.layout.folder)
     return 0
 
 
@@ -214,10 +213,10 @@ def _print_how_to_continue(folder: Path) -> None:
 
 
 def _print_problems(supervisor: Supervisor) -> None:
-    for event in supervisor.view().events:
+    for event in supervisor.source.view().events:
         if event.kind == "problem":
             sys.stderr.write(f"{event.member}: {event.text}\n")
-    logs = ", ".join(str(supervisor.layout.log_file(member)) for member in supervisor.layout.members)
+    logs = ", ".join(str(process.log_file) for process in supervisor.cluster.processes.values())
     sys.stderr.write(
         f"miniraft cluster: all members have exited; see their logs: {logs}\n"
         "If their data is the cause and is not needed, delete it: --fresh (make cluster ARGS=--fresh)\n"

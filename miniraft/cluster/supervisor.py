@@ -1,4 +1,4 @@
-"""Runs the members of a local cluster, as a source for its view."""
+"""Carries out the user's commands for a local cluster, and tells a view what becomes of its processes."""
 
 from __future__ import annotations
 
@@ -7,55 +7,56 @@ import os
 import shlex
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from miniraft.certs import client_certificate
 from miniraft.client.certificates import TlsFiles, make_context
-from miniraft.cluster import layout as layouts
-from miniraft.cluster.events import LogTail
-from miniraft.cluster.layout import as_typed
-from miniraft.cluster.member_process import CHANGES, COMMANDS, DONE, STOP_TIMEOUT_SECONDS, MemberProcess
-from miniraft.cluster.membership import Change
+from miniraft.cluster.changes import ProcessHost
+from miniraft.local.layout import DEFAULT_FOLDER, as_typed
+from miniraft.local.logs import MemberLog
+from miniraft.local.membership import Change
+from miniraft.local.state import CHANGES, COMMANDS, DONE, ClusterError, State
+from miniraft.view.cutter import ViewCutter
 from miniraft.view.model.events import moment
-from miniraft.view.model.state import ClusterError, ViewEvent, quorum_words
+from miniraft.view.model.state import ViewEvent, quorum_words
 from miniraft.view.sources.caller import Access
 from miniraft.view.sources.live import LiveSource
+from miniraft.view.sources.source import Offer
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Sequence
 
     from miniraft.cluster.extension import Running
-    from miniraft.cluster.fork_server import ForkServer
-    from miniraft.cluster.layout import ClusterLayout, MemberLayout
+    from miniraft.local.cluster import LocalCluster
+    from miniraft.local.layout import MemberLayout
+    from miniraft.local.process import Process
     from miniraft.view.model.records import Record
-    from miniraft.view.model.state import ClusterView, MemberView
+    from miniraft.view.model.state import MemberView
 
 POLL_SECONDS = 0.05
 ELECTION_SECONDS = 20.0  # to wait for a leader, even on a busy machine
 LOG_SECONDS = 0.15
 START_SECONDS = 5.0  # to wait for a start to succeed or fail, even on a busy machine
-EXIT_POLL_SECONDS = 0.01  # between checks whether a member has exited
-MAX_LOG_BYTES = 16 << 20  # a log larger than this is renamed at the start
+START_POLL_SECONDS = 0.01
+_SIGNALS = {"kill": "9", "stop": "TERM", "pause": "STOP", "resume": "CONT"}  # as options of `kill`
 
 
-class Supervisor(LiveSource):
-    """The members' processes. `layout` changes as members are added and removed.
+class Supervisor:
+    """Connects a `cluster` with the `source` of its view, to which it offers its commands.
 
     `line` prints a line of an extension, if the output is plain.
     """
 
-    kind = "cluster"
-    can = (*COMMANDS, *CHANGES, "partition", "key", "writer")
-
-    def __init__(self, layout: ClusterLayout, forks: ForkServer, extensions: Sequence[Running] = ()) -> None:
+    def __init__(self, cluster: LocalCluster, extensions: Sequence[Running] = ()) -> None:
+        layout = cluster.layout
         files = client_certificate(layout.certificates) if layout.tls else (None, None, None)
-        super().__init__(Access(TlsFiles(files, make_context)))
-        self.layout = layout
+        self.cluster = cluster
         self.extensions = extensions
-        self.processes: dict[str, MemberProcess] = {}
+        self.source = LiveSource(Access(TlsFiles(files, make_context)), self._offer())
         self.line: Callable[[str], None] = lambda _text: None
-        self._forks = forks
-        self._tails: dict[str, LogTail] = {}
+        self._model = self.source.model
+        self._processes = cluster.processes
+        self._logs: dict[str, MemberLog] = {}
         self._problems: dict[str, str] = {}  # the last in the log of each member's latest process
         self._exits_told: dict[str, float] = {}  # by when the process had started
         self._reading: asyncio.Task[None] | None = None
@@ -63,30 +64,42 @@ class Supervisor(LiveSource):
         self._changing = asyncio.Lock()
         self._change: asyncio.Future[str] | None = None
         self._is_stopping = False
+        ViewCutter(self.source)
         for member in layout.members:
-            self._declare(member)
-        self.model.names_by_peer_url = {layout.peer_url(member): member.name for member in layout.places()}
-        arguments = _arguments(layout.folder)
-        self.commands = {
-            name: f"miniraft cluster {name} {{name}}{arguments}" for name in (*COMMANDS, *CHANGES)
-        }
-        self.commands["partition"] = f"miniraft cluster partition {{groups}}{arguments}"
-        self.commands["heal"] = f"miniraft cluster heal{arguments}"
-        for extension in extensions:
-            self.files |= extension.files
-            self.modules += extension.modules
-            self.posts |= extension.posts
+            self._show(member)
+        self._model.names_by_peer_url = {layout.peer_url(member): member.name for member in layout.places()}
+
+    def _offer(self) -> Offer:
+        folder = self.cluster.layout.folder
+        arguments = _arguments(folder)
+        words = dict.fromkeys((*COMMANDS, *CHANGES), " {name}") | {"partition": " {groups}", "heal": ""}
+        offer = Offer(
+            kind="cluster",
+            can=(*COMMANDS, *CHANGES, "partition", "key", "writer"),
+            execute=self.execute,
+            commands={name: f"miniraft cluster {name}{rest}{arguments}" for name, rest in words.items()},
+            folder=as_typed(folder),
+            facts={"folder": str(folder), "arguments": arguments},
+            start_line=self.start_line,
+            lines=lambda: [line for extension in self.extensions for line in extension.lines()],
+            opening_lines=self._member_lines,
+        )
+        for extension in self.extensions:
+            offer.files |= extension.files
+            offer.modules += extension.modules
+            offer.posts |= extension.posts
+        return offer
 
     # Start and end ---------------------------------------------------------------------------
     async def start(self) -> None:
         """Starts all members and the monitoring."""
-        loop = asyncio.get_running_loop()
-        loop.add_reader(self._forks.ended, self._check_exits)
-        for member in self.layout.members:
-            self.processes[member.name].start()
-            self.tracker.follow(self.layout.client_url(member))
+        loop, layout = asyncio.get_running_loop(), self.cluster.layout
+        loop.add_reader(self.cluster.forks.ended, self._check_exits)
+        for member in layout.members:
+            self._processes[member.name].start()
+            self.source.tracker.follow(layout.client_url(member))
         self._reading = loop.create_task(self._read_logs_regularly())
-        await super().start()
+        await self.source.start()
 
     async def start_extensions(self) -> None:
         """Starts what runs with the cluster."""
@@ -103,78 +116,72 @@ class Supervisor(LiveSource):
                 await extension.shut_down()
         finally:
             groups = self._leader_last()
-            await super().shut_down()
+            await self.source.shut_down()
             if self._reading:
                 self._reading.cancel()
             for group in groups:
-                alive = [process for member in group if (process := self.processes[member.name]).alive]
-                await asyncio.gather(*map(_stop, alive), return_exceptions=True)
-            asyncio.get_running_loop().remove_reader(self._forks.ended)
+                stops = (process.carry_out("stop") for process in group if process.state.is_alive)
+                await asyncio.gather(*stops, return_exceptions=True)
+            asyncio.get_running_loop().remove_reader(self.cluster.forks.ended)
             self._read_logs()
-            self.advance()
+            self.source.advance()
 
     def kill_all(self) -> None:
         """Kills all processes that still run, which ends a slow shutdown."""
         for extension in self.extensions:
             extension.kill_all()
-        for process in self.processes.values():
-            if process.alive:
+        for process in self._processes.values():
+            if process.state.is_alive:
                 process.kill()
 
     # Members that come and go ----------------------------------------------------------------
-    def take_in(self, member: MemberLayout, initial_cluster: str) -> MemberProcess:
-        """Adds a member to the layout, and returns its process, not yet started. Raises ClusterError."""
-        self._save(self.layout.with_member(member))
-        self._declare(member, initial_cluster)
-        self.tracker.follow(self.layout.client_url(member))
-        return self.processes[member.name]
+    def take_in(self, member: MemberLayout, initial_cluster: str) -> None:
+        """See `LocalCluster.take_in`."""
+        self.cluster.take_in(member, initial_cluster)
+        self._show(member)
+        self.source.tracker.follow(self.cluster.layout.client_url(member))
 
     async def drop(self, name: str) -> None:
         """Stops a member and takes it out of the layout, if it is there. Raises ClusterError."""
-        if name not in self.processes:
+        if name not in self._processes:
             return
         async with self._locks[name]:
-            if self.processes[name].alive:
-                await _stop(self.processes[name])
-            self.advance()
-            url = self.layout.client_url(self.layout.member(name))
-            self._save(self.layout.without(name))
-            self.tracker.unfollow(url)
-            del self.processes[name], self._tails[name]
-            self.model.forget(name)
+            if self._processes[name].state.is_alive:
+                await self._processes[name].carry_out("stop")
+            self.source.advance()
+            layout = self.cluster.layout
+            self.cluster.drop(name)
+            self.source.tracker.unfollow(layout.client_url(layout.member(name)))
+            del self._logs[name]
+            self._model.forget(name)
 
-    def _save(self, layout: ClusterLayout) -> None:
-        layouts.save(layout)
-        self.layout = layout
-        for member in layout.members:
-            if member.name in self.processes:
-                self.processes[member.name].flags = self._flags(member)
-
-    def _flags(self, member: MemberLayout, initial_cluster: str = "") -> list[str]:
-        return [*self.layout.member_flags(member, initial_cluster), "--allow-partitions"]
-
-    def _declare(self, member: MemberLayout, initial_cluster: str = "") -> None:
-        layout, name = self.layout, member.name
-        log_file = layout.log_file(member)
-        if log_file.exists() and log_file.stat().st_size > MAX_LOG_BYTES:
-            log_file.replace(log_file.with_suffix(".log.old"))
-        self._tails[name] = LogTail(name, log_file)
-        self.processes[name] = MemberProcess(
-            name, self._flags(member, initial_cluster), log_file, self._forks
-        )
-        self.model.expect(name, layout.client_url(member), layout.peer_url(member), member.number)
+    def _show(self, member: MemberLayout) -> None:
+        layout, process = self.cluster.layout, self._processes[member.name]
+        self._logs[member.name] = MemberLog(process.log_file)
+        self._model.expect(member.name, layout.client_url(member), layout.peer_url(member), member.number)
+        process.on_change = self._tell_model
 
     # Commands --------------------------------------------------------------------------------
     async def change(self, command: str, text: str, report: Callable[[str], None]) -> str:
         """Carries out one of CHANGES, see `Change`. One runs at a time."""
         async with self._changing:
-            self._change = change = asyncio.ensure_future(Change(self, report).execute(command, text))
+            self._change = change = asyncio.ensure_future(self._change_members(command, text, report))
             if self._is_stopping:
                 change.cancel()
             await asyncio.wait({change})
             if change.cancelled():
                 raise ClusterError("the cluster is stopping; after its next start, add finishes a join")
             return change.result()
+
+    async def _change_members(self, command: str, text: str, report: Callable[[str], None]) -> str:
+        if command == "add":
+            name = next((one.name for one in self.cluster.layout.places() if str(one.number) == text), text)
+        else:
+            name = await self._find(text)
+        result = await Change(ProcessHost(self, report), report).execute(command, name)
+        if command != "replace":
+            report('# the endpoints have changed: eval "$(miniraft cluster env)"')
+        return result
 
     async def execute(self, command: str, name: str) -> str:
         """Carries out a command for a member or an extension, and returns the result. Raises ClusterError.
@@ -193,121 +200,103 @@ class Supervisor(LiveSource):
             known = ", ".join((*COMMANDS, *CHANGES, "partition", "heal"))
             raise ClusterError(f"there is no command {command!r}; use one of {known}")
         if name != "all":
-            member = await self.find_leader() if name == "leader" else self.view().member(name)
-            return await self._execute(command, member.name)
-        done: list[str | ClusterError] = []
-        for group in self._leader_last():
-            able = [member for member in group if _applies(command, self.processes[member.name])]
-            done += await asyncio.gather(*(self._attempt(command, member.name) for member in able))
-        results = "\n".join(map(str, done))
-        if any(isinstance(result, ClusterError) for result in done):
-            raise ClusterError(results)
-        if command == "restart" and not done:
+            return await self._execute(command, await self._find(name))
+        results = await for_each(
+            (self._execute(command, one.name) for one in group if one.state.is_changed_by(command))
+            for group in self._leader_last()
+        )
+        if command == "restart" and not results:
             return "nothing to restart: all members are running. To restart one of them, give its name"
         return results or f"nothing to {command}"
+
+    async def _find(self, text: str) -> str:
+        return (await self.find_leader() if text == "leader" else self.source.view().member(text)).name
 
     async def find_leader(self) -> MemberView:
         """Returns the leader, and first waits for an election in progress. Raises ClusterError."""
         until = time.monotonic() + ELECTION_SECONDS
-        while (leader := (view := self.view()).leader) is None:
+        while (leader := (view := self.source.view()).leader) is None:
             running = [member for member in view.members if member.is_voter and member.state == "running"]
             if len(running) < view.quorum or time.monotonic() > until:
                 raise ClusterError(f"there is no leader ({quorum_words(view)}); give the name of a member")
             await asyncio.sleep(POLL_SECONDS)
         return leader
 
-    def _leader_last(self) -> tuple[list[MemberLayout], list[MemberLayout]]:
+    def _leader_last(self) -> tuple[list[Process], list[Process]]:
         """Returns the members in two groups, to be stopped one after the other.
 
         If the leader stopped first, it would transfer its leadership to a member that is stopping too, and
         wait.
         """
-        leader = self.view().leader
-        last = [member for member in self.layout.members if leader and member.name == leader.name]
-        return [member for member in self.layout.members if member not in last], last
-
-    async def _attempt(self, command: str, name: str) -> str | ClusterError:
-        """Returns the error instead of raising it, so that the command continues with the other members."""
-        try:
-            return await self._execute(command, name)
-        except ClusterError as error:
-            return error
+        leader = self.source.view().leader
+        last = [one for one in self._processes.values() if leader and one.name == leader.name]
+        return [one for one in self._processes.values() if one not in last], last
 
     async def _execute(self, command: str, name: str) -> str:
         async with self._locks.get(name, asyncio.Lock()):
-            if (process := self.processes.get(name)) is None:
+            if (process := self._processes.get(name)) is None:
                 raise ClusterError(
                     f"{name} was not started by this command; if it has never run, this starts it: "
                     f"miniraft cluster add {name}"
                 )
-            had_data = self.layout.data_folder(self.layout.member(name)).exists()
-            done = f"{DONE[command]}: {await _do(command, process)}"
-        self.model.note(ViewEvent(moment(process.changed_at), name, done, "action"))
+            layout, pid = self.cluster.layout, process.pid
+            had_data = layout.data_folder(layout.member(name)).exists()
+            await process.carry_out(command)
+        how = f"pid {process.pid}" if command == "restart" else f"kill -{_SIGNALS[command]} {pid}"
+        done = f"{DONE[command]}: {how}"
+        self._model.note(ViewEvent(moment(process.changed_at), name, done, "action"))
         if command == "restart":
             self._problems.pop(name, None)
-        self.advance()
+        self.source.advance()
         if command == "restart":
             await self._check_start(process, had_data=had_data)
         return f"{name} {done}"
 
-    async def _check_start(self, process: MemberProcess, *, had_data: bool) -> None:
+    async def _check_start(self, process: Process, *, had_data: bool) -> None:
         """Waits until Raft runs in the new process. Raises ClusterError if the process has exited.
 
         Without data, it may yet learn from the others that it was wiped, so it must have found a leader.
         """
-        name, pid, tail = process.name, process.pid, self._tails[process.name]
+        name, pid, log = process.name, process.pid, self._logs[process.name]
         self._read_logs()
-        before, until = tail.raft_lines, time.monotonic() + (START_SECONDS if had_data else ELECTION_SECONDS)
-        while process.pid == pid and not (had_data and tail.raft_lines > before) and time.monotonic() < until:
-            if (state := self.model.state_of(name)) and state.leader:
+        before, until = log.raft_lines, time.monotonic() + (START_SECONDS if had_data else ELECTION_SECONDS)
+        while process.pid == pid and not (had_data and log.raft_lines > before) and time.monotonic() < until:
+            if (state := self._model.state_of(name)) and state.leader:
                 break
-            await asyncio.sleep(EXIT_POLL_SECONDS)
+            await asyncio.sleep(START_POLL_SECONDS)
             self._read_logs()
-        if process.state.startswith("exited"):
+        if process.state is State.EXITED:
             raise ClusterError(
-                f"{name} {process.state} immediately: {self.why_exited(name)}{self._advice(name)}"
+                f"{name} {process.state_text} immediately: {self.why_exited(name)}{self._advice(name)}"
             )
 
     def why_exited(self, name: str) -> str:
         """Returns the last error in a member's log, and where that is."""
         self._read_logs()
         why = self._problems.get(name, "no reason was logged")
-        return f"{why} (its log: {as_typed(self._tails[name].file)})"
+        return f"{why} (its log: {as_typed(self._processes[name].log_file)})"
 
     def _advice(self, name: str) -> str:
         """A member's own advice, to remove it and add it again, is one command here."""
-        if self.model.members and all(member.name != name for member in self.model.members):
+        if self._model.members and all(member.name != name for member in self._model.members):
             return f". The cluster no longer lists it: miniraft cluster add {name}, or remove {name}"
-        if self._changing.locked() or not any(one.alive for one in self.processes.values()):
+        if self._changing.locked() or not any(one.state.is_alive for one in self._processes.values()):
             return ""
         return f". If its data is lost or damaged: miniraft cluster replace {name}"
 
     # State -----------------------------------------------------------------------------------
-    def view(self) -> ClusterView:
-        self._tell_processes()
-        return super().view()._replace(folder=as_typed(self.layout.folder))
-
-    def advance(self) -> None:
-        self._tell_processes()
-        super().advance()
-
     def record(self, record: Record) -> None:
         """Adds a record of an extension for the page. The latest of each kind is kept for later pages."""
-        self.model.history.add({"time": self.now_ms()} | record)
-
-    def facts(self) -> dict[str, Any]:
-        return {"folder": str(self.layout.folder), "arguments": _arguments(self.layout.folder)}
+        self._model.history.add({"time": self.source.now_ms()} | record)
 
     def start_line(self, name: str) -> str:
-        return shlex.join(("miniraft", *self.processes[name].flags)) if name in self.processes else ""
+        """Returns the shell line that runs a member; empty if it does not run here."""
+        return shlex.join(("miniraft", *self.cluster.flags(name))) if name in self._processes else ""
 
-    def lines(self) -> list[str]:
-        return [line for extension in self.extensions for line in extension.lines()]
-
-    def opening_lines(self) -> list[str]:
-        layout = self.layout
+    def _member_lines(self) -> list[str]:
+        layout = self.cluster.layout
         return [
-            f"member name={member.name} pid={self.processes[member.name].pid} "
+            f"member name={member.name} pid={self._processes[member.name].pid} "
             f"client={layout.client_url(member)} peer={layout.peer_url(member)}"
             for member in layout.members
         ]
@@ -315,89 +304,55 @@ class Supervisor(LiveSource):
     @property
     def all_exited(self) -> bool:
         """Whether every member has exited on its own."""
-        return all(process.state.startswith("exited") for process in self.processes.values())
+        return all(process.state is State.EXITED for process in self._processes.values())
 
-    def _tell_processes(self) -> None:
-        for name, process in self.processes.items():
-            times_ms = (round(seconds * 1000, 3) for seconds in (process.started_at, process.changed_at))
-            self.model.process(name, process.state, process.pid, *times_ms)
+    def _tell_model(self, process: Process) -> None:
+        times_ms = (round(seconds * 1000, 3) for seconds in (process.started_at, process.changed_at))
+        self._model.process(process.name, process.state_text, process.pid, *times_ms)
 
     def _check_exits(self) -> None:
         """Checks which processes have exited."""
-        if not os.read(self._forks.ended, 4096):  # closed: the fork server has exited
-            asyncio.get_running_loop().remove_reader(self._forks.ended)
-        for process in self.processes.values():
-            process.check_exit()
+        if not os.read(self.cluster.forks.ended, 4096):  # closed: the fork server has exited
+            asyncio.get_running_loop().remove_reader(self.cluster.forks.ended)
+        self.cluster.poll()
 
     async def _read_logs_regularly(self) -> None:
         while True:
             self._read_logs()
-            for name, process in self.processes.items():
-                is_new = (
-                    process.state.startswith("exited") and self._exits_told.get(name) != process.started_at
-                )
+            for name, process in self._processes.items():
+                is_new = process.state is State.EXITED and self._exits_told.get(name) != process.started_at
                 if is_new and not self._changing.locked():
                     self._exits_told[name] = process.started_at
-                    self.say(name, f"{process.state}{self._advice(name)}", "problem")
+                    self.source.say(name, f"{process.state_text}{self._advice(name)}", "problem")
             await asyncio.sleep(LOG_SECONDS)
 
     def _read_logs(self) -> None:
-        for name, tail in self._tails.items():
-            for event in tail.read():
-                self.model.note(event)
-                if event.kind == "problem" and event.time >= moment(self.processes[name].started_at):
-                    self._problems[name] = event.text
+        for name, log in self._logs.items():
+            for remark in log.read():
+                self._model.note(ViewEvent(moment(remark.time), name, remark.text, remark.kind))
+                if remark.kind == "problem" and remark.time >= self._processes[name].started_at:
+                    self._problems[name] = remark.text
+
+
+async def for_each(groups: Iterable[Iterable[Awaitable[str]]]) -> str:
+    """Runs commands group by group, and returns their results as lines.
+
+    If any raises ClusterError, the others still run, and all lines are raised as one.
+    """
+    results: list[str | BaseException] = []
+    for group in groups:
+        results += await asyncio.gather(*group, return_exceptions=True)
+    failures = [result for result in results if isinstance(result, BaseException)]
+    for failure in failures:
+        if not isinstance(failure, ClusterError):
+            raise failure
+    text = "\n".join(map(str, results))
+    if failures:
+        raise ClusterError(text)
+    return text
 
 
 def _arguments(folder: Path) -> str:
     """Returns the --data-dir option that commands such as `miniraft cluster kill n1` need, if any."""
-    is_default = folder == Path(layouts.DEFAULT_FOLDER).absolute()
+    is_default = folder == Path(DEFAULT_FOLDER).absolute()
     return "" if is_default else f" --data-dir {shlex.quote(str(folder))}"
-
-
-async def _do(command: str, process: MemberProcess) -> str:
-    """Carries out one of COMMANDS. Returns the equivalent `kill` command, or the new process id."""
-    pid = process.pid
-    if command == "kill":
-        process.kill()
-        await _wait_for_exit(process)
-        return f"kill -9 {pid}"
-    if command == "stop":
-        await _stop(process)
-        return f"kill -TERM {pid}"
-    if command == "pause":
-        process.pause()
-        return f"kill -STOP {pid}"
-    if command == "resume":
-        process.resume()
-        return f"kill -CONT {pid}"
-    if process.alive:
-        await _stop(process)
-    process.start()
-    return f"pid {process.pid}"
-
-
-async def _stop(process: MemberProcess) -> None:
-    """Stops a member, and kills it if that takes too long."""
-    process.stop()
-    try:
-        async with asyncio.timeout(STOP_TIMEOUT_SECONDS):
-            await _wait_for_exit(process)
-    except TimeoutError:
-        process.kill()
-        await _wait_for_exit(process)
-
-
-async def _wait_for_exit(process: MemberProcess) -> None:
-    while process.alive:
-        await asyncio.sleep(EXIT_POLL_SECONDS)
-        process.check_exit()
-
-
-def _applies(command: str, process: MemberProcess) -> bool:
-    """Returns whether a command for all members applies to this one."""
-    if command == "restart":
-        return process.state != "running"
-    if command == "resume":
-        return process.state == "paused"
-    return process.alive and not (command == "pause" and process.state == "paused")

@@ -6,7 +6,7 @@ import json
 from typing import TYPE_CHECKING
 
 from miniraft.lab.pki import ADMIN
-from miniraft.lab.tail import Tail
+from miniraft.local.logs import Tail
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 from typing import TYPE_CHECKING
 
-from miniraft.cluster.layout import HOST
+from miniraft.local.layout import HOST
 from miniraft.program import module_command
 
 if TYPE_CHECKING:

@@ -9,24 +9,23 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from miniraft.cluster.extension import Running
-from miniraft.cluster.fork_server import ForkServer
-from miniraft.cluster.layout import ClusterError, as_typed
-from miniraft.cluster.member_process import COMMANDS, DONE
+from miniraft.cluster.supervisor import for_each
 from miniraft.lab import state as states
-from miniraft.lab.component import LAUNCHER, applies
 from miniraft.lab.monitor import Monitor
 from miniraft.lab.plan import API_SERVER, BALANCER, COMPONENTS, CONTROLLER_MANAGER, TOPOLOGIES
 from miniraft.lab.plane import Plane
 from miniraft.lab.requests import Requests
+from miniraft.local.layout import as_typed
+from miniraft.local.state import COMMANDS, DONE, ClusterError
 
 if TYPE_CHECKING:
-    from miniraft.cluster.layout import ClusterLayout
     from miniraft.cluster.supervisor import Supervisor
     from miniraft.lab.component import Component
     from miniraft.lab.node import Node
     from miniraft.lab.plan import Plan
     from miniraft.lab.programs import Programs
     from miniraft.lab.state import PlaneState
+    from miniraft.local.cluster import LocalCluster
 
 TICK_SECONDS = 0.25
 ACTIVE = "active"  # as a target: the node of the active controller-manager
@@ -40,41 +39,39 @@ class ControlPlane(Running):
     modules = ("/lab/module.js",)
     _host: Supervisor
 
-    def __init__(self, plan: Plan, programs: Programs, layout: ClusterLayout) -> None:
+    def __init__(self, plan: Plan, programs: Programs, cluster: LocalCluster) -> None:
         """Writes all files. Raises ClusterError."""
-        self._forks: ForkServer | None = ForkServer(LAUNCHER)
-        try:
-            self._plane = Plane(plan, programs, layout, self._forks)
-        except BaseException:
-            self._forks.close()
-            raise
+        self._plane = Plane(plan, programs, cluster)
         self._monitor = Monitor(self._plane)
         self._requests = Requests(self._plane)
         self._locks = {one.name: asyncio.Lock() for one in self._plane.all_components()}
         self._tasks: list[asyncio.Task[None]] = []
         self._reported: PlaneState | None = None
         self._highest_revision = 0
+        self._has_ended = False
         self.files = {f"/lab/{file.name}": file for file in Path(__file__).with_name("page").iterdir()}
         self.posts = {"/kubernetes/kubectl": self._requests.kubectl, "/kubernetes/key": self._requests.key}
 
     async def start(self, host: Supervisor) -> None:
-        self._host = host
-        host.commands["topology"] = host.commands["kill"].replace(" kill ", " topology ", 1)
+        self._host, commands = host, host.source.offer.commands
+        commands["topology"] = commands["kill"].replace(" kill ", " topology ", 1)
         if self._plane.programs.haproxy is None:
-            host.say(BALANCER, "is miniraft gateway, which checks no health: haproxy was not found")
+            host.source.say(BALANCER, "is miniraft gateway, which checks no health: haproxy was not found")
         self._tasks = [asyncio.create_task(self._tick_regularly()), asyncio.create_task(self._monitor.run())]
 
     async def shut_down(self) -> None:
-        for task in self._tasks:
-            task.cancel()
         self.kill_all()  # components keep nothing, and an API server takes a minute to stop
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        ends = [component.ended() for component in self._plane.all_components()]
+        await asyncio.gather(*self._tasks, *ends, return_exceptions=True)
 
     def kill_all(self) -> None:
+        self._has_ended = True
+        for task in self._tasks:
+            task.cancel()
         self._requests.close()
-        forks, self._forks = self._forks, None
-        if forks:
-            forks.close()
+        for component in self._plane.all_components():
+            if component.state.is_changed_by("kill"):
+                component.kill()
 
     def lines(self) -> list[str]:
         return states.table(self._monitor.state(), time.time() * 1000)
@@ -87,8 +84,7 @@ class ControlPlane(Running):
     async def _tick_regularly(self) -> None:
         plane = self._plane
         while True:
-            plane.layout = self._host.layout
-            self._highest_revision = max(self._highest_revision, self._host.view().revision)
+            self._highest_revision = max(self._highest_revision, self._host.source.view().revision)
             self._keep_running(plane.balancer, may_begin=True)
             for node, own in plane.components.items():
                 for kind, component in own.items():
@@ -99,16 +95,12 @@ class ControlPlane(Running):
             await asyncio.sleep(TICK_SECONDS)
 
     def _keep_running(self, component: Component, *, may_begin: bool) -> None:
-        try:
-            problem = component.keep_running(may_begin=may_begin)
-        except ClusterError as error:
-            problem = f"cannot be started: {error}"
-        if problem:
+        if problem := component.keep_running(may_begin=may_begin):
             self._say(component.name, problem, "problem")
 
     def _say(self, target: str, text: str, kind: str) -> None:
         node, _, part = target.partition("/")
-        self._host.say(node, f"{part} {text}".lstrip(), kind)
+        self._host.source.say(node, f"{part} {text}".lstrip(), kind)
 
     def _report(self) -> None:
         """Tells the terminal and the page what has changed."""
@@ -122,11 +114,11 @@ class ControlPlane(Running):
         if before is None or states.status_line(before) != states.status_line(state):
             host.line(states.status_line(state))
         for name, text in states.changes(before or state, state):
-            host.say(name, text)
+            host.source.say(name, text)
         if state.has_started and not (before and before.has_started):
             kubeconfig = as_typed(self._plane.nodes[0].kubeconfig)
             host.line(f"kubernetes ready server={state.url} kubeconfig={kubeconfig}")
-            host.say("kubernetes", "is ready for kubectl")
+            host.source.say("kubernetes", "is ready for kubectl")
 
     # Commands --------------------------------------------------------------------------------
     def owns(self, command: str, target: str) -> bool:
@@ -134,7 +126,7 @@ class ControlPlane(Running):
         return command == "topology" or (command in COMMANDS and is_ours)
 
     async def execute(self, command: str, target: str) -> str:
-        if self._forks is None:
+        if self._has_ended:
             raise ClusterError("the cluster is stopping")
         try:
             if command == "topology":
@@ -164,7 +156,7 @@ class ControlPlane(Running):
     async def _for_one(self, command: str, component: Component) -> str:
         async with self._locks[component.name]:
             before = component.pid
-            await component.execute(command)
+            await component.carry_out(command)
         pid = component.pid or before
         done = f"{DONE[command]}: pid {pid}" if pid else DONE[command]
         self._say(component.name, done, "action")
@@ -172,21 +164,14 @@ class ControlPlane(Running):
 
     async def _for_all(self, command: str, nodes: list[Node], more: list[Component], target: str) -> str:
         """Carries out a command for everything on the nodes at once, if it applies."""
-        plane, processes = self._plane, self._host.processes
+        plane, processes = self._plane, self._host.cluster.processes
         members = [name for name in map(plane.member_on, nodes) if name in processes]
         components = [*more, *(one for node in nodes for one in plane.components[node].values())]
         work = [
-            self._host.execute(command, name) for name in members if applies(command, processes[name].state)
+            self._host.execute(command, one) for one in members if processes[one].state.is_changed_by(command)
         ]
-        work += [self._for_one(command, one) for one in components if applies(command, one.state)]
-        results = await asyncio.gather(*work, return_exceptions=True)
-        for result in results:
-            if isinstance(result, BaseException) and not isinstance(result, ClusterError):
-                raise result
-        text = "\n".join(map(str, results))
-        if any(isinstance(result, ClusterError) for result in results):
-            raise ClusterError(text)
-        return text or f"nothing to {command} in {target}"
+        work += [self._for_one(command, one) for one in components if one.state.is_changed_by(command)]
+        return await for_each([work]) or f"nothing to {command} in {target}"
 
     async def _use_topology(self, topology: str) -> str:
         plane = self._plane
@@ -195,13 +180,13 @@ class ControlPlane(Running):
         if topology == plane.plan.topology:
             return f"the topology is already {topology}"
         plane.change_topology(topology)
-        self._host.say("kubernetes", f"changes to the {topology} topology", "action")
+        self._host.source.say("kubernetes", f"changes to the {topology} topology", "action")
         servers = [own[API_SERVER] for own in plane.components.values() if own[API_SERVER].pid]
         for command in ("kill", "restart"):
             for server in servers:
                 async with self._locks[server.name]:
                     with contextlib.suppress(ClusterError):  # ended meanwhile
-                        await server.execute(command)
+                        await server.carry_out(command)
         return "\n".join(
             f"{node.name}/{API_SERVER} --etcd-servers={','.join(plane.etcd_of(node).urls)}"
             for node in plane.nodes

@@ -9,16 +9,18 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from miniraft.cluster.extension import Extension
-from miniraft.cluster.layout import DEFAULT_FOLDER, FOLDER_VARIABLE, ClusterError
 from miniraft.lab import plan as plans
 from miniraft.lab.programs import PROGRAMS_VARIABLE, find_programs, named_folder
+from miniraft.local.layout import DEFAULT_FOLDER, FOLDER_VARIABLE
+from miniraft.local.state import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from miniraft.cluster.extension import Running
-    from miniraft.cluster.layout import ClusterLayout
     from miniraft.lab.programs import Programs
+    from miniraft.local.cluster import LocalCluster
+    from miniraft.local.layout import ClusterLayout
 
 REVISION_MARGIN = 1_000_000  # more than is written between the question and the end of a restore
 
@@ -78,7 +80,8 @@ class Kubernetes(Extension):
             folder = plans.folder_in(Path(common["data_dir"] or DEFAULT_FOLDER))
             _find(values["programs"], None if common["fresh"] else plans.load(folder))
 
-    def prepare(self, layout: ClusterLayout, values: Mapping[str, Any]) -> Running | None:
+    def prepare(self, cluster: LocalCluster, values: Mapping[str, Any]) -> Running | None:
+        layout = cluster.layout
         saved = plans.load(plans.folder_in(layout.folder))
         is_asked_for = any(values[name] is not None for name in ("topology", "programs", "kubernetes_port"))
         is_on = values["kubernetes"]
@@ -100,7 +103,7 @@ class Kubernetes(Extension):
         )
         plans.check_ports(plan, layout)
         plans.save(plan)
-        return ControlPlane(plan, programs, layout)
+        return ControlPlane(plan, programs, cluster)
 
     def environment(self, layout: ClusterLayout) -> dict[str, str]:
         plan = plans.load(plans.folder_in(layout.folder))

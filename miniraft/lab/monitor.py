@@ -9,6 +9,7 @@ from miniraft.lab.plan import API_SERVER, ELECTED
 from miniraft.lab.plane import OBSERVER
 from miniraft.lab.probes import Probes
 from miniraft.lab.state import ComponentState, Lease, NodeState, PlaneState, with_holder
+from miniraft.local.state import State
 
 if TYPE_CHECKING:
     from miniraft.lab.component import Component
@@ -65,7 +66,7 @@ class Monitor:
     async def _ask_node(self, probes: Probes, node: Node) -> None:
         server = self._plane.components[node][API_SERVER]
         while True:
-            if server.state == "running" and (pid := server.pid):
+            if server.state is State.RUNNING and (pid := server.pid):
                 self._readiness[pid] = await probes.readiness(node)
                 if self._readiness[pid] == "ready":
                     self._were_ready.add(pid)
@@ -90,7 +91,7 @@ class Monitor:
         return with_holder(lease, {name: found for name, found in acquired.items() if found})
 
     def _api_server_role(self, server: Component) -> str:
-        if server.state != "running":
+        if server.state is not State.RUNNING:
             return server.state
         readiness = self._readiness.get(server.pid or 0, "no answer")
         return readiness if server.pid in self._were_ready or readiness == "no etcd" else "starting"
@@ -101,7 +102,7 @@ class Monitor:
         roles = {API_SERVER: self._api_server_role(own[API_SERVER])}
         for kind in ELECTED:
             role = "active" if kind in leases and leases[kind].pid == own[kind].pid else "standby"
-            roles[kind] = role if own[kind].state == "running" else own[kind].state
+            roles[kind] = role if own[kind].state is State.RUNNING else own[kind].state
         # The gateway uses whoever accepts a connection.
         is_used = node.name in self._rotation if plane.statistics_url else own[API_SERVER].pid is not None
         audit_log = plane.audit_logs[node]
@@ -111,7 +112,7 @@ class Monitor:
             url=node.url,
             member=plane.member_on(node),
             components={kind: _state_of(own[kind], role) for kind, role in roles.items()},
-            in_rotation=is_used and plane.balancer.state == "running",
+            in_rotation=is_used and plane.balancer.state is State.RUNNING,
             requests=audit_log.requests,
             last_request=audit_log.last,
         )
@@ -124,5 +125,7 @@ def _state_of(component: Component, role: str) -> ComponentState:
 def _is_complete(state: PlaneState) -> bool:
     """Returns whether all API servers are ready and used, but for those that the user has ended."""
     roles = [(node.components[API_SERVER].role, node.in_rotation) for node in state.nodes]
-    serve = all(role in ("killed", "stopped") or (role == "ready" and is_used) for role, is_used in roles)
+    serve = all(
+        role in (State.KILLED, State.STOPPED) or (role == "ready" and is_used) for role, is_used in roles
+    )
     return serve and all(map(state.active, ELECTED))

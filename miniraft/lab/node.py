@@ -14,9 +14,10 @@ import ssl
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.certs import CertificateError
-from miniraft.cluster.layout import HOST, ClusterError
 from miniraft.lab import pki
 from miniraft.lab.plan import kubectl_environment
+from miniraft.local.layout import HOST
+from miniraft.local.state import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -15,7 +15,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from miniraft.certs.folder import CERTIFICATE_MODE, KEY_MODE, Folder
 from miniraft.certs.issue import CLIENT_USAGES, Issuer, make_authority, make_leaf, new_key
-from miniraft.cluster.layout import HOST
+from miniraft.local.layout import HOST
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -10,15 +10,15 @@ kubernetes/
 from __future__ import annotations
 
 import json
-import socket
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft import system
-from miniraft.cluster.layout import HOST, MAX_PORT, ClusterError
+from miniraft.local.layout import HOST, MAX_PORT, why_taken
+from miniraft.local.state import ClusterError
 
 if TYPE_CHECKING:
-    from miniraft.cluster.layout import ClusterLayout
+    from miniraft.local.layout import ClusterLayout
 
 STACKED, EXTERNAL = TOPOLOGIES = ("stacked", "external")
 API_SERVER, CONTROLLER_MANAGER, SCHEDULER = COMPONENTS = ("apiserver", "controller-manager", "scheduler")
@@ -124,19 +124,9 @@ def check_ports(plan: Plan, layout: ClusterLayout) -> None:
         if not 0 < port <= MAX_PORT:
             why = "that is no port"
         else:
-            why = "the cluster has it" if port in ours | {layout.page_port} else _why_taken(port)
+            why = "the cluster has it" if port in ours | {layout.page_port} else why_taken(port)
         if why:
             raise ClusterError(
                 f"Kubernetes needs the ports {plan.port} to {last}, and {port} cannot be used: {why}; "
                 "choose others with --kubernetes-port"
             )
-
-
-def _why_taken(port: int) -> str:
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((HOST, port))
-        except OSError as error:
-            return str(error.strerror)
-    return ""

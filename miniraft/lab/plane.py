@@ -8,36 +8,34 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from miniraft.certs import CertificateError, client_certificate, member_flags
-from miniraft.cluster.layout import HOST, ClusterError
 from miniraft.lab import audit, balancer, pki
 from miniraft.lab.component import Component
 from miniraft.lab.node import Etcd, Node
 from miniraft.lab.plan import API_SERVER, BALANCER, CONTROLLER_MANAGER, SCHEDULER, STACKED, save
+from miniraft.local.layout import HOST
+from miniraft.local.state import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from miniraft.cluster.fork_server import ForkServer
-    from miniraft.cluster.layout import ClusterLayout
     from miniraft.lab.plan import Plan
     from miniraft.lab.programs import Programs
+    from miniraft.local.cluster import LocalCluster
+    from miniraft.local.fork_server import ForkServer
 
 OBSERVER = "observer"  # the user as which the view asks, so that its requests are not counted as kubectl's
 
 
 class Plane:
-    """A node for each member that the cluster has at its start, and the load balancer. Starts nothing.
+    """A node for each member that the cluster has at its start, and the load balancer. Starts nothing."""
 
-    `layout` is to be replaced when members are added or removed.
-    """
-
-    def __init__(self, plan: Plan, programs: Programs, layout: ClusterLayout, forks: ForkServer) -> None:
+    def __init__(self, plan: Plan, programs: Programs, cluster: LocalCluster) -> None:
         """Writes all files. Raises ClusterError."""
         self.plan = plan
         self.programs = programs
-        self.layout = layout
-        members = layout.members
+        self.cluster = cluster
+        members, forks = cluster.layout.members, cluster.forks
         self.nodes = [
             Node(plan.node_folder(position), plan.api_server_port(position))
             for position in range(1, len(members) + 1)
@@ -68,7 +66,7 @@ class Plane:
 
     def etcd_of(self, node: Node) -> Etcd:
         """Returns how a node's API server reaches etcd."""
-        layout = self.layout
+        layout = self.cluster.layout
         members = layout.members
         if self.plan.topology == STACKED:
             own = self._members[node]
@@ -101,7 +99,7 @@ class Plane:
 
     def _link_etcd_files(self, node: Node) -> None:
         """Gives the members' certificates the names that they have on a node of kubeadm. Raises OSError."""
-        layout = self.layout
+        layout = self.cluster.layout
         if not layout.tls:
             return
         client = client_certificate(layout.certificates)

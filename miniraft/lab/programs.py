@@ -7,7 +7,7 @@ import shutil
 from pathlib import Path
 from typing import NamedTuple
 
-from miniraft.cluster.layout import ClusterError
+from miniraft.local.state import ClusterError
 
 PROGRAMS_VARIABLE = "MINIRAFT_KUBERNETES"  # the folder of the programs, if they are not on the PATH
 TESTED_VERSION = "1.34.3"

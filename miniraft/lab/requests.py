@@ -7,13 +7,14 @@ POST /kubernetes/key       {deployment, revision}: the revision is a string, emp
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import json
 import re
-import subprocess
+import tempfile
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from miniraft.cluster.layout import ClusterError
+from miniraft.local.process import Process
+from miniraft.local.state import ClusterError
 from miniraft.view.model.requests import BadRequest
 
 if TYPE_CHECKING:
@@ -42,7 +43,7 @@ class Requests:
     def __init__(self, plane: Plane) -> None:
         self._plane = plane
         self._running = asyncio.Semaphore(MAX_RUNNING)
-        self._processes: set[asyncio.subprocess.Process] = set()
+        self._processes: set[Process] = set()
 
     async def kubectl(self, body: bytes) -> dict[str, Any]:
         """Runs kubectl. The answer's `message` is its output."""
@@ -72,7 +73,8 @@ class Requests:
     def close(self) -> None:
         """Ends each kubectl that still runs."""
         for process in self._processes:
-            _kill(process)
+            if process.state.is_alive:
+                process.kill()
 
     def _turn(self) -> asyncio.Semaphore:
         if self._running.locked():
@@ -80,32 +82,32 @@ class Requests:
         return self._running
 
     async def _run(self, words: list[str]) -> tuple[bool, str]:
-        node = self._plane.nodes[0]
-        try:
-            process = await asyncio.create_subprocess_exec(
-                self._plane.programs.kubectl,
-                *words,
-                env=node.environment | node.kubectl_environment,
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.STDOUT,
+        plane, node = self._plane, self._plane.nodes[0]
+        command, variables = (
+            [str(plane.programs.kubectl), *words],
+            node.environment | node.kubectl_environment,
+        )
+        with tempfile.NamedTemporaryFile(prefix="miniraft-") as output:
+            process = Process(
+                "kubectl", lambda: command, Path(output.name), plane.cluster.forks, environment=variables
             )
-        except OSError as error:
-            return False, f"cannot run {self._plane.programs.kubectl}: {error.strerror}"
-        self._processes.add(process)
-        try:
-            output, _ = await asyncio.wait_for(process.communicate(), MAX_SECONDS)
-        except TimeoutError:
-            return False, f"kubectl had not finished after {MAX_SECONDS:g} s"
-        finally:
-            self._processes.discard(process)
-            _kill(process)
-        return process.returncode == 0, output.decode(errors="replace")
+            process.start()
+            self._processes.add(process)
+            try:
+                await asyncio.wait_for(process.ended(), MAX_SECONDS)
+            except TimeoutError:
+                return False, f"kubectl had not finished after {MAX_SECONDS:g} s"
+            finally:
+                self._processes.discard(process)
+                if process.state.is_alive:
+                    process.kill()
+                    process.wait()
+            return process.exit_code == 0, output.read().decode(errors="replace")
 
     def _read(self, key: str, revision: int) -> dict[str, Any]:
         from miniraft.client import Client, EtcdError
 
-        layout = self._plane.layout
+        layout = self._plane.cluster.layout
         _, cacert, cert, key_file = self._plane.etcd_of(self._plane.nodes[0])
         urls = [layout.client_url(member) for member in layout.members]
         try:
@@ -118,12 +120,6 @@ class Requests:
         start = re.sub(rb"[^ -~]", b".", found.value[:64]).decode()
         text = f"{key}\n{start}… ({len(found.value)} bytes, last written at revision {found.mod_revision})"
         return {"ok": True, "message": text}
-
-
-def _kill(process: asyncio.subprocess.Process) -> None:
-    if process.returncode is None:
-        with contextlib.suppress(ProcessLookupError):
-            process.kill()
 
 
 def _fields(body: bytes, *names: str) -> list[str]:

@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.lab.plan import API_SERVER, BALANCER, ELECTED
+from miniraft.local.state import State
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -61,7 +62,7 @@ def with_holder(lease: Lease, acquired: Mapping[str, tuple[float, int]]) -> Leas
 class ComponentState(NamedTuple):
     """A component's process. `role` is its state or, if it runs: active or standby; ready or why not."""
 
-    state: str
+    state: State
     role: str
     pid: int | None
     restarts: int
@@ -123,7 +124,7 @@ def status_line(state: PlaneState) -> str:
 
 def table(state: PlaneState, now_ms: float) -> list[str]:
     """Returns a heading, and a table with a row for each node."""
-    is_balanced = state.balancer.state == "running"
+    is_balanced = state.balancer.state is State.RUNNING
     phase = "ready for kubectl" if is_balanced and state.ready else "DOWN"
     heading = (
         f"Kubernetes, {state.topology}: {phase if state.has_started else 'starting'}; "
@@ -156,7 +157,7 @@ def changes(before: PlaneState, after: PlaneState) -> Iterator[tuple[str, str]]:
         was, now = old.components[API_SERVER].role, new.components[API_SERVER].role
         if now != was and now in _READINESS:
             yield new.name, f"apiserver {_READINESS[now]}"
-        if after.has_started and after.balancer.state == "running" and new.in_rotation != old.in_rotation:
+        if after.has_started and after.balancer.state is State.RUNNING and new.in_rotation != old.in_rotation:
             yield BALANCER, f"{'uses' if new.in_rotation else 'no longer uses'} {new.name}"
     for kind, lease in after.leases.items():
         last = before.leases.get(kind)

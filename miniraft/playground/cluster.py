@@ -9,10 +9,12 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from miniraft.local.membership import Change
+from miniraft.local.state import CHANGES, COMMANDS, DONE, ClusterError, State
 from miniraft.member.report import Report, election_timer
-from miniraft.playground.membership import Change
+from miniraft.playground.membership import SimulatedHost
 from miniraft.playground.network import TabNetwork, message_record
 from miniraft.sim.client_network import ClientNetwork
 from miniraft.sim.options import CALM
@@ -20,18 +22,17 @@ from miniraft.sim.server import Servers
 from miniraft.sim.world import Observer, Trace, World
 from miniraft.tasks import Future
 from miniraft.view.model.model import Model
-from miniraft.view.model.state import ClusterError
 from miniraft.view.sources.members import exchange
-from miniraft.view.sources.source import Source
+from miniraft.view.sources.source import Offer, Source
 
 if TYPE_CHECKING:
+    from miniraft.local.partitions import Links
     from miniraft.member.effects import Effects
     from miniraft.member.member import Member
     from miniraft.member.service import Service
     from miniraft.playground.network import Flight
     from miniraft.sim.server import SimServer
     from miniraft.sim.world import Scheduler
-    from miniraft.view.model.partitions import Links
     from miniraft.view.model.records import Record
     from miniraft.view.model.requests import KeyAnswer, KeyRequest
     from miniraft.view.model.state import MemberView
@@ -47,8 +48,6 @@ _OPTIONS = replace(
     snapshot_count=10_000,
     catchup_entries=5_000,
 )
-_DONE = {"kill": "killed", "stop": "stopped", "pause": "paused", "resume": "resumed", "restart": "started"}
-_CHANGES = ("add", "remove", "replace")
 _HAND_OVER_US = 1_000_000  # an election timeout, as in the server
 _ADVANCE_US = 250_000
 _PULSE_US = 250_000
@@ -59,21 +58,26 @@ class _Shown:
 
     def __init__(self, server: SimServer) -> None:
         self.server = server
-        self.state = "stopped"
+        self.state = State.STOPPED
         self.started_ms = 0.0
         self.report: Report | None = None
         self.is_told = False  # whether the model has its state since the process last changed
         self.next_pulse_us = 0
 
 
-class TabCluster(Source, Observer):
-    """The simulated members. `start_ms` is the page's time at the scheduler's time 0."""
-
-    kind = "playground"
-    can = (*_DONE, *_CHANGES, "partition", "key", "writer", "hold")
+class TabCluster(Observer):
+    """The simulated members, and the `source` of their view. `start_ms` is the page's time at time 0."""
 
     def __init__(self, scheduler: Scheduler, seed: int, members: int, start_ms: float) -> None:
-        super().__init__(Model(hold_ms=0, interval_ms=0))
+        offer = Offer(
+            kind="playground",
+            can=(*COMMANDS, *CHANGES, "partition", "key", "writer", "hold"),
+            execute=self._execute,
+            cut=self._cut,
+            facts={"folder": "in this tab", "etcdctl": "etcdctl"},
+        )
+        self.model = Model(hold_ms=0, interval_ms=0)
+        self.source = Source(self.model, self.now_ms, self._exchange, offer)
         options = replace(_OPTIONS, nodes=members)
         self.network = TabNetwork(scheduler, Random(f"{seed} network"), options)
         self.network.changed = self._message_changed
@@ -95,10 +99,8 @@ class TabCluster(Source, Observer):
         self._advance_regularly()
 
     def now_ms(self) -> float:
+        """Returns the page's time."""
         return self._start_ms + self.world.scheduler.now_us / 1000
-
-    def facts(self) -> dict[str, Any]:
-        return {"folder": "in this tab", "etcdctl": "etcdctl"}
 
     def sleep(self, duration_us: int) -> Future[None]:
         """Returns a future that is resolved after this much of the cluster's time."""
@@ -114,7 +116,7 @@ class TabCluster(Source, Observer):
         if shown.report.has_news or not shown.is_told:
             shown.is_told = True
             self.model.observed(shown.report.next(), self.now_ms(), server.name)
-            self.advance()
+            self.source.advance()
         elif self.world.scheduler.now_us >= max(self.quiet_until_us, shown.next_pulse_us):
             shown.next_pulse_us = self.world.scheduler.now_us + _PULSE_US
             self.passing.append(self._pulse(server.name, server.process.api.service))
@@ -144,16 +146,20 @@ class TabCluster(Source, Observer):
 
     def _advance_regularly(self) -> None:
         self.world.scheduler.after(_ADVANCE_US, self._advance_regularly)
-        self.advance()
+        self.source.advance()
 
     def crashed(self, server: SimServer) -> None:
-        if self._shown[server.name].state in ("running", "paused"):  # not by a command: it was removed
-            self._change(server.name, "exited 0")
+        if self._shown[server.name].state.is_alive:  # not by a command: it was removed
+            self._change(server.name, State.EXITED)
 
     # Processes ---------------------------------------------------------------------------------
     def server(self, name: str) -> SimServer | None:
         """Returns a member's server, if it has one."""
         return self._shown[name].server if name in self._shown else None
+
+    def states(self) -> dict[str, State]:
+        """Returns the state of each server."""
+        return {name: shown.state for name, shown in self._shown.items()}
 
     def take_in(self, server: SimServer) -> None:
         """Shows a new server."""
@@ -166,7 +172,7 @@ class TabCluster(Source, Observer):
         self._shown[name].server.destroy("removed")
         del self._shown[name]
         self.model.forget(name)
-        self.advance()
+        self.source.advance()
 
     def start(self, name: str) -> None:
         """Starts a member that is down. Raises ClusterError."""
@@ -175,13 +181,13 @@ class TabCluster(Source, Observer):
         if shown.server.process is None:
             raise ClusterError(f"{name} cannot start: it reaches no member that lists it; heal, or remove it")
         shown.report, shown.started_ms = Report(shown.server.process.api.service), self.now_ms()
-        self._change(name, "running")
+        self._change(name, State.RUNNING)
 
-    def _change(self, name: str, state: str) -> None:
+    def _change(self, name: str, state: State) -> None:
         shown = self._shown[name]
         shown.state, shown.is_told = state, False
-        pid = shown.server.incarnation if state in ("running", "paused") else None
-        self.model.process(name, state, pid, shown.started_ms, self.now_ms())
+        pid = shown.server.incarnation if state.is_alive else None
+        self.model.process(name, state.text(0), pid, shown.started_ms, self.now_ms())
 
     async def _stop(self, shown: _Shown) -> None:
         """Stops a member as SIGTERM does: a leader first transfers its leadership."""
@@ -197,54 +203,57 @@ class TabCluster(Source, Observer):
             raise ClusterError(f"{server.name} has ended meanwhile; try again")
         server.resume()
         server.stop()
-        self._change(server.name, "stopped")
+        self._change(server.name, State.STOPPED)
 
     # Commands ----------------------------------------------------------------------------------
-    async def execute(self, command: str, name: str) -> str:
-        if command in _CHANGES:
+    async def _execute(self, command: str, name: str) -> str:
+        if command in CHANGES:
             return await self._change_members(command, name)
-        if command not in _DONE:
+        if command not in COMMANDS:
             raise ClusterError(
-                f"there is no command {command!r}; use one of {', '.join([*_DONE, *_CHANGES])}"
+                f"there is no command {command!r}; use one of {', '.join([*COMMANDS, *CHANGES])}"
             )
-        name = self.view().member(name).name
+        name = self.source.view().member(name).name
         if name not in self._shown:  # added with etcdctl
             if command != "restart":
                 raise ClusterError(f"{name} has not been started; restart {name}")
             return await self._change_members("add", name)
         shown = self._shown[name]
         if command != "restart" and shown.server.member is None:
-            raise ClusterError(f"{name} is not running ({shown.state}); restart {name}")
+            raise ClusterError(f"{name} is not running ({shown.state.text(0)}); restart {name}")
         if command == "kill":
-            self._change(name, "killed")
+            self._change(name, State.KILLED)
             shown.server.crash(power_loss=False, reason="kill -9")
         elif command == "pause":
             shown.server.pause()
-            self._change(name, "paused")
+            self._change(name, State.PAUSED)
         elif command == "resume":
             shown.server.resume()
-            self._change(name, "running")
+            self._change(name, State.RUNNING)
         else:
             await self._stop(shown)
             if command == "restart":
                 self.start(name)
-        self.say(name, _DONE[command], "action")
-        self.advance()
-        return f"{name} {_DONE[command]}"
+        self.source.say(name, DONE[command], "action")
+        self.source.advance()
+        return f"{name} {DONE[command]}"
 
     async def _change_members(self, command: str, name: str) -> str:
         if self._is_changing:
             raise ClusterError("the members are being changed already; let time run until that has ended")
         self._is_changing = True
         try:
-            return await Change(self).carry_out(command, name)
+            name = name if command == "add" else self.source.view().member(name).name
+            steps: list[str] = []
+            result = await Change(SimulatedHost(self), steps.append).execute(command, name)
+            return "\n".join((*steps, result))
         finally:
             self._is_changing = False
 
-    async def cut(self, links: Links) -> None:
+    async def _cut(self, links: Links) -> None:
         self.model.cut(links, self.now_ms())
         self.cut_as_shown()
-        self.advance()
+        self.source.advance()
 
     def cut_as_shown(self) -> None:
         """Cuts the links that the model has as cut."""
@@ -252,7 +261,7 @@ class TabCluster(Source, Observer):
         pairs = {(ids[one], ids[other]) for one, other in self.model.links if one in ids and other in ids}
         self.network.set_cut(pairs | {(other, one) for one, other in pairs})
 
-    async def exchange(
+    async def _exchange(
         self, member: MemberView, request: KeyRequest, _dial_timeout_seconds: float | None
     ) -> KeyAnswer:
         return await exchange(self.client, f"http://{member.name}", member.name, request)

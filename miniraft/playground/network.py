@@ -8,9 +8,9 @@ from dataclasses import dataclass, fields
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from miniraft.local.state import ClusterError
 from miniraft.raft import message as raft
 from miniraft.sim.network import Network
-from miniraft.view.model.state import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Callable

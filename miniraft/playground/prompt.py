@@ -72,7 +72,7 @@ class Prompt:
         """
         self.print(f"$ {text}\n")
         line, _, rest = text.partition("\n")
-        names = [member.name for member in self._cluster.view().members if member.is_voter]
+        names = [member.name for member in self._cluster.source.view().members if member.is_voter]
         environment = {"ETCDCTL_ENDPOINTS": ",".join(f"{name}:2379" for name in names)}
         try:
             words = shlex.split(line)

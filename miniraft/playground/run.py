@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any
 
+from miniraft.local.state import ClusterError
 from miniraft.playground.cluster import TabCluster
 from miniraft.playground.network import MAX_DELAY_MS
 from miniraft.playground.prompt import Prompt
@@ -12,7 +13,6 @@ from miniraft.playground.script import Action, Script, is_between
 from miniraft.sim.world import Scheduler, must_not_fail, to_us
 from miniraft.tasks import Task
 from miniraft.view.model.requests import BadRequest
-from miniraft.view.model.state import ClusterError
 from miniraft.view.sources.counted_writes import PERIOD_SECONDS
 from miniraft.view.web.session import Session
 
@@ -30,9 +30,9 @@ class Run:
     def __init__(self, script: Script, start_ms: float) -> None:
         self.scheduler = Scheduler()
         self.cluster = TabCluster(self.scheduler, script.seed, script.members, start_ms)
-        self.cluster.posts |= {"/drop": self._drop, "/delay": self._delay, "/hold": self._hold}
-        self.cluster.posts |= {"/etcdctl": self._etcdctl, "/interrupt": self._interrupt}
-        self.session = Session(self.cluster)
+        self.cluster.source.offer.posts |= {"/drop": self._drop, "/delay": self._delay, "/hold": self._hold}
+        self.cluster.source.offer.posts |= {"/etcdctl": self._etcdctl, "/interrupt": self._interrupt}
+        self.session = Session(self.cluster.source)
         self.prompt = Prompt(self.cluster)
         self.actions = list(script.actions)
         self.done = 0
@@ -98,8 +98,8 @@ class Run:
             raise BadRequest('"on" is missing or not a boolean; send true or false')
         self.cluster.network.hold_votes(on=on)
         text = "the network holds all requests for votes" if on else "the requests for votes travel on"
-        self.cluster.say("", text, "partition")
-        self.cluster.advance()
+        self.cluster.source.say("", text, "partition")
+        self.cluster.source.advance()
         return {"ok": True, "message": text}
 
     async def _etcdctl(self, body: bytes) -> Answer:

@@ -7,10 +7,11 @@ import json
 import zlib
 from typing import Any, NamedTuple
 
+from miniraft.local.state import MAX_NODES
 from miniraft.view.model.requests import BadRequest
 from miniraft.view.model.state import printable
 
-MAX_MEMBERS = 7
+MAX_MEMBERS = MAX_NODES
 MAX_SEED = (1 << 32) - 1
 # Of a link
 MAX_ACTIONS = 2000

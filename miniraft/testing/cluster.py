@@ -3,32 +3,40 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import secrets
 import shutil
 import socket
 import time
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from miniraft.certs import client_certificate
-from miniraft.client import Client, CompactedError, prefix
+from miniraft.client import Client, CompactedError, prefix, rpcs
 from miniraft.client.rpcs import Rpc
-from miniraft.cluster.events import parse_line
-from miniraft.cluster.fork_server import ForkServer
-from miniraft.cluster.layout import MAX_NODES, ClusterError, plan
-from miniraft.cluster.member_process import STOP_TIMEOUT_SECONDS, MemberProcess
+from miniraft.client.threads import Threads
 from miniraft.errors import EtcdError
+from miniraft.local import partitions
+from miniraft.local.cluster import LocalCluster
+from miniraft.local.detached import TemporaryFolder
+from miniraft.local.fork_server import MINIRAFT, ForkServer
+from miniraft.local.layout import make_certificates, plan
+from miniraft.local.logs import parse_line
+from miniraft.local.state import MAX_NODES, ClusterError, State
+from miniraft.pb.rpc_pb2 import StatusRequest
 from miniraft.testing.etcd import read_flags
-from miniraft.testing.resources import HeldPorts, ServerError, TemporaryFolder
+from miniraft.testing.resources import HeldPorts, ServerError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
     from typing import Any
 
     from google.protobuf.message import Message
 
-    from miniraft.cluster.layout import MemberLayout
+    from miniraft.client.transport import RpcFailure
+    from miniraft.local.partitions import Links
+    from miniraft.local.process import Process
     from miniraft.pb import observer_pb2, peer_pb2
 
 _Result = TypeVar("_Result")
@@ -37,8 +45,8 @@ _Response = TypeVar("_Response", bound="Message")
 _POLL_SECONDS = 0.005
 _ANSWER_TIMEOUT_SECONDS = 1.0
 _WAIT_TIMEOUT_SECONDS = 60.0
-# Test data need not survive a power loss. With short ticks, a killed leader is replaced quickly.
-_FLAGS = ("--unsafe-no-fsync", "--heartbeat-interval=20", "--election-timeout=1000", "--allow-partitions")
+_FLAGS = ("--heartbeat-interval=20", "--election-timeout=1000")  # a killed leader is replaced quickly
+_NO_SYNC = "--unsafe-no-fsync"  # test data need not survive a power loss; not every etcd has the flag
 
 
 def _description() -> type[peer_pb2.DescribeReply]:
@@ -58,37 +66,62 @@ _DESCRIBE = Rpc("/miniraft.peer.Peer/Describe", _description, repeatable=True, n
 _CUT = Rpc("/miniraft.peer.Peer/Cut", _cut_response, repeatable=True, needs_leader=False)
 
 
+class _Opinion(NamedTuple):
+    """Whom a member takes for the leader."""
+
+    member_id: int
+    leader_id: int
+    term: int
+
+
+@contextlib.contextmanager
+def _as_server_error() -> Iterator[None]:
+    try:
+        yield
+    except ClusterError as error:
+        raise ServerError(str(error)) from None
+
+
 class EtcdCluster:
     """Members n1, n2, ... on 127.0.0.1, each in its own process.
 
     `flags` are etcd flags for every member. With `tls`, clients need `cacert`, `cert` and `key`. As a
     context manager, the cluster starts and elects a leader on entry, and is removed with its data on exit.
+
+    `program` runs the members in place of miniraft: the name or path of an etcd, or the words of a command.
+    Such a cluster cannot be partitioned.
     """
 
-    def __init__(self, nodes: int = 3, *flags: str, tls: bool = False) -> None:
+    def __init__(
+        self,
+        nodes: int = 3,
+        *flags: str,
+        tls: bool = False,
+        program: str | Path | Sequence[str] | None = None,
+    ) -> None:
+        self._program = MINIRAFT if program is None else _command_of(program)
         if not 1 <= nodes <= MAX_NODES:
             raise ServerError(f"nodes={nodes}: must be a number from 1 to {MAX_NODES}")
         self._ports = HeldPorts(2 * nodes)
         self._folder = TemporaryFolder()
-        self._key_file, partition_key = self._folder.path / "partition.key", secrets.token_hex()
+        key_file, partition_key = self._folder.path / "partition.key", secrets.token_hex()
         try:
-            self._key_file.write_text(partition_key)
+            key_file.write_text(partition_key)
             self._layout = plan(self._folder.path, nodes, self._ports.numbers[0], tls=tls)
             if tls:
-                from miniraft.cluster.run import make_certificates
-
                 make_certificates(self._layout)
         except BaseException:
             self._ports.close()
             self._folder.remove()
             raise
-        self._flags = flags
-        self._processes: dict[str, MemberProcess] = {}  # while there is a fork server
-        self._fork_server: ForkServer | None = None
+        own = (_NO_SYNC, f"--partition-key-file={key_file}") if self._program == MINIRAFT else ()
+        self._flags = (*_FLAGS, *own, *flags)
+        self._cluster: LocalCluster | None = None  # from `start` to `close`
         self._client: Client | None = None
         self._ids: dict[str, int] = {}
-        self._cut_off: dict[str, set[str]] = {}  # by member: the peers that it must not reach
-        self._told: set[str] = set()  # the members whose process has links cut
+        self._links: Links = frozenset()  # those that are cut
+        self._cutter = partitions.Cutter(self._tell_cuts)
+        self._status_client = Client(self.endpoints, **self._tls_files())
         self._peer_client = Client(
             [self._layout.peer_url(member) for member in self._layout.members],
             token=partition_key,
@@ -159,48 +192,46 @@ class EtcdCluster:
     # Control -------------------------------------------------------------------------------
     def start(self) -> None:
         """Starts all members and waits for a leader that all follow. Raises ServerError."""
-        if self._fork_server is not None:
+        if self._cluster is not None:
             raise ServerError("the cluster is already running")
         if not self._folder.path.exists():
             raise ServerError("the cluster was closed; create a new one")
-        self._fork_server = forks = ForkServer()
-        self._processes = {
-            member.name: MemberProcess(
-                member.name,
-                self._flags_of(member),
-                self._layout.log_file(member),
-                forks,
-            )
-            for member in self._layout.members
-        }
+        self._cluster = LocalCluster(self._layout, ForkServer(), self._program, self._flags)
         self._start_missing()
 
     def kill(self, name: str) -> None:
         """Kills a member (SIGKILL), without a graceful shutdown."""
-        self._act(name, MemberProcess.kill)
-        self._wait_for_exit(name)
+        with self._process(name) as process:
+            process.kill()
+            process.wait()
 
     def stop(self, name: str) -> None:
         """Stops a member gracefully (SIGTERM). A leader first transfers its leadership."""
-        self._act(name, MemberProcess.stop)
-        self._wait_for_exit(name)
+        with self._process(name) as process:
+            process.stop()
+            process.wait()
 
     def pause(self, name: str) -> None:
         """Pauses a member (SIGSTOP). Its connections stay open, but it does not respond."""
-        self._act(name, MemberProcess.pause)
+        with self._process(name) as process:
+            process.pause()
 
     def resume(self, name: str) -> None:
         """Resumes a paused member."""
-        self._act(name, MemberProcess.resume)
-        self._apply_partition(name)
+        with self._process(name) as process:
+            process.resume()
+        Threads().run(self._cutter.catch_up(name, self._links))
 
     def restart(self, name: str) -> None:
         """Restarts a member with its data, stopping it first if necessary. Waits until it listens."""
-        if self._process(name).alive:
-            self.stop(name)
-        self._act(name, MemberProcess.start)
+        with self._process(name) as process:
+            if process.state.is_alive:
+                self.stop(name)
+            process.start()
         self._wait(partial(self._listens, name), f"{name} to start")
-        self._apply_partition(name)
+        if self._links:
+            self._cutter.behind.add(name)
+        Threads().run(self._cutter.catch_up(name, self._links))
 
     def partition(self, *groups: Iterable[str]) -> None:
         """Splits the network: members reach only those of their group, each a list of names.
@@ -208,29 +239,20 @@ class EtcdCluster:
         The members that are not named form one more group. Clients still reach all. It replaces an earlier
         partition, and holds until `heal` or `reset`, also for members that are restarted. Raises ServerError.
         """
-        self._process("n1")  # raises if the cluster is not running
-        group_of: dict[str, int] = {}
-        for number, group in enumerate(groups):
+        cluster = self._running()
+        if not cluster.is_miniraft:
+            raise ServerError("only miniraft cuts its links on request; leave out `program` for partitions")
+        for group in groups:
             if isinstance(group, str):
                 raise ServerError(f"a group is a list of names: write [{group!r}] instead of {group!r}")
-            for name in group:
-                self._process(name)
-                if group_of.setdefault(name, number) != number:
-                    raise ServerError(f"{name} is in two groups: name each member at most once")
-        cut_off = {
-            name: {other for other in self.names if group_of.get(other) != group_of.get(name)}
-            for name in self.names
-        }
-        if not any(cut_off.values()):
-            raise ServerError("these groups split nothing: name some members, but not all in one group")
-        # New links are cut before old ones heal, so that no message passes that neither partition allows.
-        if self._cut_off:
-            self._set_partition({name: cut_off[name] | self._cut_off[name] for name in self.names})
-        self._set_partition(cut_off)
+        with _as_server_error():
+            named = [[cluster.process(name).name for name in group] for group in groups]
+            self._cut(partitions.between(named, self.names))
 
     def heal(self) -> None:
         """Ends a partition. The members catch up by themselves."""
-        self._set_partition({})
+        if self._links and self._cluster is not None:
+            self._cut(frozenset())
 
     def wait_for_leader(self, other_than: str | None = None) -> str:
         """Waits until a majority follows a leader, other than the one named. Raises ServerError."""
@@ -248,20 +270,19 @@ class EtcdCluster:
         increasing; earlier revisions are compacted. If authentication is enabled or the membership has
         changed, all members are restarted with empty data instead.
         """
-        self._process("n1")  # raises if the cluster is not running
+        processes = self._running().processes
         self._close_client()
-        self._cut_off = {}
-        for name, process in self._processes.items():
-            if process.state == "paused":
-                self._act(name, MemberProcess.resume)
         try:
             self.heal()
+            for name in self._names_in(State.PAUSED):
+                self.resume(name)
             self._start_missing()
             with Client(self.endpoints, **self._tls_files()) as client:
                 _delete_everything(client, self.names)
         except (ServerError, EtcdError):
-            for name, process in self._processes.items():
-                if process.alive:
+            self._links = frozenset()
+            for name, process in processes.items():
+                if process.state.is_alive:
                     self.kill(name)
             for member in self._layout.members:
                 shutil.rmtree(self._layout.data_folder(member), ignore_errors=True)
@@ -271,10 +292,10 @@ class EtcdCluster:
         """Stops all members permanently and removes their data."""
         self._close_client()
         self._peer_client.close()
-        if self._fork_server is not None:
-            self._fork_server.close()
-            self._fork_server = None
-            self._processes.clear()
+        self._status_client.close()
+        if self._cluster is not None:
+            self._cluster.forks.close()
+            self._cluster = None
         self._ports.close()
         self._folder.remove()
 
@@ -284,93 +305,82 @@ class EtcdCluster:
             return {}
         return client_certificate(self._layout.certificates, client, authority)._asdict()
 
-    def _flags_of(self, member: MemberLayout) -> list[str]:
-        key = f"--partition-key-file={self._key_file}"
-        return [*self._layout.member_flags(member), *_FLAGS, key, *self._flags]
-
     def _close_client(self) -> None:
         if self._client is not None:
             self._client.close()
             self._client = None
 
-    def _process(self, name: str) -> MemberProcess:
-        if not self._processes:
+    def _running(self) -> LocalCluster:
+        if self._cluster is None:
             raise ServerError("the cluster is not running; call start()")
-        if name not in self._processes:
-            raise ServerError(f"there is no member {name!r}; the members are {', '.join(self.names)}")
-        return self._processes[name]
+        return self._cluster
 
-    def _act(self, name: str, action: Callable[[MemberProcess], None]) -> None:
-        try:
-            action(self._process(name))
-        except ClusterError as error:
-            raise ServerError(str(error)) from None
+    @contextlib.contextmanager
+    def _process(self, name: str) -> Iterator[Process]:
+        with _as_server_error():
+            yield self._running().process(name)
 
-    def _wait_for_exit(self, name: str) -> None:
-        process = self._process(name)
-        deadline = time.monotonic() + STOP_TIMEOUT_SECONDS
-        while process.alive:
-            if time.monotonic() > deadline:
-                process.kill()
-            time.sleep(_POLL_SECONDS)
-            process.check_exit()
+    def _names_in(self, state: State) -> list[str]:
+        processes = self._cluster.processes if self._cluster else {}
+        return [name for name, process in processes.items() if process.state is state]
 
     def _start_missing(self) -> None:
-        for name, process in self._processes.items():
-            if not process.alive:
-                self._act(name, MemberProcess.start)
+        for name in self.names:
+            with self._process(name) as process:
+                if not process.state.is_alive:
+                    process.start()
+                    self._cutter.behind.discard(name)  # nothing is cut, and it has forgotten all
         for name in self.names:
             self._wait(partial(self._listens, name), f"{name} to start")
         self._wait(
             partial(self._leader_followed_by, len(self.names)), "every member to follow the same leader"
         )
 
-    def _set_partition(self, cut_off: dict[str, set[str]]) -> None:
-        self._cut_off = cut_off
-        for name in self.names:
-            self._apply_partition(name)
+    def _cut(self, links: Links) -> None:
+        Threads().run(self._cutter.cut(links, self._links, self._names_in(State.RUNNING), self.names))
+        self._links = links
 
-    def _apply_partition(self, name: str) -> None:
-        """Tells a member its links, if it runs. Until one that does not is told, the other ends cut them."""
+    async def _tell_cuts(self, cuts: Mapping[str, set[str]]) -> dict[str, RpcFailure]:
+        """Blocks until each member has taken its cuts. Raises ServerError if one does not, or has exited."""
         from miniraft.pb.observer_pb2 import CutRequest
 
-        others = self._cut_off.get(name, set())
-        request = CutRequest(members=[self._ids[other] for other in others])
+        for name, peers in cuts.items():
+            request = CutRequest(members=[self._ids[peer] for peer in peers])
+            what = f"{name} to change its links; it needs --allow-partitions"
+            self._wait(partial(self._ask, name, _CUT, request), what)
+        return {}
 
-        def is_told() -> bool:
-            return not self._is_running(name) or self._ask(name, _CUT, request) is not None
-
-        if others or name in self._told:
-            self._wait(is_told, f"{name} to change its links; it needs --allow-partitions")
-            if self._is_running(name):
-                (self._told.add if others else self._told.discard)(name)
-
-    def _is_running(self, name: str) -> bool:
-        return name in self._processes and self._processes[name].state == "running"
-
-    def _describe(self, name: str) -> peer_pb2.DescribeReply | None:
-        """Returns a member's id, term and leader, or None if it does not respond or is still starting."""
-        answer = self._ask(name, _DESCRIBE, _description()())
-        if answer is None or not answer.member_id:
+    def _opinion(self, name: str) -> _Opinion | None:
+        """Returns None if the member does not respond or is still starting."""
+        opinion = None
+        if self._program != MINIRAFT:
+            if status := self._call(self._status_client.at(self.url(name)), rpcs.STATUS, StatusRequest()):
+                opinion = _Opinion(status.header.member_id, status.leader, status.raftTerm)
+        elif answer := self._ask(name, _DESCRIBE, _description()()):
+            opinion = _Opinion(answer.member_id, answer.leader_id, answer.term)
+        if opinion is None or not opinion.member_id:
             return None
-        self._ids[name] = answer.member_id
-        return answer
+        self._ids[name] = opinion.member_id
+        return opinion
 
     def _ask(self, name: str, rpc: Rpc[_Response], request: Message) -> _Response | None:
         """Calls a member's peer API; returns None if it does not respond."""
-        if not self._is_running(name):
-            return None
-        member = self._peer_client.at(self._layout.peer_url(self._layout.member(name)))
+        return self._call(
+            self._peer_client.at(self._layout.peer_url(self._layout.member(name))), rpc, request
+        )
+
+    def _call(self, member: Client, rpc: Rpc[_Response], request: Message) -> _Response | None:
         with contextlib.suppress(EtcdError):
             return member.within(_ANSWER_TIMEOUT_SECONDS, wait_for_ready=False).call(rpc, request)
         return None
 
     def _leader_followed_by(self, count: int) -> str | None:
         """Returns the name of a leader that at least `count` members follow, including itself."""
-        answers = {name: answer for name in self.names if (answer := self._describe(name))}
-        for name, answer in answers.items():
-            own = answer.member_id, answer.term
-            if [(one.leader_id, one.term) for one in answers.values()].count(own) >= count:
+        opinions = {name: found for name in self._names_in(State.RUNNING) if (found := self._opinion(name))}
+        for name, own in opinions.items():
+            if [(one.leader_id, one.term) for one in opinions.values()].count(
+                (own.member_id, own.term)
+            ) >= count:
                 return name
         return None
 
@@ -387,14 +397,29 @@ class EtcdCluster:
         while time.monotonic() < deadline:
             if value := condition():
                 return value
-            for name, process in self._processes.items():
-                process.check_exit()
-                if process.state.startswith("exited"):
-                    read_flags(*self._flags_of(self._layout.member(name)))  # raises if a flag is the cause
-                    last = parse_line(name, self.log(name).rstrip().rpartition("\n")[2].encode())
-                    raise ServerError(f"{name} {process.state}{': ' + last.text if last else ''}")
+            self._running().poll()
+            for name in self._names_in(State.EXITED):
+                raise ServerError(self._why_exited(name))
             time.sleep(_POLL_SECONDS)
         raise ServerError(f"timed out after {_WAIT_TIMEOUT_SECONDS:g} s waiting for {what}")
+
+    def _why_exited(self, name: str) -> str:
+        cluster = self._running()
+        if cluster.is_miniraft:
+            read_flags(*cluster.flags(name))  # raises if a flag is the cause
+        lines = self.log(name).splitlines()
+        # After the line about a wrong flag, etcd prints its usage.
+        wrong = [line for line in lines if line.startswith(("flag provided but", "invalid value"))]
+        last = parse_line((wrong or lines or [""])[-1])
+        return f"{name} {cluster.processes[name].state_text}{': ' + last.text if last else ''}"
+
+
+def _command_of(program: str | Path | Sequence[str]) -> tuple[str, ...]:
+    """Raises ServerError if there is no such program."""
+    first, *rest = map(str, [program] if isinstance(program, str | os.PathLike) else program or [""])
+    if (found := shutil.which(first)) is None:
+        raise ServerError(f"program={first!r}: there is no such program; give the path of an etcd, or none")
+    return (os.path.abspath(found), *rest)  # noqa: PTH100 (a link may be a virtual environment's Python)
 
 
 def _delete_everything(client: Client, names: list[str]) -> None:

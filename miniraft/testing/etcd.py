@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import urlsplit
 
 from miniraft.client import Client
-from miniraft.testing.resources import ServerError, TemporaryFolder
+from miniraft.local.detached import TemporaryFolder
+from miniraft.testing.resources import ServerError
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine

@@ -1,18 +1,13 @@
-"""A temporary folder and ports for test servers. Both are released however the process ends."""
+"""Ports for test servers, which are released however the process ends, and the servers' error."""
 
 from __future__ import annotations
 
 import contextlib
 import socket
-import subprocess
-import tempfile
-from pathlib import Path
 from random import SystemRandom
 
 from miniraft.system import IS_LINUX
 
-# Waits for a line or for the parent's exit. Retries, because exiting servers may still be writing.
-_REMOVE_AFTERWARDS = 'read -r _; for _ in 1 2 3 4 5 6 7 8 9; do rm -rf "$0" && break; sleep 0.2; done'
 # Below the ephemeral range, so that no outgoing connection takes the port of a member that is down.
 _FIRST_PORT = 10_000
 _LAST_PORT = 32_000
@@ -21,25 +16,6 @@ _MAX_ATTEMPTS = 1000
 
 class ServerError(Exception):
     """A server could not start, or an operation on it is not possible. The message says why."""
-
-
-class TemporaryFolder:
-    """A new folder that exists until `remove` is called or this process ends, even by kill -9."""
-
-    def __init__(self) -> None:
-        self.path = Path(tempfile.mkdtemp(prefix="miniraft-"))
-        self._remover = subprocess.Popen(
-            ["/bin/sh", "-c", _REMOVE_AFTERWARDS, self.path],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            start_new_session=True,  # so that Ctrl-C does not reach it
-        )
-
-    def remove(self) -> None:
-        """Removes the folder and its contents. Further calls do nothing."""
-        if self._remover.returncode is None:
-            self._remover.communicate(b"\n")
 
 
 class HeldPorts:

@@ -13,8 +13,8 @@ from etcdctl_py.console import Console
 from etcdctl_py.failure import CommandError
 from etcdctl_py.flags import FlagError
 from etcdctl_py.options import GLOBAL_FLAGS, gather, variable
+from miniraft.local.state import ClusterError
 from miniraft.program import run_command
-from miniraft.view.model.state import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -10,8 +10,10 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.local.state import ClusterError
+from miniraft.view.cutter import ViewCutter
 from miniraft.view.model import partitions
-from miniraft.view.model.state import ClusterError, partition_words
+from miniraft.view.model.state import partition_words
 from miniraft.view.sources.remote import Remote
 from miniraft.view.sources.tracker import MAX_FOLLOWED
 from miniraft.view.terminal.plain import PlainOutput
@@ -56,6 +58,7 @@ async def _started(source: Remote) -> AsyncIterator[None]:
 
 
 async def _show(source: Remote, page: Page | None, *, interactive: bool) -> None:
+    ViewCutter(source)
     stop, loop = asyncio.Event(), asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         loop.add_signal_handler(number, stop.set)
@@ -65,7 +68,7 @@ async def _show(source: Remote, page: Page | None, *, interactive: bool) -> None
             from miniraft.view.web.server import serving
 
             await stack.enter_async_context(serving(source, _listen(page)))
-            warning = _warning(page, is_compose=source.kind == "compose")
+            warning = _warning(page, is_compose=source.offer.kind == "compose")
         if warning:
             sys.stderr.write(f"miniraft view: {warning}\n")
         output = Screen(source, stop.set, warning) if interactive else PlainOutput(source)
@@ -106,6 +109,7 @@ def _warning(page: Page, *, is_compose: bool) -> str:
 
 
 async def _cut(source: Remote, groups: Sequence[str]) -> str:
+    cutter = ViewCutter(source)
     async with _started(source):
         await source.look(may_wait=False)
         view = source.view()
@@ -114,10 +118,10 @@ async def _cut(source: Remote, groups: Sequence[str]) -> str:
             raise ClusterError(
                 "the members tell only their status, so none can be healed; view miniraft as root"
             )
-        await source.cutter.cut(links, stays=False)
+        await cutter.cut(links, stays=False)
         lines = [partition_words(source.view()) or "healed: no link is cut"]
-        if not links and source.cutter.behind:
-            names = ", ".join(sorted(source.cutter.behind))
+        if not links and cutter.cutter.behind:
+            names = ", ".join(sorted(cutter.cutter.behind))
             lines = [
                 f"healed, except at {names}: no answer. A restart heals a member too; else heal again later"
             ]

@@ -18,7 +18,7 @@ from miniraft.client import AsyncClient, Client, EtcdError, UnavailableError, de
 from miniraft.client.sync_or_async import Part
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.processes import start
+from tests.support.processes import launch
 from tests.support.server_under_test import PROGRAMS
 from tests.support.waiting import until
 
@@ -159,9 +159,7 @@ class Cluster:
             *("--listen-peer-urls", listen, "--initial-advertise-peer-urls", peers[name]),
             *("--initial-cluster", ",".join(f"{other}={peer}" for other, peer in peers.items())),
         ]
-        environment = {key: value for key, value in os.environ.items() if not key.startswith("ETCD")}
-        with (self.folder / f"{name}.log").open("ab") as log:
-            self.processes[name] = start(command, log, environment)
+        self.processes[name] = launch(command, self.folder / f"{name}.log")
 
     def kill(self, name):
         process = self.processes.pop(name)

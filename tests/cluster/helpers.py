@@ -3,8 +3,9 @@
 import asyncio
 import functools
 import os
+import sys
 
-STUBS = "tests.cluster.stub_member"
+STUBS = (sys.executable, "-m", "tests.cluster.stub_member")
 
 
 def async_test(test):

@@ -10,12 +10,13 @@ import pytest
 
 from miniraft.certs import client_certificate
 from miniraft.client import Client
-from miniraft.cluster import layout as layouts
 from miniraft.cluster.control import ask, control_server
-from miniraft.cluster.layout import ClusterError
 from miniraft.cluster.restore import restore
 from miniraft.cluster.run import Options, difference, locked, prepare
 from miniraft.cluster.supervisor import Supervisor
+from miniraft.local import layout as layouts
+from miniraft.local.cluster import LocalCluster
+from miniraft.local.state import ClusterError
 from miniraft.view.model.state import quorum_words
 from miniraft.view.terminal.plain import agrees
 from miniraft.view.terminal.render import status_text
@@ -31,7 +32,7 @@ from tests.support.waiting import eventually
 async def cluster(folder, nodes=None, tls=False):
     """Runs a new cluster, or without `nodes` the one in the folder."""
     options = Options(folder, nodes, free_ports(14)[0], tls) if nodes else Options(folder)
-    supervisor = Supervisor(prepare(options), fork_server())
+    supervisor = Supervisor(LocalCluster(prepare(options), fork_server()))
     await supervisor.start()
     try:
         await settled(supervisor)
@@ -42,21 +43,21 @@ async def cluster(folder, nodes=None, tls=False):
 
 
 async def settled(supervisor):
-    await eventually(lambda: agrees(supervisor.view()), lambda: status_text(supervisor.view()))
+    await eventually(lambda: agrees(supervisor.source.view()), lambda: status_text(supervisor.source.view()))
 
 
 async def told(supervisor, kind, words):
     def texts():
-        return [f"{one.member} {one.text}" for one in supervisor.view().events if one.kind == kind]
+        return [f"{one.member} {one.text}" for one in supervisor.source.view().events if one.kind == kind]
 
     await eventually(lambda: any(words in text for text in texts()), lambda: f"{words!r} in {texts()}")
 
 
 async def through(supervisor, name, use):
     """Returns what a function does with a client of one member."""
-    layout = supervisor.layout
+    layout = supervisor.cluster.layout
     cacert, cert, key = client_certificate(layout.certificates) if layout.tls else (None, None, None)
-    url = supervisor.view().member(name).client_url
+    url = supervisor.source.view().member(name).client_url
     with Client(url, cacert=cacert, cert=cert, key=key, timeout=PATIENCE_SECONDS) as client:
         return await asyncio.to_thread(use, client)
 
@@ -66,7 +67,7 @@ def put(key, value):
 
 
 def names(supervisor):
-    return [member.name for member in supervisor.model.members]
+    return [member.name for member in supervisor.source.model.members]
 
 
 @pytest.mark.slow
@@ -76,7 +77,7 @@ async def test_one_member_grows_to_three_which_survive_a_stop_and_a_restore(tmp_
     folder = tmp_path / "cluster"
     folder.mkdir()
     async with cluster(folder, 1, tls=True) as supervisor:
-        page_port, steps = supervisor.layout.page_port, []
+        page_port, steps = supervisor.cluster.layout.page_port, []
         await through(supervisor, "n1", put("a\u202eb", "1"))
         await told(supervisor, "write", 'n1 put "a\\u202eb"')
         done = await asyncio.to_thread(ask, folder, "add", "", steps.append)
@@ -91,9 +92,9 @@ async def test_one_member_grows_to_three_which_survive_a_stop_and_a_restore(tmp_
         await supervisor.execute("remove", "n1")
         assert (folder / "n1.old" / "member").exists()
     async with cluster(folder) as supervisor:
-        assert names(supervisor) == list(supervisor.processes) == ["n2", "n4"]
-        assert supervisor.layout.page_port == page_port
-        assert difference(supervisor.layout, Options(folder, base_port=page_port + 1)) == ""
+        assert names(supervisor) == list(supervisor.cluster.processes) == ["n2", "n4"]
+        assert supervisor.cluster.layout.page_port == page_port
+        assert difference(supervisor.cluster.layout, Options(folder, base_port=page_port + 1)) == ""
         await through(
             supervisor, "n4", lambda client: snapshot.write_bytes(b"".join(client.maintenance.snapshot()))
         )
@@ -112,7 +113,7 @@ async def test_one_member_grows_to_three_which_survive_a_stop_and_a_restore(tmp_
 async def test_a_wiped_member_is_replaced_as_its_advice_says(tmp_path):
     async with cluster(tmp_path, 3) as supervisor:
         await through(supervisor, "n2", put("a", "1"))
-        old_id = supervisor.model.members[1].id
+        old_id = supervisor.source.model.members[1].id
         await supervisor.execute("kill", "n2")
         shutil.rmtree(tmp_path / "n2")
         with contextlib.suppress(ClusterError):  # on a busy machine, it finds out only later
@@ -125,10 +126,10 @@ async def test_a_wiped_member_is_replaced_as_its_advice_says(tmp_path):
         with pytest.raises(ClusterError, match="without n1, only 0 of 2 voters would run"):
             await supervisor.execute("remove", "n1")
         await supervisor.execute("restart", "n3")
-        assert supervisor.model.members[1].id == old_id
+        assert supervisor.source.model.members[1].id == old_id
 
         await supervisor.execute("replace", "n2")
-        assert supervisor.model.members[1].id != old_id
+        assert supervisor.source.model.members[1].id != old_id
         assert await through(supervisor, "n2", lambda client: client.get("a").text) == "1"
         await settled(supervisor)
 
@@ -145,13 +146,15 @@ async def test_a_refused_change_leaves_nothing_behind(tmp_path):
         ):
             with pytest.raises(ClusterError, match=words):
                 await supervisor.execute(command, name)
-        n2 = supervisor.layout.places()[1]
+        n2 = supervisor.cluster.layout.places()[1]
         with (
             socket.create_server(("127.0.0.1", n2.peer_port)),
             pytest.raises(ClusterError, match=f"port {n2.peer_port} of n2 cannot be used"),
         ):
             await supervisor.execute("add", "")
-        supervisor.layout.log_file(n2).mkdir()  # the cluster has accepted it when its process cannot start
+        supervisor.cluster.layout.log_file(
+            n2
+        ).mkdir()  # the cluster has accepted it when its process cannot start
         with pytest.raises(ClusterError, match=r"n2 could not join, which was undone: .*Is a directory"):
             await supervisor.execute("add", "")
         listed = await through(supervisor, "n1", lambda client: client.cluster.members())
@@ -162,12 +165,12 @@ async def test_a_refused_change_leaves_nothing_behind(tmp_path):
 @async_test
 async def test_members_that_a_client_adds_and_removes_count_and_can_be_started(tmp_path):
     async with cluster(tmp_path, 1) as supervisor:
-        layout = supervisor.layout
+        layout = supervisor.cluster.layout
         await through(
             supervisor, "n1", lambda client: client.cluster.add([layout.peer_url(layout.places()[1])])
         )
         await eventually(lambda: names(supervisor) == ["n1", "n2"], "n2 is listed")
-        assert quorum_words(supervisor.view()) == "alive 1/2, quorum 2, quorum lost: no writes"
+        assert quorum_words(supervisor.source.view()) == "alive 1/2, quorum 2, quorum lost: no writes"
         with pytest.raises(ClusterError, match="miniraft cluster add n2"):
             await supervisor.execute("restart", "n2")
         await supervisor.execute("add", "n2")
@@ -175,15 +178,15 @@ async def test_members_that_a_client_adds_and_removes_count_and_can_be_started(t
 
         def remove(client):
             with contextlib.suppress(Exception):  # refused until they have been connected for 5 s
-                client.cluster.remove(supervisor.model.members[1].id)
+                client.cluster.remove(supervisor.source.model.members[1].id)
 
         while names(supervisor) != ["n1"]:
             await through(supervisor, "n1", remove)
             await asyncio.sleep(0.5)
-        assert supervisor.view().member("n2").role == "removed"
-        assert quorum_words(supervisor.view()) == "alive 1/1, quorum 1, can lose 0"
+        assert supervisor.source.view().member("n2").role == "removed"
+        assert quorum_words(supervisor.source.view()) == "alive 1/1, quorum 1, can lose 0"
         await supervisor.execute("remove", "n2")
-        assert [member.name for member in supervisor.view().members] == ["n1"]
+        assert [member.name for member in supervisor.source.view().members] == ["n1"]
 
 
 @async_test
@@ -197,13 +200,13 @@ async def test_a_join_that_a_stop_interrupts_is_finished_by_the_next_add(tmp_pat
     with pytest.raises(ClusterError, match="the cluster is stopping"):
         await adding
     async with cluster(tmp_path) as supervisor:
-        assert supervisor.view().member("n2").is_learner
+        assert supervisor.source.view().member("n2").is_learner
         assert "n2 is a voter: alive" in await supervisor.execute("add", "")
-        assert supervisor.view().voters == 2
+        assert supervisor.source.view().voters == 2
 
 
 def cut_by(supervisor, name):
-    state = supervisor.model.state_of(name)
+    state = supervisor.source.model.state_of(name)
     return state and sorted(member.name for member in state.members if member.is_cut)
 
 
@@ -211,9 +214,9 @@ def cut_by(supervisor, name):
 async def test_a_partition_holds_across_restarts_and_heals_a_member_that_was_paused(tmp_path):
     async with cluster(tmp_path, 4) as supervisor:
         split = "split: n1,n2: 2 of 4, needs 3 | n3,n4: 2 of 4, needs 3"
-        assert await carry_out(supervisor, "partition", "n1,2") == split
-        await eventually(lambda: supervisor.view().leader is None, "the leader steps down")
-        assert status_text(supervisor.view()).endswith(f"quorum 3, quorum lost: no writes\n{split}")
+        assert await carry_out(supervisor.source, "partition", "n1,2") == split
+        await eventually(lambda: supervisor.source.view().leader is None, "the leader steps down")
+        assert status_text(supervisor.source.view()).endswith(f"quorum 3, quorum lost: no writes\n{split}")
         with pytest.raises(ClusterError, match="heal it first"):
             await supervisor.execute("add", "")
 
@@ -224,7 +227,7 @@ async def test_a_partition_holds_across_restarts_and_heals_a_member_that_was_pau
         await eventually(lambda: [cut_by(supervisor, name) for name in ("n1", "n3")] == expected, "cut again")
 
         await supervisor.execute("pause", "n4")
-        session = Session(supervisor)
+        session = Session(supervisor.source)
         assert await session.post("/heal", b"{}") == {"ok": True, "message": "healed: no link is cut"}
         await supervisor.execute("resume", "n4")
         await eventually(lambda: cut_by(supervisor, "n4") == [], "n4 is told")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from miniraft.cluster import layout as layouts
+from miniraft.local import layout as layouts
 from tests.cluster.helpers import process_exists
 from tests.support.free_ports import free_ports
 from tests.support.local_cluster import ENVIRONMENT, Running, miniraft, running, status

@@ -15,10 +15,12 @@ from click.testing import CliRunner
 
 from miniraft.cluster.command import command
 from miniraft.cluster.control import ask, control_server
-from miniraft.cluster.fork_server import ForkServer
-from miniraft.cluster.layout import ClusterError, plan
 from miniraft.cluster.run import Options, locked, prepare
 from miniraft.cluster.supervisor import Supervisor
+from miniraft.local.cluster import LocalCluster
+from miniraft.local.fork_server import ForkServer
+from miniraft.local.layout import plan
+from miniraft.local.state import ClusterError
 from miniraft.view.model.state import ClusterView, MemberView
 from miniraft.view.terminal.plain import PlainOutput, status_line
 from tests.cluster.helpers import STUBS, async_test, process_exists
@@ -30,7 +32,7 @@ from tests.support.waiting import eventually
 @contextlib.asynccontextmanager
 async def cluster(folder, nodes=3, tls=False, forks=None):
     layout = prepare(Options(folder, nodes, free_ports(2 * nodes)[0], tls))
-    supervisor = Supervisor(layout, forks or fork_server(STUBS))
+    supervisor = Supervisor(LocalCluster(layout, forks or fork_server(), STUBS))
     await supervisor.start()
     try:
         yield supervisor
@@ -39,12 +41,12 @@ async def cluster(folder, nodes=3, tls=False, forks=None):
 
 
 def leader(supervisor):
-    found = supervisor.view().leader
+    found = supervisor.source.view().leader
     return found.name if found else None
 
 
 def all_alive(supervisor):
-    return supervisor.view().alive == len(supervisor.layout.members)
+    return supervisor.source.view().alive == len(supervisor.cluster.layout.members)
 
 
 @pytest.fixture
@@ -58,18 +60,18 @@ def folder(tmp_path):
 async def test_a_killed_leader_is_replaced_and_comes_back(folder):
     async with cluster(folder) as supervisor:
         await eventually(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "n1 leads")
-        pid = supervisor.processes["n1"].pid
+        pid = supervisor.cluster.processes["n1"].pid
         assert await supervisor.execute("kill", "1") == f"n1 killed: kill -9 {pid}"
         assert not process_exists(pid)
         await eventually(lambda: leader(supervisor) == "n2", "n2 leads after n1 was killed")
-        view = supervisor.view()
+        view = supervisor.source.view()
         assert (view.alive, view.quorum, view.can_lose) == (2, 2, 0)
         assert view.members[0].state == "killed"
         await supervisor.execute("restart", "n1")
         await eventually(lambda: all_alive(supervisor), "n1 is back")
         told = ("n2", "elected")
         await eventually(
-            lambda: told in [(one.member, one.text[:7]) for one in supervisor.view().events], "told"
+            lambda: told in [(one.member, one.text[:7]) for one in supervisor.source.view().events], "told"
         )
 
 
@@ -78,20 +80,20 @@ async def test_pause_resume_and_stop_with_tls(folder):
     async with cluster(folder, tls=True) as supervisor:
         await eventually(lambda: all_alive(supervisor), "all alive")
         await supervisor.execute("pause", "n3")
-        await eventually(lambda: supervisor.view().alive == 2, "a paused member is not alive")
-        assert supervisor.view().members[2].state == "paused"
+        await eventually(lambda: supervisor.source.view().alive == 2, "a paused member is not alive")
+        assert supervisor.source.view().members[2].state == "paused"
         with pytest.raises(ClusterError, match="already paused; resume n3"):
             await supervisor.execute("pause", "n3")
         await supervisor.execute("resume", "n3")
         await eventually(lambda: all_alive(supervisor), "the resumed member answers")
         await supervisor.execute("restart", "n2")
-        n2 = supervisor.view().members[1]  # the new process may have answered already
+        n2 = supervisor.source.view().members[1]  # the new process may have answered already
         assert n2.answer is None or n2.asked_at >= n2.started_at, "the old process's status is discarded"
         await eventually(lambda: all_alive(supervisor), "the restarted member answers")
         with pytest.raises(ClusterError, match="not paused"):
             await supervisor.execute("resume", "n3")
         await supervisor.execute("stop", "n3")
-        assert supervisor.view().members[2].state == "stopped"
+        assert supervisor.source.view().members[2].state == "stopped"
         with pytest.raises(ClusterError, match=r"is not running .stopped.; restart n3"):
             await supervisor.execute("kill", "n3")
         with pytest.raises(ClusterError, match="no member 'n9'; use one of n1, n2, n3"):
@@ -108,10 +110,10 @@ async def test_restarting_all_brings_back_those_that_are_down(folder):
         assert output.startswith("nothing to restart: all members are running")
         await supervisor.execute("kill", "n1")
         await supervisor.execute("pause", "n2")
-        healthy = supervisor.processes["n3"].pid
+        healthy = supervisor.cluster.processes["n3"].pid
         output = await supervisor.execute("restart", "all")
         assert [line[:10] for line in sorted(output.splitlines())] == ["n1 started", "n2 started"]
-        assert supervisor.processes["n3"].pid == healthy
+        assert supervisor.cluster.processes["n3"].pid == healthy
         await eventually(lambda: all_alive(supervisor), "all are back")
 
 
@@ -121,7 +123,7 @@ async def test_a_member_that_cannot_start_is_not_reported_as_started(folder):
         await eventually(lambda: all_alive(supervisor), "all alive")
         await supervisor.execute("kill", "n1")
         await supervisor.execute("kill", "n2")
-        with socket.create_server(("127.0.0.1", supervisor.layout.members[0].peer_port)):
+        with socket.create_server(("127.0.0.1", supervisor.cluster.layout.members[0].peer_port)):
             with pytest.raises(
                 ClusterError, match=r"n1 exited 1 immediately: .*address already in use.*n1\.log"
             ):
@@ -137,19 +139,19 @@ async def test_a_member_that_cannot_start_is_not_reported_as_started(folder):
 @async_test
 async def test_shutting_down_ends_paused_members_too(folder):
     async with cluster(folder) as supervisor:
-        pids = [process.pid for process in supervisor.processes.values()]
+        pids = [process.pid for process in supervisor.cluster.processes.values()]
         await supervisor.execute("pause", "n2")
     assert not any(process_exists(pid) for pid in pids)
-    assert {process.state for process in supervisor.processes.values()} == {"stopped"}
+    assert {process.state for process in supervisor.cluster.processes.values()} == {"stopped"}
 
 
 @async_test
 async def test_a_member_that_exits_is_distinguished_from_a_stopped_one(folder):
     async with cluster(folder, nodes=1) as supervisor:
         await eventually(lambda: all_alive(supervisor), "alive")
-        os.kill(supervisor.processes["n1"].pid, signal.SIGABRT)
+        os.kill(supervisor.cluster.processes["n1"].pid, signal.SIGABRT)
         await eventually(lambda: supervisor.all_exited, "the exit is noticed")
-        assert supervisor.view().members[0].state == "exited -6"
+        assert supervisor.source.view().members[0].state == "exited -6"
 
 
 @async_test
@@ -175,7 +177,7 @@ async def test_another_terminal_can_query_and_control_the_cluster(folder):
 
 
 def test_another_users_cluster_is_reported_as_such(folder, monkeypatch):
-    def refuse(_path):
+    def refuse(_path, **_):
         raise PermissionError
 
     monkeypatch.setattr(Path, "read_text", refuse)
@@ -191,7 +193,7 @@ async def test_the_name_leader_resolves_to_the_new_leader_after_a_kill(folder):
         words = ["env", "leader", "--data-dir", str(folder)]
         result = await asyncio.to_thread(CliRunner().invoke, command, words)
         assert result.exit_code == 0, result.output
-        assert f"ETCDCTL_ENDPOINTS={supervisor.view().leader.client_url}\n" in result.output
+        assert f"ETCDCTL_ENDPOINTS={supervisor.source.view().leader.client_url}\n" in result.output
         await supervisor.execute("restart", "n1")
         killed = [(await supervisor.execute("kill", "leader")).partition(" ")[0] for _ in range(2)]
         assert len({*killed}) == 2, "the second kill must hit the newly elected leader"
@@ -211,8 +213,8 @@ async def test_the_control_socket_works_in_a_folder_with_a_long_name(tmp_path):
 async def test_plain_lines_can_be_parsed(folder):
     written = io.StringIO()
     async with cluster(folder) as supervisor:
-        output = PlainOutput(supervisor, stream=written)
-        supervisor.observers.append(output.changed)
+        output = PlainOutput(supervisor.source, stream=written)
+        supervisor.source.observers.append(output.changed)
         with output.shown():
             await eventually(lambda: "\nready " in written.getvalue(), "ready")
             await supervisor.execute("kill", "n1")
@@ -240,17 +242,17 @@ async def test_plain_lines_can_be_parsed(folder):
 @async_test
 async def test_no_member_outlives_a_cluster_that_was_killed(folder):
     async with cluster(folder, nodes=1) as supervisor:
-        flags = supervisor.layout.member_flags(supervisor.layout.members[0])
+        flags = supervisor.cluster.layout.member_flags(supervisor.cluster.layout.members[0])
         script = (
             "import sys, time\n"
-            "from miniraft.cluster.fork_server import ForkServer\n"
-            "print(ForkServer(sys.argv[1]).start(sys.argv[3:], sys.argv[2]), flush=True)\n"
+            "from miniraft.local.fork_server import ForkServer\n"
+            "print(ForkServer().start(sys.argv[2:], sys.argv[1]), flush=True)\n"
             "time.sleep(60)\n"
         )
         await supervisor.execute("stop", "n1")
         (folder / "x.log").touch()
         parent = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-c", script, STUBS, str(folder / "x.log"), *flags),
+            *(sys.executable, "-c", script, str(folder / "x.log"), *STUBS, *flags),
             stdout=asyncio.subprocess.PIPE,
         )
         child = int(await parent.stdout.readline())
@@ -263,19 +265,19 @@ async def test_no_member_outlives_a_cluster_that_was_killed(folder):
 async def scenario_fork_server(folder, forks):
     async with cluster(folder, nodes=2, forks=forks) as supervisor:
         await eventually(lambda: all_alive(supervisor), "both are up")
-        first, second = supervisor.processes.values()
+        first, second = supervisor.cluster.processes.values()
         group = os.getpgid(first.pid)  # the fork server leads it
         os.killpg(group, signal.SIGTERM)
         await eventually(lambda: supervisor.all_exited, "the members have ended")
-        assert {first.state, second.state} == {f"exited {-signal.SIGTERM}"}
+        assert {first.state_text, second.state_text} == {f"exited {-signal.SIGTERM}"}
 
-        log = supervisor.layout.log_file(supervisor.layout.members[0])
+        log = supervisor.cluster.layout.log_file(supervisor.cluster.layout.members[0])
         log.unlink()
         log.mkdir()
         with pytest.raises(ClusterError, match=f"Is a directory: '{log}'"):
             await supervisor.execute("restart", "n1")
         await supervisor.execute("restart", "n2")
-        await eventually(lambda: supervisor.view().alive == 1, "n2 is up")
+        await eventually(lambda: supervisor.source.view().alive == 1, "n2 is up")
 
         os.kill(group, signal.SIGKILL)
         await eventually(lambda: supervisor.all_exited, "n2 has ended")
@@ -284,7 +286,7 @@ async def scenario_fork_server(folder, forks):
 
 
 def test_the_fork_server_survives_sigterm_and_its_death_is_reported(folder):
-    with contextlib.closing(ForkServer(STUBS)) as forks:
+    with contextlib.closing(ForkServer()) as forks:
         asyncio.run(scenario_fork_server(folder, forks))
 
 
@@ -311,7 +313,7 @@ def test_a_failed_start_does_not_block_the_next_one(folder, monkeypatch):
     (folder / ".cluster.json").touch()  # the disk was full
     with locked(folder):
         prepare(Options(folder, 3, 21000, False))
-    monkeypatch.setattr("miniraft.cluster.run.make_certificates", lambda _: sys.exit("interrupted"))
+    monkeypatch.setattr("miniraft.local.layout.make_certificates", lambda _: sys.exit("interrupted"))
     with pytest.raises(SystemExit), locked(folder, fresh=True):
         prepare(Options(folder, 3, 21000, True))
     monkeypatch.undo()

@@ -9,11 +9,12 @@ from click.testing import CliRunner
 from miniraft.cluster.command import command, extended
 from miniraft.cluster.control import ask, control_server
 from miniraft.cluster.extension import Extension, Running
-from miniraft.cluster.layout import WebPort
 from miniraft.cluster.page import served_page
 from miniraft.cluster.run import Options, prepare
 from miniraft.cluster.supervisor import Supervisor
-from miniraft.view.model.state import ClusterError
+from miniraft.local.cluster import LocalCluster
+from miniraft.local.layout import WebPort
+from miniraft.local.state import ClusterError
 from tests.cluster.helpers import STUBS, async_test
 from tests.support.free_ports import free_ports
 from tests.support.processes import fork_server
@@ -51,7 +52,7 @@ class Lamp(Running):
         host.record({"kind": "lamp", "on": True})
 
     async def shut_down(self):
-        self.members_at_shutdown = [process.state for process in self.host.processes.values()]
+        self.members_at_shutdown = [process.state for process in self.host.cluster.processes.values()]
 
     async def switch(self, body):
         return {"got": body.decode()}
@@ -74,11 +75,11 @@ async def test_it_runs_with_the_cluster_in_the_terminal_and_on_the_page(tmp_path
     layout = prepare(Options(tmp_path, 1, free_ports(3)[0] + 1, False))
     (tmp_path / "lamp.js").write_text("// lamp")
     lamp = Lamp(tmp_path / "lamp.js")
-    supervisor = Supervisor(layout, fork_server(STUBS), [lamp])
+    supervisor = Supervisor(LocalCluster(layout, fork_server(), STUBS), [lamp])
     async with (
         control_server(supervisor),
-        served_page(supervisor, WebPort(layout.page_port)),
-        aiohttp.ClientSession(supervisor.page_url) as session,
+        served_page(supervisor.source, WebPort(layout.page_port)),
+        aiohttp.ClientSession(supervisor.source.page_url) as session,
     ):
         await supervisor.start()
         try:

@@ -9,10 +9,12 @@ import socket
 import aiohttp
 import pytest
 
-from miniraft.cluster.layout import ClusterError, WebPort, plan
 from miniraft.cluster.page import served_page
 from miniraft.cluster.run import Options, page_place, prepare
 from miniraft.cluster.supervisor import Supervisor
+from miniraft.local.cluster import LocalCluster
+from miniraft.local.layout import WebPort, plan
+from miniraft.local.state import ClusterError
 from miniraft.view.model.records import History
 from miniraft.view.web import server as web_server
 from tests.cluster.helpers import STUBS, async_test
@@ -23,7 +25,7 @@ from tests.support.waiting import eventually
 
 
 def is_up(supervisor):
-    view = supervisor.view()
+    view = supervisor.source.view()
     return view.alive == len(view.members) and view.leader and view.events
 
 
@@ -61,13 +63,13 @@ class Page:
 @contextlib.asynccontextmanager
 async def page(folder, nodes=3, tls=False):
     layout = prepare(Options(folder / "cluster", nodes, free_ports(2 * nodes + 1)[0] + 1, tls))
-    supervisor = Supervisor(layout, fork_server(STUBS))
-    async with served_page(supervisor, WebPort(layout.page_port, chosen=True)):
+    supervisor = Supervisor(LocalCluster(layout, fork_server(), STUBS))
+    async with served_page(supervisor.source, WebPort(layout.page_port, chosen=True)):
         await supervisor.start()
         async with aiohttp.ClientSession() as session:
             try:
                 await eventually(lambda: is_up(supervisor), "all up")
-                yield Page(supervisor, supervisor.page_url, session)
+                yield Page(supervisor, supervisor.source.page_url, session)
             finally:
                 await supervisor.shut_down()
 
@@ -115,7 +117,7 @@ async def test_other_sites_and_bad_input_are_refused(folder):
                 async with browser.stream(**headers):
                     pass
             assert refused.value.status in (403, 421), headers
-        assert browser.supervisor.view().members[0].state == "running", "nobody killed it"
+        assert browser.supervisor.source.view().members[0].state == "running", "nobody killed it"
         assert (await browser.post("member", b"x" * 200_000))[0] == 413
         assert (await browser.post("member", b"nonsense"))[0] == 400
         assert (await browser.post("member", {"command": "dance", "member": "n1"}))[0] == 409
@@ -228,13 +230,13 @@ async def test_a_page_that_missed_records_gets_the_full_history_again(folder, mo
 
 
 async def served_url(supervisor, place):
-    async with served_page(supervisor, place) as why_no_page:
-        return supervisor.page_url, why_no_page
+    async with served_page(supervisor.source, place) as why_no_page:
+        return supervisor.source.page_url, why_no_page
 
 
 def test_a_port_in_use_disables_the_page_unless_it_was_chosen_explicitly(folder):
     layout = prepare(Options(folder / "cluster", 1, free_ports(3)[0] + 1, False))
-    supervisor = Supervisor(layout, fork_server(STUBS))
+    supervisor = Supervisor(LocalCluster(layout, fork_server(), STUBS))
 
     def served(**options):
         return asyncio.run(served_url(supervisor, page_place(layout, Options(folder, **options))))

@@ -141,7 +141,7 @@ def stop(learner):
 
 def forget(learner):
     long_ago = time.time() - control.IDLE_SECONDS - 1
-    os.utime(learner.site.private / "request.json", (long_ago, long_ago))
+    os.utime(learner.site.private / "control", (long_ago, long_ago))
 
 
 def delete(learner):

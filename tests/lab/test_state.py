@@ -5,7 +5,6 @@ import json
 from miniraft.lab.audit import AuditLog
 from miniraft.lab.balancer import in_rotation
 from miniraft.lab.state import Lease, read_lease, with_holder
-from miniraft.lab.tail import Tail
 
 LEASE = Lease("host_1", acquired_ms=100_000, renewed_ms=130_000, duration_ms=15_000)
 
@@ -35,18 +34,6 @@ def test_a_server_that_fails_its_first_check_is_still_in_rotation():
     statistics = "# pxname,svname,status\n" + "".join(f"apiservers,{row}\n" for row in rows)
     assert in_rotation(statistics) == {"node1", "node2"}
     assert in_rotation("") == in_rotation("<html>\nsomething else") == set()
-
-
-def test_only_new_and_complete_lines_are_read(tmp_path):
-    file = tmp_path / "log"
-    file.write_text("of the last run\n")
-    tail = Tail(file)
-    file.write_text("of the last run\none\ntw")
-    assert tail.read() == ["one"]
-    file.write_text("of the last run\none\ntwo\n")
-    assert (tail.read(), tail.read()) == (["two"], [])
-    file.write_text("rotated\n")
-    assert tail.read() == ["rotated"]
 
 
 def test_a_broken_line_of_the_audit_log_is_no_request(tmp_path):

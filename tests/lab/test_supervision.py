@@ -16,12 +16,13 @@ import pytest
 import yaml
 from cryptography import x509
 
-from miniraft.cluster import layout as layouts
-from miniraft.cluster.layout import ClusterError
 from miniraft.lab import plan as plans
 from miniraft.lab.plane import Plane
 from miniraft.lab.programs import find_programs
 from miniraft.lab.requests import Requests
+from miniraft.local import layout as layouts
+from miniraft.local.cluster import LocalCluster
+from miniraft.local.state import ClusterError
 from miniraft.view.model.requests import BadRequest
 from tests.support.free_ports import free_ports
 from tests.support.kubernetes import components, is_running
@@ -148,7 +149,7 @@ def plane_in(folder, programs):
     layout = layouts.plan(folder, 3, free_ports(6)[0], tls=True)
     plan = plans.Plan(plans.folder_in(folder), free_ports(5)[0])
     plans.save(plan)
-    return Plane(plan, programs, layout, forks=None)
+    return Plane(plan, programs, LocalCluster(layout, forks=None))
 
 
 def test_a_port_that_is_taken_is_named(tmp_path):

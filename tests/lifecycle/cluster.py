@@ -4,13 +4,14 @@ import contextlib
 import re
 import shutil
 import signal
+import sys
 from typing import NamedTuple
 
 import grpc
 
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
-from miniraft.cluster.fork_server import ForkServer
+from miniraft.local.fork_server import ForkServer
 from tests.support.free_ports import free_port
 from tests.support.waiting import retry_until, until
 
@@ -36,7 +37,7 @@ class Programs(NamedTuple):
     is_etcd: bool = False
 
 
-MINIRAFT = Programs(("-m", "miniraft"), ("-m", "miniraft.migrate.etcdutl"))
+MINIRAFT = Programs((sys.executable, "-m", "miniraft"), (sys.executable, "-m", "miniraft.migrate.etcdutl"))
 
 
 def real_etcd(folder):
@@ -143,7 +144,7 @@ class Cluster:
         self.folder, self.programs, self.disk_type, self.flags = folder, programs, disk_type, flags
         self.members = {}
         self.machines = {}  # those of former members too
-        self.forks = ForkServer("tests.lifecycle.launch")
+        self.forks = ForkServer()
         (folder / "disks").mkdir()
 
     def machine(self, name):

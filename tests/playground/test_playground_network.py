@@ -26,13 +26,11 @@ def test_one_member_grows_to_seven_and_no_further():
     tab = Tab(members=1)
     tab.leader()
     assert tab.put("kept")["ok"]
-    assert "only voter" in refusal(tab, "/member", command="remove", member="n1")
+    assert "the last member" in refusal(tab, "/member", command="remove", member="n1")
     for number in range(2, 8):
         said = tab.do("add", "").splitlines()
-        assert said[:2] == [
-            f"n{number} added",
-            f"etcdctl member add n{number} --learner --peer-urls=http://n{number}:2380",
-        ]
+        assert said[0] == f"etcdctl member add n{number} --learner --peer-urls=http://n{number}:2380"
+        assert said[-1].startswith(f"n{number} is a voter: alive {number}/{number}")
     assert len(tab.names()) == 7
     assert tab.get("n7")["text"] == "kept"
     assert "at most 7 members" in refusal(tab, "/member", command="add", member="")

@@ -2,8 +2,8 @@
 
 import subprocess
 
-from miniraft.cluster.layout import ClusterError
 from miniraft.lab.programs import find_programs
+from miniraft.local.state import ClusterError
 from tests.support.local_cluster import status
 from tests.support.requirements import require
 

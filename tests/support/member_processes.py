@@ -1,7 +1,6 @@
 """Members as separate processes, and a client that writes to them continuously."""
 
 import contextlib
-import os
 import sys
 import threading
 import time
@@ -21,7 +20,7 @@ from miniraft.pb.rpc_pb2 import (
 )
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.processes import start
+from tests.support.processes import launch
 from tests.support.waiting import retry_until
 
 _CHANNEL_OPTIONS = (
@@ -59,9 +58,7 @@ class MemberProcess:
             *("--initial-cluster-state", state, "--heartbeat-interval", "50", "--election-timeout", "500"),
             *flags,
         ]
-        environment = {key: value for key, value in os.environ.items() if not key.startswith("ETCD")}
-        with self.log_file.open("ab") as log:
-            self.process = start(command, log, environment)
+        self.process = launch(command, self.log_file)
 
     def kill(self):
         if self.process is not None:

@@ -1,46 +1,55 @@
-"""Starts member processes by forking, to avoid Python's startup time.
+"""Starts the tests' servers through the fork server of `miniraft.local`, so that none outlives the tests.
 
-A new interpreter needs half a second of processor time until it serves; a fork with the code already loaded
-needs 40 ms. From `__main__` on, both run the same code. Tests of startup itself do not use this.
+That also saves Python's startup time. A new interpreter needs half a second of processor time until it
+serves; a fork with the code already loaded needs 40 ms. From `__main__` on, both run the same code. Tests of
+startup itself do not use this.
 """
 
 import atexit
 import functools
+import os
 import signal
 import subprocess
-import sys
+import threading
 import time
 from pathlib import Path
 
-from miniraft.cluster.fork_server import ForkServer
+from miniraft.local.fork_server import MINIRAFT, ForkServer
 
-MINIRAFT = (sys.executable, "-m", "miniraft")
+_first_call = threading.Lock()
+
+
+def launch(command, log_file):
+    """Starts a program without etcd's variables, and appends its output to a file. See `start`."""
+    environment = {key: value for key, value in os.environ.items() if not key.startswith("ETCD")}
+    return _Child(command, log_file, environment)
 
 
 def start(command, log, environment):
-    """Starts a member that writes to an open log file. Returns a Popen, or an object that acts like one."""
-    if tuple(command[:3]) == MINIRAFT:
-        return _ForkedMember(command[3:], log.name)
-    return subprocess.Popen(command, stdout=log, stderr=log, env=environment)
+    """Starts a program that writes to an open log file. Returns an object that acts like a Popen."""
+    return _Child(command, log.name, os.environ if environment is None else environment)
 
 
-def fork_server(program="miniraft"):
-    """Returns this process's fork server. It exits with this process, and so do its members."""
-    return _fork_server_in(Path.cwd(), program)
+def fork_server():
+    """Returns this process's fork server. It exits with this process, and so do its children."""
+    with _first_call:  # threads start servers at the same time
+        return _fork_server_in(Path.cwd())
 
 
 @functools.cache
-def _fork_server_in(_folder, program):
-    """One for each working directory, because members inherit the fork server's."""
-    server = ForkServer(program)
+def _fork_server_in(_folder):
+    """One for each working directory, because children inherit the fork server's."""
+    server = ForkServer()
     atexit.register(server.close)
     return server
 
 
-class _ForkedMember:
-    def __init__(self, flags, log_file):
-        self._server = fork_server()  # kept, because concurrent first calls may create two servers
-        self.pid = self._server.start(flags, log_file)
+class _Child:
+    def __init__(self, command, log_file, environment):
+        self._server = fork_server()
+        self._name = command[0]
+        is_forked = tuple(command[:3]) == MINIRAFT
+        self.pid = self._server.start(command, log_file, None if is_forked else environment)
 
     @property
     def returncode(self):
@@ -53,7 +62,7 @@ class _ForkedMember:
         deadline = None if timeout is None else time.monotonic() + timeout
         while (code := self.poll()) is None:
             if deadline is not None and time.monotonic() > deadline:
-                raise subprocess.TimeoutExpired("miniraft", timeout)
+                raise subprocess.TimeoutExpired(self._name, timeout)
             time.sleep(0.005)
         return code
 

@@ -2,13 +2,12 @@
 
 import contextlib
 import http.client
-import os
 import ssl
 from dataclasses import dataclass
 from pathlib import Path
 
 from tests.support.free_ports import free_port
-from tests.support.processes import MINIRAFT, start
+from tests.support.processes import MINIRAFT, launch
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
 
@@ -64,9 +63,8 @@ def running_server(
         *flags,
     ]
     log_path = folder / "server.log"
-    environment = {key: value for key, value in os.environ.items() if not key.startswith("ETCD")}
-    with log_path.open("wb") as log:
-        process = start(command, log, environment)
+    log_path.write_bytes(b"")
+    process = launch(command, log_path)
     try:
         _wait_until_ready(process, address, tls, log_path)
         yield address

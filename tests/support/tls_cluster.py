@@ -11,7 +11,7 @@ from tests.support.certificates import Authority
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.processes import MINIRAFT, start
+from tests.support.processes import MINIRAFT, launch
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
 
@@ -76,9 +76,7 @@ class TlsCluster:
 
     def start(self, *names):
         for name in names or NAMES:
-            environment = {key: value for key, value in os.environ.items() if not key.startswith("ETCD")}
-            with (self.folder / f"{name}.log").open("ab") as log:
-                self.processes[name] = start(self.command(name), log, environment)
+            self.processes[name] = launch(self.command(name), self.folder / f"{name}.log")
 
     def kill(self, *names):
         for name in names:

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from miniraft import system
-from miniraft.cluster import layout
+from miniraft.local import layout
 from miniraft.migrate.snapshot.contents import BoltContents
 from miniraft.migrate.snapshot.export import write_snapshot
 from tests.support.etcdctl import run_ours

@@ -1,6 +1,7 @@
 """`EtcdCluster`, the cluster for users' tests: members to kill, pause and restart."""
 
 import re
+import sys
 from urllib.request import urlopen
 
 import pytest
@@ -11,6 +12,7 @@ from miniraft.pb.peer_pb2 import DescribeReply
 from miniraft.testing import EtcdCluster, ServerError
 from tests.support.etcdctl import run_ours
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
 
 
@@ -195,11 +197,58 @@ def test_bad_groups_are_refused(etcd_cluster, groups, words):
         etcd_cluster.partition(*groups)
 
 
-def test_members_that_are_still_starting_have_no_leader(monkeypatch):
+def test_members_that_are_still_starting_have_no_leader(etcd_cluster, monkeypatch):
     """They answer before they have an id, and all agree on the leader 0."""
-    cluster = EtcdCluster()
-    try:
-        monkeypatch.setattr(cluster, "_ask", lambda name, *_: DescribeReply(member_name=name))
-        assert cluster.leader is None
-    finally:
-        cluster.close()
+    monkeypatch.setattr(etcd_cluster, "_ask", lambda name, *_: DescribeReply(member_name=name))
+    assert etcd_cluster.leader is None
+
+
+# Another program ----------------------------------------------------------------------------
+@pytest.mark.programs
+@pytest.mark.slow
+@pytest.mark.parametrize(("version", "tls"), [("3.5", True), ("3.4", False)])
+def test_the_real_etcd_is_killed_paused_restarted_and_reset(version, tls):
+    with EtcdCluster(program=real_binary("etcd", old=version == "3.4"), tls=tls) as cluster:
+        client = cluster.client.within(PATIENCE_SECONDS)
+        assert client.maintenance.status().version.startswith(version)
+        assert "miniraft" not in cluster.log("n1").replace("miniraft-", "")  # but for folder and token
+        client.put("k", "v")
+        first = cluster.wait_for_leader()
+        cluster.kill(first)
+        second = cluster.wait_for_leader(other_than=first)
+        cluster.restart(first)
+        assert client.at(cluster.url(first)).get("k").text == "v"
+        with pytest.raises(ServerError, match="only miniraft cuts its links"):
+            cluster.partition([second])
+        cluster.pause(first)
+        cluster.reset()
+        client = cluster.client.within(PATIENCE_SECONDS)
+        assert client.at(cluster.url(first)).get("k") is None
+
+        client.auth.add_user("root", "secret")
+        client.auth.add_role("root")
+        client.auth.grant_role("root", "root")
+        client.auth.enable()
+        leader = cluster.wait_for_leader()
+        cluster.stop(leader)
+        cluster.wait_for_leader(other_than=leader)
+        cluster.reset()
+        assert cluster.client.within(PATIENCE_SECONDS).get("k") is None
+
+
+@pytest.mark.programs
+def test_the_real_etcd_says_which_flag_is_wrong():
+    with (
+        pytest.raises(ServerError, match="n1 exited 2: flag provided but not defined: -nosuch"),
+        EtcdCluster(1, "--nosuch", program=real_binary("etcd")),
+    ):
+        pass
+
+
+def test_a_program_that_is_missing_or_fails_is_named():
+    for missing in ("no-such-etcd", "/", []):
+        with pytest.raises(ServerError, match="there is no such program"):
+            EtcdCluster(program=missing)
+    failing = (sys.executable, "-c", "raise SystemExit('no etcd here')")
+    with pytest.raises(ServerError, match="n1 exited 1: no etcd here"), EtcdCluster(1, program=failing):
+        pass

@@ -5,11 +5,12 @@ from collections import Counter
 
 import pytest
 
+from miniraft.local.state import ClusterError
 from miniraft.pb import observer_pb2 as pb
 from miniraft.view.model import partitions
 from miniraft.view.model.model import Model
 from miniraft.view.model.records import milliseconds
-from miniraft.view.model.state import ClusterError, partition_words, quorum_words
+from miniraft.view.model.state import partition_words, quorum_words
 from miniraft.view.terminal.plain import status_line
 from miniraft.view.terminal.render import render, status_text
 
@@ -299,9 +300,9 @@ def test_groups_and_single_links(viewer):
     assert partition_words(viewer.waits()) == "cut: n1-n3"
     assert partitions.with_link(viewer.waits(), ("n1", "n3"), cut=False) == set()
     for groups, words in (
-        ([["n1"], ["1"]], "n1 is named twice"),
-        ([["n1", "n2", "n3"]], "needs two sides"),
-        ([], "needs two sides"),
+        ([["n1"], ["1"]], "n1 is in two groups"),
+        ([["n1", "n2", "n3"]], "split nothing"),
+        ([], "split nothing"),
         ([["n9"]], "no member 'n9'; use one of n1, n2, n3"),
     ):
         with pytest.raises(ClusterError, match=words):

@@ -1,10 +1,8 @@
 """The terminal view: rendering, key input and the merged event log."""
 
-import json
 import re
 
-from miniraft.cluster.events import LogTail, parse_line
-from miniraft.view.model.events import EventLog
+from miniraft.view.model.events import EventLog, moment
 from miniraft.view.model.state import Answer, ClusterView, MemberView, ViewEvent, quorum_words
 from miniraft.view.terminal.plain import agrees, status_line
 from miniraft.view.terminal.render import render
@@ -147,62 +145,18 @@ def test_escape_and_backspace_undo_input():
     assert typed("x" * 500)[1].text == "x" * 40
 
 
-def line(message, level="info", ts="2026-01-02T03:04:05.000000Z", **fields):
-    return json.dumps({"level": level, "ts": ts, "caller": "x:1", "msg": message, **fields}).encode()
+def test_events_are_merged_by_time():
+    def at(second, text):
+        return ViewEvent(moment(second), "n1", text)
 
-
-def test_which_log_lines_become_events():
-    assert parse_line("n1", line("elected leader of term 2", logger="raft", term=2)).kind == "election"
-    assert (
-        parse_line("n1", line("elected leader of term 2", logger="raft")).text == "elected leader of term 2"
-    )
-    assert parse_line("n1", line("slow disk", "warn", took="2s")).text == "slow disk took=2s"
-    assert parse_line("n1", line("ready to serve client requests")) is None
-    assert parse_line("n1", line("cannot", "fatal", error="x")).kind == "problem"
-    assert parse_line("n1", line("chatter")) is None
-    assert parse_line("n1", line("vote", "debug", logger="raft")) is None
-    assert parse_line("n1", b"   ") is None
-
-
-def test_a_malformed_log_line_is_shown_as_a_problem():
-    assert parse_line("n1", b"ValueError: oops").text == "ValueError: oops"
-    assert parse_line("n1", b'  File "x.py", line 1') is None
-    for odd in (b"[]", b"7", b'"x"', b"{}", b'{"level": 1, "ts": 2, "msg": 3}', b"\xff\xfe"):
-        assert parse_line("n1", odd).kind == "problem"
-    assert len(parse_line("n1", b"x" * 10000).text) == 1000
-
-
-def test_logs_are_merged_by_time(tmp_path):
     events = EventLog()
-    tails = [LogTail(name, tmp_path / f"{name}.log") for name in ("n1", "n2")]
-    assert [tail.read() for tail in tails] == [[], []]
-    (tmp_path / "n1.log").write_bytes(
-        line("one", "warn", ts="2026-01-01T00:00:01.000000Z")
-        + b"\n"
-        + line("three", "warn", ts="2026-01-01T00:00:03.000000Z")
-        + b'\n{"level": "info", "ts'
-    )
-    (tmp_path / "n2.log").write_bytes(line("two", "warn", ts="2026-01-01T00:00:02.000000Z") + b"\n")
-    fresh = events.add([item for tail in tails for item in tail.read()])
-    assert [(item.member, item.text) for item in fresh] == [("n1", "one"), ("n2", "two"), ("n1", "three")]
-    with (tmp_path / "n2.log").open("ab") as file:
-        file.write(line("late", "warn", ts="2026-01-01T00:00:02.500000Z") + b"\n")
-    events.add(tails[1].read())
-    assert [item.text for item in events.newest_last()] == ["one", "two", "late", "three"]
-    assert tails[0].read() == [], "an incomplete line is held back"
-
-
-def test_a_warning_that_repeats_is_shown_twice_a_minute_but_every_error(tmp_path):
-    tail = LogTail("n1", tmp_path / "n1.log")
-    entries = [
-        line(message, level, f"2026-01-01T00:00:{second:02}Z", took=second)
-        for second in range(0, 60, 10)
-        for message, level in (("slow", "warn"), ("broken", "error"))
+    assert [one.text for one in events.add([at(1, "one"), at(3, "three"), at(2, "two")])] == [
+        "one",
+        "two",
+        "three",
     ]
-    tail.file.write_bytes(b"\n".join(entries) + b"\n")
-    texts = [event.text for event in tail.read()]
-    assert [text for text in texts if text.startswith("slow")] == ["slow took=0", "slow took=30"]
-    assert len(texts) == 2 + 6
+    events.add([at(2.5, "late")])
+    assert [one.text for one in events.newest_last()] == ["one", "two", "late", "three"]
 
 
 def test_steady_writes_do_not_push_out_other_events():
@@ -214,13 +168,3 @@ def test_steady_writes_do_not_push_out_other_events():
         True,
         True,
     )
-
-
-def test_existing_log_lines_are_skipped_and_a_truncated_log_is_reread(tmp_path):
-    file = tmp_path / "n1.log"
-    file.write_bytes(line("old", "warn") + b"\n")
-    tail = LogTail("n1", file)
-    assert tail.read() == []
-    file.write_bytes(line("new", "warn")[:-1] + b"}\n")
-    file.write_bytes(line("n", "warn") + b"\n")
-    assert [item.text for item in tail.read()] == ["n"]

@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from miniraft.cluster.layout import ClusterError, as_typed
 from miniraft.lab.drills import control
 from miniraft.lab.drills import site as sites
+from miniraft.local.layout import as_typed
+from miniraft.local.state import ClusterError
 from miniraft.program import run_command
 from miniraft.progress import show_step
 

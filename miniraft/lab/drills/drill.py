@@ -10,8 +10,8 @@ import shutil
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, ClassVar
 
-from miniraft.cluster.layout import ClusterError
 from miniraft.lab.drills import control, exercises
+from miniraft.local.state import ClusterError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -4,99 +4,100 @@ Like the real one, it reads every file in a manifests folder whose name does not
 pod again when its meaning changes or the member exits, and stops it when the file is gone or invalid. It runs
 no probes. It also keeps Kubernetes' own programs running, which have no manifest here.
 
-`control.py` is the other end, and describes the files through which the two talk.
+`control.py` is the other end.
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
+import os
 import shutil
 import signal
-import sys
 import time
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from miniraft import system
-from miniraft.cluster.fork_server import ForkServer
-from miniraft.cluster.layout import ClusterError
-from miniraft.lab import launch
 from miniraft.lab.drills import control
 from miniraft.lab.drills.control import ContainerStatus
 from miniraft.lab.drills.pod import MAX_MANIFEST_BYTES, ManifestError, Pod, data_inode, read_pod
-from miniraft.lab.drills.site import load, write_json
+from miniraft.lab.drills.site import load
+from miniraft.local.control import ADDRESS_FILE, serving
+from miniraft.local.fork_server import MINIRAFT, ForkServer
+from miniraft.local.process import Process, RestartPolicy
+from miniraft.local.state import ClusterError, State
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from miniraft.lab.drills.site import EtcdNode, Site
 
 ROUND_SECONDS = 0.1
-GRACE_SECONDS = 10.0  # after which a process that does not stop is killed
-MAX_BACK_OFF_SECONDS = 8.0  # the real kubelet waits up to five minutes
+RESTART = RestartPolicy(1.0, 8.0)  # the real kubelet waits up to five minutes
 MAX_MANIFESTS = 20  # in one folder
 
 
 class Container:
-    """Keeps one process running with the arguments that `want` gave last."""
+    """Keeps one process running with the command that `want` gave last."""
 
-    def __init__(self, site: Site, name: str, forks: ForkServer) -> None:
+    def __init__(
+        self, site: Site, name: str, forks: ForkServer, environment: Mapping[str, str] | None = None
+    ) -> None:
         self.site = site
         self.name = name
-        self._forks = forks
+        self.process = Process(
+            name, self._next_command, site.log_file(name), forks, environment=environment, policy=RESTART
+        )
         self._spec: str | None = None  # None: nothing is to run
-        self._arguments: Sequence[str] = ()
-        self._pid: int | None = None
-        self._kill_at: float | None = None  # set while it is being stopped
-        self._start_at = 0.0
+        self._command: Sequence[str] = ()
         self._exits = 0
         self._error = ""
 
-    def want(self, spec: str | None, arguments: Sequence[str] = ()) -> None:
+    def want(self, spec: str | None, command: Sequence[str] = ()) -> None:
         """Sets what is to run. A process that was started from another `spec` is stopped first."""
-        self._arguments = arguments
+        self._command = command
         if spec != self._spec:
             self._spec, self._exits, self._error = spec, 0, ""
             self.restart()
 
     def restart(self) -> None:
         """Stops the process, if there is one, and starts the next without delay."""
-        self.retry()
-        if self._pid is not None and self._kill_at is None:
-            self.note("stopping the container")
-            self._kill_at = time.monotonic() + GRACE_SECONDS
-            self._forks.send(self._pid, signal.SIGTERM)
+        process = self.process
+        if process.state.is_changed_by("stop") and not process.is_ending:
+            if process.state.is_alive:
+                self.note("stopping the container")
+            process.stop()
 
     def retry(self) -> None:
         """Ends the wait after a failure."""
-        self._start_at = 0.0
+        if self.process.state is State.RESTARTING:
+            self.process.schedule()
 
     def step(self) -> None:
         """Notices an exit, and starts or kills the process when that is due."""
-        if self._pid is not None:
-            if (code := self._forks.exit_code(self._pid)) is not None:
-                if self._kill_at is None:
-                    self._fail(f"was killed by signal {-code}" if code < 0 else f"exited with code {code}")
-                self._pid = self._kill_at = None
-            elif self._kill_at is not None and time.monotonic() > self._kill_at:
-                self._forks.send(self._pid, signal.SIGKILL)
-        if self._pid is None and self._spec is not None and time.monotonic() >= self._start_at:
-            try:
-                self._set_up()
-                self.note("starting the container")
-                self._pid = self._forks.start(self._arguments, self.site.log_file(self.name))
-            except (OSError, ClusterError, ManifestError) as error:
-                self._fail(f"cannot start: {error}")
+        failure = self.process.poll()
+        if self._spec is not None and self.process.state in (State.STOPPED, State.KILLED):
+            self.process.schedule()
+            failure = self.process.poll()
+        if failure:
+            code, error, delay_seconds = failure
+            if code is None:
+                self._error = f"cannot start: {error}"
+            else:
+                self._error = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
+            self._exits += 1
+            self.note(f"the container {self._error}; next attempt in {delay_seconds:g} s")
 
     def status(self) -> ContainerStatus:
         """Returns the state, in the words of `kubectl get pods`."""
-        if self._pid is not None:
-            state = control.RUNNING if self._kill_at is None else control.CHANGING
+        if self.process.state.is_alive:
+            state = control.CHANGING if self.process.is_ending else control.RUNNING
         else:
             state = control.ABSENT if self._spec is None else control.FAILING
-        return ContainerStatus(state, self._pid, self._exits, self._error)
+        return ContainerStatus(state, self.process.pid, self._exits, self._error)
 
     def note(self, text: str) -> None:
         """Adds a line of the kubelet's to the container's log."""
@@ -107,12 +108,13 @@ class Container:
     def _set_up(self) -> None:
         """Prepares the files for a start."""
 
-    def _fail(self, error: str) -> None:
-        delay_seconds = min(2 ** min(self._exits, 10), MAX_BACK_OFF_SECONDS)
-        self._exits += 1
-        self._error = error
-        self._start_at = time.monotonic() + delay_seconds
-        self.note(f"the container {error}; next attempt in {delay_seconds:g} s")
+    def _next_command(self) -> Sequence[str]:
+        try:
+            self._set_up()
+        except (OSError, ManifestError) as error:
+            raise ClusterError(str(error)) from None
+        self.note("starting the container")
+        return self._command
 
 
 class StaticPod(Container):
@@ -134,7 +136,7 @@ class StaticPod(Container):
             self._apply(files)
         self._seen = files
         super().step()
-        if self._pod and self._pid and not self._data_inode:
+        if self._pod and self.process.pid and not self._data_inode:
             self._data_inode = data_inode(self._pod)
 
     def status(self) -> ContainerStatus:
@@ -185,7 +187,7 @@ class StaticPod(Container):
             ]
         for warning in self._warnings:
             self.note(warning)
-        self.want(*((self._pod.spec, self._pod.arguments) if self._pod else (None, ())))
+        self.want(*((self._pod.spec, [*MINIRAFT, *self._pod.arguments]) if self._pod else (None, ())))
 
     def _set_up(self) -> None:
         if self._pod is None:
@@ -205,54 +207,53 @@ class StaticPod(Container):
 class Kubelet:
     """Runs the containers of a drill until it is told to end, or nobody has asked for a long time."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: Site, forks: ForkServer) -> None:
         self._site = site
-        self._members = ForkServer()
-        self._others: ForkServer | None = None
+        self._forks = forks
         self._containers: dict[str, Container] = {
-            node.name: StaticPod(site, node, self._members) for node in site.nodes
+            node.name: StaticPod(site, node, forks) for node in site.nodes
         }
-        self._request_id = ""
-        self._published: dict[str, Any] = {}
+        self._address_file = site.private / ADDRESS_FILE
+        self._round = asyncio.Event()  # set for a moment after each
 
-    def run(self) -> None:
-        """Blocks until the end, and then kills all processes."""
-        try:
-            while (request := control.read_request(self._site)) is not None:
-                if request.id != self._request_id:
-                    self._serve(request)
+    async def run(self) -> None:
+        """Returns at the end; the processes end with the fork server."""
+        stop = asyncio.Event()
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+        async with serving(self._site.private, self._answer):
+            while not stop.is_set() and self._is_wanted():
                 for container in self._containers.values():
                     container.step()
-                self._publish()
-                time.sleep(ROUND_SECONDS)
-        finally:
-            for forks in filter(None, (self._others, self._members)):
-                forks.close()
+                self._round.set()
+                self._round.clear()
+                await asyncio.sleep(ROUND_SECONDS)
 
-    def _serve(self, request: control.Request) -> None:
-        self._request_id = request.id
-        for name, command in control.read_programs(self._site).items():
+    def _is_wanted(self) -> bool:
+        try:
+            return time.time() - self._address_file.stat().st_mtime < control.IDLE_SECONDS
+        except OSError:
+            return False
+
+    async def _answer(self, request: dict[str, Any], _report: Callable[[str], None]) -> dict[str, Any]:
+        os.utime(self._address_file)
+        for name, (environment, *command) in control.read_programs(self._site).items():
             if name not in self._containers:
-                self._others = self._others or ForkServer(launch.__name__)
-                self._containers[name] = Container(self._site, name, self._others)
+                self._containers[name] = Container(self._site, name, self._forks, json.loads(environment))
                 self._containers[name].want(name, command)
         for name, container in self._containers.items():
-            if name in request.restart:
+            if name in request["restart"]:
                 container.restart()
-            elif request.retry:
+            elif request["retry"]:
                 container.retry()
-
-    def _publish(self) -> None:
-        containers = {name: container.status()._asdict() for name, container in self._containers.items()}
-        report = {"request": self._request_id, "containers": containers}
-        if report != self._published:
-            with contextlib.suppress(OSError):  # a full disk, or the folder is being deleted
-                write_json(self._site.private / control.REPORT_FILE, report)
-                self._published = report
+        while True:
+            await self._round.wait()
+            found = {name: container.status() for name, container in self._containers.items()}
+            if all(one.state != control.CHANGING for one in found.values()):
+                return {"containers": {name: one._asdict() for name, one in found.items()}}
 
 
 def main(folder: str) -> None:
     """Runs the kubelet of the drill in a folder."""
     system.set_title(("miniraft drill: kubelet of", folder))
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    Kubelet(load(Path(folder))).run()
+    with contextlib.closing(ForkServer()) as forks:
+        asyncio.run(Kubelet(load(Path(folder)), forks).run())

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import yaml
 
-from miniraft.cluster.layout import HOST
+from miniraft.local.layout import HOST
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

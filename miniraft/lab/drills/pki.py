@@ -14,8 +14,8 @@ from miniraft.certs.chains import SERVER, allows
 from miniraft.certs.folder import Folder
 from miniraft.certs.hosts import LOCAL_HOSTS, CertificateNames
 from miniraft.certs.issue import CLIENT_USAGES, MEMBER_USAGES, Issuer, make_authority, make_leaf, new_key
-from miniraft.cluster.layout import HOST
 from miniraft.lab.pki import write_certificates
+from miniraft.local.layout import HOST
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -8,7 +8,6 @@ import shutil
 from typing import TYPE_CHECKING
 
 from miniraft.certs import CertificateError
-from miniraft.cluster.layout import ClusterError
 from miniraft.errors import EtcdError
 from miniraft.lab.drills import control
 from miniraft.lab.drills.drill import Drill, find_drill
@@ -16,6 +15,7 @@ from miniraft.lab.drills.judge import Judge, Unsolved
 from miniraft.lab.drills.pki import write_pki
 from miniraft.lab.drills.site import PORTS_PER_NODE, PRIVATE, Site, choose_base_port
 from miniraft.lab.programs import find_programs
+from miniraft.local.state import ClusterError
 from miniraft.program import module_command
 
 if TYPE_CHECKING:

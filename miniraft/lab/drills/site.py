@@ -14,12 +14,12 @@ from __future__ import annotations
 
 import json
 import os
-import socket
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.cluster.layout import HOST, MAX_PORT, ClusterError
+from miniraft.local.layout import HOST, MAX_PORT, why_taken
+from miniraft.local.state import ClusterError
 
 if TYPE_CHECKING:
     from miniraft.lab.node import Node
@@ -172,10 +172,5 @@ def choose_base_port(wanted: int | None, count: int) -> int:
 
 
 def _problem_with(port: int) -> str:
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((HOST, port))
-        except OSError as error:
-            return f"port {port} cannot be used: {error.strerror}"
-    return ""
+    why = why_taken(port)
+    return why and f"port {port} cannot be used: {why}"

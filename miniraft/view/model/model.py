@@ -9,19 +9,28 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
+from miniraft.local.membership import Member, Standing
+from miniraft.local.partitions import link
 from miniraft.pb.observer_pb2 import LEADER
 from miniraft.view.model import partitions, records, roster
 from miniraft.view.model.elections import RaftState
 from miniraft.view.model.events import CausalOrder, EventLog, moment
 from miniraft.view.model.records import History
 from miniraft.view.model.sentences import ROLES
-from miniraft.view.model.state import ClusterView, MemberView, ViewEvent, partition_words, printable
+from miniraft.view.model.state import (
+    ClusterView,
+    MemberView,
+    ViewEvent,
+    partition_words,
+    printable,
+    quorum_words,
+)
 from miniraft.view.model.track import Track
 from miniraft.view.model.writes import Writes
 
 if TYPE_CHECKING:
+    from miniraft.local.partitions import Links
     from miniraft.pb.observer_pb2 import ObserveResponse, State
-    from miniraft.view.model.partitions import Links
     from miniraft.view.model.records import Record
     from miniraft.view.model.roster import Listed
 
@@ -105,7 +114,7 @@ class Model:
     def cut(self, links: Links, now_ms: float, *, is_network: bool = True) -> None:
         """Takes the links that the source has cut. Unless it is the network, members tell later changes."""
         self._is_told_links = is_network
-        self._change_links(frozenset(partitions.link(*ends) for ends in links), now_ms)
+        self._change_links(frozenset(link(*ends) for ends in links), now_ms)
         self._reported = self.links, now_ms
 
     def note(self, event: ViewEvent) -> None:
@@ -156,6 +165,22 @@ class Model:
             members.append(self._member_view(track, number, listed.get(track.name)))
         view = ClusterView("", tuple(members), self.events.newest_last(), links=tuple(sorted(self.links)))
         return view._replace(sides=partitions.sides(view))
+
+    def standing(self) -> Standing:
+        """Returns what a change of members goes by."""
+        view, members = self.view(), []
+        for one in self.members:
+            seen = view.member(one.name)
+            known = (
+                seen.has_started,
+                seen.is_alive,
+                seen.leader,
+                seen.answer.applied_index if seen.answer else 0,
+            )
+            members.append(Member(one.id, one.name, one.peer_urls, one.is_learner, *known))
+        return Standing(
+            tuple(members), view.leader.name if view.leader else "", self.links, quorum_words(view)
+        )
 
     def advance(self, now_ms: float) -> list[ViewEvent]:
         """Records all that has changed, and returns the new events in order."""
@@ -329,15 +354,15 @@ class Model:
     def _follow_links(self, now_ms: float) -> None:
         """A link is cut if a member at one end says so, and stays as it was while neither answers."""
         names = {member.name for member in self.members}
-        links = {link for link in self.links if not names or names.issuperset(link)}
+        links = {ends for ends in self.links if not names or names.issuperset(ends)}
         if self._is_told_links:
             self._change_links(frozenset(links), now_ms)
             return
         answering = [(track, state) for track, state in self._answering() if track.name in names]
-        links = {link for link in links if not any(track.name in link for track, _ in answering)}
+        links = {ends for ends in links if not any(track.name in ends for track, _ in answering)}
         for track, state in answering:
             peers = {self.name_of(member.id) for member in state.members if member.is_cut} & names
-            links |= {partitions.link(track.name, peer) for peer in peers}
+            links |= {link(track.name, peer) for peer in peers}
         if links != self._reported[0]:
             self._reported = frozenset(links), now_ms
         if now_ms - self._reported[1] >= 3 * self._hold_ms:  # until all members have told of one change

@@ -2,28 +2,17 @@
 
 from __future__ import annotations
 
-from itertools import combinations, product
 from typing import TYPE_CHECKING
 
-from miniraft.view.model.state import ClusterError, Side
+from miniraft.local.partitions import between, link
+from miniraft.local.state import ClusterError
+from miniraft.view.model.state import Side
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from miniraft.local.partitions import Link, Links
     from miniraft.view.model.state import ClusterView
-
-Link = tuple[str, str]  # two names, sorted
-Links = frozenset[Link]
-
-
-def link(one: str, other: str) -> Link:
-    """Returns the link between two members."""
-    return (one, other) if one < other else (other, one)
-
-
-def peers_of(name: str, links: Links) -> set[str]:
-    """Returns the members that one is cut off from."""
-    return {one if other == name else other for one, other in links if name in (one, other)}
 
 
 def parse_groups(words: Sequence[str]) -> list[list[str]]:
@@ -34,16 +23,7 @@ def parse_groups(words: Sequence[str]) -> list[list[str]]:
 def between_groups(view: ClusterView, groups: Sequence[Sequence[str]]) -> Links:
     """Returns the links between the groups; members not named form one more. Raises ClusterError."""
     named = [[_name(view, text) for text in group] for group in groups]
-    everyone = [name for group in named for name in group]
-    for name in everyone:
-        if everyone.count(name) > 1:
-            raise ClusterError(f"{name} is named twice; put each member into one group")
-    rest = [member.name for member in view.members if member.is_listed and member.name not in everyone]
-    pairs = combinations([*named, rest], 2)
-    links = frozenset(link(*ends) for one, other in pairs for ends in product(one, other))
-    if not links:
-        raise ClusterError("a partition needs two sides; name some of the members, such as: partition n1")
-    return links
+    return between(named, [member.name for member in view.members if member.is_listed])
 
 
 def with_link(view: ClusterView, ends: Link, *, cut: bool) -> Links:

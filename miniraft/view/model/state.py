@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.local.state import ClusterError
 from miniraft.raft.quorum import majority
 
 if TYPE_CHECKING:
     from miniraft.view.model.elections import Step
-
-
-class ClusterError(Exception):
-    """An error of a command for a cluster. The message says what is wrong and what to do."""
 
 
 class Answer(NamedTuple):
@@ -113,19 +110,6 @@ class ClusterView(NamedTuple):
             advice = f"use one of {names}" if names else "no member has answered yet"
             raise ClusterError(f"there is no member {text!r}; {advice}")
         return found[0]
-
-    def check_removal(self, name: str) -> list[MemberView]:
-        """Returns the voters that would remain. Raises ClusterError unless a majority of them runs."""
-        others = [one for one in self.members if one.is_voter and one.name != name]
-        running = sum(one.state == "running" or one.is_alive for one in others)
-        if not others:
-            raise ClusterError(f"{name} is the only voter; add another first")
-        if running < majority(len(others)):
-            raise ClusterError(
-                f"without {name}, only {running} of {len(others)} voters would run, which is no majority; "
-                "restart the others first, or remove one that is down"
-            )
-        return others
 
     @property
     def voters(self) -> int:

@@ -1,4 +1,4 @@
-"""The part of a source that talks to real members: follows them, partitions them, sends puts and gets."""
+"""The part of a source that talks to real members: follows them, and sends puts and gets."""
 
 from __future__ import annotations
 
@@ -10,16 +10,15 @@ from miniraft.client.transport import RpcFailure
 from miniraft.view.model.model import Model
 from miniraft.view.model.requests import refused_answer
 from miniraft.view.sources.caller import NEEDS_LOGIN, Caller
-from miniraft.view.sources.cutter import Cutter
 from miniraft.view.sources.member_client import MemberClient
 from miniraft.view.sources.source import Source
 from miniraft.view.sources.tracker import Tracker, in_background
 
 if TYPE_CHECKING:
-    from miniraft.view.model.partitions import Links
     from miniraft.view.model.requests import KeyAnswer, KeyRequest
     from miniraft.view.model.state import MemberView
     from miniraft.view.sources.caller import Access
+    from miniraft.view.sources.source import Offer
 
 ADVANCE_SECONDS = 0.05
 
@@ -27,16 +26,12 @@ ADVANCE_SECONDS = 0.05
 class LiveSource(Source):
     """Between `start` and `shut_down`, it follows the URLs given to `tracker`, and those they lead to."""
 
-    def __init__(self, access: Access) -> None:
-        super().__init__(Model())
+    def __init__(self, access: Access, offer: Offer) -> None:
+        super().__init__(Model(), lambda: round(time.time() * 1000, 3), self._exchange, offer)
         self.caller = Caller(access)
-        self.cutter = Cutter(self, self.caller)
-        self.tracker = Tracker(self, self.caller, self.cutter)
+        self.tracker = Tracker(self, self.caller)
         self._client = MemberClient(access.tls)
         self._advancing: asyncio.Task[None] | None = None
-
-    def now_ms(self) -> float:
-        return round(time.time() * 1000, 3)
 
     async def start(self) -> None:
         """Starts to advance the model regularly."""
@@ -51,10 +46,7 @@ class LiveSource(Source):
             self._advancing.cancel()
             await asyncio.wait({self._advancing})
 
-    async def cut(self, links: Links) -> None:
-        await self.cutter.cut(links)
-
-    async def exchange(
+    async def _exchange(
         self, member: MemberView, request: KeyRequest, dial_timeout_seconds: float | None
     ) -> KeyAnswer:
         metadata = self.caller.metadata

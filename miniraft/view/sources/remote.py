@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import shlex
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from miniraft.view.model.state import ClusterError
+from miniraft.local.state import ClusterError
 from miniraft.view.sources.live import LiveSource
+from miniraft.view.sources.source import Offer
 from miniraft.view.sources.tracker import explained
 
 if TYPE_CHECKING:
@@ -24,18 +25,18 @@ class Remote(LiveSource):
     """`compose` is the start of a command of Docker Compose, if that runs the members, else empty."""
 
     def __init__(self, urls: Sequence[str], access: Access, compose: Sequence[str] = ()) -> None:
-        super().__init__(access)
+        super().__init__(access, Offer())
         self._urls = urls
         self._compose = shlex.join(compose)
         view = "miniraft view"
         if compose:
-            self.kind, view = "compose", f"{self._compose} exec view miniraft view"
-            self.commands = {
+            self.offer.kind, view = "compose", f"{self._compose} exec view miniraft view"
+            self.offer.commands = {
                 name: f"{self._compose} {word} {{name}}" for name, word in _COMPOSE_WORDS.items()
             }
-        self._process_commands = self.commands
+            self.offer.facts = {"etcdctl": f"{self._compose} exec view etcdctl-py"}
+        self._process_commands = self.offer.commands
         self._network_commands = {"partition": f"{view} partition {{groups}}", "heal": f"{view} heal"}
-        self.can = ("key", "writer")
 
     async def start(self) -> None:
         for url in self._urls:
@@ -46,12 +47,9 @@ class Remote(LiveSource):
         states = [state for member in self.model.members if (state := self.model.state_of(member.name))]
         if states:
             allowed = any(state.allows_partitions for state in states)
-            self.can = ("partition", "key", "writer") if allowed else ("key", "writer")
-            self.commands = self._process_commands | (self._network_commands if allowed else {})
+            self.offer.can = ("partition", "key", "writer") if allowed else ("key", "writer")
+            self.offer.commands = self._process_commands | (self._network_commands if allowed else {})
         super().advance()
-
-    def facts(self) -> dict[str, Any]:
-        return {"etcdctl": f"{self._compose} exec view etcdctl-py"} if self._compose else {}
 
     async def look(self, *, may_wait: bool) -> None:
         """Waits until every member that can be found has answered or failed.

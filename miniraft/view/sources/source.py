@@ -2,41 +2,57 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from miniraft.local.state import ClusterError
 from miniraft.view.model.events import moment
-from miniraft.view.model.state import ClusterError, ViewEvent
+from miniraft.view.model.state import ViewEvent
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from pathlib import Path
 
+    from miniraft.local.partitions import Links
     from miniraft.view.model.model import Model
-    from miniraft.view.model.partitions import Links
-    from miniraft.view.model.requests import KeyAnswer, KeyRequest
-    from miniraft.view.model.state import ClusterView, MemberView
+    from miniraft.view.model.state import ClusterView
+    from miniraft.view.sources.members import Exchange
+
+
+@dataclass
+class Offer:
+    """What whoever runs the members lets the user do, and adds to the view. By default, puts and gets."""
+
+    kind: str = "view"  # cluster, compose, view or playground
+    # Of kill, stop, pause, resume, restart, add, remove, replace, partition, key and writer
+    can: tuple[str, ...] = ("key", "writer")
+    execute: Callable[[str, str], Awaitable[str]] | None = None  # see `Source.execute`
+    cut: Callable[[Links], Awaitable[None]] | None = None  # see `Source.cut`
+    commands: dict[str, str] = field(default_factory=dict)  # what to type for each: a shell line with {name}
+    folder: str = ""  # with the members' data, as the user would type it
+    facts: dict[str, Any] = field(default_factory=dict)  # for the page's first message, see `Session.hello`
+    start_line: Callable[[str], str] | None = None  # the shell line that runs a member
+    lines: Callable[[], list[str]] = list  # for the terminal, below the members
+    opening_lines: Callable[[], list[str]] = list  # the first of the plain output
+    # Additions to the page, by the path of their URL
+    files: dict[str, Path] = field(default_factory=dict)
+    modules: list[str] = field(default_factory=list)  # the files that the page imports
+    posts: dict[str, Callable[[bytes], Awaitable[dict[str, Any]]]] = field(default_factory=dict)
 
 
 class Source:
-    """Feeds a model, and carries out what the user asks for. A subclass overrides what it can do."""
+    """A model with its clock and its observers. Whoever feeds the model calls `advance`.
 
-    kind = "view"  # cluster, compose, view or playground
-    # Of kill, stop, pause, resume, restart, add, remove, replace, partition, key and writer
-    can: tuple[str, ...] = ()
+    `now_ms` returns the time of the model, in milliseconds since the epoch.
+    """
 
-    def __init__(self, model: Model) -> None:
+    def __init__(self, model: Model, now_ms: Callable[[], float], exchange: Exchange, offer: Offer) -> None:
         self.model = model
+        self.now_ms = now_ms
+        self.exchange = exchange
+        self.offer = offer
         self.observers: list[Callable[[list[ViewEvent]], None]] = []  # `advance` passes them the new events
-        self.commands: dict[str, str] = {}  # what to type for each: a shell line with {name}
         self.page_url = ""
-        # Additions to the page, by the path of their URL
-        self.files: dict[str, Path] = {}
-        self.modules: list[str] = []  # the files that the page imports
-        self.posts: dict[str, Callable[[bytes], Awaitable[dict[str, Any]]]] = {}
-
-    def now_ms(self) -> float:
-        """Returns the time of the model, in milliseconds since the epoch."""
-        raise NotImplementedError
 
     def advance(self) -> None:
         """Lets the model record what has changed, and calls the observers."""
@@ -50,37 +66,19 @@ class Source:
 
     def view(self) -> ClusterView:
         """Returns the current state of the cluster."""
-        return self.model.view()._replace(page_url=self.page_url)
-
-    def facts(self) -> dict[str, Any]:
-        """Returns fields for the page's first message, see `Session.hello`."""
-        return {}
-
-    def start_line(self, name: str) -> str:  # noqa: ARG002
-        """Returns the shell line that runs a member, if known."""
-        return ""
-
-    def lines(self) -> list[str]:
-        """Returns further lines for the terminal, shown below the members."""
-        return []
-
-    def opening_lines(self) -> list[str]:
-        """Returns the first lines of the plain output."""
-        return []
+        return self.model.view()._replace(folder=self.offer.folder, page_url=self.page_url)
 
     async def execute(self, command: str, name: str) -> str:
-        """Carries out a command for a member, and returns a text with the result. Raises ClusterError."""
-        if command in self.commands:
-            line = self.commands[command].replace("{name}", self.view().member(name).name)
+        """Has a command for a member carried out, and returns a text with the result. Raises ClusterError."""
+        if self.offer.execute:
+            return await self.offer.execute(command, name)
+        if command in self.offer.commands:
+            line = self.offer.commands[command].replace("{name}", self.view().member(name).name)
             raise ClusterError(f"the view does not run the members; type this in a shell: {line}")
         raise ClusterError(f"the view does not run the members, so it cannot {command!r} one")
 
-    async def cut(self, links: Links) -> None:  # noqa: ARG002
-        """Cuts these links and mends all others. Returns when the model shows it. Raises ClusterError."""
-        raise ClusterError("this cluster cannot be partitioned")
-
-    async def exchange(
-        self, member: MemberView, request: KeyRequest, dial_timeout_seconds: float | None
-    ) -> KeyAnswer:
-        """Sends a put or get, see `Exchange` in members.py."""
-        raise NotImplementedError
+    async def cut(self, links: Links) -> None:
+        """Has these links cut and all others mended. Returns when the model shows it. Raises ClusterError."""
+        if self.offer.cut is None:
+            raise ClusterError("this cluster cannot be partitioned")
+        await self.offer.cut(links)

@@ -17,11 +17,10 @@ from miniraft.view.model.track import from_status
 from miniraft.view.sources.caller import NEEDS_LOGIN
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import Awaitable, Callable, Coroutine
 
     from miniraft.client.transport import Stream
     from miniraft.view.sources.caller import Caller
-    from miniraft.view.sources.cutter import Cutter
     from miniraft.view.sources.source import Source
 
 SILENT_SECONDS = 1.0  # a member sends at least four times as often
@@ -68,12 +67,13 @@ class Target:
 class Tracker:
     """One task for each URL. It observes the member there, or else polls its status."""
 
-    def __init__(self, source: Source, caller: Caller, cutter: Cutter) -> None:
+    def __init__(self, source: Source, caller: Caller) -> None:
         self.targets: dict[str, Target] = {}
+        # Gets each state with the member's name and URL, and returns whether it has changed the member since
+        self.is_outdated: Callable[[str, str, observer_pb2.State], Awaitable[bool]] | None = None
         self._source = source
         self._model = source.model
         self._caller = caller
-        self._cutter = cutter
         self._said: set[tuple[str, str]] = set()
 
     def follow(self, url: str, member_id: int = 0) -> None:
@@ -143,8 +143,8 @@ class Tracker:
             while message is not None:
                 response = observer_pb2.ObserveResponse.FromString(message)
                 name = self._identify(target, response.state)
-                if await self._cutter.catch_up(name, target.url, response.state):
-                    return  # what the stream holds is from before that
+                if self.is_outdated and await self.is_outdated(name, target.url, response.state):
+                    return  # what the stream holds is from before the change
                 self._take(target, response, is_first=is_first)
                 is_first, message = False, await self._receive(target, stream)
         finally:

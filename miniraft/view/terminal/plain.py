@@ -71,7 +71,7 @@ class PlainOutput:
         self.line("stopped")
 
     def _write_members(self) -> None:
-        for line in self._source.opening_lines():
+        for line in self._source.offer.opening_lines():
             self.line(line)
         if self._source.page_url:
             self.line(f"web url={self._source.page_url}")

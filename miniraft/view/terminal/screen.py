@@ -12,7 +12,7 @@ import termios
 import tty
 from typing import TYPE_CHECKING
 
-from miniraft.view.model.state import ClusterError
+from miniraft.local.state import ClusterError
 from miniraft.view.terminal.render import HELP, VIEWER_HELP, render
 from miniraft.view.web.session import carry_out
 
@@ -134,8 +134,8 @@ class Screen:
             typed=self._typed.text,
             message=self._typed.hint or self._message,
             colour="NO_COLOR" not in os.environ,
-            more=self._source.lines(),
-            help_=HELP if "kill" in self._source.can else VIEWER_HELP,
+            more=self._source.offer.lines(),
+            help_=HELP if "kill" in self._source.offer.can else VIEWER_HELP,
         )
         if self._drawn in (None, (size, lines)):
             return

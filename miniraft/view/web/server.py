@@ -21,8 +21,8 @@ from typing import TYPE_CHECKING
 
 from aiohttp import WSCloseCode, web
 
+from miniraft.local.state import ClusterError
 from miniraft.view.model.requests import BadRequest
-from miniraft.view.model.state import ClusterError
 from miniraft.view.sources.counted_writes import PERIOD_SECONDS
 from miniraft.view.sources.member_client import MAX_WAITING_REQUESTS
 from miniraft.view.web.guard import protecting_headers, refusal, valid_names
@@ -66,7 +66,9 @@ class PageServer:
         self._posts: dict[str, asyncio.Future[web.Response]] = {}  # by Idempotency-Key, oldest first
         self._writing: asyncio.Task[None] | None = None
         self._writes: set[asyncio.Task[None]] = set()
-        files = {f"/{file.name}": file for file in _FILES.iterdir() if file.suffix in _TYPES} | source.files
+        files = {
+            f"/{file.name}": file for file in _FILES.iterdir() if file.suffix in _TYPES
+        } | source.offer.files
         files["/"] = files.pop("/index.html")
         self._files = {path: (file.read_bytes(), _TYPES[file.suffix]) for path, file in files.items()}
 

@@ -4,7 +4,7 @@ To the page, first `hello` with the whole state, then `news` with each change. B
 (records.py) and the state of the `writer`. `hello` also has:
 
 source    cluster, compose, view or playground
-can       what the source carries out, see `Source.can`
+can       what the source carries out, see `Offer.can`
 commands  {command: a shell line with {name}}: what to type, also for commands that are not in `can`
 detail    full, or status if the members tell only that: then there are no raft, pulse or log records
 modules   the URLs of further ES modules
@@ -26,17 +26,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from miniraft.local.state import ClusterError
 from miniraft.view.model import partitions, requests
 from miniraft.view.model.records import request_record
 from miniraft.view.model.requests import ANY, BadRequest, KeyAnswer, LinkChange
-from miniraft.view.model.state import ClusterError, partition_words
+from miniraft.view.model.state import partition_words
 from miniraft.view.sources.counted_writes import CountedWrites
 from miniraft.view.sources.members import Members
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from miniraft.view.model.partitions import Links
+    from miniraft.local.partitions import Links
     from miniraft.view.model.records import Record
     from miniraft.view.model.requests import KeyRequest
     from miniraft.view.sources.source import Source
@@ -54,14 +55,14 @@ class Session:
             "/key": self._key,
             "/writer": self._switch_writer,
             "/sequence": self._sequence,
-        } | source.posts
+        } | source.offer.posts
         self._source = source
         self._members = Members(source.view, source.exchange, lambda: source.now_ms() / 1000)
 
     def abilities(self) -> dict[str, Any]:
         """Returns the fields of `hello` that may change, after which a page needs a new one."""
         source = self._source
-        return {"can": list(source.can), "detail": "full" if source.model.is_detailed else "status"}
+        return {"can": list(source.offer.can), "detail": "full" if source.model.is_detailed else "status"}
 
     def hello(self) -> dict[str, Any]:
         """Returns a page's first message."""
@@ -71,16 +72,16 @@ class Session:
                 "number": one.number,
                 "name": one.name,
                 "url": one.client_url,
-                "start": source.start_line(one.name),
+                "start": source.offer.start_line(one.name) if source.offer.start_line else "",
             }
             for one in source.view().members
         ]
         return {
             "type": "hello",
-            "source": source.kind,
+            "source": source.offer.kind,
             **self.abilities(),
-            "commands": source.commands,
-            "modules": source.modules,
+            "commands": source.offer.commands,
+            "modules": source.offer.modules,
             "folder": "",
             "arguments": "",
             "etcdctl": "etcdctl-py",
@@ -89,7 +90,7 @@ class Session:
             "nowMs": source.now_ms(),
             "sinceMs": source.model.history.since_ms,
             "records": source.model.history.all(),
-        } | source.facts()
+        } | source.offer.facts
 
     def news(self, records: list[Record]) -> dict[str, Any]:
         """Returns the message with new records."""

@@ -1,7 +1,7 @@
-"""Starts members by forking a prepared process, because starting Python takes longer than starting a member.
+"""Starts processes by forking a prepared one, because starting Python takes longer than starting a member.
 
-The fork server answers each line of JSON with a line of JSON. When its input is closed, it kills all members
-and exits, so that no member survives the process that started the cluster.
+The fork server answers each line of JSON with a line of JSON. When its input is closed, it kills all its
+children and exits, so that none survives the process that asked for it.
 """
 
 from __future__ import annotations
@@ -20,13 +20,14 @@ import traceback
 from typing import TYPE_CHECKING, Any
 
 from miniraft import system
+from miniraft.local.state import ClusterError
 from miniraft.program import python_command
-from miniraft.view.model.state import ClusterError
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
     from pathlib import Path
 
+MINIRAFT = (sys.executable, "-m", "miniraft")
 # Imported before forking. Members would otherwise import the first three only on first use.
 _MEMBER_NEEDS = (
     "cryptography.x509",
@@ -45,17 +46,16 @@ _FOR_MEMBERS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 class ForkServer:
     """Starts and controls the fork server. Process ids remain valid until `exit_code` has returned a code.
 
-    `program` is the Python module that each process runs. `ended` is a non-blocking file descriptor that
-    becomes readable whenever a process may have exited.
+    `ended` is a non-blocking file descriptor that becomes readable whenever a process may have exited.
     """
 
-    def __init__(self, program: str = "miniraft") -> None:
+    def __init__(self) -> None:
         environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCD_")}
         self._lock = threading.Lock()
-        self._has_started_members = False
+        self._has_children = False
         self.ended, notify = os.pipe()
         os.set_blocking(self.ended, False)
-        main = f"from {__name__} import main; main({program!r}, {notify})"
+        main = f"from {__name__} import main; main({notify})"
         self._process = subprocess.Popen(
             python_command(main, " " * _MAX_TITLE_BYTES),
             stdin=subprocess.PIPE,
@@ -66,17 +66,23 @@ class ForkServer:
         )
         os.close(notify)
 
-    def start(self, flags: Sequence[str], log_file: Path) -> int:
-        """Starts a member and returns its process id. Raises ClusterError."""
-        self._has_started_members = True
+    def start(
+        self, command: Sequence[str], log_file: Path, environment: Mapping[str, str] | None = None
+    ) -> int:
+        """Starts a program that appends its output to a file; returns its process id. Raises ClusterError.
+
+        Without an `environment`, it gets the one that the fork server was started in, less etcd's variables,
+        and a module of this Python, such as MINIRAFT, runs in the forked process itself.
+        """
+        self._has_children = True
         try:
-            answer = self._ask("start", str(log_file), *flags)
+            answer = self._ask(
+                "start", [*map(str, command)], str(log_file), environment and dict(environment)
+            )
         except (OSError, ValueError):
-            raise ClusterError(
-                "the process that starts the members has exited; restart the cluster"
-            ) from None
+            raise ClusterError("the process that starts the others has exited; restart the cluster") from None
         if isinstance(answer, str):
-            raise ClusterError(f"cannot start a member: {answer}")
+            raise ClusterError(f"cannot start a process: {answer}")
         return int(answer)
 
     def send(self, pid: int, number: signal.Signals) -> None:
@@ -94,12 +100,12 @@ class ForkServer:
 
     def close(self) -> None:
         """Kills every process."""
-        if not self._has_started_members:
+        if not self._has_children:
             self._process.kill()  # it may still be importing modules
         self._process.communicate()
         os.close(self.ended)
 
-    def _ask(self, *request: str | int) -> Any:
+    def _ask(self, *request: object) -> Any:
         """Sends a request, returns the reply. Raises OSError or ValueError if the fork server has exited."""
         if self._process.stdin is None or self._process.stdout is None:
             raise RuntimeError("the fork server was started without pipes")
@@ -112,12 +118,11 @@ class ForkServer:
 class _Children:
     """The fork server's side: a method for each request."""
 
-    def __init__(self, program: str, notify: int) -> None:
-        self._program = program
+    def __init__(self, notify: int) -> None:
         self._notify = notify
         self._exit_codes: dict[int, int | None] = {}  # None while it runs
 
-    def start(self, log_file: str, *flags: str) -> int | str:
+    def start(self, command: list[str], log_file: str, environment: dict[str, str] | None) -> int | str:
         """Returns the process id, or an error text."""
         parent = os.getpid()
         try:
@@ -126,7 +131,7 @@ class _Children:
                 pid = os.fork()
                 if pid == 0:
                     os.close(self._notify)
-                    _become_member(parent, self._program, flags, log)
+                    _become(parent, command, log, environment)
             finally:
                 os.close(log)
         except OSError as error:
@@ -154,31 +159,46 @@ class _Children:
             os.waitpid(pid, 0)
 
 
-def _become_member(parent: int, program: str, flags: Sequence[str], log: int) -> None:
-    """Runs a member in the forked process. Does not return."""
+def _become(parent: int, command: list[str], log: int, environment: dict[str, str] | None) -> None:
+    """Runs a program in the forked process. Does not return."""
     code: object = 1
     try:
         signal.set_wakeup_fd(-1)
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _FOR_MEMBERS)
         system.die_with_parent(parent)
-        system.set_title(("miniraft", *flags))
         nothing = os.open(os.devnull, os.O_RDONLY)
         for number, file in enumerate((nothing, log, log)):
             os.dup2(file, number)
         for file in (nothing, log):
             os.close(file)
-        sys.argv = ["miniraft", *flags]
-        runpy.run_module(program, run_name="__main__")
+        if environment is None and tuple(command[:2]) == MINIRAFT[:2]:
+            sys.argv = command[2:]
+            system.set_title(sys.argv)
+            runpy.run_module(sys.argv[0], run_name="__main__")
+            code = 0
+        else:
+            code = _execute(command, environment)
     except SystemExit as end:
         code = end.code
-    except BaseException:  # noqa: BLE001 (the member's log gets it)
+    except BaseException:  # noqa: BLE001 (the log gets it)
         traceback.print_exc()
     finally:
         os._exit(code if isinstance(code, int) else 1)
 
 
-def main(program: str, notify: int) -> None:
+def _execute(command: list[str], environment: dict[str, str] | None) -> int:
+    """Replaces this process. Returns only if that fails, with the exit code that a shell would have."""
+    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, and a program would inherit that
+        signal.signal(number, signal.SIG_DFL)
+    try:
+        os.execvpe(command[0], command, os.environ if environment is None else environment)  # noqa: S606
+    except OSError as error:
+        print(f"cannot run {command[0]}: {error.strerror}", flush=True)
+    return 126
+
+
+def main(notify: int) -> None:
     """Serves requests until standard input is closed. Writes a byte to `notify` whenever a child exits."""
     signal.pthread_sigmask(signal.SIG_BLOCK, _FOR_MEMBERS)
     system.set_title(("miniraft: fork server",))
@@ -190,7 +210,7 @@ def main(program: str, notify: int) -> None:
         importlib.import_module(module)
     gc.freeze()  # keeps the collector from writing to memory that is shared with the members
     gc.enable()
-    children = _Children(program, notify)
+    children = _Children(notify)
     try:
         for line in sys.stdin:
             name, *arguments = json.loads(line)

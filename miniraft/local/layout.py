@@ -12,19 +12,19 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 import socket
 from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft import system
+from miniraft.local.state import MAX_NODES, ClusterError
 from miniraft.raft.quorum import majority
-from miniraft.view.model.state import ClusterError as ClusterError  # noqa: PLC0414 (it was defined here)
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
-MAX_NODES = 7
 MAX_PORT = 65535
 DEFAULT_NODES = 3
 # As in etcd's Procfile for a local cluster. Each peer port is one higher.
@@ -165,7 +165,6 @@ class ClusterLayout(NamedTuple):
             # After a change, a member without data must not found a cluster of today's members.
             f"--initial-cluster-state={'existing' if self.has_changed else 'new'}",
             "--initial-cluster-token=miniraft-local",
-            "--log-format=json",
             "--log-outputs=stderr",
         ]
         if self.tls:
@@ -269,15 +268,35 @@ def check_ports(layout: ClusterLayout) -> None:
 def check_member_ports(member: MemberLayout, advice: str) -> None:
     """Raises ClusterError if a port of the member is in use."""
     for port in (member.client_port, member.peer_port):
-        with socket.socket() as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind((HOST, port))
-            except OSError as error:
-                raise ClusterError(
-                    f"port {port} of {member.name} cannot be used: {error.strerror} "
-                    f"(ss -ltnp 'sport = :{port}' shows by what); {advice}"
-                ) from None
+        if why := why_taken(port):
+            raise ClusterError(
+                f"port {port} of {member.name} cannot be used: {why} "
+                f"(ss -ltnp 'sport = :{port}' shows by what); {advice}"
+            )
+
+
+def why_taken(port: int) -> str:
+    """Returns why a server could not listen on a port; empty if it could."""
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((HOST, port))
+        except OSError as error:
+            return str(error.strerror)
+    return ""
+
+
+def set_data_aside(layout: ClusterLayout, member: MemberLayout, report: Callable[[str], object]) -> None:
+    """Renames a member's data directory, if it has one, and reports the command. Raises ClusterError."""
+    data = layout.data_folder(member)
+    if not data.exists():
+        return
+    old = next(folder for folder in layout.old_data_folders(member) if not folder.exists())
+    report(shlex.join(["mv", as_typed(data), as_typed(old)]))
+    try:
+        data.rename(old)
+    except OSError as error:
+        raise ClusterError(f"cannot move {data} to {old}: {error.strerror}; do that yourself") from None
 
 
 def make_certificates(layout: ClusterLayout) -> None:

@@ -1,0 +1,105 @@
+"""Controls a program that runs in a folder from another terminal, over a Unix socket.
+
+A request is one JSON line, and so is its reply. Before that, long work sends a line {"step"} for each step.
+The socket is in the folder, which only its owner can access. If the path would be too long for a socket, it
+is in a private temporary folder instead. The file `control` in the folder has its path.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import socket
+import tempfile
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from miniraft.local.state import ClusterError
+
+if TYPE_CHECKING:
+    import asyncio  # slower to import than everything else that the other terminal needs
+    from collections.abc import AsyncIterator, Awaitable, Callable
+
+    # Takes a request and what reports a step; returns the fields of the reply, or raises ClusterError.
+    Answer = Callable[[dict[str, Any], Callable[[str], None]], Awaitable[dict[str, Any]]]
+
+ADDRESS_FILE = "control"
+MAX_LINE_BYTES = 1 << 16
+MAX_SOCKET_PATH = 100  # bytes; the kernel takes 107
+REQUEST_TIMEOUT_SECONDS = 30.0
+LAST_REPLIES_SECONDS = 1.0
+
+
+@contextlib.asynccontextmanager
+async def serving(folder: Path, answer: Answer) -> AsyncIterator[None]:
+    """Serves requests from other terminals while the body runs."""
+    import asyncio
+
+    with contextlib.ExitStack() as stack:
+        path = folder / "control.sock"
+        if len(bytes(path)) > MAX_SOCKET_PATH:
+            path = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="miniraft-"))) / "control.sock"
+        path.unlink(missing_ok=True)
+        calls: set[asyncio.Task[None]] = set()
+
+        def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            task = asyncio.get_running_loop().create_task(_serve(answer, reader, writer))
+            calls.add(task)
+            task.add_done_callback(calls.discard)
+
+        server = await asyncio.start_unix_server(accept, path, limit=MAX_LINE_BYTES)
+        (folder / ADDRESS_FILE).write_text(str(path))
+        try:
+            yield
+        finally:
+            server.close()
+            if calls:  # for example, why the last member has exited, which ends the cluster
+                await asyncio.wait(calls, timeout=LAST_REPLIES_SECONDS)
+            path.unlink(missing_ok=True)
+            (folder / ADDRESS_FILE).unlink(missing_ok=True)
+
+
+async def _serve(answer: Answer, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    import asyncio
+
+    def send(message: dict[str, Any]) -> None:
+        if not writer.is_closing():
+            writer.write(json.dumps(message).encode() + b"\n")
+
+    try:
+        line = await asyncio.wait_for(reader.readline(), REQUEST_TIMEOUT_SECONDS)
+        try:
+            send({"ok": True} | await answer(json.loads(line), lambda step: send({"step": step})))
+        except ClusterError as error:
+            send({"ok": False, "message": str(error)})
+        except (ValueError, KeyError, TypeError, AttributeError):
+            send({"ok": False, "message": "unknown request; send it with the release that runs here"})
+        await writer.drain()
+    except (OSError, ValueError, TimeoutError):
+        pass  # the other terminal has disconnected, or was not miniraft
+    finally:
+        writer.close()
+
+
+def send(
+    folder: Path, request: dict[str, Any], timeout_seconds: float, report: Callable[[str], object] = str
+) -> dict[str, Any]:
+    """Sends a request to the program that runs in `folder`, and returns its reply. `report` gets each step.
+
+    Raises ClusterError if the request fails, TimeoutError after `timeout_seconds` without a line,
+    PermissionError if the program is another user's, and another OSError if none runs there.
+    """
+    path = (folder / ADDRESS_FILE).read_text(errors="replace").strip()
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(timeout_seconds)
+        connection.connect(path)
+        connection.sendall(json.dumps(request).encode() + b"\n")
+        with connection.makefile("rb") as lines:
+            try:
+                while "step" in (reply := dict(json.loads(lines.readline(1 << 20)))):
+                    report(reply["step"])
+            except ValueError:
+                raise ConnectionResetError("the program has ended without a reply") from None
+    if not reply.get("ok"):
+        raise ClusterError(str(reply.get("message", "refused")))
+    return reply

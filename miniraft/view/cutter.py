@@ -1,0 +1,105 @@
+"""Offers partitions of a cluster that is viewed, through the members' client ports."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import TYPE_CHECKING
+
+from miniraft.client.transport import RpcFailure
+from miniraft.local.partitions import Cutter, peers_of
+from miniraft.local.state import ClusterError
+from miniraft.pb.observer_pb2 import CutRequest
+from miniraft.view.sources.caller import CUT
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from miniraft.local.partitions import Links
+    from miniraft.pb.observer_pb2 import State
+    from miniraft.view.model.state import MemberView
+    from miniraft.view.sources.live import LiveSource
+
+CONFIRM_SECONDS = 2.0  # until the members' streams show a change
+
+
+class ViewCutter:
+    """Gives a `Cutter` the members as a source sees them, and adds it to the source's offer."""
+
+    def __init__(self, source: LiveSource) -> None:
+        self.cutter = Cutter(self._tell)
+        self._source = source
+        self._model = source.model
+        self._reached: dict[str, tuple[str, State]] = {}  # each member's URL and last state
+        self._changing = asyncio.Lock()
+        source.offer.cut, source.tracker.is_outdated = self.cut, self._catch_up
+
+    async def cut(self, links: Links, *, stays: bool = True) -> None:
+        """See `Source.cut` and `Cutter.cut`."""
+        async with self._changing:
+            begun_ms = self._source.now_ms()
+            members = [member for member in self._source.view().members if member.is_listed]
+            self._check(members, links, stays=stays)
+            able = [member.name for member in members if self._can_tell(member.name)]
+            away = [member.name for member in members if not self._model.state_of(member.name)]
+            told = await self.cutter.cut(links, self._model.links, able, away, stays=stays)
+            until = time.monotonic() + CONFIRM_SECONDS
+            while time.monotonic() < until:
+                if all(self._shows(name, self._model.state_of(name), links) for name in told):
+                    break
+                await asyncio.sleep(0.01)
+            self._model.cut(links, begun_ms, is_network=False)
+            self._source.advance()
+
+    async def _catch_up(self, name: str, url: str, state: State) -> bool:
+        """Tells a member the cuts that it has missed or forgotten; returns whether it did."""
+        _, earlier = self._reached.get(name, (url, state))
+        self._reached[name] = url, state
+        if earlier.start_id != state.start_id:
+            self.cutter.behind.add(name)
+        if name not in self.cutter.behind:
+            return False
+        async with self._changing:
+            if not state.allows_partitions or self._shows(name, state, self._model.links):
+                self.cutter.behind.discard(name)
+            return await self.cutter.catch_up(name, self._model.links)
+
+    def _can_tell(self, name: str) -> bool:
+        state = self._model.state_of(name)
+        return state is not None and state.allows_partitions
+
+    def _check(self, members: list[MemberView], links: Links, *, stays: bool) -> None:
+        """Raises ClusterError unless one end of each link can cut it, now or when it is back."""
+        later = {one.name for one in members if stays and one.changed_at and not one.answer}
+        for ends in sorted(links):
+            if any(self._can_tell(name) or name in later for name in ends):
+                continue
+            if answering := [name for name in ends if self._model.state_of(name)]:
+                raise ClusterError(
+                    f"{answering[0]} does not allow partitions; for that, start the members of a test "
+                    "cluster with --allow-partitions (miniraft only), and view it as root"
+                )
+            raise ClusterError(
+                f"neither {ends[0]} nor {ends[1]} answers, so their link cannot be cut; "
+                "start one of them, or add its address to --endpoints"
+            )
+
+    async def _tell(self, cuts: Mapping[str, set[str]]) -> dict[str, RpcFailure]:
+        failures = await asyncio.gather(*map(self._tell_one, cuts, cuts.values()))
+        return {name: failure for name, failure in zip(cuts, failures, strict=True) if failure}
+
+    async def _tell_one(self, name: str, peers: set[str]) -> RpcFailure | None:
+        url, state = self._reached[name]
+        try:
+            await self._source.caller.call(url, CUT, CutRequest(members=sorted(self._ids(peers, state))))
+        except RpcFailure as failure:
+            return failure
+        return None
+
+    def _ids(self, names: set[str], state: State) -> set[int]:
+        return {member.id for member in self._model.listed_in(state) if member.name in names}
+
+    def _shows(self, name: str, state: State | None, links: Links) -> bool:
+        if state is None:
+            return True
+        return {one.id for one in state.members if one.is_cut} == self._ids(peers_of(name, links), state)
