@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
@@ -59,6 +60,8 @@ def open_source(call: Invocation, keys: Keys) -> Iterator[Client | None]:
         yield None
         return
     with _as_errors_of_source():
+        if ":" not in call.flags["from"] and os.path.exists(call.flags["from"]):  # noqa: PTH110
+            raise bad_arguments(f"{call.flags['from']} is a file or directory")
         options = call.options.for_other(call.flags["from"], call.flags, "from-")
         source = connect(options, call.console, prompt="Password for --from: ")
     with source.client:

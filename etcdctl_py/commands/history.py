@@ -62,7 +62,7 @@ def history(call: Invocation) -> None:
         )
         try:
             with changes:
-                events = waiting.until_first(map(findings.add, changes))
+                events = waiting.passing(map(findings.add, changes))
                 if is_json:
                     head = {"revision": changes.revision, "compact_revision": changes.compact_revision}
                     write_json_list(call, head, "changes", (_fields(call, event) for event in events))
@@ -95,24 +95,26 @@ class _Waiting(ExitStack):
         super().__init__()
         self._console = call.console
         self._progress = self.enter_context(progress_if_long(call, "Reading the history"))
-        self._is_shown = True
+        self._is_shown, self._has_news = True, False
         self._done, self._notice_at = 0, time.monotonic() + _SILENCE_SECONDS
 
     def __call__(self, done: int, total: int) -> None:
         if self._is_shown:
             self._progress(done, total)
-        elif done == self._done:
+        else:
             self._console.flush()
-        if done != self._done:
-            self._done, self._notice_at = done, max(self._notice_at, time.monotonic() + _SILENCE_SECONDS)
+        if done != self._done or self._has_news:
+            self._done, self._has_news = done, False
+            self._notice_at = max(self._notice_at, time.monotonic() + _SILENCE_SECONDS)
         elif time.monotonic() > self._notice_at:
             self._notice_at = float("inf")
             self._console.error_line(
                 "\nStill reading. If this endpoint is a gRPC proxy, name a member: a proxy reports no end."
             )
 
-    def until_first(self, events: Iterable[Event]) -> Iterator[Event]:
+    def passing(self, events: Iterable[Event]) -> Iterator[Event]:
         for event in events:
+            self._has_news = True
             if self._is_shown and self._console.stdout.isatty():
                 self._is_shown = False
                 self.close()
@@ -176,7 +178,7 @@ class _Findings:
 
     def __init__(self, selection: Selection) -> None:
         self._selection = selection
-        self._count = 0
+        self._count = self._newest = 0
         self._first = self._last = self._deleted = 0  # the revisions of the accident, and its deletions
         self._is_going_on = False
         self._terminating: dict[bytes, int] = {}  # since which revision; 0: since before the first change
@@ -184,7 +186,7 @@ class _Findings:
         self._has_secrets = False
 
     def add(self, event: Event) -> Event:
-        self._count += 1
+        self._count, self._newest = self._count + 1, max(self._newest, event.revision)
         pair = _subject(event)
         self._has_secrets = self._has_secrets or bool(pair and values.is_secret(event.key, pair.value))
         if self._selection.namespace_key not in (None, event.key) or (pair and pair.lease):
@@ -221,11 +223,18 @@ class _Findings:
                 "older values are gone, and a deletion up to then may have left no trace."
             )
         if self._first > compact_revision:
+            if compact_revision:
+                yield 'If you need those, follow "I deleted something" (docs/undo.md) without delay.'
             yield from self._way_back(call)
-        elif compact_revision:
+            return
+        if compact_revision:
             yield from where_to_look(call)
         elif self._deleted:
             yield f"The last deletion began before revision {call.flags['rev']}: leave out --rev."
+        if self._newest > compact_revision and not self._deleted:
+            words = selection.words("revert", "--to-rev", "REVISION", *source_words(call))
+            yield f"To see the plan that goes back to a revision from {max(compact_revision, 1)} on:"
+            yield f"  {command_line(call.console, call.options, words)}"
 
     def _way_back(self, call: Invocation) -> Iterator[str]:
         selection, first, last = self._selection, self._first, self._last

@@ -243,7 +243,7 @@ def _apply(
         with progress_if_long(call, "Writing") as progress:
             result = plan.apply(progress=progress)
     except BaseException:
-        console.error_line("Stopped; some keys may be written. To finish, run the same command again.")
+        console.error_line("Stopped. What was written stays, and the same command plans the rest.")
         raise
     left_out = {"conflicts": result.conflicts, "expired": result.expired, "too_large": result.too_large}
     report["result"] = {"written": result.written, **left_out}

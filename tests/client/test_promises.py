@@ -326,3 +326,26 @@ def test_expired_and_forgotten_tokens_are_renewed(cluster, client):
             root.auth.disable()
             client.auth.delete_user("root")
     assert client.transaction(if_=[key("watched").value == "3"])
+
+
+@on_each_cluster
+def test_a_revert_and_a_history_outlive_their_member(cluster, client):
+    def kill_once(done, _total):
+        if done and not killed:
+            killed.append(cluster.name_of(client._connection.endpoints.current))
+            cluster.kill(killed[0])
+
+    client, killed = client.within(PATIENCE_SECONDS), []
+    names = [f"undo/{number:03}".encode() for number in range(300)]
+    for first in range(0, 300, 100):
+        puts = [put(name, "1") for name in names[first : first + 100]]
+        past = client.transaction(then=puts).revision
+    client.delete(prefix("undo/"))
+    result = client.revert(prefix("undo/"), past, progress=kill_once)
+    assert (bool(result), result.written, len(killed)) == (True, 300, 1)
+
+    cluster.heal()
+    with client.history(prefix("undo/"), start=past + 1) as changes:
+        cluster.kill(cluster.name_of(client._connection.endpoints.current))
+        found = [(event.key, event.pair.version) for event in iter(changes.next, None)]
+    assert found == [(name, version) for version in (0, 1) for name in names]

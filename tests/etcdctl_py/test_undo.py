@@ -95,7 +95,9 @@ def test_from_the_accident_back_to_the_keys(operator):
 def test_json(operator):
     r = operator.client.put(b"json/\xff", '{"a":1}').revision
     operator.client.put(b"json/\xff", '{"a":2}')
-    found = json.loads(operator.run("history", "json/", "--prefix", "--diff", "-w", "json")[0])
+    out, err = operator.run("history", "json/", "--prefix", "--diff", "-w", "json")
+    assert printed_command(err).endswith("revert json/ --prefix --to-rev REVISION")
+    found = json.loads(out)
     assert found["revision"] == r + 1
     assert found["changes"][1] == {
         "revision": r + 1,
@@ -170,10 +172,11 @@ def test_after_a_compaction_it_says_where_to_look(operator):
         ("history -n shop --prefix", 128, "Leave out --prefix"),
         ("history a --from-user ann", 128, "only for --from"),
         ("revert a", 128, "history a"),
-        ("revert a --to-rev 0 --from 127.0.0.1:1", 128, "from 1 on"),
+        ("revert a --to-rev 0 --from 127.0.0.1:{closed}", 128, "from 1 on"),
         ("revert a --to-rev 1 --from=", 128, "--from is empty"),
         ("revert a --to-rev 1 -w json", 128, "--dry-run or --yes"),
         ("revert a --to-rev 99999", 1, "there is no revision 99999"),
+        ("revert a --from /", 128, "is a file or directory"),
         ("revert a --from 127.0.0.1:{closed}", 1, "To serve a backup: miniraft open"),
     ],
 )

@@ -178,6 +178,14 @@ def test_a_command_waits_while_time_is_stopped_and_takes_effect_once(tab):
     assert '"Version" : 1\n' in tab.etcdctl("get k -w fields")[1]
 
 
+def test_a_deletion_is_undone_by_the_command_that_history_prints(tab):
+    for line in ("put k old", "del k", "put other 1"):
+        tab.etcdctl(line)
+    revert = tab.etcdctl("history k")[1].splitlines()[-1].strip()
+    assert tab.etcdctl(f"{revert} --yes")[1].endswith("Reverted 1 key.\n")
+    assert tab.etcdctl("get k") == (0, "k\nold\n")
+
+
 def test_a_watch_outlives_its_member_and_prints_each_write_once(tab):
     number = tab.send("/etcdctl", line="watch k")
     tab.advance(500)
