@@ -22,7 +22,9 @@ def read_identity(root: Path) -> DirectoryIdentity:
     """Raises OSError, and ValueError for a damaged file."""
     try:
         fields = json.loads(layout.identity_file(root).read_bytes())
-        identity = DirectoryIdentity(int(fields["id"], 16), int(fields["lineage"], 16), fields["established"])
+        identity = DirectoryIdentity(
+            int(fields["id"], 16), int(fields["lineage"], 16), fields["established"], "catching_up" in fields
+        )
     except (KeyError, TypeError) as error:
         raise ValueError(f"{error!r}") from error
     if not directory_id_in(identity.id) or not all(0 <= number < 1 << 64 for number in identity[:2]):
@@ -37,6 +39,8 @@ def write_identity(root: Path, identity: DirectoryIdentity) -> None:
         "lineage": format_id(identity.lineage),
         "established": identity.is_established,
     }
+    if identity.is_catching_up:
+        fields["catching_up"] = True
     replace_file(layout.identity_file(root), json.dumps(fields) + "\n")
 
 

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from pathlib import Path
 
-FORMAT = "miniraft 3\n"
+FORMAT = "miniraft 4\n"
 INCOMING_PREFIX = "incoming-"
 OUTGOING_PREFIX = "outgoing-"
 TRANSFER_SUFFIX = ".snapshot.tmp"

@@ -37,6 +37,10 @@ def _remove_marker(root: Path, _wal: Path, _log: Log) -> None:
     (root / "member" / "unverified").unlink(missing_ok=True)
 
 
+def _keep_all(_root: Path, _wal: Path, _log: Log) -> None:
+    """In format 4 the identity may say `catching_up`. An earlier release would overlook that, and vote."""
+
+
 # What member/format says -> the step from there, and what it says afterwards. Rows are never removed.
 STEPS: dict[str, tuple[Step, str]] = {
     "miniraft 1\n": (upgrade_from_1.write_copies, "miniraft 1 to 2, copied\n"),
@@ -44,6 +48,7 @@ STEPS: dict[str, tuple[Step, str]] = {
     "miniraft 1 to 2, old log removed\n": (upgrade_from_1.move_copies, "miniraft 2\n"),
     "miniraft 2\n": (_add_identity, "miniraft 2 to 3, identity added\n"),
     "miniraft 2 to 3, identity added\n": (_remove_marker, "miniraft 3\n"),
+    "miniraft 3\n": (_keep_all, "miniraft 4\n"),
 }
 
 

@@ -22,9 +22,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from miniraft.errors import EtcdError
 from miniraft.member import remedies
 from miniraft.member.identity import bootstrap_member_id, cluster_id, format_id
+from miniraft.member.introduction import Introduction
 from miniraft.member.membership import Cluster, MemberInfo, config_of, write_member
 from miniraft.member.position import load_position, store_config, store_position
-from miniraft.member.recognition import Introduction, judge
+from miniraft.member.recognition import objection
 from miniraft.member.restore import check_fit
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.entry import Entry, EntryKind
@@ -111,13 +112,13 @@ def check_objections(
         if peer.cluster_id == first.cluster_id:
             # A member list that lacks an initial member has removed it.
             is_removed = peer.record_of(first.member_id) is None
-            verdict = judge(own, own_urls, peer._replace(is_receiver_removed=is_removed))
+            reason = objection(own, own_urls, peer._replace(is_receiver_removed=is_removed))
         else:
             # Other flags give other ids: what counts is that cluster's member at this address.
             there = (member.id for member in members if not set(own_urls).isdisjoint(member.peer_urls))
-            verdict = judge(own._replace(member_id=next(there, own.member_id)), own_urls, peer)
-        if verdict is not None and verdict.must_stop:
-            raise BootstrapError(verdict.text)
+            reason = objection(own._replace(member_id=next(there, own.member_id)), own_urls, peer)
+        if reason:
+            raise BootstrapError(reason)
 
 
 def seed_store(store: Store, first: FirstState) -> None:

@@ -10,6 +10,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.member.effects import MembersChanged
+from miniraft.raft.observation import MajorityForgot, RecoveryFinished, RecoveryStarted
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
 
 MAX_EVENTS = 256  # an election among five members takes about a dozen on each
 MAX_PEERS = 64  # a member without a leader accepts messages from members that it does not know
+_ONLY_LOGGED = (RecoveryStarted, RecoveryFinished, MajorityForgot)
 
 
 class Recorded(NamedTuple):
@@ -42,7 +44,8 @@ class History:
     def record(self, effects: Effects, term: int) -> None:
         """Keeps the events among the effects of a drain."""
         now_ms = self._now_ms()
-        for what in (*effects.observations, *(n for n in effects.notes if isinstance(n, MembersChanged))):
+        shown = (seen for seen in effects.observations if not isinstance(seen, _ONLY_LOGGED))
+        for what in (*shown, *(n for n in effects.notes if isinstance(n, MembersChanged))):
             self._events.append(Recorded(now_ms, getattr(what, "term", term), what))
             self.count += 1
 

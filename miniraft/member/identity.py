@@ -31,6 +31,7 @@ class DirectoryIdentity(NamedTuple):
     id: int = 0  # drawn when the directory is made
     lineage: int = 0  # changed by a restore and by --force-new-cluster; 0 until then
     is_established: bool = True  # False until its cluster has accepted it
+    is_catching_up: bool = False  # it may have forgotten votes and entries: `raft/recovery.py`
 
 
 def new_identity(random: Random, lineage: int = 0, *, is_established: bool = False) -> DirectoryIdentity:

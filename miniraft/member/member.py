@@ -20,7 +20,7 @@ from miniraft.member.membership import RemovalGracePeriod
 from miniraft.member.position import load_position
 from miniraft.member.recognition import Recognition
 from miniraft.member.requests import Requests
-from miniraft.raft.state import EntriesLost, InvariantViolation, SnapshotMetadata
+from miniraft.raft.state import InvariantViolation, OtherHistory, SnapshotMetadata
 from miniraft.storage.store import StoreDamaged
 from miniraft.storage.watch.hub import WatchHub
 
@@ -114,6 +114,8 @@ class Member:
             config.directory,
             cluster,
             lambda: (raft.log.last_index, raft.leader != 0),
+            raft,
+            lambda: self.keyspace.revision,
         )
         self._applied = CommittedEntries(
             config, raft, self._machine, position, self.figures.applies, self.requests
@@ -126,23 +128,28 @@ class Member:
         self._installing: SnapshotMetadata | None = None
         self._removal_grace: RemovalGracePeriod | None = None  # set once this member has been removed
         self._may_be_compacting = True  # a store may contain an interrupted compaction
+        self._ticks_until_campaign = 0  # of a sole voter after its start
         self._stopped = False
         self._effects = Effects()  # collected for the next `drain`
 
     # Events -----------------------------------------------------------------------------------
     def start(self, now_ms: int) -> None:
-        """Starts the member. A sole voter campaigns at once: no other member can be the leader."""
+        """Starts the member. A sole voter needs no timeout to campaign: no other member can be the leader."""
         self.requests.now_ms = now_ms
         self._start_grace_period_if_removed(led=True)
+        if self.config.directory.is_catching_up:
+            self.raft.recover()
         if self._applied.config.voters == (self.member_id,):
-            self.raft.campaign()
+            self._ticks_until_campaign = -(-self.config.alone_wait_ms // self.config.tick_ms)
+            if not self._ticks_until_campaign:
+                self.raft.campaign()
 
     def tick(self, now_ms: int) -> None:
         """Called once per heartbeat interval. Also fails the requests that have timed out."""
         if self._stopped:
             return
         self.authorization.tokens.advance(now_ms)
-        self.raft.tick()
+        self._tick_raft()
         self.requests.tick(now_ms)
         if reason := self.recognition.tick(now_ms):
             self._stop_because(reason)
@@ -154,6 +161,14 @@ class Member:
         if self._removal_grace is not None and self._removal_grace.is_over(self.raft.leader):
             self._stop_because(REMOVED)
 
+    def _tick_raft(self) -> None:
+        if not self._ticks_until_campaign:
+            self.raft.tick()
+            return
+        self._ticks_until_campaign -= 1
+        if not self._ticks_until_campaign and not self.raft.leader:
+            self.raft.campaign()
+
     def receive(self, messages: Sequence[Message]) -> None:
         """Handles messages from peers."""
         if self._stopped:
@@ -162,8 +177,8 @@ class Member:
         try:
             for message in messages:
                 step(message)
-        except EntriesLost as lost:
-            self._stop_because(self.recognition.explain_lost_entries(str(lost)))
+        except OtherHistory as conflict:
+            self._stop_because(self.recognition.explain_other_history(str(conflict)))
         except InvariantViolation as violation:
             self._stop_because(f"a Raft invariant was violated: {violation}")
 
@@ -258,6 +273,11 @@ class Member:
 
     def _run(self) -> None:
         raft, requests = self.raft, self.requests
+        is_recovering = raft.recovery is not None
+        has_changed = is_recovering != self.recognition.directory.is_catching_up
+        if has_changed and (reason := self.recognition.record_recovery(is_catching_up=is_recovering)):
+            self._stop_because(reason)  # before an entry is written, which would hide what it has forgotten
+            return
         if self._applied.has_unapplied:
             self._apply_step()
         requests.offer()

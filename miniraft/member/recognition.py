@@ -1,255 +1,87 @@
-"""A member is its data directory: who may exchange Raft messages, and who stops if two may not.
+"""A member is its data directory: applies the table in `identity_rules.py` whenever it meets a peer.
 
-Raft assumes that a member never forgets. But cluster and member ids are computed from flags, so a directory
-that was wiped, restored or copied returns under a name whose votes and acknowledgements it does not know.
-Therefore each directory has a random id and a lineage (`DirectoryIdentity`), and each member publishes its
-directory id and how far its log has reached. Two members introduce themselves before any Raft message, and
-talk only if they have the same cluster id and lineage, and neither contradicts the other's member list.
-
-Which of the two stops:
-
-| this member                 | stops if                                                                  |
-|-----------------------------|---------------------------------------------------------------------------|
-| is new (not established)    | a peer knows its member id with another directory, or an established peer |
-|                             | of another cluster or lineage lists it                                    |
-| is new, and was restored    | a peer of its lineage knows it with another directory, and has a leader;  |
-|                             | otherwise it waits, because the others may be restored next               |
-| is established              | so many of its voters now belong to another history, and have a leader,   |
-|                             | that the rest is no majority                                              |
-| is either                   | a peer of its own history knows that it was removed, or that its log was  |
-|                             | longer: it is an old copy                                                 |
-
-A peer counts only if it answers at an address in the member list. A directory is established once the
-cluster has recorded it and all peers have had their say, or a moment to start; only then are clients served.
-
-A member that founded a cluster alone has no peers, although it may be the wiped first member of a larger
-cluster. So it believes callers too, and counts as new for its first minutes, in which it does serve.
-
-The limit: only a peer that has applied what a member published can contradict it.
+A directory is established once the cluster has recorded it and all peers have had their say, or a moment to
+start; only then are clients served. A member that founded a cluster alone has no peers, although it may be
+the wiped first member of a larger cluster. So it counts as new for its first minutes, in which it does serve.
 """
 
 from __future__ import annotations
 
-from enum import StrEnum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
-from miniraft.member import remedies
-from miniraft.member.identity import DirectoryIdentity, format_id
+from miniraft.member import last_words, remedies
+from miniraft.member.identity import format_id
+from miniraft.member.identity_rules import Action, Fact, action_for
+from miniraft.member.introduction import (
+    Difference,
+    Introduction,
+    Verdict,
+    compare,
+    is_old_copy,
+    is_replaced,
+    records_of,
+)
+from miniraft.member.log_summary import LogSummary, contradicts, summarise
 from miniraft.member.membership import voters_of
 from miniraft.raft.quorum import majority
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Sequence
 
-    from miniraft.member.membership import Cluster, MemberInfo
+    from miniraft.member.identity import DirectoryIdentity
+    from miniraft.member.membership import Cluster
+    from miniraft.raft.raft import Raft
 
 # How long a new directory waits for objections before it is established
 ALONE_WAIT_MS = 300_000
 ABSENT_PEER_WAIT_MS = 2_000  # members that are started together come up within this time
 _STARTING_PEER_WAIT_MS = 60_000  # for one that is loading its data
+_MAX_CONTRADICTED = 64  # callers can claim any id
 
-_OLD_COPY = (
-    "its data directory is an old copy. Starting it could lose acknowledged writes. If the current data is "
-    "elsewhere, put it back or point --data-dir at it. If it is lost,"
-)
-
-
-class Record(NamedTuple):
-    """What a member list says about a member's directory."""
-
-    member_id: int
-    has_run: bool = False
-    directory_id: int = 0  # 0: not published yet, or by an earlier release
-    held_index: int = 0
+_LAST_WORDS = {
+    Action.STOP_REMOVED: last_words.removed,
+    Action.STOP_REPLACED: last_words.replaced,
+    Action.STOP_LEFT_OUT: last_words.left_out,
+    Action.STOP_FORKED: last_words.forked,
+}
 
 
-def records_of(members: Iterable[MemberInfo]) -> tuple[Record, ...]:
-    """Returns the records in a member list."""
-    return tuple(Record(one.id, one.has_run, one.directory_id, one.held_index) for one in members)
-
-
-class Introduction(NamedTuple):
-    """What a member tells another about itself. The defaults describe a member of an earlier release."""
-
-    cluster_id: int
-    member_id: int
-    name: str
-    directory: DirectoryIdentity = DirectoryIdentity()
-    last_index: int = 0
-    has_leader: bool = False
-    records: tuple[Record, ...] = ()
-    is_receiver_removed: bool = False
-    expected_id: int = 0  # of the member that the sender expects at the receiver's address
-
-    def record_of(self, member_id: int) -> Record | None:
-        """Returns what the sender's member list says about a member."""
-        return next((record for record in self.records if record.member_id == member_id), None)
-
-    def record_for(self, receiver: Introduction) -> Record | None:
-        """Like `record_of`, for a receiver that may have another id there: its address counts then."""
-        return self.record_of(receiver.member_id) or self.record_of(self.expected_id)
-
-    def __str__(self) -> str:
-        shown = format_id(self.member_id)
-        return f"member {self.name} ({shown})" if self.name else f"member {shown}"
-
-
-class Difference(StrEnum):
-    """Why two members must not talk."""
-
-    CLUSTER = "wrong-cluster"
-    LINEAGE = "wrong-lineage"
-    DIRECTORY = "wrong-directory"
-    OLD_COPY = "old-copy"
-    REMOVED = "removed-member"
-
-
-class Verdict(NamedTuple):
-    """A difference as one of the two members sees it."""
-
-    difference: Difference
-    text: str  # the cause and the remedy
-    must_stop: bool = False
-
-
-def compare(one: Introduction, other: Introduction) -> Verdict | None:
-    """Returns why two members must not talk, or None. Both come to the same result, and neither stops."""
-    if one.cluster_id != other.cluster_id:
-        return Verdict(
-            Difference.CLUSTER,
-            f"cluster ID mismatch: {one} belongs to cluster {format_id(one.cluster_id)}, {other} to cluster "
-            f"{format_id(other.cluster_id)}. One of them keeps data of an earlier cluster or was started "
-            "with another --initial-cluster or --initial-cluster-token: correct its flags, or stop it and "
-            "remove its data directory if it is the one that should join. If the others were restored from a "
-            f"snapshot, move its data directory away and {remedies.RESTORE_ALIKE}",
-        )
-    if one.directory.lineage != other.directory.lineage:
-        return Verdict(
-            Difference.LINEAGE,
-            f"{one} and {other} do not continue the same data: only one of them was restored or started "
-            f"with --force-new-cluster, or they were restored from different snapshots. To finish a restore, "
-            f"{remedies.RESTORE_ALIKE}. To undo it, put back the previous data directory",
-        )
-    for subject, witness in ((one, other), (other, one)):
-        if _is_replaced(subject, witness.record_of(subject.member_id)):
-            return Verdict(
-                Difference.DIRECTORY,
-                f"{subject} has another data directory than the one that {witness} knows: it was wiped, "
-                "restored again or exchanged. Put back its own directory, or remove it and add it again. If "
-                "you are restoring the whole cluster, go on with the other members",
-            )
-        if _is_old_copy(subject, witness.record_of(subject.member_id)):
-            return Verdict(
-                Difference.OLD_COPY,
-                f"{subject} has less data than {witness} knows it to have: its directory is an old copy. "
-                "Put back the current one, or remove the member and add it again",
-            )
-    for record in one.records:
-        theirs = other.record_of(record.member_id)
-        if theirs and record.directory_id and theirs.directory_id not in (0, record.directory_id):
-            return Verdict(
-                Difference.DIRECTORY,
-                f"{one} and {other} know member {format_id(record.member_id)} with different data "
-                "directories: the cluster was formed twice with the same flags. Stop the members of the one "
-                "that you do not want, and add them to the other with empty data directories",
-            )
-    return None
-
-
-def _is_replaced(subject: Introduction, record: Record | None) -> bool:
-    if record is None:
-        return False
-    if record.directory_id:
-        return record.directory_id != subject.directory.id
-    return record.has_run and not subject.directory.is_established  # it ran an earlier release
-
-
-def _is_old_copy(subject: Introduction, record: Record | None) -> bool:
-    return record is not None and record.held_index > subject.last_index
-
-
-def judge(own: Introduction, own_urls: Sequence[str], peer: Introduction) -> Verdict | None:
-    """Like `compare`, for a peer whose word counts: decides whether that word alone stops this member."""
-    verdict = compare(own, peer)
-    has_other_origin = verdict is not None and verdict.difference in _OTHER_ORIGIN
-    record = peer.record_for(own) if has_other_origin else peer.record_of(own.member_id)
-    replace = remedies.replace_member(own.member_id, own.name, own_urls, has_leader=peer.has_leader)
-    cluster = format_id(own.cluster_id)
-    if peer.is_receiver_removed and _may_report_removal(own, peer, verdict):
-        return Verdict(
-            Difference.REMOVED,
-            f"{own} has been removed from cluster {cluster}, and ids are not reused: add it again with "
-            f"{remedies.add_member(own.name, own_urls)}",
-            must_stop=True,
-        )
-    if verdict is None or record is None:
-        return verdict
-    is_new = not own.directory.is_established
-    # The peer may be the one that was left out of a restore, even of a second one from the same snapshot.
-    may_be_restored_next = own.directory.lineage and (has_other_origin or not peer.has_leader)
-    if verdict.difference is Difference.OLD_COPY and _is_old_copy(own, record):
-        text = (
-            f"{own} had log entry {record.held_index} (reported by {peer.name}), but its log ends at "
-            f"{own.last_index}: {_OLD_COPY} {replace}"
-        )
-    elif not is_new or may_be_restored_next or _may_adopt(own, peer):
-        return verdict
-    elif verdict.difference is not Difference.CLUSTER and _is_replaced(own, record):
-        text = (
-            f"{own} has already been bootstrapped: it took part in cluster {cluster} with another data "
-            f"directory (reported by {peer.name}). This one was made or restored since, and starting on it "
-            f"could lose acknowledged writes. If the data is elsewhere, point --data-dir at it. To start or "
-            f"restore the whole cluster anew, stop all its members and do so for each. Otherwise, {replace}"
-        )
-    elif has_other_origin and peer.directory.is_established:
-        text = _left_out(own, peer, record, own_urls)
-    else:
-        return verdict
-    return Verdict(verdict.difference, text, must_stop=True)
-
-
-_OTHER_ORIGIN = (Difference.CLUSTER, Difference.LINEAGE)
-
-
-def _may_adopt(own: Introduction, peer: Introduction) -> bool:
-    """Whether this member was started empty beside restored ones, and so can simply receive their data."""
+def facts_in(own: Introduction, peer: Introduction) -> Fact:
+    """Returns the facts that follow from two introductions."""
+    place, known = peer.record_for(own), own.record_of(peer.member_id)
     record = peer.record_of(own.member_id)
-    is_empty = not own.directory.is_established and not own.directory.lineage and own.last_index <= 1
-    is_awaited = own.cluster_id == peer.cluster_id and record is not None and not record.has_run
-    return is_empty and is_awaited and peer.directory.lineage != 0
-
-
-def _may_report_removal(own: Introduction, peer: Introduction, verdict: Verdict | None) -> bool:
-    """A restore brings back the ids of removed members, so only a peer of the same history can tell.
-
-    A peer with the directory that this member knows is one, even after --force-new-cluster.
-    """
-    known = own.record_of(peer.member_id)
-    is_known = known is not None and 0 != known.directory_id == peer.directory.id
-    if verdict is None:  # two restores of one snapshot have the same lineage
-        return is_known or peer.has_leader or not own.directory.lineage
-    return verdict.difference is Difference.LINEAGE and is_known
-
-
-def _left_out(own: Introduction, peer: Introduction, record: Record, own_urls: Sequence[str]) -> str:
-    """Returns the message for a new member whose place is in a cluster that runs already."""
-    if record.has_run:
-        join = remedies.replace_member(record.member_id, own.name, own_urls, has_leader=peer.has_leader)
-    else:
-        join = (
-            "start it with an empty data directory, --initial-cluster-state=existing and all members in "
-            "--initial-cluster. Or, if that cluster was restored from a snapshot: restore it for this member "
-            "too ('etcdutl-py snapshot restore')"
-        )
-    return (
-        f"with its flags and its new data directory, {own.name} would form a new cluster, but cluster "
-        f"{format_id(peer.cluster_id)} is already running and has a member at this address (reported by "
-        f"{peer.name}). If you want a new one, stop the members of that one first. To join it, {join}"
+    return _those(
+        (Fact.NEW, not own.directory.is_established),
+        (Fact.RESTORED, own.directory.lineage != 0),
+        (Fact.EMPTY, own.last_index <= 1),
+        (Fact.SOLE_VOTER, own.log.is_alone),
+        (Fact.HAS_LEADER, own.has_leader),
+        (Fact.PEER_IS_MEMBER, known is not None),
+        (Fact.PEER_IS_KNOWN, known is not None and 0 != known.directory_id == peer.directory.id),
+        (Fact.PEER_ESTABLISHED, peer.directory.is_established),
+        (Fact.PEER_RESTORED, peer.directory.lineage != 0),
+        (Fact.PEER_HAS_LEADER, peer.has_leader),
+        (Fact.HAS_PLACE, place is not None),
+        (Fact.AWAITED, record is not None and not record.has_run),
+        (Fact.REPLACED, is_replaced(own, record)),
+        (Fact.FORGOT, is_old_copy(own, peer)),
+        (Fact.REMOVED, peer.is_receiver_removed),
     )
 
 
+def _those(*facts: tuple[Fact, bool]) -> Fact:
+    return Fact(sum(fact.value for fact, holds in facts if holds))
+
+
+def objection(own: Introduction, own_urls: Sequence[str], peer: Introduction) -> str:
+    """Returns why a listed peer stops a first start, or ""."""
+    verdict = compare(own, peer)
+    action = action_for(verdict.difference if verdict else None, facts_in(own, peer) | Fact.LISTED)
+    return _LAST_WORDS[action](own, peer, own_urls) if action in _LAST_WORDS else ""
+
+
 class Recognition:
-    """Applies the rule for one member, with its current member list."""
+    """Applies the rules for one member, with its current member list."""
 
     def __init__(
         self,
@@ -258,8 +90,13 @@ class Recognition:
         directory: DirectoryIdentity,
         cluster: Cluster,
         state: Callable[[], tuple[int, bool]],
+        raft: Raft | None = None,
+        revision: Callable[[], int] = lambda: 1,
     ) -> None:
-        """`ids`: of cluster and member. `state` returns the end of the log and whether there is a leader."""
+        """`ids`: of cluster and member. `state` returns the end of the log and whether there is a leader.
+
+        `raft`: None while the member only fetches a keyspace.
+        """
         self.directory = directory
         # Makes a change durable, and returns whether it could. Set by the driver.
         self.store_identity: Callable[[DirectoryIdentity], bool] = lambda _directory: True
@@ -268,10 +105,14 @@ class Recognition:
         self._name = name
         self._cluster = cluster
         self._state = state
+        self._raft = raft
+        self._revision = revision
+        self._served_from: int | None = None  # the revision when this process began to serve clients
         self._first_tick_ms: int | None = None
         self._heard: set[int] = set()  # the peers that have answered
         self._starting: set[int] = set()  # those whose process is up, but could not answer yet
-        self._elsewhere: dict[int, bool] = {}  # the peers in another history, and whether it has a leader
+        self._gone: dict[int, bool] = {}  # the peers in another history, and whether it has a leader
+        self._contradicted: set[int] = set()  # those whose last introduction this log contradicts
 
     @property
     def may_be_expected(self) -> bool:
@@ -291,6 +132,8 @@ class Recognition:
             has_leader,
             records_of(self._cluster.members()),
             self._cluster.is_removed(receiver_id),
+            log=LogSummary() if self._raft is None else summarise(self._raft),
+            has_other_entries=receiver_id in self._contradicted,
         )
 
     def meet(self, peer: Introduction, *, is_listed: bool, listed_id: int = 0) -> Verdict | None:
@@ -299,59 +142,84 @@ class Recognition:
         `is_listed`: the peer has answered at an address in the member list. `listed_id`: the member that is
         listed there, if the peer may have another id.
         """
+        listed_id = listed_id or peer.member_id
+        self._check_entries(peer)
         own = self.introduce(peer.member_id)
-        if not is_listed and not self.may_be_expected:
-            return compare(own, peer)
-        # Once the restored members have a leader, empty ones cannot elect one among themselves.
-        if is_listed and peer.has_leader and _may_adopt(own, peer):
-            adopted = self.directory._replace(lineage=peer.directory.lineage)
-            if self.store_identity(adopted):
-                self.directory = adopted
-                own = self.introduce(peer.member_id)
-        verdict = judge(own, self._own_urls(), peer)
+        verdict = compare(own, peer)
+        facts = facts_in(own, peer) | _those(
+            (Fact.LISTED, is_listed),
+            (Fact.JUST_FOUNDED, self.may_be_expected),
+            (Fact.SERVING, self._served_from is not None),
+            (Fact.WENT_ON, self._served_from not in (None, self._revision())),
+            (Fact.HAS_WRITES, self._revision() > 1),
+        )
+        action = action_for(verdict.difference if verdict else None, facts)
         if is_listed:
-            self._heard.add(listed_id or peer.member_id)
-        if is_listed and not (verdict and verdict.must_stop):
-            verdict = self._count(own, peer, verdict, listed_id or peer.member_id)
-        self.is_turned_away |= bool(verdict and verdict.must_stop)
-        return verdict
+            self._heard.add(listed_id)
+            self._gone.pop(listed_id, None)
+        reason = ""
+        if action is Action.CATCH_UP:
+            self._catch_up(peer)
+        elif action is Action.ADOPT_LINEAGE:
+            self._change(self.directory._replace(lineage=peer.directory.lineage))
+        elif action is Action.COUNT_AS_GONE:
+            self._gone[listed_id] = peer.has_leader
+            if self._is_outnumbered():
+                reason = last_words.outnumbered(own, peer, self._own_urls())
+        elif action in _LAST_WORDS:
+            reason = _LAST_WORDS[action](own, peer, self._own_urls())
+        if not reason:
+            return compare(own._replace(directory=self.directory), peer)
+        self.is_turned_away = True
+        if verdict is None or action is Action.STOP_REMOVED:
+            return Verdict(Difference.REMOVED, reason, must_stop=True)
+        return Verdict(verdict.difference, reason, must_stop=True)
+
+    def _check_entries(self, peer: Introduction) -> None:
+        """Notes whether the peer's log contradicts this one. The peer may lack the entries to tell."""
+        self._contradicted.discard(peer.member_id)
+        if self._raft is not None and contradicts(self._raft.log, peer.log):
+            if len(self._contradicted) >= _MAX_CONTRADICTED:
+                self._contradicted.clear()
+            self._contradicted.add(peer.member_id)
+
+    def _catch_up(self, witness: Introduction) -> None:
+        if self._raft is not None:
+            self._raft.recover(
+                witness.member_id, witness.log.term, may_lead_alone=witness.log.voter_count == 1
+            )
+        if not self.directory.is_catching_up:
+            self.record_recovery(is_catching_up=True)  # if that fails, the member's next drain stops it
+
+    def record_recovery(self, *, is_catching_up: bool) -> str:
+        """Records that Raft has begun or ended a recovery. Returns a reason to stop, or ""."""
+        changed = self.directory._replace(is_catching_up=is_catching_up)
+        if not self._change(changed) and is_catching_up:
+            return last_words.CANNOT_RECORD
+        self.directory = changed  # if the end was not recorded, the next start recovers once more
+        return ""
+
+    def _change(self, directory: DirectoryIdentity) -> bool:
+        is_stored = self.store_identity(directory)
+        if is_stored:
+            self.directory = directory
+        return is_stored
+
+    def _is_outnumbered(self) -> bool:
+        """Whether so many voters are in another history, which has a leader, that the rest is no majority."""
+        voters = [voter.id for voter in voters_of(self._cluster.members())]
+        have_leader = [self._gone[voter] for voter in voters if voter in self._gone]
+        if not self.directory.is_established or not any(have_leader):
+            return False
+        return len(voters) - len(have_leader) < majority(len(voters))
+
+    def note_serving(self) -> None:
+        """Notes that this process begins to serve clients."""
+        self._served_from = self._revision()
 
     def note_starting(self, member_id: int, *, is_starting: bool) -> None:
         """Notes whether the last attempt to meet a peer failed because it is still starting."""
         (self._starting.add if is_starting else self._starting.discard)(member_id)
-
-    def _count(
-        self, own: Introduction, peer: Introduction, verdict: Verdict | None, listed_id: int
-    ) -> Verdict | None:
-        """Notes whether a peer is in another history; stops a member that is left without a majority."""
-        self._elsewhere.pop(listed_id, None)
-        if verdict is None or verdict.difference is Difference.OLD_COPY:
-            return verdict
-        was_restored = peer.directory.lineage != 0  # which may change all ids
-        is_stranger = peer.record_for(own) is None or (own.cluster_id != peer.cluster_id and not was_restored)
-        if is_stranger or not peer.directory.is_established:  # a new one may still give way
-            return verdict
-        self._elsewhere[listed_id] = peer.has_leader
-        voters = [voter.id for voter in voters_of(self._cluster.members())]
-        gone = [self._elsewhere[voter] for voter in voters if voter in self._elsewhere]
-        if not own.directory.is_established or not any(gone):
-            return verdict
-        if len(voters) - len(gone) >= majority(len(voters)):
-            return verdict
-        return Verdict(verdict.difference, self._outnumbered(own, peer), must_stop=True)
-
-    def _outnumbered(self, own: Introduction, peer: Introduction) -> str:
-        record = peer.record_for(own) or Record(own.member_id)
-        if not record.has_run and peer.directory.lineage:
-            join = f"move this data directory away and {remedies.RESTORE_ALIKE}"
-        else:
-            join = remedies.replace_member(record.member_id, own.name, self._own_urls(), has_leader=True)
-        return (
-            f"{own} has data that its cluster no longer continues: a majority of the members was restored or "
-            f"started with other data directories, and has a leader (reported by {peer.name}). Nothing was "
-            f"changed here. To join them, {join}. To keep this member's data instead, as "
-            f"{remedies.LOST_MAJORITY}"
-        )
 
     def tick(self, now_ms: int) -> str:
         """Establishes a directory that its cluster has recorded. Returns a reason to stop, or ""."""
@@ -380,10 +248,9 @@ class Recognition:
             return _STARTING_PEER_WAIT_MS
         return ABSENT_PEER_WAIT_MS if unheard else 0
 
-    def explain_lost_entries(self, cause: str) -> str:
-        """Returns the reason to stop for a member whose leader knows it to have had more entries."""
-        replace = remedies.replace_member(self._member_id, self._name, self._own_urls(), has_leader=True)
-        return f"{cause}: {_OLD_COPY} {replace}"
+    def explain_other_history(self, cause: str) -> str:
+        """Returns the reason to stop for a member whose leader contradicts its committed entries."""
+        return last_words.contradicted(self.introduce(0), cause, self._own_urls())
 
     def _own_urls(self) -> Sequence[str]:
         own = self._cluster.member(self._member_id)

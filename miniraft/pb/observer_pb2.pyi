@@ -23,6 +23,7 @@ class Refusal(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     TERM_BEHIND: _ClassVar[Refusal]
     LOG_MISMATCH: _ClassVar[Refusal]
     NOT_A_VOTER: _ClassVar[Refusal]
+    RECOVERING: _ClassVar[Refusal]
 FOLLOWER: Role
 PRE_CANDIDATE: Role
 CANDIDATE: Role
@@ -34,6 +35,7 @@ LEADER_ALIVE: Refusal
 TERM_BEHIND: Refusal
 LOG_MISMATCH: Refusal
 NOT_A_VOTER: Refusal
+RECOVERING: Refusal
 
 class ObserveRequest(_message.Message):
     __slots__ = ()

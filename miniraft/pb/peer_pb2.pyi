@@ -28,7 +28,7 @@ class Hello(_message.Message):
     def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., receiver_id: _Optional[int] = ..., server_version: _Optional[str] = ..., member_name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., call_key: _Optional[bytes] = ..., introduction: _Optional[_Union[Introduction, _Mapping]] = ...) -> None: ...
 
 class Introduction(_message.Message):
-    __slots__ = ("cluster_id", "member_id", "name", "directory_id", "lineage", "is_established", "last_index", "has_leader", "records", "is_receiver_removed", "expected_id")
+    __slots__ = ("cluster_id", "member_id", "name", "directory_id", "lineage", "is_established", "last_index", "has_leader", "records", "is_receiver_removed", "expected_id", "is_catching_up", "log", "has_other_entries")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -40,6 +40,9 @@ class Introduction(_message.Message):
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     IS_RECEIVER_REMOVED_FIELD_NUMBER: _ClassVar[int]
     EXPECTED_ID_FIELD_NUMBER: _ClassVar[int]
+    IS_CATCHING_UP_FIELD_NUMBER: _ClassVar[int]
+    LOG_FIELD_NUMBER: _ClassVar[int]
+    HAS_OTHER_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
     member_id: int
     name: str
@@ -51,7 +54,36 @@ class Introduction(_message.Message):
     records: _containers.RepeatedCompositeFieldContainer[MemberRecord]
     is_receiver_removed: bool
     expected_id: int
-    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., name: _Optional[str] = ..., directory_id: _Optional[int] = ..., lineage: _Optional[int] = ..., is_established: _Optional[bool] = ..., last_index: _Optional[int] = ..., has_leader: _Optional[bool] = ..., records: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., is_receiver_removed: _Optional[bool] = ..., expected_id: _Optional[int] = ...) -> None: ...
+    is_catching_up: bool
+    log: LogSummary
+    has_other_entries: bool
+    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., name: _Optional[str] = ..., directory_id: _Optional[int] = ..., lineage: _Optional[int] = ..., is_established: _Optional[bool] = ..., last_index: _Optional[int] = ..., has_leader: _Optional[bool] = ..., records: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., is_receiver_removed: _Optional[bool] = ..., expected_id: _Optional[int] = ..., is_catching_up: _Optional[bool] = ..., log: _Optional[_Union[LogSummary, _Mapping]] = ..., has_other_entries: _Optional[bool] = ...) -> None: ...
+
+class LogSummary(_message.Message):
+    __slots__ = ("term", "commit_index", "commit_term", "voter_count", "is_alone", "fingerprints")
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
+    COMMIT_TERM_FIELD_NUMBER: _ClassVar[int]
+    VOTER_COUNT_FIELD_NUMBER: _ClassVar[int]
+    IS_ALONE_FIELD_NUMBER: _ClassVar[int]
+    FINGERPRINTS_FIELD_NUMBER: _ClassVar[int]
+    term: int
+    commit_index: int
+    commit_term: int
+    voter_count: int
+    is_alone: bool
+    fingerprints: _containers.RepeatedCompositeFieldContainer[EntryFingerprint]
+    def __init__(self, term: _Optional[int] = ..., commit_index: _Optional[int] = ..., commit_term: _Optional[int] = ..., voter_count: _Optional[int] = ..., is_alone: _Optional[bool] = ..., fingerprints: _Optional[_Iterable[_Union[EntryFingerprint, _Mapping]]] = ...) -> None: ...
+
+class EntryFingerprint(_message.Message):
+    __slots__ = ("entry_index", "term", "checksum")
+    ENTRY_INDEX_FIELD_NUMBER: _ClassVar[int]
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    CHECKSUM_FIELD_NUMBER: _ClassVar[int]
+    entry_index: int
+    term: int
+    checksum: int
+    def __init__(self, entry_index: _Optional[int] = ..., term: _Optional[int] = ..., checksum: _Optional[int] = ...) -> None: ...
 
 class MemberRecord(_message.Message):
     __slots__ = ("member_id", "has_run", "directory_id", "held_index")

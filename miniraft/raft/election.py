@@ -21,11 +21,13 @@ from miniraft.raft.observation import (
     ElectionStarted,
     LeaderChanged,
     LeaderElected,
+    MajorityForgot,
+    RecoveryFinished,
     SteppedDown,
     VoteCast,
     VoteReceived,
 )
-from miniraft.raft.quorum import tally
+from miniraft.raft.quorum import is_quorum, majority, tally
 from miniraft.raft.state import NO_MEMBER, InvariantViolation, Role
 
 if TYPE_CHECKING:
@@ -118,6 +120,8 @@ def may_campaign(raft: Raft) -> bool:
     It may not while a committed membership change is unapplied. Its membership could then be two changes
     older than another leader's, and quorums that are two changes apart need not overlap.
     """
+    if raft.recovery is not None and len(raft.config.voters) == 1 and not raft.recovery.may_lead_alone:
+        return False
     return (
         raft.member_id in raft.config.voters
         and raft.installing is None
@@ -132,7 +136,8 @@ def campaign(raft: Raft, transfer: bool = False) -> None:
         raft.election_elapsed = max(raft.election_elapsed, raft.election_timeout)  # retry on every tick
         return
     raft.campaign_is_transfer = transfer
-    if raft.settings.pre_vote and not transfer:
+    # A member that recovers learns from the pre-votes which terms it may have led already.
+    if raft.recovery is not None or (raft.settings.pre_vote and not transfer):
         _start(raft, Role.PRE_CANDIDATE, raft.term + 1)
     else:
         _become_candidate(raft)
@@ -140,7 +145,7 @@ def campaign(raft: Raft, transfer: bool = False) -> None:
 
 def handle_timeout_now(raft: Raft, message: TimeoutNow) -> None:
     """The leader transfers leadership to this member, whose log is complete (thesis 3.10)."""
-    if raft.leader in (NO_MEMBER, message.sender) and may_campaign(raft):
+    if raft.leader in (NO_MEMBER, message.sender) and raft.recovery is None and may_campaign(raft):
         campaign(raft, transfer=True)
 
 
@@ -160,9 +165,10 @@ def _start(raft: Raft, role: str, term: int) -> None:
     raft.role = role
     raft.campaign_term = term
     raft.votes = {}
+    raft.recovering_voters = set()
     raft.restart_election_timer()
     set_leader(raft, NO_MEMBER)
-    _count_vote(raft, raft.member_id, True, RejectReason.NONE)
+    _count_vote(raft, raft.member_id, _consent(raft))
     if raft.role == role:  # a cluster with a single voter has already elected it
         own_id, is_transfer, log = raft.member_id, raft.campaign_is_transfer, raft.log
         raft.messages_after_persist += [
@@ -182,7 +188,7 @@ def handle_vote_reply(raft: Raft, message: RequestVoteReply) -> None:
     elif (
         message.pre_vote == (raft.role == Role.PRE_CANDIDATE) and message.campaign_term == raft.campaign_term
     ):
-        _count_vote(raft, message.sender, message.granted, message.reason)
+        _count_vote(raft, message.sender, message.reason)
         if raft.role == Role.CANDIDATE and message.reason == RejectReason.ALREADY_VOTED and raft.leader_gone:
             # Two members saw the leader's connection close at the same time and split the votes. Retry soon,
             # but only once: if that fails too, disks or network are slow and need the full timeout.
@@ -201,34 +207,52 @@ def learn_commit(raft: Raft, index: int, term: int) -> None:
         raft.log.commit_to(index)
 
 
-def _count_vote(raft: Raft, voter: int, granted: bool, reason: int) -> None:
+def _count_vote(raft: Raft, voter: int, reason: int) -> None:
     pre_vote = raft.role == Role.PRE_CANDIDATE
-    if voter in raft.config.voters:
-        raft.votes.setdefault(voter, granted)
+    if voter not in raft.config.voters:
+        reason = RejectReason.NOT_A_VOTER
+    elif reason == RejectReason.RECOVERING:
+        raft.recovering_voters.add(voter)
+        raft.votes.setdefault(voter, True)
     else:
-        granted, reason = False, RejectReason.NOT_A_VOTER
+        raft.votes.setdefault(voter, reason == RejectReason.NONE)
     result = tally(raft.votes, raft.config.voters)
     raft.observations.append(
         VoteReceived(
             raft.campaign_term,
             voter,
-            granted,
+            reason == RejectReason.NONE,
             pre_vote,
             reason,
-            result.granted,
+            sum(granted for one, granted in raft.votes.items() if one not in raft.recovering_voters),
             result.rejected,
             result.quorum,
         )
     )
-    if result.won and pre_vote:
+    has_won = result.won and _has_quorum(raft)
+    if has_won and pre_vote:
         _become_candidate(raft)
-    elif result.won:
+    elif has_won:
         _become_leader(raft)
     elif result.lost:
         become_follower(raft, raft.term, NO_MEMBER, "election lost")
 
 
+def _has_quorum(raft: Raft) -> bool:
+    voters, log = raft.config.voters, raft.log
+    granted = [voter for voter in voters if raft.votes.get(voter)]
+    is_settled = not log.config_changes(log.applied, log.last_index)
+    # A candidate that recovers needs all: a voter that it has not heard may hold one of its forgotten votes.
+    uncounted = raft.recovering_voters if raft.recovery is None else voters
+    return is_quorum(granted, voters, uncounted, is_settled=is_settled)
+
+
 def _become_leader(raft: Raft) -> None:
+    if len(raft.recovering_voters) >= majority(len(raft.config.voters)):
+        raft.observations.append(MajorityForgot(raft.log.last_index, tuple(sorted(raft.recovering_voters))))
+    if raft.recovery is not None:  # no voter has anything that this member lacks
+        raft.recovery = None
+        raft.observations.append(RecoveryFinished(raft.log.last_index))
     raft.role = Role.LEADER
     raft.leader_gone = False  # it referred to the previous leader
     raft.votes = {}
@@ -251,15 +275,22 @@ def handle_vote_request(raft: Raft, message: RequestVote) -> None:
         become_follower(raft, message.term, NO_MEMBER, "higher term")
     if reason == RejectReason.NONE:
         reason = _refusal(raft, message)
+    if reason == RejectReason.NONE:
+        reason = _consent(raft)
+        if not pre_vote:
+            raft.vote = candidate
+            raft.election_elapsed = 0
     reply = RequestVoteReply(raft.member_id, candidate, raft.term, message.term, pre_vote, reason)
     if not reply.granted:
         reply.commit = raft.log.committed
         reply.commit_term = raft.log.term(raft.log.committed) or 0
-    elif not pre_vote:
-        raft.vote = candidate
-        raft.election_elapsed = 0
     raft.observations.append(VoteCast(message.term, candidate, reply.granted, pre_vote, reason))
     raft.messages_after_persist.append(reply)
+
+
+def _consent(raft: Raft) -> RejectReason:
+    """Returns how this member says yes. An earlier release takes RECOVERING for a refusal."""
+    return RejectReason.NONE if raft.recovery is None else RejectReason.RECOVERING
 
 
 def _stale_or_unneeded(raft: Raft, message: RequestVote) -> RejectReason:

@@ -11,11 +11,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from miniraft.raft import recovery
 from miniraft.raft.election import follow, learn_commit
 from miniraft.raft.log import RaftLog
 from miniraft.raft.message import AppendEntries, AppendEntriesRejection, HeartbeatReply, RejectReason
 from miniraft.raft.observation import LogTruncated
-from miniraft.raft.state import NO_MEMBER, EntriesLost, InvariantViolation
+from miniraft.raft.state import NO_MEMBER, InvariantViolation, OtherHistory
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -38,7 +39,7 @@ def handle_append_entries(raft: Raft, message: AppendEntries) -> None:
         if entries:
             log.append(entries)
     elif previous < log.committed:  # committed entries match (leader completeness)
-        entries = _after_committed(raft, previous, entries)
+        entries = _after_committed(raft, message)
         previous = log.committed
         _store(raft, previous, entries)
     elif log.term(previous) == message.previous_term:
@@ -69,13 +70,15 @@ def acknowledge(raft: Raft, index: int) -> None:
         raft.pending_ack = index
 
 
-def _after_committed(raft: Raft, previous: int, entries: Sequence[Entry]) -> Sequence[Entry]:
-    log = raft.log
-    known = log.committed - previous
-    if len(entries) >= known and entries[known - 1].term != log.term(log.committed):
-        raise InvariantViolation(
-            f"entry {log.committed} is committed with term {log.term(log.committed)}, "
-            f"but a leader sent it with term {entries[known - 1].term}"
+def _after_committed(raft: Raft, message: AppendEntries) -> Sequence[Entry]:
+    """Returns the entries beyond the commit index. Raises OtherHistory if the last other one differs."""
+    log, entries = raft.log, message.entries
+    known = min(log.committed - message.previous_index, len(entries))
+    index = message.previous_index + known
+    term = entries[known - 1].term if known else message.previous_term
+    if log.term(index) not in (None, term):
+        raise OtherHistory(
+            f"entry {index} is committed with term {log.term(index)}, but a leader sent it with term {term}"
         )
     return entries[known:]
 
@@ -118,17 +121,16 @@ def _store(raft: Raft, previous: int, entries: Sequence[Entry]) -> None:
 def handle_heartbeat(raft: Raft, message: Heartbeat) -> None:
     """Replies immediately, so that a member with a slow disk is not considered dead.
 
-    Raises EntriesLost if entries that this member acknowledged are missing from its log.
+    The heartbeat's commit index is one that this member has acknowledged. If its log is shorter, it recovers.
     """
     follow(raft, message.sender)
     log = raft.log
     if message.commit > log.committed and raft.installing is None:
-        if message.commit > log.last_index:
-            raise EntriesLost(
-                f"leader {message.sender:x} knows entries up to {message.commit} to be on this member's "
-                f"disk, but its log ends at {log.last_index}, so acknowledged entries are lost"
-            )
-        log.commit_to(message.commit)
+        if message.commit > log.last_index and raft.recovery is None:
+            recovery.announce(raft, recovery.start(raft, message.sender, message.term), message)
+            return
+        if log.last_term == message.term:  # otherwise an old copy could have other entries there
+            log.commit_to(min(message.commit, log.last_index))
     raft.messages.append(HeartbeatReply(raft.member_id, message.sender, raft.term, message.read_round))
 
 
@@ -175,5 +177,5 @@ def snapshot_installed(raft: Raft, metadata: SnapshotMetadata) -> None:
     raft.durability.reset(metadata.index)
     raft.config = metadata.config
     raft.installing = None
-    if raft.leader not in (NO_MEMBER, raft.member_id):
+    if raft.leader not in (NO_MEMBER, raft.member_id) and not raft.must_not_confirm:
         acknowledge(raft, metadata.index)

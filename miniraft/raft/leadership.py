@@ -22,7 +22,6 @@ from miniraft.raft import read_index, replication
 from miniraft.raft.election import become_follower
 from miniraft.raft.message import TimeoutNow, TransferLeadership
 from miniraft.raft.observation import TransferAborted, TransferStarted
-from miniraft.raft.quorum import majority
 from miniraft.raft.state import NO_MEMBER, Role
 
 if TYPE_CHECKING:
@@ -63,10 +62,10 @@ def tick(raft: Raft) -> None:
 def _hears_quorum(raft: Raft) -> bool:
     """Returns whether a majority of the voters replied since the last check."""
     voters, followers = raft.config.voters, raft.followers
-    active = sum(voter == raft.member_id or followers[voter].recently_active for voter in voters)
+    active = [voter for voter in voters if voter == raft.member_id or followers[voter].recently_active]
     for follower in followers.values():
         follower.recently_active = False
-    return active >= majority(len(voters))
+    return raft.is_quorum(active)
 
 
 def _is_disk_stalled(raft: Raft) -> bool:

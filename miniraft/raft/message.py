@@ -9,6 +9,7 @@
     ForwardProposals -> ForwardRefusal                                 requests forwarded to the leader
     ReadIndex        -> ReadIndexReply
     TransferLeadership
+    RecoveryRequest  -> RecoveryReply                                  recovery.py
 
 The classes are mutable dataclasses with slots because those are the fastest to create and read. A message
 must not be modified after it was sent, because others may hold a reference to it.
@@ -37,6 +38,7 @@ class RejectReason(IntEnum):
     TERM_BEHIND = 4
     LOG_MISMATCH = 5  # no entry with that index and term (section 5.3)
     NOT_A_VOTER = 6
+    RECOVERING = 7  # the vote is given, but counts only if all voters give theirs (recovery.py)
 
 
 @dataclass(slots=True)
@@ -157,6 +159,22 @@ class RequestVoteReply(Message):
 @dataclass(slots=True)
 class TimeoutNow(Message):
     """Leadership transfer: the receiver starts an election immediately."""
+
+
+# Recovery ------------------------------------------------------------------------------------
+@dataclass(slots=True)
+class RecoveryRequest(Message):
+    """The sender may have forgotten votes and entries: the leader must not count it for now."""
+
+    nonce: int
+
+
+@dataclass(slots=True)
+class RecoveryReply(Message):
+    """The leader counts the receiver again once the entry at `barrier` is committed and on its disk."""
+
+    nonce: int  # of the request
+    barrier: int
 
 
 # Requests forwarded by followers -------------------------------------------------------------

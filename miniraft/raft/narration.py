@@ -14,6 +14,9 @@ from miniraft.raft.observation import (
     LeaderChanged,
     LeaderElected,
     LogTruncated,
+    MajorityForgot,
+    RecoveryFinished,
+    RecoveryStarted,
     SnapshotNeeded,
     SteppedDown,
     TransferAborted,
@@ -35,6 +38,7 @@ _REASONS: dict[int, str] = {
     RejectReason.TERM_BEHIND: "its term is higher",
     RejectReason.LOG_MISMATCH: "its log differs",
     RejectReason.NOT_A_VOTER: "it is not a voter",
+    RejectReason.RECOVERING: "it is catching up, so its vote counts only if all voters agree",
 }
 
 
@@ -78,6 +82,9 @@ class Narrator:
             SnapshotNeeded: self._snapshot_needed,
             TransferStarted: self._transfer_started,
             TransferAborted: self._transfer_aborted,
+            RecoveryStarted: self._recovery_started,
+            RecoveryFinished: self._recovery_finished,
+            MajorityForgot: self._majority_forgot,
         }
 
     def describe(self, observation: Observation, now_ms: int) -> Line:
@@ -205,6 +212,28 @@ class Narrator:
         target = self._name_of(seen.target)
         fields = {"term": seen.term, "target": target}
         return Line("warn", f"aborted the leadership transfer to {target}", fields)
+
+    def _recovery_started(self, seen: RecoveryStarted, _now_ms: int) -> Line:
+        fields: dict[str, Any] = {"last_index": seen.last_index}
+        if seen.witness:
+            fields["reported_by"] = self._name_of(seen.witness)
+        message = (
+            "its data directory is an old copy: catching up without a vote, which needs a majority of the "
+            "other members, or all voters"
+        )
+        return Line("warn", message, fields)
+
+    def _recovery_finished(self, seen: RecoveryFinished, _now_ms: int) -> Line:
+        return Line("info", "has caught up, and votes again", seen._asdict())
+
+    def _majority_forgot(self, seen: MajorityForgot, _now_ms: int) -> Line:
+        names = sorted(map(self._name_of, seen.members))
+        message = (
+            f"most members run on old copies of their data directories ({', '.join(names)}). The cluster "
+            f"continues from the newest log, which ends at entry {seen.last_index}: writes that were "
+            "acknowledged after that entry may be lost, and their revisions may be used again"
+        )
+        return Line("warn", message, {"last_index": seen.last_index, "old_copies": names})
 
     def _leaderless_ms(self, now_ms: int) -> int:
         """Returns how long this member had no leader, and resets the state of the election."""

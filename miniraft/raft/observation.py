@@ -94,6 +94,26 @@ class TransferAborted(NamedTuple):
     target: int
 
 
+class RecoveryStarted(NamedTuple):
+    """This member may have forgotten votes and entries. `witness` said so; 0: it knew before it started."""
+
+    last_index: int
+    witness: int
+
+
+class RecoveryFinished(NamedTuple):
+    """This member votes and counts again; its log has reached `last_index`."""
+
+    last_index: int
+
+
+class MajorityForgot(NamedTuple):
+    """This member was elected by all voters, most of which may have forgotten entries."""
+
+    last_index: int  # of the most up-to-date log, which is its own
+    members: tuple[int, ...]
+
+
 Observation = (
     ElectionStarted
     | VoteCast
@@ -105,4 +125,7 @@ Observation = (
     | SnapshotNeeded
     | TransferStarted
     | TransferAborted
+    | RecoveryStarted
+    | RecoveryFinished
+    | MajorityForgot
 )

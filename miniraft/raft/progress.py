@@ -39,6 +39,7 @@ class Progress:
     """The progress of one follower.
 
     Invariant: `match < next`, and `match` never decreases, because those entries are durable on the follower.
+    A follower that has lost them gets a new `Progress`.
     """
 
     __slots__ = (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Collection, Container, Mapping, Sequence
 
 
 def majority(voter_count: int) -> int:
@@ -19,6 +19,18 @@ def majority_index(values: list[int]) -> int:
     For match indexes this is the highest index stored on a majority (figure 2, "Leaders", last rule).
     """
     return sorted(values)[len(values) - majority(len(values))] if values else 0
+
+
+def is_quorum(
+    agreeing: Collection[int], voters: Sequence[int], recovering: Container[int], *, is_settled: bool
+) -> bool:
+    """Returns whether these voters decide: a majority without the recovering ones, or all (recovery.py).
+
+    `is_settled`: no membership change is pending, so `voters` are really all.
+    """
+    if sum(voter not in recovering for voter in agreeing) >= majority(len(voters)):
+        return True
+    return is_settled and len(agreeing) == len(voters)
 
 
 class Tally(NamedTuple):

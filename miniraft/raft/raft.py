@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from miniraft.raft import election, following, leadership, proposals, read_index, replication
+from miniraft.raft import election, following, leadership, proposals, read_index, recovery, replication
 from miniraft.raft.entry import EntryKind
 from miniraft.raft.log import Durability, restore_log
 from miniraft.raft.message import (
@@ -28,18 +28,21 @@ from miniraft.raft.message import (
     InstallSnapshot,
     ReadIndex,
     ReadIndexReply,
+    RecoveryReply,
+    RecoveryRequest,
     RequestVote,
     RequestVoteReply,
     TimeoutNow,
     TransferLeadership,
 )
 from miniraft.raft.progress import ProgressState, ProgressView
+from miniraft.raft.quorum import is_quorum
 from miniraft.raft.ready import take_ready
 from miniraft.raft.state import NO_MEMBER, InvariantViolation, Role
 
 if TYPE_CHECKING:
     import random
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Collection, Sequence
 
     from miniraft.raft.log import RestoredState
     from miniraft.raft.message import Message
@@ -66,6 +69,7 @@ _NOT_LEADING: Handlers = {
     ReadIndex: read_index.refuse_read_index,
     ReadIndexReply: read_index.handle_read_index_reply,
     ForwardRefusal: proposals.handle_forward_refusal,
+    RecoveryReply: recovery.handle_reply,
 }
 HANDLERS: dict[str, Handlers] = {
     Role.FOLLOWER: _NOT_LEADING | {TimeoutNow: election.handle_timeout_now},
@@ -80,6 +84,7 @@ HANDLERS: dict[str, Handlers] = {
         ForwardProposals: proposals.handle_forward_proposals,
         ReadIndex: read_index.handle_read_index,
         TransferLeadership: leadership.handle_transfer_leadership,
+        RecoveryRequest: recovery.handle_request,
         **dict.fromkeys(_FROM_A_LEADER, _second_leader),
     },
 }
@@ -98,6 +103,7 @@ _FROM_MEMBERS_ONLY = frozenset(
         ForwardProposals,
         ReadIndex,
         TransferLeadership,
+        RecoveryRequest,
     }
 )
 
@@ -121,7 +127,7 @@ class Raft:
         random: random.Random,
         first_forward_number: int = 1,
     ) -> None:
-        """`random` is used only for election timeouts. `first_forward_number` must exceed every number that
+        """`random` is for election timeouts and nonces. `first_forward_number` must exceed every number that
         this member has used for forwarded proposals, including before restarts; a timestamp does.
 
         Raises InvariantViolation if the restored state is inconsistent: acknowledged entries are missing, or
@@ -152,6 +158,7 @@ class Raft:
         self.campaign_term = 0  # the term for which votes are requested
         self.campaign_is_transfer = False
         self.votes: dict[int, bool] = {}  # the first reply of each voter: granted or not
+        self.recovering_voters: set[int] = set()  # those of them whose vote counts only if all agree
 
         # Leadership
         self.followers: dict[int, Progress] = {}  # every other member; empty unless this one leads
@@ -159,12 +166,14 @@ class Raft:
         self.config_change_barrier = 0  # a membership change may be proposed once this is applied
         self.transfer: leadership.Transfer | None = None
         self.received: dict[int, proposals.Received] = {}  # by forwarding follower
+        self.barriers: dict[int, recovery.Barrier] = {}  # of the followers that it does not count
         self.heartbeat_due = False
         self.append_due = False  # a follower's progress, the log or the commit index has changed
         self.available_snapshot: SnapshotMetadata | None = None  # a snapshot sent now covers at least this
         self.compaction_index = 0  # the application no longer needs the log up to here
 
         # Following
+        self.recovery: recovery.Recovery | None = None  # while this member may have forgotten something
         self.pending_ack: int | None = None  # the index to acknowledge in the next Ready
         self.installing: SnapshotMetadata | None = None  # meanwhile no entries are accepted
         self.installing_handed_out = False
@@ -206,6 +215,16 @@ class Raft:
         """The first entry still in the log; compaction advances it."""
         return self.log.first_index
 
+    @property
+    def must_not_confirm(self) -> bool:
+        """Whether this member recovers, and the leader would still count what it acknowledges."""
+        return self.recovery is not None and not self.recovery.is_known_in(self.term)
+
+    def is_quorum(self, agreeing: Collection[int]) -> bool:
+        """Returns whether these voters are enough for this leader."""
+        is_settled = not self.log.config_changes(self.log.applied, self.log.committed)
+        return is_quorum(agreeing, self.config.voters, self.barriers, is_settled=is_settled)
+
     def has_committed_in_term(self) -> bool:
         """Returns whether this leader has committed an entry of its term.
 
@@ -231,8 +250,12 @@ class Raft:
         self.ticks += 1
         self.durability.tick()
         if self.role == Role.LEADER:
+            if self.barriers:
+                recovery.count_again(self)
             leadership.tick(self)
         else:
+            if self.recovery is not None:
+                recovery.finish_if_whole(self, self.recovery)
             election.tick(self)
         if self.compaction_index > self.log.compacted_index:
             replication.compact(self)
@@ -259,6 +282,9 @@ class Raft:
                 return
             elif kind not in _VALID_IN_A_LATER_TERM:
                 return
+        if self.recovery is not None and self.must_not_confirm and kind in _FROM_A_LEADER:
+            recovery.announce(self, self.recovery, message)
+            return
         handler = HANDLERS[self.role].get(kind)
         if handler is not None:
             handler(self, message)
@@ -291,6 +317,16 @@ class Raft:
             election.leader_disconnected(self)
         elif self.transfer is not None and self.transfer.target == member_id:
             leadership.abort_transfer(self)
+
+    def recover(self, witness: int = NO_MEMBER, term: int = 0, *, may_lead_alone: bool = False) -> None:
+        """Reports that this member may have forgotten votes and entries: see recovery.py.
+
+        `witness` is the peer that knows better, `term` its term, and `may_lead_alone` whether it too knows
+        only one voter. The application must durably record that `recovery` is set, before it writes the next
+        Ready, and call this after a restart.
+        """
+        self.idle = False
+        recovery.start(self, witness, term).may_lead_alone = may_lead_alone
 
     def campaign(self) -> None:
         """Starts an election now, as if the election timeout had passed. Has no effect on a leader."""

@@ -68,7 +68,7 @@ def request(raft: Raft, context: int) -> None:
     """Handles a request of this member itself."""
     if raft.role == Role.LEADER:
         raft.reads.waiting.append((raft.member_id, context))
-    elif raft.leader == NO_MEMBER:
+    elif raft.leader == NO_MEMBER or raft.must_not_confirm:
         raft.read_states.append(ReadState(context, FAILED))
     else:
         raft.reads.forwarded[context] = raft.ticks
@@ -105,6 +105,7 @@ def choose_recipients(raft: Raft, avoided: int = NO_MEMBER) -> None:
     others = [followers[voter] for voter in voters if voter != raft.member_id]
     # Prefer voters that confirmed the newest round, then those with the longest logs.
     others.sort(key=lambda other: (other.member_id == avoided, -other.read_round, -other.match))
+    others.sort(key=lambda other: other.member_id in raft.barriers)
     needed = majority(len(voters)) - (raft.member_id in voters)
     raft.reads.recipients = [other.member_id for other in others[:needed]]
 
@@ -140,6 +141,9 @@ def confirm(raft: Raft) -> None:
 def _is_confirmed(raft: Raft, number: int) -> bool:
     """Returns whether a majority of the voters has confirmed round `number` or a later one."""
     voters, followers = raft.config.voters, raft.followers
+    if raft.barriers:
+        own_id = raft.member_id
+        return raft.is_quorum([one for one in voters if one == own_id or followers[one].read_round >= number])
     missing = majority(len(voters))
     for voter in voters:
         if voter == raft.member_id or followers[voter].read_round >= number:
@@ -153,6 +157,7 @@ def handle_read_index(raft: Raft, message: ReadIndex) -> None:
     confirmed_by = (raft.member_id in voters) + (message.sender in voters)
     if (
         message.term == raft.term  # the sender followed this leader when it sent the message
+        and message.sender not in raft.barriers
         and confirmed_by >= majority(len(voters))
         and raft.has_committed_in_term()
     ):

@@ -36,6 +36,7 @@ def start_leading(raft: Raft) -> None:
         if member_id != raft.member_id
     }
     raft.received = {}
+    raft.barriers = {}
     raft.config_change_barrier = raft.log.last_index
     raft.term_start_index = raft.log.last_index + 1
     append(raft, EntryKind.NORMAL, (b"",))
@@ -46,6 +47,12 @@ def new_progress(raft: Raft, member_id: int) -> Progress:
     settings = raft.settings
     next_index = raft.log.last_index + 1  # figure 2: "initialized to leader last log index + 1"
     return Progress(member_id, next_index, settings.max_inflight_appends, settings.max_append_bytes)
+
+
+def forget_progress(raft: Raft, member_id: int) -> None:
+    """Starts over with a follower that may lack entries that it has acknowledged."""
+    follower = raft.followers[member_id] = new_progress(raft, member_id)
+    follower.recently_active = follower.reply_wanted = raft.append_due = True
 
 
 def append(raft: Raft, kind: EntryKind, payloads: Sequence[bytes]) -> None:
@@ -78,6 +85,9 @@ def handle_append_rejection(raft: Raft, message: AppendEntriesRejection) -> None
     follower, log = raft.followers[message.sender], raft.log
     if message.previous_index > log.last_index:
         return
+    if message.sender in raft.barriers and message.previous_index <= follower.match:
+        forget_progress(raft, message.sender)  # an acknowledgement of its earlier process came late
+        return
     follower.recently_active = raft.append_due = True
     retry_after = log.last_with_term_at_most(message.hint_index, message.hint_term)
     follower.rejected(message.previous_index, retry_after)
@@ -99,12 +109,18 @@ def advance_commit(raft: Raft) -> None:
     counting replicas, only indirectly by a later entry (5.4.2, figure 8).
     """
     own_id, own_match, followers = raft.member_id, raft.durability.index, raft.followers
-    index = majority_index(
-        [own_match if voter == own_id else followers[voter].match for voter in raft.config.voters]
-    )
+    matches = [own_match if voter == own_id else followers[voter].match for voter in raft.config.voters]
+    index = _quorum_index(raft, matches) if raft.barriers else majority_index(matches)
     if index > raft.log.committed and raft.log.term(index) == raft.term:
         raft.log.commit_to(index)
         raft.append_due = True
+
+
+def _quorum_index(raft: Raft, matches: Sequence[int]) -> int:
+    """Like `majority_index`, while some followers do not count. `matches`: in the order of the voters."""
+    held = dict(zip(raft.config.voters, matches, strict=True))
+    stored = (index for index in matches if raft.is_quorum([one for one in held if held[one] >= index]))
+    return max(stored, default=0)
 
 
 # Sending -----------------------------------------------------------------------------------

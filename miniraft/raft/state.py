@@ -120,5 +120,5 @@ class InvariantViolation(Exception):
     """
 
 
-class EntriesLost(InvariantViolation):
-    """The log lacks entries that this member has acknowledged."""
+class OtherHistory(InvariantViolation):
+    """The leader's log contradicts an entry that this member knows to be committed."""

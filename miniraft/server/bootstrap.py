@@ -56,8 +56,8 @@ if TYPE_CHECKING:
     from miniraft.datadir.directory import DataDirectory
     from miniraft.datadir.lmdb_store import LmdbStore
     from miniraft.member.bootstrap import FirstState, NewCluster
+    from miniraft.member.introduction import Introduction
     from miniraft.member.membership import MemberInfo
-    from miniraft.member.recognition import Introduction
     from miniraft.pb import peer_pb2
     from miniraft.server.config.settings import ServerConfig
     from miniraft.server.tls.context import TlsOptions
@@ -305,6 +305,16 @@ def other_urls(config: ServerConfig) -> list[str]:
 
 
 # The disk -----------------------------------------------------------------------------------
+def store_identity(folder: DataDirectory, identity: DirectoryIdentity) -> bool:
+    """See `Recognition.store_identity`."""
+    try:
+        folder.set_identity(identity)
+    except OSError as error:
+        log.event("warn", "cannot update the identity of the data directory", error=str(error))
+        return False
+    return True
+
+
 def _check_store_has_log(folder: DataDirectory, store: LmdbStore) -> None:
     """Raises BootstrapError for a keyspace without its log, which must not be used for a first start."""
     index = load_position(store).index
@@ -328,7 +338,8 @@ async def _force(
     plan = plan_new_cluster(recovered, started.store, config.max_learners)
     cluster_id = recovered.metadata.cluster_id
     await asyncio.gather(*(_check_is_gone(member, cluster_id, tls) for member in plan.others))
-    if plan.is_needed or not started.identity.is_established or not started.identity.id:
+    identity = started.identity
+    if plan.is_needed or identity.is_catching_up or not identity.is_established or not identity.id:
         # Before the log: half of the plan must not meet the other members as if nothing had happened.
         started.identity = forced_identity(plan.own.directory_id or started.identity.id, SystemRandom())
         await asyncio.to_thread(folder.set_identity, started.identity)

@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import closing
+from functools import partial
 from typing import TYPE_CHECKING
 
 from miniraft.member.bootstrap import BootstrapError
@@ -23,7 +24,7 @@ from miniraft.member.membership import Cluster
 from miniraft.member.recognition import Recognition
 from miniraft.pb import peer_pb2
 from miniraft.server import log
-from miniraft.server.bootstrap import fetch_members, other_urls
+from miniraft.server.bootstrap import fetch_members, other_urls, store_identity
 from miniraft.server.peers.handshake import LocalMember, RefusalKind, Refused
 from miniraft.server.peers.transport import PeerEvents, PeerTransport
 from miniraft.storage.memory_store import MemoryStore
@@ -78,6 +79,7 @@ async def replace_keyspace(
             known,
             lambda: (recovered.last_index, False),
         )
+        local.recognition.store_identity = partial(store_identity, folder)  # it may be an old copy, too
         request = _CopyRequest(recovered.snapshot.index)
         transport = PeerTransport(local, request, tls, server, folder.snapshots)
         try:

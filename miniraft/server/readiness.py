@@ -114,6 +114,10 @@ async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> 
     advice, is_fix_shown = {}, True
     if not voters:
         message = "waiting for the leader to send this new member its data"
+    elif node.member.raft.recovery is not None:
+        message = "catching up from an old copy: it needs a majority of the other members, or all voters"
+        is_fix_shown = is_long
+        advice = {"fix": f"start the missing members, and upgrade earlier releases; {remedies.LOST_MAJORITY}"}
     elif reached < quorum:
         message = (
             f"waiting for a majority: it reaches {reached} of {len(voters)} members, {quorum} are needed"

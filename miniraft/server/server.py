@@ -35,7 +35,7 @@ from miniraft.member.restore import RestoreError, restore_member
 from miniraft.pb import peer_pb2
 from miniraft.raft.state import InvariantViolation
 from miniraft.server import assembly, log
-from miniraft.server.bootstrap import bootstrap
+from miniraft.server.bootstrap import bootstrap, store_identity
 from miniraft.server.bridge import run
 from miniraft.server.client_listeners import ClientListeners
 from miniraft.server.descriptors import Shares, descriptor_limit, raise_descriptor_limit
@@ -44,6 +44,7 @@ from miniraft.server.listener import Listener, ListenerOptions
 from miniraft.server.node import Node
 from miniraft.server.peers.dialing import PEER_HTTP2
 from miniraft.server.peers.handshake import LocalMember
+from miniraft.server.peers.link import MAX_PAUSE_WHILE_DOWN_SECONDS
 from miniraft.server.peers.server import PeerServer
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.process import notify_systemd, process_metrics
@@ -58,7 +59,6 @@ if TYPE_CHECKING:
     from collections.abc import Coroutine
     from typing import Any
 
-    from miniraft.member.identity import DirectoryIdentity
     from miniraft.member.member import Member
     from miniraft.server.bootstrap import BootstrapResult
     from miniraft.server.config.settings import ServerConfig
@@ -129,6 +129,7 @@ class RunningServer:
                 node.fail(str(error))
                 return False
         self._has_served = True
+        node.member.recognition.note_serving()
         # Before the first tick, tokens have no time: right for replayed ones, which expire, but not for new.
         node.member.authorization.tokens.advance(node.now_ms())
         log.event("info", "ready to serve client requests")
@@ -160,7 +161,7 @@ class RunningServer:
             self._resources.callback(self._discard_if_turned_away, folder)
         node = Node(member, started.wal, folder, config, metrics.storage)
         self._resources.push_async_callback(node.stop)
-        member.recognition.store_identity = partial(self._store_identity, folder)
+        member.recognition.store_identity = partial(store_identity, folder)
         transport = self._connect(node, peer_server, folder)
         metrics.peers = lambda: transport.statistics
         self.node, self._has_node = node, True
@@ -179,14 +180,6 @@ class RunningServer:
             self._run_in_background(shorten_first_election(node))
         await clients.start_monitoring(node.service, metrics)
         await clients.start(node.service, metrics, node.delays.request_blocked)
-
-    def _store_identity(self, folder: DataDirectory, identity: DirectoryIdentity) -> bool:
-        try:
-            folder.set_identity(identity)
-        except OSError as error:
-            log.event("warn", "cannot update the identity of the data directory", error=str(error))
-            return False
-        return True
 
     def _discard_if_turned_away(self, folder: DataDirectory) -> None:
         """Leaves the directory empty, as the remedies need it, if the member has taken no part."""
@@ -262,8 +255,11 @@ class RunningServer:
     def _restore(self, config: ServerConfig, started: BootstrapResult) -> Member:
         figures = MemberFigures(time.perf_counter, config.warning_apply_duration_seconds)
         try:
+            settings = assembly.member_config(config, started.cluster_id, started.member_id, started.identity)
+            if started.is_restart and self._has_known_address:
+                settings = replace(settings, alone_wait_ms=int(2000 * MAX_PAUSE_WHILE_DOWN_SECONDS))
             member = restore_member(
-                assembly.member_config(config, started.cluster_id, started.member_id, started.identity),
+                settings,
                 started.recovered,
                 started.store,
                 SystemRandom(),

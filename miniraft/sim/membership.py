@@ -186,6 +186,10 @@ class MembershipChecker(Observer):
         if self._has_applied_removal(server):
             self._leaving[server.name] = (server.incarnation, server.ticks)
 
+    def rolled_back(self, server: SimServer) -> None:
+        """An old copy may have forgotten a change."""
+        self._applied_change.pop(server.name, None)
+
     def drained(self, server: SimServer, member: Member, effects: Effects) -> None:
         """Checks the member after a batch, in which it may have applied changes."""
         applied = member.raft.applied

@@ -1,7 +1,10 @@
 """Operators' mistakes with data directories: a member is started on one that is not its current own.
 
-For a while a stand-in runs at the member's address, on a directory that was wiped, restored or copied. It is
-a real member too, but no client or checker sees it. Then the operator puts the right directory back.
+An old copy replaces the directory for good. The member catches up among all other faults, and
+`raft_checker.py` checks that it does not count before. Only a minority is rolled back: nothing may be lost.
+
+Otherwise a stand-in runs at the member's address for a while, on a directory that was wiped or restored. It
+is a real member too, but no client or checker sees it. Then the operator puts the right directory back.
 
 `network.py` checks that no message passes between a stand-in and a true member, that a stand-in stops when it
 is contradicted, and that an established true member stops only for a whole other cluster with a leader.
@@ -14,6 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.member.bootstrap import FIRST_INDEX, FIRST_TERM, FirstState
 from miniraft.member.membership import Cluster, MemberInfo, config_of
+from miniraft.raft.quorum import majority
 from miniraft.raft.state import SnapshotMetadata
 from miniraft.sim.server import SimServer
 from miniraft.sim.world import World
@@ -22,7 +26,9 @@ from miniraft.storage.store import StoreDamaged
 if TYPE_CHECKING:
     from random import Random
 
+    from miniraft.raft.state import ConfigState
     from miniraft.sim.persistence import DirectoryCopy
+    from miniraft.storage.memory_store import MemoryStore
 
 
 class Mistake(Enum):
@@ -33,7 +39,6 @@ class Mistake(Enum):
     STRANGER = ("an empty directory, as the only member of another cluster", True)
     OTHER_SNAPSHOT = ("a directory restored from another snapshot", False)
     NOT_RESTORED = ("a directory that was left out of a restore", False)
-    OLD_COPY = ("an old copy of its directory", True)
 
 
 class _Backup(NamedTuple):
@@ -42,7 +47,7 @@ class _Backup(NamedTuple):
 
 
 class MixUps:
-    """Copies directories, and starts and ends stand-ins."""
+    """Copies directories and rolls back to them, and starts and ends stand-ins."""
 
     def __init__(self, world: World, random: Random) -> None:
         self.count = 0
@@ -53,17 +58,20 @@ class MixUps:
 
     def back_up(self, server: SimServer) -> None:
         """Copies the directory of a server that is down."""
-        if self._may_copy(server):
+        if _is_intact(server) and server not in self._backups:
             directory = server.persistence.copy()
             self._backups[server] = _Backup(directory, directory.last_index())
             server.trace("its directory is copied")
 
     def begin(self, server: SimServer) -> None:
-        """Starts a stand-in for a server that is down, with a mistake that its peers can know to be one."""
-        possible = [mistake for mistake in Mistake if self._is_possible(server, mistake)]
-        if not possible or server.stand_in is not None or Mistake.OLD_COPY in self._running.values():
+        """Makes a mistake with a server that is down, which its peers can know to be one."""
+        if self._may_roll_back(server):
+            self._roll_back(server)
             return
-        mistake = Mistake.OLD_COPY if Mistake.OLD_COPY in possible else self._random.choice(possible)
+        possible = [mistake for mistake in Mistake if self._is_possible(server, mistake)]
+        if not possible or server.stand_in is not None:
+            return
+        mistake = self._random.choice(possible)
         server.trace(f"is started on {mistake.value[0]}")
         self.count += 1
         self._running[server] = mistake
@@ -97,31 +105,50 @@ class MixUps:
             setup = setup._replace(lineage=setup.lineage + 1)
         stand_in = SimServer(apart, setup, self._random)
         stand_in.is_stand_in, stand_in.must_give_way = True, mistake.value[1]
-        if mistake is Mistake.OLD_COPY:
-            stand_in.persistence.use(self._backups[server].directory)
-        elif mistake is Mistake.NOT_RESTORED:
+        if mistake is Mistake.NOT_RESTORED:
             directory = server.persistence.copy()
             earlier = directory.identity._replace(lineage=setup.lineage + 2, is_established=True)
             stand_in.persistence.use(directory._replace(identity=earlier))
         return stand_in
 
-    def _may_copy(self, server: SimServer) -> bool:
-        """With membership changes, a copy could be a majority by itself."""
-        is_intact = not server.is_damaged and not server.persistence.store.holds_damage
-        return is_intact and not self._world.options.operators and server.incarnation > 0
+    def _roll_back(self, server: SimServer) -> None:
+        backup = self._backups.pop(server)
+        server.trace(f"is rolled back to a copy of its directory that ends at entry {backup.last_index}")
+        self.count += 1
+        server.persistence.use(backup.directory)
+        server.forgotten_index = backup.last_index + 1
+        for observer in self._world.observers:
+            observer.rolled_back(server)
+
+    def _may_roll_back(self, server: SimServer) -> bool:
+        """Whether nothing may be lost: see the limits in docs/members.md."""
+        backup, servers = self._backups.get(server), self._world.servers
+        if backup is None or self._running or len(servers) == 1 or not all(map(_is_intact, servers)):
+            return False
+        members = _members_in(backup.directory.store)
+        if any(_members_in(other.persistence.store) != members for other in servers):
+            del self._backups[server]  # with former members, a copy could be a majority
+            return False
+        if {other.member_id for other in servers} != set(members.members):
+            return False
+        behind = [other for other in servers if other.is_behind]
+        if server in behind or not all(other.persistence.identity.is_catching_up for other in behind):
+            return False
+        return len(behind) + 1 < majority(len(members.voters)) and self._all_know(
+            server, backup.last_index + 1
+        )
 
     def _is_possible(self, server: SimServer, mistake: Mistake) -> bool:
         if len(self._world.servers) == 1:
             return False
+        if any(other.is_behind for other in self._world.servers):
+            return False  # it may have forgotten the others' directories
         if not all(other.persistence.identity.is_established for other in self._world.servers):
             return False  # a member that is still empty may rightly side with restored ones
         if mistake is Mistake.OTHER_SNAPSHOT:
             return server.setup.first is not None
         if mistake is Mistake.NOT_RESTORED:
-            return self._may_copy(server)
-        if mistake is Mistake.OLD_COPY:
-            backup = self._backups.get(server)
-            return backup is not None and not self._running and self._all_know(server, backup.last_index + 1)
+            return _is_intact(server) and not self._world.options.operators  # or it could be a majority
         return self._all_know(server, 0)
 
     def _all_know(self, server: SimServer, held_index: int) -> bool:
@@ -137,3 +164,11 @@ class MixUps:
             if known is None or not known.directory_id or known.held_index < held_index:
                 return False
         return True
+
+
+def _is_intact(server: SimServer) -> bool:
+    return not server.is_damaged and not server.persistence.store.holds_damage and server.incarnation > 0
+
+
+def _members_in(store: MemoryStore) -> ConfigState:
+    return config_of(Cluster(store.copy()).members())

@@ -14,8 +14,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from miniraft.member.host import PeerUnreachableError
+from miniraft.member.introduction import Difference, compare
 from miniraft.member.position import load_position
-from miniraft.member.recognition import Difference, compare
 from miniraft.raft.message import InstallSnapshot
 from miniraft.sim.world import Violation
 from miniraft.storage.store import StoreDamaged
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
     from random import Random
 
-    from miniraft.member.recognition import Introduction
+    from miniraft.member.introduction import Introduction
     from miniraft.raft.message import Message
     from miniraft.sim.options import Options
     from miniraft.sim.process import Process
@@ -280,6 +280,7 @@ class Connections:
         elif server.must_give_way and is_heard and not other._server.is_stand_in:
             is_restored = self._member.recognition.directory.lineage != 0
             is_open = not peer.directory.is_established or (is_restored and not peer.has_leader)
+            is_open |= self._member.recognition.directory.is_established  # with other stand-ins, meanwhile
             may_wait = verdict is not None and is_open
             if peer.record_of(self.member_id) is not None and not may_wait:
                 raise Violation(f"{server.name} goes on with a wrong directory, against {other._server.name}")

@@ -168,8 +168,8 @@ class Operators:
     def can_lose(self, member_id: int) -> bool:
         """Whether the cluster tolerates the loss of this voter's server.
 
-        No other server may be lost, no change may be pending, and all other voters must have applied the
-        last one.
+        No other server may be lost or an old copy, no change may be pending, and all other voters must have
+        applied the last one.
         """
         servers, voters = self._world.all_servers, self._model.newest.voters
         return (
@@ -177,6 +177,7 @@ class Operators:
             and len(voters) >= _MIN_SIZE_TO_LOSE_ONE
             and not self.pending_requests
             and not self.lost
+            and not any(server.is_behind for server in self._world.servers)
             and all(
                 servers[voter].applied_index >= self._model.newest_index
                 for voter in voters

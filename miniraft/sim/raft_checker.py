@@ -15,6 +15,8 @@ reports.
 - a leader never commits entries of earlier terms by counting replicas (section 5.4.2);
 - state machine safety: no two servers apply different entries at one index, and none skips an entry;
 - leader completeness: a leader's log contains all entries committed in earlier terms;
+- old copies: one counts in an election or for a commit only together with all voters, until it has an entry
+  that was committed after it had forgotten;
 - equal states: the applied index determines a member's revision and its hash (checked periodically).
 """
 
@@ -32,7 +34,7 @@ from miniraft.sim.membership import is_majority
 from miniraft.sim.world import Observer, Violation
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
     from miniraft.member.effects import Effects, Persist
     from miniraft.member.member import Member
@@ -84,6 +86,16 @@ class _ServerRecord:
     applied: int
 
 
+@dataclass(slots=True)
+class _Forgotten:
+    """What a server had before its directory was replaced with an old copy. Others may still rely on it."""
+
+    member_id: int
+    durable: _Log
+    votes: dict[tuple[int, int], int]
+    commit_index: int  # the highest at that time
+
+
 class RaftChecker(Observer):
     """Checks the logs of all servers of a run, including removed ones: `servers`, by member id.
 
@@ -105,6 +117,8 @@ class RaftChecker(Observer):
         self._entries: dict[tuple[int, int], tuple[Entry, int]] = {}  # (index, term) -> entry, term before it
         self._hashes: dict[tuple[int, int, int], tuple[int, str]] = {}
         self._records: dict[int, _ServerRecord] = {}  # by member id
+        self._forgotten: list[_Forgotten] = []
+        self._rolled_back: set[int] = set()  # and not started since
 
     def durable_end(self, member_id: int) -> int:
         """Returns the last index that is known to be durable on this member."""
@@ -113,7 +127,9 @@ class RaftChecker(Observer):
     # Observer ---------------------------------------------------------------------------------
     def started(self, server: SimServer, recovered: RecoveredLog) -> None:
         """Checks that the recovered log contains everything that was durable."""
-        if server.member_id in self._records:
+        if server.member_id in self._rolled_back:
+            self._rolled_back.remove(server.member_id)
+        elif server.member_id in self._records:
             self._check_recovered(server.name, self._records[server.member_id], recovered)
         start, start_term, _ = recovered.snapshot
         entries = {entry.index: entry for entry in recovered.entries}
@@ -185,6 +201,21 @@ class RaftChecker(Observer):
                 self._entries.pop((entry.index, entry.term), None)
         for led in [led for led, name in self.leaders.items() if led > term and name == server.name]:
             self._commit_at_election.pop(led, None)
+
+    def rolled_back(self, server: SimServer) -> None:
+        """Keeps what the server forgets."""
+        member_id = server.member_id
+        durable = self._records[member_id].durable
+        self._forgotten.append(_Forgotten(member_id, durable, dict(self._votes), self._max_commit))
+        self._rolled_back.add(member_id)
+
+    def _behind(self, committed: int) -> set[int]:
+        """Returns the old copies that have no entry up to `committed` from after their rollback."""
+        return {
+            one.member_id
+            for one in self._forgotten
+            if min(self._records[one.member_id].durable.last, committed) <= one.commit_index
+        }
 
     # The state --------------------------------------------------------------------------------
     def check_hashes(self) -> None:
@@ -260,12 +291,19 @@ class RaftChecker(Observer):
             entry = record.written.entries.get(index)
             if entry is None:
                 raise Violation(f"{server.name} considers entry {index} committed, but does not have it")
-            holders = [holder for holder, other in self._records.items() if other.durable.holds(entry)]
+            earlier = {one.member_id for one in self._forgotten if one.durable.holds(entry)}
+            holders = earlier | {one for one, other in self._records.items() if other.durable.holds(entry)}
             if not any(is_majority(holders, membership.voters) for membership in memberships):
                 voters = " or ".join(str(self._names(membership.voters)) for membership in memberships)
                 raise Violation(
                     f"entry {index} of term {entry.term} counts as committed at {server.name}, but is durable"
                     f" only on {self._names(holders) or 'no server'}, the voters are {voters}"
+                )
+            behind = self._behind(index - 1) - earlier
+            if behind and not any(_decide(holders, behind, membership.voters) for membership in memberships):
+                raise Violation(
+                    f"old copies: {server.name} counts {self._names(behind)} for entry {index}, which is"
+                    f" durable only on {self._names(holders)}"
                 )
         self._max_commit = committed
 
@@ -312,11 +350,21 @@ class RaftChecker(Observer):
     def _check_election(self, server: SimServer, term: int, applied: int) -> None:
         membership = self._membership.at(applied)
         granted = {voter for voter in self._records if self._may_have_voted(voter, term, server.member_id)}
-        if not is_majority({server.member_id, *granted}, membership.voters):
+        earlier = {one.member_id for one in self._forgotten if _has_voted(one, term, server.member_id)}
+        granted |= {server.member_id, *earlier}
+        if not is_majority(granted, membership.voters):
             raise Violation(
                 f"elections: {server.name} leads term {term} with the votes of {self._names(granted)}, the"
                 f" voters at entry {applied} are {self._names(membership.voters)}"
             )
+        behind = self._behind(self._max_commit) - earlier
+        if not _decide(granted, behind, membership.voters):
+            raise Violation(
+                f"old copies: {server.name} leads term {term} by the vote of {self._names(behind)}"
+            )
+        for one in self._forgotten:
+            if one.member_id == server.member_id:
+                one.commit_index = 0  # elected by all, or whole already
         later = [newer.config for newer in self._membership.between(applied, self._max_commit)]
         missed = sum(config != newer for config, newer in pairwise(later))
         if missed > 1:
@@ -361,3 +409,13 @@ class RaftChecker(Observer):
 
     def _names(self, member_ids: Iterable[int]) -> list[str]:
         return sorted(self.servers[member_id].name for member_id in member_ids)
+
+
+def _decide(agreeing: set[int], behind: set[int], voters: Collection[int]) -> bool:
+    return is_majority(agreeing - behind, voters) or agreeing.issuperset(voters)
+
+
+def _has_voted(before: _Forgotten, term: int, candidate: int) -> bool:
+    """Like `RaftChecker._may_have_voted`, for the time before a rollback."""
+    vote = before.votes.get((term, before.member_id), NO_MEMBER)
+    return vote == candidate or (vote == NO_MEMBER and before.durable.hard_state.term > term)

@@ -77,6 +77,7 @@ class SimServer:
         # See `mix_ups.py`
         self.stand_in: SimServer | None = None  # runs in its place
         self.is_stand_in = self.must_give_way = False
+        self.forgotten_index = 0  # its directory is an old copy that once had this entry
         self.is_lost = False  # destroyed, including its disk
         self.is_damaged = False  # a bit has flipped on its disk, and its data has not been compared since
         self.is_strict = random.random() < world.options.strict_share  # --strict-reconfig-check
@@ -99,6 +100,13 @@ class SimServer:
     def is_serving(self) -> bool:
         """Whether the member accepts client requests."""
         return self.process is not None and self.process.is_serving and self.process.member.is_caught_up
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether it runs on an old copy, and has not caught up yet."""
+        if self.forgotten_index <= self.applied_index and not self.persistence.identity.is_catching_up:
+            self.forgotten_index = 0
+        return self.forgotten_index != 0
 
     @property
     def applied_index(self) -> int:

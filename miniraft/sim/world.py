@@ -104,6 +104,9 @@ class Observer:
     def crashed(self, server: SimServer) -> None:
         """The server's process has ended, and its pending requests are lost."""
 
+    def rolled_back(self, server: SimServer) -> None:
+        """The directory of a server that is down was replaced with an old copy."""
+
 
 @dataclass(slots=True)
 class World:

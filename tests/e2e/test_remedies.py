@@ -28,6 +28,7 @@ class Operator:
         self.folder = processes.folder
         self.members = [processes.new(f"n{number}") for number in (1, 2, 3)]
         self.written = set()
+        self.stopped_at = 0  # the end of the log that was last copied
 
     def start(self, *members):
         for member in members or self.members:
@@ -145,7 +146,7 @@ def test_a_wiped_member_is_replaced(running, state):
     running.check_health()
 
 
-def test_an_old_copy_is_recognised_by_a_peer_that_has_restarted(running):
+def test_an_old_copy_elects_no_peer_that_lacks_a_write_and_then_catches_up(running):
     witness, leaving, copied = running.members
     running.stop(copied)
     shutil.copytree(copied.data, running.folder / "copy")
@@ -159,10 +160,120 @@ def test_an_old_copy_is_recognised_by_a_peer_that_has_restarted(running):
     shutil.rmtree(copied.data)
     shutil.copytree(running.folder / "copy", copied.data)
     running.start(witness, copied)
-    advice = last_words(copied)
-    assert "old copy" in advice
-    running.start(leaving)
-    running.replace(copied, advice, witness)
+    until(lambda: "counts only if all voters agree" in witness.log(), "an election that lacks a vote")
+    assert "old copy" in copied.log()
+    copied.kill()
+    assert "catching_up" in (copied.data / "member" / "identity").read_text()
+    running.start(leaving, copied)
+    running.check_health()
+    until(lambda: "catching_up" not in (copied.data / "member" / "identity").read_text(), "its vote")
+    running.stop(leaving)
+    running.write(copied)
+
+
+def back_up(member):
+    shutil.copytree(member.data, f"{member.data}.copy")
+
+
+def roll_back(member):
+    shutil.rmtree(member.data)
+    shutil.move(f"{member.data}.copy", member.data)
+
+
+def restart_and_report(operator, member):
+    """Starts a stopped member, and waits until all know that its log has grown."""
+    operator.start(member)
+    operator.write(member)
+    for witness in operator.members:
+        until(lambda one=witness: held_index(member, one) > operator.stopped_at, "the member's report")
+
+
+def stop_and_back_up(operator, member):
+    operator.write(member)
+    operator.stopped_at = member.status().raftIndex
+    operator.stop(member)
+    back_up(member)
+
+
+@pytest.mark.slow
+def test_copies_that_were_made_one_after_another_continue_from_the_newest(running):
+    for member in running.members:
+        stop_and_back_up(running, member)
+        saved = set(running.written)
+        running.write(next(other for other in running.members if other is not member))
+        running.write(next(other for other in running.members if other is not member))
+        restart_and_report(running, member)
+    running.stop()
+    for member in running.members:
+        roll_back(member)
+    running.written = saved
+    running.start()
+    running.check_health()
+    assert "may be lost" in running.members[-1].log()
+
+
+@pytest.mark.slow
+def test_a_member_exits_if_copies_of_a_majority_have_gone_on_without_it(running):
+    *copied, current = running.members
+    running.stop()
+    for member in copied:
+        back_up(member)
+    saved = set(running.written)
+    running.start()
+    running.check_health()
+    running.stop()
+    for member in copied:
+        roll_back(member)
+    running.written = saved
+    running.start(*copied)
+    running.write(copied[0])
+    running.start(current)
+    advice = last_words(current)
+    assert "has data that its cluster no longer continues" in advice
+    running.replace(current, advice, copied[0])
+    running.check_health()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("are_others_up", [True, False])
+def test_a_copy_from_when_the_first_member_was_alone_does_not_stay_a_second_cluster(operator, are_others_up):
+    first, *added = operator.members
+    first.start(initial_cluster(first))
+    stop_and_back_up(operator, first)
+    operator.start(first)
+    for member in added:
+        operator.write(first)
+        operator.add(member, first)
+    operator.check_health()
+    operator.stop(first)
+    roll_back(first)
+    operator.write(added[0])
+    if not are_others_up:
+        operator.stop(*added)
+    operator.start(first)
+    if not are_others_up:
+        retry_until(lambda: first.call("KV/Put", PutRequest(key=b"alone"), PutResponse), "a write")
+        operator.start(*added)
+        advice = last_words(first)
+        assert "has gone on alone" in advice
+        operator.replace(first, advice, added[0])
+    operator.check_health()
+
+
+@pytest.mark.slow
+def test_a_leftover_of_a_dead_cluster_does_not_stop_the_one_at_its_peers_address(running):
+    reused, leftover, _ = running.members
+    running.stop()
+    shutil.rmtree(reused.data)
+    running.written = set()
+    reused.start(initial_cluster(reused))
+    running.write(reused)
+    running.start(leftover)
+    until(lambda: "cluster ID mismatch" in reused.log(), "the leftover's call")
+    running.members = [reused]
+    running.check_health()
+    running.stop(reused)
+    running.start(reused)
     running.check_health()
 
 

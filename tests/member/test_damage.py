@@ -5,7 +5,6 @@ from random import Random
 from miniraft.errors import ServerStopped
 from miniraft.member.commands import RequestKind
 from miniraft.pb.rpc_pb2 import CompactionRequest, PutRequest
-from miniraft.raft.message import Heartbeat
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.member.harness import MemoryCluster
 
@@ -44,14 +43,3 @@ def test_a_compaction_that_finds_damage_stops_the_member():
     cluster.tick(2)
     assert "is damaged" in follower.stopped
     assert leader.stopped == ""
-
-
-def test_a_member_whose_leader_knows_of_more_entries_says_what_to_do():
-    cluster = MemoryCluster()
-    leader, follower = cluster.elect().member, cluster.nodes[1].member
-    beyond = follower.raft.log.last_index + 1
-    follower.receive([Heartbeat(leader.member_id, follower.member_id, leader.raft.term, beyond, 0)])
-    reason = follower.drain().stop_reason
-    assert f"leader {leader.member_id:x} knows entries up to {beyond}" in reason
-    assert "old copy" in reason
-    assert f"etcdctl member remove {follower.member_id:x}" in reason

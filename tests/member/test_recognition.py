@@ -1,20 +1,17 @@
-"""Who may talk to whom, and who stops: the table in `member/recognition.py`, row by row."""
+"""Who may talk to whom, and who stops, from introductions. `test_identity_rules.py` has each row."""
 
 from random import Random
 
 import pytest
 
 from miniraft.member.identity import DirectoryIdentity, new_identity
+from miniraft.member.introduction import Difference, Introduction, compare, records_of
 from miniraft.member.membership import Cluster, MemberInfo
 from miniraft.member.moving import find_move
 from miniraft.member.recognition import (
     ABSENT_PEER_WAIT_MS,
     ALONE_WAIT_MS,
-    Difference,
-    Introduction,
     Recognition,
-    compare,
-    records_of,
 )
 from miniraft.pb.log_pb2 import PublishMember
 from miniraft.storage.memory_store import MemoryStore
@@ -99,11 +96,15 @@ def test_a_member_that_ran_an_earlier_release_may_be_upgraded_but_not_wiped(inca
     assert compare(peer.rule.introduce(1), Introduction(CLUSTER, 1, "n1")) is None
 
 
-def test_an_old_copy_stops():
+def test_an_old_copy_is_refused_until_it_has_recorded_that_it_is_one():
     peer = One(2, (listed(1, held_index=20), *RUNNING[1:]), end=30)
-    assert One(1, end=19).meet(peer) == (Difference.OLD_COPY, True)
-    assert peer.meet(One(1, end=19)) == (Difference.OLD_COPY, False)
-    assert One(1, end=20).meet(peer) is None
+    copy, current, full = One(1, end=19), One(1, end=20), One(1, end=19)
+    assert peer.meet(copy) == (Difference.OLD_COPY, False)
+    assert (copy.meet(peer), peer.meet(copy)) == (None, None)
+    assert [stored.is_catching_up for stored in copy.stored] == [True]
+    assert (current.meet(peer), current.stored) == (None, [])
+    full.rule.store_identity = lambda _: False
+    assert full.meet(peer) == peer.meet(full) == (Difference.OLD_COPY, False)
 
 
 def test_a_member_left_out_of_a_restore_stops_once_the_restored_majority_has_a_leader():

@@ -1,9 +1,10 @@
 """Records the test data of a format, by running the release that writes it.
 
-    python -m tests.promises.record PYTHON
+    python -m tests.promises.record PYTHON [COMMIT]
 
 PYTHON is the interpreter of a virtual environment in which that release is installed. The result is
-data/format-N.tar.xz, which is never recorded again once the format has been released. It contains:
+data/format-N.tar.xz, which is never recorded again once the format has been released. For a later release
+that writes the same format, give its COMMIT: the result is data/format-N-COMMIT.tar.xz. It contains:
 
 killed/        the data directory of a member that was killed with a log that ends beyond its keyspace
 joined/        that of a member that received a snapshot, was defragmented, and then remained alone. Formats
@@ -136,14 +137,14 @@ def _without_owner(entry):
     return entry.replace(uid=0, gid=0, uname="", gname="", deep=False)
 
 
-def record(python):
+def record(python, commit=None):
     """Returns the archive that it has written."""
     with tempfile.TemporaryDirectory() as temporary, Processes(Path(temporary)) as processes:
         folder = processes.folder
         _record_killed(processes, python)
         _record_joined(processes, python)
         number = (folder / "killed" / "member" / "format").read_text().split()[1]
-        path = DATA / f"format-{number}.tar.xz"
+        path = DATA / (f"format-{number}-{commit}.tar.xz" if commit else f"format-{number}.tar.xz")
         with tarfile.open(path, "x:xz") as archive:
             for name in ("killed", "killed.json", "joined", "joined.json", "snapshot.db", "snapshot.json"):
                 archive.add(folder / name, name, filter=_without_owner)
@@ -151,4 +152,4 @@ def record(python):
 
 
 if __name__ == "__main__":
-    print(record(sys.argv[1]))
+    print(record(*sys.argv[1:]))

@@ -10,7 +10,8 @@ from miniraft.datadir.directory import DataDirectory
 from miniraft.storage.store import Bucket
 
 DATA = Path(__file__).with_name("data")
-FORMATS = sorted(int(path.name.removesuffix(".tar.xz")[len("format-") :]) for path in DATA.glob("*.tar.xz"))
+# A number; for a later release that wrote the same format, followed by its commit
+FORMATS = sorted(path.name.removesuffix(".tar.xz").removeprefix("format-") for path in DATA.glob("*.tar.xz"))
 _FIRST_BYTES = 1 << 20  # the rest of a log segment of the test data is preallocated space
 
 

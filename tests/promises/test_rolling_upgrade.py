@@ -13,7 +13,7 @@ from tests.support.waiting import retry_until, until
 
 pytestmark = pytest.mark.programs
 
-PREVIOUS_RELEASE = "965372b"
+PREVIOUS_RELEASE = "8ce5d93"
 TODAY = (sys.executable,)
 # A member that misses 60 writes needs a snapshot.
 FLAGS = ("--snapshot-count=20", "--snapshot-catchup-entries=5")

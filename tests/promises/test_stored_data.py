@@ -28,7 +28,7 @@ def etcdutl(*words):
 
 def test_each_earlier_format_has_test_data_and_steps_that_lead_to_todays():
     for number in range(1, int(FORMAT.split()[1])):
-        assert number in FORMATS
+        assert str(number) in FORMATS
         found = f"miniraft {number}\n"
         while found != FORMAT:
             _, found = STEPS[found]

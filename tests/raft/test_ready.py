@@ -223,12 +223,6 @@ def test_what_was_applied_is_not_applied_again():
     assert [entry.index for entry in raft.ready().committed] == [3]
 
 
-def test_a_member_detects_that_it_lost_its_log():
-    raft = member()
-    with pytest.raises(InvariantViolation, match="knows entries up to 5 to be on this member's disk"):
-        step(raft, Heartbeat, term=1, commit=5)
-
-
 def test_committed_entries_are_handed_out_in_bounded_batches(monkeypatch):
     monkeypatch.setattr(ready_module, "MAX_COMMITTED_BYTES", 3 * (1 + ENTRY_OVERHEAD_BYTES))
     raft = member(voters=(1,))

@@ -179,9 +179,12 @@ def test_an_old_copy_behind_a_cut_is_recognised_only_after_healing(tmp_path):
             )
             await copy.prepare()
             await eventually(lambda: refusals(m1, m3) >= 3 and refusals(m2, m3) >= 3)
-            assert not copy.node.stopped.done()
+            assert not copy.node.member.recognition.directory.is_catching_up
             await cut(m1)
-            assert "old copy" in await asyncio.wait_for(copy.node.stopped, PATIENCE_SECONDS)
+            await eventually(lambda: copy.node.member.recognition.directory.is_catching_up)
+            await cut(m2)
+            assert await asyncio.wait_for(copy.serve(), PATIENCE_SECONDS)
+            assert get(copy, "key") == "value"
 
     asyncio.run(scenario())
 

@@ -2,21 +2,45 @@
 
 from dataclasses import replace
 
-from miniraft.member import recognition
+from miniraft.member import identity_rules, introduction, recognition
+from miniraft.member.identity_rules import Action
+from miniraft.raft import election, replication
+from miniraft.raft.message import RejectReason
+from miniraft.raft.quorum import majority_index
 from miniraft.sim.options import CALM
+from miniraft.sim.simulation import Simulation
 from tests.sim.planted import expect_violation
 
 MIX_UPS = replace(CALM, clients=1, think_us=(50_000, 200_000), mix_up_rate=1.0, fault_ms=(500, 1500))
+ROLLBACKS = replace(MIX_UPS, nodes=3, mix_up_rate=2.0, crash_rate=0.5, partition_rate=0.3)
 
 
 def test_a_wiped_member_that_is_accepted(monkeypatch):
-    monkeypatch.setattr(recognition, "_is_replaced", lambda *_: False)
+    for module in (introduction, recognition):
+        monkeypatch.setattr(module, "is_replaced", lambda *_: False)
     expect_violation(["has a wrong directory", "goes on with a wrong directory"], MIX_UPS)
 
 
-def test_an_old_copy_that_is_accepted(monkeypatch):
-    monkeypatch.setattr(recognition, "_is_old_copy", lambda *_: False)
-    expect_violation(["has a wrong directory", "goes on with a wrong directory"], MIX_UPS)
+def test_old_copies_catch_up():
+    simulation = Simulation(1, ROLLBACKS)
+    simulation.run()
+    assert any("has caught up, and votes again" in line for line in simulation.world.trace.lines)
+
+
+def test_an_old_copy_that_is_not_recognised(monkeypatch):
+    for module in (introduction, recognition):
+        monkeypatch.setattr(module, "is_old_copy", lambda *_: False)
+    expect_violation("old copies", ROLLBACKS)
+
+
+def test_an_old_copy_that_votes_at_once(monkeypatch):
+    monkeypatch.setattr(election, "_consent", lambda _: RejectReason.NONE)
+    expect_violation("by the vote of", ROLLBACKS)
+
+
+def test_an_old_copy_that_counts_at_once(monkeypatch):
+    monkeypatch.setattr(replication, "_quorum_index", lambda _, matches: majority_index(matches))
+    expect_violation("counts [", ROLLBACKS)
 
 
 def test_a_lineage_that_is_not_compared(monkeypatch):
@@ -31,8 +55,7 @@ def test_a_lineage_that_is_not_compared(monkeypatch):
 
 
 def test_a_majority_that_stops_for_the_member_that_differs(monkeypatch):
-    def stop(_self, _own, _peer, verdict, _listed_id):
-        return verdict and verdict._replace(must_stop=True)
-
-    monkeypatch.setattr(recognition.Recognition, "_count", stop)
+    name = "a peer of another history is gone"
+    rule = identity_rules.RULES[name]._replace(action=Action.STOP_LEFT_OUT, when=identity_rules.Fact.LISTED)
+    monkeypatch.setitem(identity_rules.RULES, name, rule)
     expect_violation("is turned away", MIX_UPS)

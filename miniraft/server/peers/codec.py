@@ -47,6 +47,8 @@ LAYOUTS: dict[type[Message], tuple[int, str]] = {  # number, and one letter of `
     rpc.TransferLeadership: (13, "QQ"),
     rpc.ForwardRefusal: (15, "QQQ"),
     rpc.ForwardProposals: (16, "QQQQ"),  # and entries
+    rpc.RecoveryRequest: (17, "QQ"),
+    rpc.RecoveryReply: (18, "QQQ"),
 }
 _ECHO = 0
 

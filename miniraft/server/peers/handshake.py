@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from miniraft.certs.hosts import CertificateNames, dns_name_matches
 from miniraft.errors import Code
 from miniraft.member.identity import DirectoryIdentity
-from miniraft.member.recognition import Introduction, compare
+from miniraft.member.introduction import Introduction, compare
 from miniraft.pb import peer_pb2
 from miniraft.server.calls import CallError
 from miniraft.server.names import addresses_of, name_of
@@ -28,8 +28,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from miniraft.http.exchange import Caller, Headers
+    from miniraft.member.introduction import Verdict
     from miniraft.member.membership import MemberInfo
-    from miniraft.member.recognition import Recognition, Verdict
+    from miniraft.member.recognition import Recognition
     from miniraft.server.tls.context import TlsOptions
 
 
@@ -43,6 +44,7 @@ class RefusalKind(StrEnum):
     WRONG_CLUSTER = "wrong-cluster"
     WRONG_LINEAGE = "wrong-lineage"
     WRONG_DIRECTORY = "wrong-directory"
+    OTHER_ENTRIES = "other-entries"
     OLD_COPY = "old-copy"
     WRONG_RECEIVER = "wrong-receiver"
     UNKNOWN_MEMBER = "unknown-member"

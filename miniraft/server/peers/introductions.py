@@ -1,4 +1,4 @@
-"""The introductions of `member/recognition.py` as the peer API carries them."""
+"""The introductions of `member/introduction.py` as the peer API carries them."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import DecodeError
 
 from miniraft.member.identity import DirectoryIdentity
+from miniraft.member.introduction import Introduction, Record, records_of
+from miniraft.member.log_summary import MAX_FINGERPRINTS, Fingerprint, LogSummary
 from miniraft.member.membership import MemberInfo
-from miniraft.member.recognition import Introduction, Record, records_of
 from miniraft.pb import peer_pb2
 
 if TYPE_CHECKING:
@@ -23,7 +24,8 @@ _MAX_NAME_LENGTH = 100
 def encode(introduction: Introduction, receiver_id: int) -> peer_pb2.Introduction:
     """Returns the message for a member."""
     records = sorted(introduction.records, key=lambda record: record.member_id != receiver_id)
-    directory = introduction.directory
+    directory, log = introduction.directory, introduction.log
+    fingerprints = [peer_pb2.EntryFingerprint(**one._asdict()) for one in log.fingerprints]
     return peer_pb2.Introduction(
         cluster_id=introduction.cluster_id,
         member_id=introduction.member_id,
@@ -36,15 +38,24 @@ def encode(introduction: Introduction, receiver_id: int) -> peer_pb2.Introductio
         records=[peer_pb2.MemberRecord(**record._asdict()) for record in records[:_MAX_RECORDS]],
         is_receiver_removed=introduction.is_receiver_removed,
         expected_id=introduction.expected_id,
+        is_catching_up=directory.is_catching_up,
+        log=peer_pb2.LogSummary(**log._asdict() | {"fingerprints": fingerprints}),
+        has_other_entries=introduction.has_other_entries,
     )
 
 
 def _decode(message: peer_pb2.Introduction) -> Introduction:
+    log = message.log
+    fingerprints = tuple(
+        Fingerprint(one.entry_index, one.term, one.checksum) for one in log.fingerprints[:MAX_FINGERPRINTS]
+    )
     return Introduction(
         message.cluster_id,
         message.member_id,
         message.name[:_MAX_NAME_LENGTH],
-        DirectoryIdentity(message.directory_id, message.lineage, message.is_established),
+        DirectoryIdentity(
+            message.directory_id, message.lineage, message.is_established, message.is_catching_up
+        ),
         message.last_index,
         message.has_leader,
         tuple(
@@ -53,6 +64,8 @@ def _decode(message: peer_pb2.Introduction) -> Introduction:
         ),
         message.is_receiver_removed,
         message.expected_id,
+        LogSummary(log.term, log.commit_index, log.commit_term, log.voter_count, log.is_alone, fingerprints),
+        message.has_other_entries,
     )
 
 

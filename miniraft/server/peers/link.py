@@ -43,8 +43,8 @@ from miniraft.server.peers.questions import ask
 
 if TYPE_CHECKING:
     from miniraft.api.metrics.figures import PeerStatistics
+    from miniraft.member.introduction import Introduction, Verdict
     from miniraft.member.membership import MemberInfo
-    from miniraft.member.recognition import Introduction, Verdict
     from miniraft.raft.message import Message
     from miniraft.server.calls import ClientConnection
     from miniraft.server.peers.codec import MessageEncoder
@@ -59,8 +59,8 @@ MAX_CONNECT_TIMEOUT_SECONDS = 10.0
 _MIN_PAUSE_SECONDS = 0.02  # between two attempts, however often the peer seems to call
 _INITIAL_BACKOFF_SECONDS = 0.05  # doubled after each attempt
 _MAX_BACKOFF_SECONDS = 1.0
-# While nothing listens, attempts are cheap. A member that starts without its data waits about this long for
-# a call, before it serves clients as a cluster of its own.
+# While a peer is down or starting, attempts are cheap. A member that starts alone, empty or on an old copy,
+# waits about this long for a call, before it serves clients as a cluster of its own.
 MAX_PAUSE_WHILE_DOWN_SECONDS = 0.2
 _MAX_EARLY_BYTES = 4 * 1024 * 1024  # buffered while connecting
 _MAX_BUFFERED_BYTES = 64 * 1024 * 1024  # buffered while the peer does not read
@@ -214,7 +214,7 @@ class PeerLink:
                 self._pieces, self._pieces_bytes = [], 0
                 self._report_lost_messages()
             await self._handle_failure(url, failure, was_connected=was_connected)
-            if isinstance(failure, ConnectionRefusedError):
+            if isinstance(failure, ConnectionRefusedError) or self.refusal is RefusalKind.NOT_READY:
                 self._backoff_seconds = min(self._backoff_seconds, MAX_PAUSE_WHILE_DOWN_SECONDS)
             await self._pause()
 
@@ -327,7 +327,7 @@ class PeerLink:
                     "warn", "peer has cut the link on request", brief=brief, logger="peer", peer=self.name
                 )
         elif isinstance(failure, Refused):
-            # A Hello that was slow to arrive looks like that of an old copy, but only once.
+            # An old copy is refused only once: then it knows. So is a Hello that was slow to arrive.
             if failure.kind is not RefusalKind.OLD_COPY or earlier is RefusalKind.OLD_COPY:
                 level = "debug" if failure.kind in TRANSIENT else "error"
                 self._log(level, "peer refused the connection", url, error=failure.message)

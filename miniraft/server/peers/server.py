@@ -153,7 +153,7 @@ class PeerServer(Application):
     def _log_refusal(self, refusal: Refused, host: str) -> None:
         """Logs a refusal, rate-limited so that callers cannot flood the log."""
         level, now = "debug", time.monotonic()
-        # An old copy stops and says so itself, and a Hello that was slow to arrive only looks like one.
+        # An old copy says so itself, and a Hello that was slow to arrive only looks like one.
         if refusal.kind not in TRANSIENT and refusal.kind is not RefusalKind.OLD_COPY:
             if now - self._logged_at < _LOG_INTERVAL_SECONDS:
                 return

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from miniraft.api.metrics.figures import PeerStatistics
 from miniraft.errors import Code, EtcdError
 from miniraft.member.host import PeerUnreachableError
+from miniraft.member.introduction import Difference
 from miniraft.member.membership import MemberInfo
-from miniraft.member.recognition import Difference
 from miniraft.server import log
 from miniraft.server.peers import introductions
 from miniraft.server.peers.codec import MessageEncoder
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Iterable, Sequence
     from pathlib import Path
 
-    from miniraft.member.recognition import Verdict
+    from miniraft.member.introduction import Verdict
     from miniraft.pb import peer_pb2
     from miniraft.raft.message import InstallSnapshot, Message
     from miniraft.server.peers.handshake import LocalMember

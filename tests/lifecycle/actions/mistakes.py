@@ -79,7 +79,7 @@ class StartOldCopy(_Mistake):
         return cls(random.choice(shape.members), random.random() < 0.5)
 
     def __str__(self):
-        remedy = "follow its advice" if self.is_current_lost else "put back the current one"
+        remedy = "let it catch up" if self.is_current_lost else "let it catch up, put back the other one"
         return f"start {self.name} on an old copy of its directory, {remedy}"
 
     def run(self, operator):
@@ -94,11 +94,12 @@ class StartOldCopy(_Mistake):
             cluster.stop([member], signal.SIGTERM)
         member.data.rename(current)
         _exchange(member, copy)
-        log = operator.start_wrongly(member, must_stop=True)
+        operator.start(member)
+        cluster.until(lambda: "votes again" in member.process.output(), f"{member.name} to catch up")
         if self.is_current_lost:
             shutil.rmtree(current)
-            _replace(operator, member, log)
-        else:
+        else:  # which is an old copy by now
+            cluster.stop([member], signal.SIGTERM)
             _exchange(member, current)
             operator.start(member)
 

@@ -1,0 +1,128 @@
+"""How a member that may have forgotten votes and entries, such as an old copy, becomes whole again.
+
+    follower                                           leader
+    answers heartbeats with   -- RecoveryRequest -->   forgets the follower's progress, stops counting it,
+    nothing else              <-- RecoveryReply ---    and appends an empty entry: the barrier
+    replicates as usual
+    is whole once the barrier is committed and on its disk; the leader then counts it again
+
+Meanwhile its votes, acknowledgements and confirmations count only if every voter agrees (`quorum.is_quorum`).
+
+Why that is safe, as long as every majority has a member that forgot nothing:
+
+- **Entries.** The barrier was appended after the member had forgotten, and is committed. So everything that
+  was committed with a forgotten acknowledgement comes before it, and the member has it again.
+- **Votes and terms.** Take an election in which it may have voted. The majority of that election and the
+  quorum of the barrier share a member that forgot nothing. If that one voted first, the election's term is
+  not above the barrier's. If it stored the barrier first, it refuses the candidate, whose log is older. So no
+  forgotten vote elects a leader of a later term, and the member refuses candidates that lack the barrier.
+- **Reads and leases** rest on rounds of heartbeats, which need the same quorum as an entry.
+- **A new leader** knows nothing of all this. The member answers it only with a request, and starts over. A
+  leader of an earlier release ignores the request, and so never counts the member.
+- **A crash.** The application records `Raft.recovery` before it writes anything else, and resumes it.
+- **All voters** elect only the most up-to-date log, which has whatever any of them has, and none of them is
+  in a later term. So the winner is whole, and a cluster of two loses nothing. If a majority has forgotten,
+  the winner has all that is left. A member that recovers is elected in no other way.
+- **Membership.** "All voters" must not be those of an outdated membership. So that rule is suspended for a
+  candidate with an unapplied change in its log, and for a leader with a committed one. A sole voter, whom
+  nobody would contradict, campaigns only if the peer that knew better has no other voter either.
+- **Learners** count for nothing anyway. They recover in the same way, because they may be promoted.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.raft import election, read_index, replication
+from miniraft.raft.entry import EntryKind
+from miniraft.raft.message import Heartbeat, RecoveryReply, RecoveryRequest
+from miniraft.raft.observation import RecoveryFinished, RecoveryStarted
+from miniraft.raft.state import NO_MEMBER, Role
+
+if TYPE_CHECKING:
+    from miniraft.raft.message import Message
+    from miniraft.raft.raft import Raft
+
+
+@dataclass(slots=True)
+class Recovery:
+    """The state of a member that may have forgotten something."""
+
+    nonce: int  # tells the replies to its requests from those to an earlier process
+    may_lead_alone: bool = False
+    term: int = 0  # of the last leader that has replied
+    barrier: int = 0  # in that leader's log
+
+    def is_known_in(self, term: int) -> bool:
+        """Returns whether the leader of this term knows that it must not count the member."""
+        return self.barrier != 0 and self.term == term
+
+
+class Barrier(NamedTuple):
+    """What a leader keeps about a follower that it does not count."""
+
+    nonce: int
+    entry_index: int
+
+
+# The member that recovers ------------------------------------------------------------------
+def start(raft: Raft, witness: int, term: int) -> Recovery:
+    """Starts a recovery unless one is under way. `witness` knows better, and is in `term`."""
+    is_new = raft.recovery is None
+    if raft.recovery is None:
+        raft.recovery = Recovery(raft.random.getrandbits(64))
+        raft.observations.append(RecoveryStarted(raft.log.last_index, witness))
+    if term > raft.term:  # it may have led any term up to that one, and must not lead it again
+        election.become_follower(raft, term, NO_MEMBER, "higher term")
+    elif is_new and raft.role != Role.FOLLOWER:
+        election.become_follower(raft, raft.term, NO_MEMBER, "old copy")
+    if is_new:
+        raft.pending_ack = None
+    return raft.recovery
+
+
+def announce(raft: Raft, recovery: Recovery, message: Message) -> None:
+    """Handles any message of a leader that would still count this member."""
+    election.follow(raft, message.sender)
+    if isinstance(message, Heartbeat):
+        raft.messages.append(RecoveryRequest(raft.member_id, message.sender, raft.term, recovery.nonce))
+
+
+def handle_reply(raft: Raft, message: RecoveryReply) -> None:
+    """Notes that the leader no longer counts this member, which may therefore acknowledge entries."""
+    recovery = raft.recovery
+    if recovery is not None and recovery.nonce == message.nonce:
+        recovery.term, recovery.barrier = message.term, message.barrier
+
+
+def finish_if_whole(raft: Raft, recovery: Recovery) -> None:
+    """Ends the recovery once the barrier is committed and durable."""
+    if recovery.is_known_in(raft.term) and min(raft.log.committed, raft.durable) >= recovery.barrier:
+        raft.recovery = None
+        raft.observations.append(RecoveryFinished(recovery.barrier))
+
+
+# The leader --------------------------------------------------------------------------------
+def handle_request(raft: Raft, message: RecoveryRequest) -> None:
+    """Stops counting a follower until it has a barrier that the others have committed."""
+    sender = message.sender
+    barrier = raft.barriers.get(sender)
+    if barrier is None or barrier.nonce != message.nonce:
+        replication.forget_progress(raft, sender)
+        replication.append(raft, EntryKind.NORMAL, (b"",))
+        barrier = raft.barriers[sender] = Barrier(message.nonce, raft.log.last_index)
+    raft.followers[sender].recently_active = True
+    raft.messages.append(RecoveryReply(raft.member_id, sender, raft.term, *barrier))
+
+
+def count_again(raft: Raft) -> None:
+    """Counts the followers again whose barrier is committed and on their disk."""
+    raft.barriers = {
+        member_id: barrier
+        for member_id, barrier in raft.barriers.items()
+        if member_id in raft.followers
+        and min(raft.log.committed, raft.followers[member_id].match) < barrier.entry_index
+    }
+    replication.advance_commit(raft)
+    read_index.confirm(raft)

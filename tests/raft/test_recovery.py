@@ -1,0 +1,241 @@
+"""A member that may have forgotten votes and entries: each point of the argument in `raft/recovery.py`."""
+
+import copy
+
+import pytest
+
+from miniraft.raft.message import (
+    AppendEntriesReply,
+    Heartbeat,
+    RecoveryReply,
+    RecoveryRequest,
+    RequestVote,
+    TimeoutNow,
+)
+from miniraft.raft.observation import MajorityForgot
+from miniraft.raft.read_index import FAILED
+from miniraft.raft.state import ConfigChangeKind, OtherHistory
+from tests.raft.harness import Cluster, entries_of
+
+ELECTIONS = 80  # ticks: enough for several
+
+
+def started(*voters, **settings):
+    cluster = Cluster(voters, **settings)
+    cluster.elect(1)
+    cluster.propose(1, "old")
+    return cluster
+
+
+def back_up(cluster, member_id):
+    return copy.deepcopy(cluster.hosts[member_id].disk)
+
+
+def restart(cluster, member_id, disk=None, *, is_told=True, **told):
+    host = cluster.hosts[member_id]
+    host.crash()
+    host.disk = disk or host.disk
+    host.start()
+    if is_told:
+        host.raft.recover(**told)
+
+
+def data(cluster, member_id):
+    return [payload.decode() for payload in cluster.hosts[member_id].store.data]
+
+
+def losses(cluster):
+    seen = [one for host in cluster.hosts.values() for one in host.observations]
+    return [one for one in seen if isinstance(one, MajorityForgot)]
+
+
+@pytest.mark.parametrize("is_told", [True, False], ids=["told by a peer", "told by a heartbeat"])
+@pytest.mark.parametrize("learners", [(), (4,)])
+def test_a_copy_catches_up_from_a_leader_that_knew_it_to_have_more(is_told, learners):
+    cluster, member = started(1, 2, 3, learners=learners), max((3, *learners))
+    disk = back_up(cluster, member)
+    cluster.propose(1, "new")
+    restart(cluster, member, disk, is_told=is_told)
+    cluster.tick()
+    assert cluster[member].recovery is not None
+    cluster.tick(3)
+    assert (cluster[member].recovery, cluster[1].barriers) == (None, {})
+    cluster.hosts[2].crash()
+    cluster.propose(1, "later")
+    assert data(cluster, member) == ["old", "new", "later"]
+
+
+def test_a_copy_elects_no_member_that_lacks_what_it_had_acknowledged():
+    cluster = started(1, 2, 3)
+    disk = back_up(cluster, 3)
+    cluster.cut(2)
+    cluster.propose(1, "new")
+    cluster.hosts[1].crash()
+    cluster.heal()
+    restart(cluster, 3, disk)
+    cluster.tick(ELECTIONS)
+    assert not cluster.leader()
+    restart(cluster, 1, is_told=False)
+    cluster.tick(ELECTIONS)
+    assert (data(cluster, 2), data(cluster, 3), losses(cluster)) == (["old", "new"], ["old", "new"], [])
+
+
+def test_a_copy_helps_no_deposed_leader_to_commit_to_read_or_to_stay():
+    cluster = started(1, 2, 3)
+    disk = back_up(cluster, 3)
+    cluster.cut(1)
+    cluster.tick(ELECTIONS, members=[2, 3])
+    cluster.propose(2 if cluster[2].role == "leader" else 3, "new")
+    cluster.heal()
+    cluster.cut(2)
+    restart(cluster, 3, disk)
+    cluster[3].step(Heartbeat(1, 3, cluster[1].term, 0))
+    for ticks in (0, 2):  # before and after the leader has heard of the recovery
+        cluster.tick(ticks, members=[1, 3])
+        cluster[1].read_index(1)
+        cluster[3].read_index(2)
+        cluster.propose(1, "stale")
+    assert cluster[3].last_index == cluster[1].last_index
+    cluster.tick(ELECTIONS, members=[1, 3])
+    assert (data(cluster, 1), cluster[1].role != "leader") == (["old"], True)
+    assert {read.index for member in (1, 3) for read in cluster.hosts[member].read_states} == {FAILED}
+
+
+def test_a_forgotten_vote_elects_nobody_once_the_member_counts_again():
+    cluster = started(1, 2, 3, 4, 5, pre_vote=False, check_quorum=False)
+    disk = back_up(cluster, 5)
+    cluster.cut(4, others=[1, 2, 3])
+    cluster[4].campaign()
+    cluster.settle()
+    assert cluster[4].votes == {4: True, 5: True}
+    cluster.cut(4)
+    restart(cluster, 5, disk)
+    cluster.tick(4, members=[1, 5])
+    assert cluster[5].recovery is None
+    cluster.cuts = {(4, 1), (4, 5)}
+    candidate = cluster[4]
+    cluster.deliver(RequestVote(4, 2, candidate.term, candidate.last_index, candidate.log.last_term))
+    cluster.settle()
+    assert (candidate.votes[2], candidate.role) == (False, "candidate")
+
+
+def test_a_copy_is_not_elected_while_a_voter_that_may_hold_its_vote_is_absent():
+    cluster = started(1, 2, 3, 4, 5)
+    for member in (1, 2, 3):
+        restart(cluster, member, is_told=False)
+    restart(cluster, 5)
+    cluster.cut(4)
+    cluster.tick(ELECTIONS, members=[5])
+    assert not cluster.leader()
+
+
+def test_a_new_leader_is_asked_again_and_is_acknowledged_nothing_before():
+    cluster = started(1, 2, 3, 4, 5)
+    restart(cluster, 5)
+    cluster.cut(3, 4)
+    cluster.tick(2)
+    assert cluster[5].recovery.barrier
+    cluster.heal()
+    cluster.hosts[1].crash()
+    sent = []
+    cluster.on_deliver = lambda message: message.sender == 5 and sent.append(type(message))
+    cluster.tick(ELECTIONS)
+    assert cluster[5].recovery is None
+    assert sent.index(RecoveryRequest) < sent.index(AppendEntriesReply)
+
+
+def test_messages_of_and_to_an_earlier_process_change_nothing():
+    cluster = started(1, 2)
+    disk = back_up(cluster, 2)
+    cluster.propose(1, "new")
+    term, acknowledged = cluster[1].term, cluster[1].last_index
+    restart(cluster, 2, disk)
+    nonce = cluster[2].recovery.nonce
+    cluster.deliver(RecoveryReply(1, 2, term, nonce + 1, 1))
+    assert cluster[2].must_not_confirm
+    cluster.deliver(RecoveryRequest(2, 1, term, nonce))
+    cluster.deliver(AppendEntriesReply(2, 1, term, acknowledged))
+    cluster.tick(4)
+    assert (cluster[2].recovery, data(cluster, 2)) == (None, ["old", "new"])
+    cluster.deliver(RecoveryRequest(2, 1, term, nonce + 1))
+    cluster.tick(3)
+    assert not cluster[1].barriers
+
+
+def test_two_members_lose_nothing():
+    cluster = started(1, 2)
+    disk = back_up(cluster, 1)
+    cluster.propose(1, "new")
+    restart(cluster, 1, disk)
+    cluster.tick(ELECTIONS)
+    assert (data(cluster, 1), cluster[1].recovery, losses(cluster)) == (["old", "new"], None, [])
+
+
+@pytest.mark.parametrize("is_newest_told", [True, False])
+def test_copies_of_all_wait_for_all_and_continue_from_the_newest(is_newest_told):
+    cluster, disks = started(1, 2, 3), {}
+    for member in (1, 2, 3):
+        disks[member] = back_up(cluster, member)
+        cluster.propose(1, f"after {member}")
+    for member, disk in disks.items():
+        restart(cluster, member, disk, is_told=member != 3 or is_newest_told)
+    end = cluster[3].last_index
+    cluster.cut(3)
+    cluster.tick(ELECTIONS)
+    assert not cluster.leader()
+    cluster.heal()
+    cluster.tick(ELECTIONS)
+    assert losses(cluster) == [MajorityForgot(end, (1, 2, 3) if is_newest_told else (1, 2))]
+    for member in disks:
+        assert (data(cluster, member), cluster[member].recovery) == (["old", "after 1", "after 2"], None)
+
+
+def test_all_voters_of_an_outdated_membership_elect_nobody():
+    cluster = started(1, 2, joining=(3,))
+    disk = back_up(cluster, 1)
+    cluster[1].propose_config_change(f"{ConfigChangeKind.ADD_VOTER} 3".encode())
+    for _ in range(2):  # the entry reaches member 2, but its commit does not
+        cluster.run()
+        cluster.deliver_one()
+    cluster.cut(2)
+    cluster.tick(2, members=[1, 3])
+    cluster.propose(1, "new")
+    assert (data(cluster, 3), cluster[2].config.voters) == (["old", "new"], (1, 2))
+    cluster.heal()
+    cluster.cut(3)
+    restart(cluster, 1, disk)
+    cluster.tick(ELECTIONS)
+    assert not cluster.leader()
+    cluster.heal()
+    cluster.tick(ELECTIONS)
+    assert data(cluster, 1) == data(cluster, 2) == ["old", "new"]
+
+
+@pytest.mark.parametrize("may_lead_alone", [True, False])
+def test_a_sole_voter_leads_only_if_its_witness_knows_no_other_and_in_a_later_term(may_lead_alone):
+    cluster = started(1)
+    restart(cluster, 1, witness=2, term=7, may_lead_alone=may_lead_alone)
+    cluster.tick(ELECTIONS)
+    assert (cluster.leader(), cluster[1].term) == ((1, 8) if may_lead_alone else (0, 7))
+
+
+def test_a_copy_takes_over_no_leadership():
+    cluster = started(1, 2, 3)
+    restart(cluster, 3)
+    cluster.deliver(TimeoutNow(1, 3, cluster[1].term))
+    assert cluster[3].role == "follower"
+
+
+def test_a_heartbeat_commits_no_entry_that_a_copy_has_from_an_earlier_leader():
+    cluster = Cluster(logs={3: entries_of(1, 1, 1)}, terms={3: 1})
+    cluster.deliver(Heartbeat(1, 3, 2, commit=3))
+    assert cluster[3].committed == 0
+
+
+def test_a_learner_that_is_ahead_of_all_voters_notices_the_other_history():
+    cluster = started(1, learners=(2,))
+    disk = back_up(cluster, 1)
+    cluster.propose(1, "new", "newer", "newest")
+    restart(cluster, 1, disk, witness=2, term=cluster[2].term, may_lead_alone=True)
+    with pytest.raises(OtherHistory):
+        cluster.tick(ELECTIONS)
