@@ -3,7 +3,7 @@
     python -m tests.lifecycle --runs 100 --jobs 8
 
 `plan` turns a seed into `actions`; `traffic` writes meanwhile and keeps the `model`; `checks` compares every
-member with the model after each action.
+member with the model after each action; `visitors` try what they are forbidden.
 """
 
 import argparse
@@ -21,6 +21,7 @@ from random import SystemRandom
 
 from tests.lifecycle.disks import namespace_command
 from tests.lifecycle.plan import make_plan
+from tests.lifecycle.planted import BUGS
 
 _ROOT = Path(__file__).parents[2]
 
@@ -31,16 +32,16 @@ def _parse(words):
     parser.add_argument("--runs", type=_count, default=1, help="how many consecutive seeds (default: 1)")
     parser.add_argument("--actions", type=_count, default=25, help="actions for each seed (default: 25)")
     parser.add_argument("--jobs", type=_count, default=4, help="seeds that run at once (default: 4)")
-    parser.add_argument("--etcd", action="store_true", help="test the real etcd instead of miniraft")
+    tested = parser.add_mutually_exclusive_group()
+    tested.add_argument("--etcd", action="store_true", help="test the real etcd instead of miniraft")
+    tested.add_argument("--plant", choices=BUGS, help="put a bug into miniraft, to see that it is found")
     parser.add_argument("--keep", action="store_true", help="keep the logs of seeds that pass, too")
     parser.add_argument("--no-tmpfs", action="store_true", help="use folders and a file size limit as disks")
     options = parser.parse_args(words)
-    options.etcd_folder = None
-    if options.etcd:
-        found = shutil.which("etcdutl", path=os.environ.get("MINIRAFT_REAL_ETCD"))
-        if not found:
-            parser.error("put etcd and etcdutl 3.5 on the PATH, or set MINIRAFT_REAL_ETCD to their folder")
-        options.etcd_folder = str(Path(found).absolute().parent)
+    found = shutil.which("etcdutl", path=os.environ.get("MINIRAFT_REAL_ETCD"))
+    options.etcd_folder = found and str(Path(found).absolute().parent)
+    if options.etcd and not found:
+        parser.error("put etcd and etcdutl 3.5 on the PATH, or set MINIRAFT_REAL_ETCD to their folder")
     if options.seed is None:
         options.seed = SystemRandom().randrange(1_000_000_000)
     options.namespace = () if options.no_tmpfs else namespace_command()
@@ -60,18 +61,26 @@ def _say(text):
 
 def _run_seed(seed, options):
     """Returns the outcome that the seed's process reported."""
-    plan, began = make_plan(seed, options.actions, options.etcd), time.monotonic()
+    plan, began = make_plan(seed, options.actions, options.etcd, bool(options.etcd_folder)), time.monotonic()
     folder = Path(tempfile.mkdtemp(prefix=f"miniraft-lifecycle-{seed}-"))
-    task = {"seed": seed, "actions": options.actions, "folder": str(folder)}
-    task |= {"etcd_folder": options.etcd_folder, "has_tmpfs": bool(options.namespace)}
+    task = {"seed": seed, "actions": options.actions, "folder": str(folder), "bug": options.plant}
+    task |= {
+        "etcd_folder": options.etcd_folder,
+        "is_etcd": options.etcd,
+        "has_tmpfs": bool(options.namespace),
+    }
     command = [*options.namespace, sys.executable, "-m", "tests.lifecycle.one_seed", json.dumps(task)]
     outcome = {
         "action": 0,
         "failure": "the tester's process ended early",
         "writes": 0,
+        "refusals": 0,
         "processor_seconds": 0,
     }
-    lines = [f"{_clock()}   0. start {', '.join(plan.first_members)} with {' '.join(plan.flags)}"]
+    settings = f"{plan.security}, {' '.join(plan.flags)}"
+    lines = [f"{_clock()}   0. start {', '.join(plan.first_members)} with {settings}"]
+    if options.runs == 1:
+        _say(lines[0])
     environment = os.environ | {"GRPC_VERBOSITY": "NONE"}
     with subprocess.Popen(command, stdout=subprocess.PIPE, cwd=_ROOT, env=environment) as process:
         for report in map(json.loads, process.stdout):
@@ -87,13 +96,15 @@ def _run_seed(seed, options):
     place = f"seed {seed} ({seed - options.seed + 1} of {options.runs})"
     if outcome["failure"]:
         switches = " --etcd" * options.etcd + " --no-tmpfs" * options.no_tmpfs
+        switches += f" --plant {options.plant}" * bool(options.plant)
         count = min(max(outcome["action"], 1), options.actions)
         again = f"python -m tests.lifecycle --seed {seed} --actions {count}{switches}"
         heading = f"{place} FAILED in the last of these actions (times in UTC):"
         _say("\n".join([heading, *lines, outcome["failure"], f"Logs and data: {folder}", f"Repeat: {again}"]))
         return outcome
     took = f"{time.monotonic() - began:.0f} s, {outcome['processor_seconds']:.0f} s of processor time"
-    _say(f"{place} passed: {outcome['writes']} writes, {took}" + f"; logs: {folder}" * options.keep)
+    calls = f"{outcome['writes']} writes, {outcome['refusals']} forbidden calls refused"
+    _say(f"{place} passed: {calls}, {took}" + f"; logs: {folder}" * options.keep)
     if not options.keep:
         shutil.rmtree(folder)
     return outcome
@@ -110,6 +121,8 @@ def main(words=None):
     _say(
         f"{'etcd' if options.etcd else 'miniraft'}, from seed {options.seed}; the members' disks are {disks}"
     )
+    if not options.etcd_folder:
+        _say("the real etcd is not installed, so takeovers are skipped")
     with ThreadPoolExecutor(options.jobs) as jobs:
         outcomes = list(jobs.map(lambda seed: _run_seed(seed, options), seeds))
     failed = [str(seed) for seed, outcome in zip(seeds, outcomes, strict=True) if outcome["failure"]]

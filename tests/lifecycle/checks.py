@@ -7,7 +7,7 @@ import zlib
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from tests.lifecycle.cluster import NO_SPACE, Fault
-from tests.lifecycle.model import KeyState, Record
+from tests.lifecycle.model import AUTHENTICATION, KeyState, Record
 from tests.lifecycle.traffic import PROBE
 
 # Nothing here damages a file. A member that finds damage repairs it from its peers, which would hide a loss.
@@ -91,9 +91,11 @@ def _check_leases_and_users(cluster, model, member):
         member.catch_up()  # the list of leases is local
         leases = member.call(rpcs.LEASE_LEASES, pb.LeaseLeasesRequest()).leases
         users = member.call(rpcs.USER_LIST, pb.AuthUserListRequest()).users
-        return leases, {name: member.call(rpcs.USER_GET, pb.AuthUserGetRequest(name=name)) for name in users}
+        users = {name: member.call(rpcs.USER_GET, pb.AuthUserGetRequest(name=name)) for name in users}
+        return leases, users, member.call(rpcs.AUTH_STATUS, pb.AuthStatusRequest()).enabled
 
-    leases, users = cluster.until(read, f"the leases and users of {member.name}")
+    leases, users, is_enabled = cluster.until(read, f"the leases and users of {member.name}")
+    _report(member, model.observe("setting", {AUTHENTICATION: "enabled"} if is_enabled else {}))
     _report(member, model.observe("lease", {Record("lease", str(one.ID)): "granted" for one in leases}))
     roles = {Record("user", name): tuple(user.roles) for name, user in users.items()}
     _report(member, model.observe("user", roles))

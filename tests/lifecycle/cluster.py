@@ -12,18 +12,15 @@ import grpc
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from miniraft.local.fork_server import ForkServer
+from tests.lifecycle.security import PASSWORD, ROOT, with_token
 from tests.support.free_ports import free_port
 from tests.support.waiting import retry_until, until
 
 _CALL_TIMEOUT_SECONDS = 10
-_CHANNEL_OPTIONS = (
-    ("grpc.max_receive_message_length", -1),
-    ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.max_reconnect_backoff_ms", 200),
-    ("grpc.enable_http_proxy", 0),
-    ("grpc.enable_retries", 0),
-)
 _NEEDS_LEADER = (("hasleader", "true"),)  # a member without one refuses at once
+_OUTDATED_LOGIN = re.compile("user name is empty|invalid auth token|(auth store|in header) is old")
+_LOGINS_FOR_A_CALL = 3  # the traffic changes users, and each change outdates what was signed before it
+_EXPERIMENTAL_IN_ETCD = re.compile("^--(?=snapshot-catchup-entries|compaction-batch-limit)")
 NO_SPACE = "(?i)no space left|out of space|disk is full|file too large"
 
 
@@ -36,16 +33,22 @@ class Programs(NamedTuple):
     etcdutl: tuple
     is_etcd: bool = False
 
+    def spell(self, flags):
+        """Returns the flags of a plan as this server takes them."""
+        if self.is_etcd:
+            return [_EXPERIMENTAL_IN_ETCD.sub("--experimental-", flag) for flag in flags]
+        return [*flags, "--allow-partitions"]
+
 
 MINIRAFT = Programs((sys.executable, "-m", "miniraft"), (sys.executable, "-m", "miniraft.migrate.etcdutl"))
 
 
+def planted(fault):
+    return MINIRAFT._replace(server=(sys.executable, "-m", "tests.lifecycle.planted", fault))
+
+
 def real_etcd(folder):
     return Programs((f"{folder}/etcd",), (f"{folder}/etcdutl",), is_etcd=True)
-
-
-def new_url():
-    return f"http://127.0.0.1:{free_port()}"
 
 
 def initial_cluster(members):
@@ -83,25 +86,31 @@ class Member:
         self.name = name
         self.id = 0
         self.is_learner = False
-        self.client_url, self.peer_url = new_url(), new_url()
+        self.client_url, self.peer_url = cluster.new_url(), cluster.new_url()
         self.disk = cluster.disk_type(cluster.folder / "disks" / name)
         self.data = self.disk.path / "data"
         self.log_file = cluster.folder / f"{name}.log"
         self.flags = ()
         self.process = None
+        self.is_avoided = False  # clients keep away from it
         self.excuse = None  # a pattern: the process may exit by itself, if its log gives this reason
         self._cluster = cluster
-        self._channel = grpc.insecure_channel(self.client_url.removeprefix("http://"), _CHANNEL_OPTIONS)
+        self._channel = cluster.keys.channel(self.client_url, ROOT)
+        self._token = None  # root's
 
-    def start(self):
+    def start(self, programs=None):
+        cluster, programs = self._cluster, programs or self._cluster.programs
         command = (
-            *(*self._cluster.programs.server, f"--name={self.name}", f"--data-dir={self.data}"),
+            *(*programs.server, f"--name={self.name}", f"--data-dir={self.data}"),
             *(f"--listen-client-urls={self.client_url}", f"--advertise-client-urls={self.client_url}"),
             *(f"--listen-peer-urls={self.peer_url}", f"--initial-advertise-peer-urls={self.peer_url}"),
-            *(*self._cluster.flags, *self.flags),
+            *(*programs.spell(cluster.flags), *cluster.keys.flags, *self.flags),
         )
-        self.process = Process(self._cluster.forks, command, self.log_file)
+        self._token = None
+        self.process = Process(cluster.forks, command, self.log_file)
         self.disk.apply_to(self.process.pid)
+        if not self.is_avoided:
+            cluster.on_start(self)
 
     def check_exit(self, expected=()):
         """Raises Fault if the process has exited without a reason."""
@@ -117,14 +126,41 @@ class Member:
         shutil.rmtree(self.data, ignore_errors=True)
 
     def call(self, rpc, request, timeout_seconds=_CALL_TIMEOUT_SECONDS):
-        """Sends a request once. Raises grpc.RpcError."""
-        metadata = _NEEDS_LEADER if rpc.needs_leader and rpc is not rpcs.MEMBER_LIST else ()
-        method = self._channel.unary_unary(rpc.path)
-        return rpc.answer().FromString(method(request.SerializeToString(), timeout_seconds, metadata))
+        """Sends a request as root; again only if it was refused for its login. Raises grpc.RpcError."""
+        return self._as_root(lambda token: self._send(rpc, request, timeout_seconds, token), timeout_seconds)
 
     def snapshot(self):
-        responses = self._channel.unary_stream(rpcs.SNAPSHOT.path)(b"", 3 * _CALL_TIMEOUT_SECONDS)
-        return b"".join(pb.SnapshotResponse.FromString(response).blob for response in responses)
+        def receive(token):
+            method = self._channel.unary_stream(rpcs.SNAPSHOT.path)
+            responses = method(b"", 3 * _CALL_TIMEOUT_SECONDS, with_token(token))
+            return b"".join(pb.SnapshotResponse.FromString(response).blob for response in responses)
+
+        return self._as_root(receive, _CALL_TIMEOUT_SECONDS)
+
+    def log_in(self, user, timeout_seconds=_CALL_TIMEOUT_SECONDS):
+        """Returns a token. A learner issues none, so a voter is asked. Raises grpc.RpcError."""
+        voters = self._cluster.serving_voters()
+        if self.is_learner and voters:
+            return voters[0].log_in(user, timeout_seconds)
+        request = pb.AuthenticateRequest(name=user, password=PASSWORD)
+        return self._send(rpcs.AUTHENTICATE, request, timeout_seconds, None).token
+
+    def _send(self, rpc, request, timeout_seconds, token):
+        metadata = _NEEDS_LEADER if rpc.needs_leader and rpc is not rpcs.MEMBER_LIST else ()
+        method = self._channel.unary_unary(rpc.path)
+        response = method(request.SerializeToString(), timeout_seconds, metadata + with_token(token))
+        return rpc.answer().FromString(response)
+
+    def _as_root(self, send, timeout_seconds):
+        for _ in range(_LOGINS_FOR_A_CALL):
+            try:
+                return send(self._token)
+            except grpc.RpcError as error:
+                if not _OUTDATED_LOGIN.search(error.details()):
+                    raise
+            if self._cluster.keys.has_tokens:
+                self._token = self.log_in(ROOT, timeout_seconds)
+        return send(self._token)
 
     def status(self):
         return self.call(rpcs.STATUS, pb.StatusRequest())
@@ -140,12 +176,17 @@ class Member:
 class Cluster:
     """`members` has those that the operator means to be in the cluster, by name."""
 
-    def __init__(self, folder, programs, disk_type, flags):
+    def __init__(self, folder, programs, disk_type, flags, keys):
         self.folder, self.programs, self.disk_type, self.flags = folder, programs, disk_type, flags
+        self.keys = keys
+        self.on_start = lambda _member: None
         self.members = {}
         self.machines = {}  # those of former members too
         self.forks = ForkServer()
         (folder / "disks").mkdir()
+
+    def new_url(self):
+        return f"{self.keys.scheme}://127.0.0.1:{free_port()}"
 
     def machine(self, name):
         if name not in self.machines:
@@ -157,6 +198,9 @@ class Cluster:
 
     def running_voters(self):
         return [member for member in self.running() if not member.is_learner]
+
+    def serving_voters(self):
+        return [member for member in self.running_voters() if not member.is_avoided]
 
     def until(self, condition, what):
         """Waits for a true value, through errors of requests. Fails at once if a member exits."""

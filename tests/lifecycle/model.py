@@ -12,11 +12,14 @@ ABSENT = None
 
 
 class Record(NamedTuple):
-    kind: str  # key, lease or user
+    kind: str  # key, lease, user or setting
     name: str
 
     def __str__(self):
         return f"{self.kind} {self.name}"
+
+
+AUTHENTICATION = Record("setting", "authentication")  # "enabled", or absent
 
 
 class KeyState(NamedTuple):
@@ -47,6 +50,7 @@ class Model:
         self.lock = threading.RLock()
         self.compacted = 0  # the revision of the last acknowledged compaction
         self.revision = 0  # the highest that was acknowledged
+        self.history = 0  # how often the cluster has gone back
         self._states = {}  # by record; the first is ABSENT
         self._oldest = {}  # by record: the position of the oldest state that is still possible
         self._revisions = {}  # by record and position, for the acknowledged writes of keys
@@ -64,6 +68,16 @@ class Model:
                 and states[-1] is not ABSENT
                 and self._oldest[record] == len(states) - 1
             }
+
+    def ban(self, user):
+        """Returns None if a user may have access. Otherwise a value that changes if access may return."""
+        records = AUTHENTICATION, Record("user", user)
+        with self.lock:
+            states = [self._states.get(record, (ABSENT,)) for record in records]
+            settings, roles = (
+                one[self._oldest.get(record, 0) :] for record, one in zip(records, states, strict=True)
+            )
+            return (self.history, *map(len, states)) if all(settings) and not any(roles) else None
 
     def send(self, changes):
         """Notes a write, as new states by record, before it is sent."""
@@ -109,6 +123,7 @@ class Model:
         """The cluster continues from a copy, which also has all writes of keys up to `revision`."""
         with self.lock:
             self.compacted, self.revision = copy.mark.compacted, revision
+            self.history += 1
             self._states = dict(copy.states)
             self._oldest = dict.fromkeys(copy.states, 0) | copy.mark.oldest
             for (record, position), written_at in copy.revisions.items():

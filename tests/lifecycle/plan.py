@@ -7,8 +7,18 @@ import signal
 from random import Random
 from typing import NamedTuple
 
-from tests.lifecycle.actions import maintenance, membership, mistakes, outages, recovery
+from tests.lifecycle.actions import (
+    access,
+    maintenance,
+    membership,
+    mistakes,
+    outages,
+    partitions,
+    recovery,
+    takeover,
+)
 from tests.lifecycle.actions.base import Action, Interruption, Shape
+from tests.lifecycle.security import Security
 
 ACTIONS = (
     *(membership.Add, membership.Promote, membership.Remove, membership.Replace),
@@ -17,6 +27,8 @@ ACTIONS = (
     *(recovery.BackUp, recovery.Restore, recovery.ForceNewCluster),
     *(outages.Kill, outages.StopAll, outages.RollingRestart, outages.FillDisk),
     *(mistakes.Wipe, mistakes.StartOldCopy, mistakes.RestoreOne),
+    *(access.Expel, access.EnableAuthentication, access.DisableAuthentication),
+    *(partitions.Partition, takeover.TakeOver),
 )
 _INTERRUPTED_SHARE = 0.4
 
@@ -24,44 +36,52 @@ _INTERRUPTED_SHARE = 0.4
 class Planned(NamedTuple):
     action: Action
     interruption: Interruption | None
-    is_skipped: bool
+    why_skipped: str | None = None
 
     def __str__(self):
-        if self.is_skipped:
-            return f"{self.action}: skipped on etcd, because {self.action.fault_of_etcd}"
+        if self.why_skipped:
+            return f"{self.action}: skipped {self.why_skipped}"
         return f"{self.action}; {self.interruption}" if self.interruption else str(self.action)
 
 
 class Plan(NamedTuple):
     first_members: list
     flags: list
+    security: Security
     sequence: list
 
 
-def make_plan(seed, count, is_etcd=False):
+def make_plan(seed, count, is_etcd=False, has_etcd=True):
+    """`is_etcd`: the real etcd is tested. `has_etcd`: it is installed. Both only skip actions."""
     random = Random(seed)
     shape = Shape([f"m{number + 1}" for number in range(random.choice((1, 3, 3)))])
-    plan = Plan(shape.members, _flags(random, is_etcd), [])
+    plan = Plan(shape.members, _flags(random), Security.plan(random), [])
+    shape.has_users = plan.security.login is not None
     for _ in range(count):
         (kind,) = random.choices(ACTIONS, [kind.weight(shape) for kind in ACTIONS])
         action = kind.plan(random, shape)
         is_interrupted = action.steps and random.random() < _INTERRUPTED_SHARE
         interruption = _interruption(random, action) if is_interrupted else None
-        plan.sequence.append(Planned(action, interruption, is_etcd and bool(action.fault_of_etcd)))
+        plan.sequence.append(Planned(action, interruption, _why_skipped(action, is_etcd, has_etcd)))
     # What the last actions have left on the disks shows only at a start.
-    plan.sequence.append(Planned(outages.StopAll(signal.SIGKILL, shape.members), None, is_skipped=False))
+    plan.sequence.append(Planned(outages.StopAll(signal.SIGKILL, shape.members), None))
     return plan
 
 
-def _flags(random, is_etcd):
+def _why_skipped(action, is_etcd, has_etcd):
+    if is_etcd and action.fault_of_etcd:
+        return f"on etcd, because {action.fault_of_etcd}"
+    return "because the real etcd is not installed" if action.needs_etcd and not has_etcd else None
+
+
+def _flags(random):
     """Most seeds keep so little of the log that a member which was down needs a snapshot."""
     flags = ["--bcrypt-cost=4"]
     if random.random() < 0.8:
-        prefix = "experimental-" * is_etcd
         flags += [
             f"--snapshot-count={random.choice((5, 20, 100))}",
-            f"--{prefix}snapshot-catchup-entries={random.choice((2, 20))}",
-            f"--{prefix}compaction-batch-limit={random.choice((10, 1000))}",
+            f"--snapshot-catchup-entries={random.choice((2, 20))}",
+            f"--compaction-batch-limit={random.choice((10, 1000))}",
             "--max-wals=1",
         ]
     if random.random() < 0.8:  # with the check, most changes of the membership wait for five seconds

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.lifecycle.checks import alarming_line
-from tests.lifecycle.model import ABSENT, KeyState, Model, Record
+from tests.lifecycle.model import ABSENT, AUTHENTICATION, KeyState, Model, Record
 
 KEY = Record("key", "a")
 FIRST, SECOND = KeyState(111, 1, 0), KeyState(222, 2, 0)
@@ -73,6 +73,30 @@ def test_a_write_that_one_restore_has_undone_is_not_expected_after_the_next(mode
     model.go_back(model.copy(mark), revision=2)
     model.go_back(model.copy(model.mark()), revision=50)
     assert not faults(model, FIRST, 2)
+
+
+def test_a_user_is_banned_only_while_that_is_certain(model):
+    user = Record("user", "ada")
+    write(model, ("role",), 1, user)
+    write(model, "enabled", record=AUTHENTICATION)
+    assert not model.ban("stranger")
+    model.acknowledge({AUTHENTICATION: "enabled"}, 0)
+    assert model.ban("stranger")
+    backup = model.copy(model.mark())
+    write(model, ABSENT, record=user)
+    assert not model.ban("ada")
+    model.acknowledge({user: ABSENT}, 0)
+    assert model.ban("ada")
+    model.go_back(backup)
+    assert not model.ban("ada")
+
+
+def test_a_ban_that_was_lifted_for_a_while_is_another_ban(model):
+    write(model, "enabled", 1, AUTHENTICATION)
+    before = model.ban("stranger")
+    write(model, ABSENT, 1, AUTHENTICATION)
+    write(model, "enabled", 1, AUTHENTICATION)
+    assert model.ban("stranger") not in (None, before)
 
 
 def test_only_etcd_may_panic_and_only_on_a_full_disk():

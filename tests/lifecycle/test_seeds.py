@@ -1,16 +1,20 @@
-"""A few short seeds of the lifecycle tester, and one on a server that loses its data."""
+"""A few short seeds of the lifecycle tester, and some on servers that lose their data or let anyone in."""
 
 import os
 import re
 import shutil
 import subprocess
 import sys
+from itertools import islice
 from pathlib import Path
 
 import pytest
 
+from tests.lifecycle.actions.access import Expel
 from tests.lifecycle.actions.outages import StopAll
+from tests.lifecycle.actions.takeover import TakeOver
 from tests.lifecycle.plan import ACTIONS, make_plan
+from tests.lifecycle.security import CERTIFICATES
 from tests.support.real_etcd import real_binary
 
 ACTION_COUNT = 12
@@ -50,6 +54,57 @@ def test_the_real_etcd_passes_too():
     real_binary("etcd")
     result = run_tester("--seed", 2, "--actions", 8, "--etcd")
     assert result.returncode == 0, result.stdout + result.stderr
+
+
+def seeds_that_begin_with(kind, words, **security):
+    """Yields the seeds whose first action is of this kind, has these words, and is not interrupted."""
+    for seed in range(100_000):
+        plan = make_plan(seed, 1)
+        first = plan.sequence[0]
+        is_wanted = isinstance(first.action, kind) and re.search(words, str(first)) and not first.interruption
+        if is_wanted and security.items() <= plan.security._asdict().items():
+            yield seed
+
+
+def find(bug, seed, folder):
+    return run_tester("--seed", seed, "--actions", 1, "--plant", bug, TMPDIR=str(folder)).stdout
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("bug", "state", "finding"),
+    [
+        ("serve-before-catching-up", "down and misses 8", "of visitor1, at m. as it started"),
+        (
+            "watch-by-old-rules",
+            "cut off",
+            "the watch for later writes of visitor1, at m. while it was cut off",
+        ),
+    ],
+)
+def test_a_deleted_users_way_in_is_found_within_three_seeds(bug, state, finding, tmp_path):
+    seeds = islice(seeds_that_begin_with(Expel, f"delete it while m. is {state}", login=CERTIFICATES), 3)
+    assert any(
+        re.search(f"a forbidden client got in: .*{finding}", find(bug, seed, tmp_path)) for seed in seeds
+    )
+
+
+@pytest.mark.programs
+@pytest.mark.slow
+def test_a_failed_takeover_that_is_used_later_is_found(tmp_path):
+    real_binary("etcd")
+    seed = next(seeds_that_begin_with(TakeOver, "is killed .* take over m1$"))
+    output = find("use-a-failed-takeover", seed, tmp_path)
+    assert re.search(r"on m1: key \S+ is |m1 wrote revision \d+ after|was written at revision", output), (
+        output
+    )
+
+
+def test_without_the_real_etcd_the_sequence_says_that_a_takeover_is_skipped():
+    seed = next(seeds_that_begin_with(TakeOver, ""))
+    with_it, without = (make_plan(seed, 9, has_etcd=has_etcd).sequence for has_etcd in (True, False))
+    assert str(without[0]) == f"{with_it[0]}: skipped because the real etcd is not installed"
+    assert [str(one.action) for one in with_it] == [str(one.action) for one in without]
 
 
 def test_a_longer_plan_begins_with_the_shorter_one():

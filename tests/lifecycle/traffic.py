@@ -11,8 +11,9 @@ import grpc
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from tests.lifecycle.model import ABSENT, KeyState, Record
+from tests.lifecycle.security import PASSWORD
 
-ROLE = "reader"
+ROLE = "insider"
 PROBE = b"~probe"  # a key that the model does not know; it sorts after all others
 _CLIENTS = 2
 _TIMEOUT_SECONDS = 2
@@ -33,7 +34,7 @@ class Traffic:
         self._changed = threading.Condition()
         self._hurry_until = self._in_flight = 0
         self._is_paused, self._is_closed = True, False
-        self._error = self._avoided = None
+        self._error = None
         self._threads = [threading.Thread(target=self._run, daemon=True) for _ in range(_CLIENTS)]
         for thread in self._threads:
             thread.start()
@@ -63,11 +64,13 @@ class Traffic:
         self.resume()
 
     @contextlib.contextmanager
-    def avoiding(self, member):
+    def avoiding(self, *members):
         with self.paused():
-            self._avoided = member
+            for member in members:
+                member.is_avoided = True
         yield
-        self._avoided = None
+        for member in members:
+            member.is_avoided = False
 
     def close(self):
         with self._changed:
@@ -98,7 +101,7 @@ class Traffic:
 
     def _write(self):
         """Sends one write; returns whether it was acknowledged."""
-        members = [one for one in self._cluster.running_voters() if one is not self._avoided]
+        members = self._cluster.serving_voters()
         if not members:
             return False
         with self._model.lock:
@@ -144,7 +147,7 @@ class Traffic:
         """Adds a user, grants it a role, or deletes it."""
         record, roles = self._pick("user")
         if roles is ABSENT:
-            return rpcs.USER_ADD, pb.AuthUserAddRequest(name=record.name, password="secret"), {record: ()}
+            return rpcs.USER_ADD, pb.AuthUserAddRequest(name=record.name, password=PASSWORD), {record: ()}
         if not roles:
             request = pb.AuthUserGrantRoleRequest(user=record.name, role=ROLE)
             return rpcs.USER_GRANT_ROLE, request, {record: (ROLE,)}
@@ -152,7 +155,7 @@ class Traffic:
 
     def _pick(self, kind):
         """Returns a record and its state: a new one, unless there are many already."""
-        existing = [one for one in self._model.certain(kind).items() if not one[0].name.startswith("leased/")]
+        existing = [one for one in self._model.certain(kind).items() if one[0].name.isdigit()]
         if len(existing) <= self._random.randrange(_LIMITS[kind]):
             return Record(kind, str(next(self._numbers))), ABSENT
         return self._random.choice(existing)

@@ -16,6 +16,7 @@ from tests.lifecycle.cluster import Fault
 from tests.support.patience import PATIENCE_SECONDS
 
 _WRITES_AROUND_A_STEP = 20
+_COMMIT_SECONDS = 0.2  # members commit their keyspace every 0.1 s
 _REFUSAL = re.compile(r'refused (the connection|a peer)|no member of the cluster answers|"level":"fatal"')
 
 
@@ -26,6 +27,8 @@ class Shape:
     voters: list
     learner: str | None = None  # etcd 3.5 allows one
     backups: int = 0
+    has_users: bool = False  # whether authentication is ever enabled
+    visitors: int = 0
     names_used: int = field(init=False)
 
     def __post_init__(self):
@@ -53,6 +56,7 @@ class Action:
 
     steps = ()
     fault_of_etcd = None  # why etcd 3.5.30 would fail in this action, which is therefore skipped on it
+    needs_etcd = False
 
 
 class Interruption(NamedTuple):
@@ -67,16 +71,21 @@ class Interruption(NamedTuple):
 class Operator:
     """Carries out steps until they have succeeded. The planned interruption strikes in the first attempt."""
 
-    def __init__(self, cluster, model, traffic, random):
-        self.cluster, self.model, self.traffic, self.random = cluster, model, traffic, random
+    def __init__(self, cluster, model, traffic, visitors, random, etcd):
+        """`etcd`: the programs of the real one, or None."""
+        self.cluster, self.model, self.traffic, self.visitors = cluster, model, traffic, visitors
+        self.random, self.etcd = random, etcd
         self.backups = []
         self.interruption = None
 
     def any_voter(self, but=None):
-        return self.random.choice([one for one in self.cluster.running_voters() if one is not but])
+        return self.random.choice([one for one in self.cluster.serving_voters() if one is not but])
 
     def write(self, count):
         self.cluster.until(self.traffic.hurry(count), f"{count} writes to be acknowledged")
+
+    def let_keyspaces_commit(self):
+        time.sleep(_COMMIT_SECONDS)
 
     def request(self, step, member, attempt):
         """Repeats `attempt`, which concerns `member`, until it returns a true value; returns that.

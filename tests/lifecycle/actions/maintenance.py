@@ -10,6 +10,11 @@ from miniraft.client import rpcs
 from tests.lifecycle.actions.base import Action
 
 _SEGMENT_MEGABYTES = 64
+# Its condition fails, so it takes space in the log, and none in the keyspace.
+_MEGABYTE = pb.TxnRequest(
+    compare=[pb.Compare(key=b"never", target=pb.Compare.VERSION, result=pb.Compare.EQUAL, version=1)],
+    success=[pb.RequestOp(request_put=pb.PutRequest(key=b"never", value=b"x" * (1 << 20)))],
+)
 
 
 @dataclass
@@ -99,8 +104,6 @@ class Compact(Action):
 
 @dataclass
 class FillLogSegment(Action):
-    """Sends transactions whose condition fails: they take space in the log, and none in the keyspace."""
-
     steps = ("last writes",)
 
     @staticmethod
@@ -116,10 +119,10 @@ class FillLogSegment(Action):
 
     def run(self, operator):
         member = operator.any_voter()
-        request = pb.TxnRequest(
-            compare=[pb.Compare(key=b"never", target=pb.Compare.VERSION, result=pb.Compare.EQUAL, version=1)],
-            success=[pb.RequestOp(request_put=pb.PutRequest(key=b"never", value=b"x" * (1 << 20)))],
-        )
-        for _ in range(_SEGMENT_MEGABYTES - 2):
-            operator.cluster.until(lambda: member.call(rpcs.TXN, request), "a large transaction")
-        operator.request("last writes", member, lambda: [member.call(rpcs.TXN, request) for _ in range(3)])
+        write_to_the_log(operator, member, _SEGMENT_MEGABYTES - 2)
+        operator.request("last writes", member, lambda: [member.call(rpcs.TXN, _MEGABYTE) for _ in range(3)])
+
+
+def write_to_the_log(operator, member, megabytes):
+    for _ in range(megabytes):
+        operator.cluster.until(lambda: member.call(rpcs.TXN, _MEGABYTE), "a large transaction")

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from tests.lifecycle.actions.base import Action
-from tests.lifecycle.cluster import initial_cluster, new_url
+from tests.lifecycle.cluster import initial_cluster
 
 _MAX_MEMBERS = 5
 _REMOVED = "(?i)removed"
@@ -234,7 +234,7 @@ class MovePeerUrl(Action):
         return f"move {self.name} to a new peer URL, update the member list {self.when}"
 
     def run(self, operator):
-        member, url = operator.cluster.members[self.name], new_url()
+        member, url = operator.cluster.members[self.name], operator.cluster.new_url()
         if self.when == "before its stop":
             _update(operator, member, url)
         operator.cluster.stop([member], signal.SIGTERM)
@@ -269,7 +269,7 @@ class MoveAll(Action):
         members = operator.cluster.running()
         operator.cluster.stop(members, signal.SIGTERM)
         for member in members:
-            member.peer_url = new_url()
+            member.peer_url = operator.cluster.new_url()
         for member in members:
             others = [flag for flag in member.flags if not flag.startswith("--initial-cluster=")]
             member.flags = (f"--initial-cluster={initial_cluster(members)}", *others)

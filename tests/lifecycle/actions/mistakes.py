@@ -57,7 +57,7 @@ class Wipe(_Mistake):
         cluster, member = operator.cluster, operator.cluster.members[self.name]
         cluster.stop([member])
         member.wipe()
-        listed = set(re.findall(r"http://[\d.:]+", " ".join(member.flags))) - {member.peer_url}
+        listed = set(re.findall(r"https?://[\d.:]+", " ".join(member.flags))) - {member.peer_url}
         # Flags that name only former members give it nobody to ask.
         must_stop = not listed or any(other.peer_url in listed for other in cluster.running())
         if listed:

@@ -15,7 +15,6 @@ from tests.lifecycle.cluster import NO_SPACE
 from tests.lifecycle.traffic import PROBE
 
 _MAX_FULL_SECONDS = 2
-_COMMIT_SECONDS = 0.2  # members commit their keyspace every 0.1 s
 
 
 @dataclass
@@ -161,7 +160,7 @@ class FillDisk(Action):
             lambda: not member.process or are_written() or time.monotonic() > end, "writes"
         )
         operator.traffic.min_value_bytes = 0
-        time.sleep(_COMMIT_SECONDS)
+        operator.let_keyspaces_commit()
 
 
 def _stop_under_writes(operator, members, number):

@@ -33,6 +33,22 @@ def keep_backup(operator, snapshot, contents):
     operator.backups.append(Backup(file, contents, json.loads(status.splitlines()[-1])["revision"]))
 
 
+def begin_anew(operator, backup, names, token):
+    """Kills the cluster; returns the members that will continue from a backup, with their flags."""
+    cluster = operator.cluster
+    cluster.stop(cluster.running())
+    for member in cluster.members.values():
+        if member.name not in names:
+            member.wipe()
+    with operator.traffic.paused():
+        operator.model.go_back(backup.contents, backup.revision)
+        cluster.members = {name: cluster.machine(name) for name in names}
+    members = list(cluster.members.values())
+    for member in members:
+        member.flags = (f"--initial-cluster={initial_cluster(members)}", f"--initial-cluster-token={token}")
+    return members
+
+
 def restore(operator, backup, member, options=()):
     """Gives a stopped member a restored data directory, for the cluster in its flags."""
     command = (
@@ -105,7 +121,8 @@ class Restore(Action):
         return f"restore backup {self.number} on {', '.join(self.names)} with the token {self.token}{options}"
 
     def run(self, operator):
-        backup, members = operator.backups[self.number - 1], self._prepare(operator)
+        backup = operator.backups[self.number - 1]
+        members = begin_anew(operator, backup, self.names, self.token)
         first = members if self.last == "on time" else members[:-1]
         for member in first:
             restore(operator, backup, member, _BUMP * self.is_bumped)
@@ -121,24 +138,6 @@ class Restore(Action):
             operator.start(member)
         for member in members:
             operator.wait_until_serving(member)
-
-    def _prepare(self, operator):
-        """Kills the old cluster; returns the members of the new one, with their flags."""
-        cluster, backup = operator.cluster, operator.backups[self.number - 1]
-        cluster.stop(cluster.running())
-        for member in cluster.members.values():
-            if member.name not in self.names:
-                member.wipe()
-        with operator.traffic.paused():
-            operator.model.go_back(backup.contents, backup.revision)
-            cluster.members = {name: cluster.machine(name) for name in self.names}
-        members = list(cluster.members.values())
-        for member in members:
-            member.flags = (
-                f"--initial-cluster={initial_cluster(members)}",
-                f"--initial-cluster-token={self.token}",
-            )
-        return members
 
 
 @dataclass
