@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import contextmanager
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from etcdctl_py import kubernetes, values
@@ -132,13 +133,11 @@ def _show_plan(call: Invocation, selection: Selection, plan: RevertPlan[Sync]) -
         line(f"Nothing to do for {selection}: compared with {past}, {state}{' else' * bool(plan.expired)}.")
         return
     line(f"Plan to take {selection} back to {past}:\n")
-    counts: Counter[str] = Counter()
+    counts = Counter(step.action for step in plan.steps)
     limit = len(plan.steps) if flags["dry-run"] or flags["diff"] else _SHOWN_KEYS
-    for step in plan.steps:
-        counts[step.action] += 1
-        if counts[step.action] <= limit:
-            _show_step(call, plan, step)
     for action, count in counts.items():
+        for step in islice((step for step in plan.steps if step.action == action), limit):
+            _show_step(call, plan, step)
         if count > limit:
             line(f"  {_SIGNS[action]} ... and {count - limit} more; --dry-run lists all")
     line(f"\n{counts['create']} to bring back, {counts['change']} to change, {counts['delete']} to delete.")

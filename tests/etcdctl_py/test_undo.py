@@ -92,6 +92,16 @@ def test_from_the_accident_back_to_the_keys(operator):
     assert "Nothing to do" in operator.run(*words)[0]
 
 
+def test_a_long_plan_is_shortened_but_hides_no_kind_of_step(operator):
+    past = operator.client.transaction(then=[put(f"long/{n:02}", "1") for n in range(23)]).revision
+    operator.client.delete(prefix("long/"))
+    operator.client.put("long/new", "2")
+    words = ("revert", "long/", "--prefix", "--to-rev", str(past))
+    ending = '  + long/19  "1"\n  + ... and 3 more; --dry-run lists all\n  - long/new  "2"\n'
+    assert ending in operator.run(*words, code=1)[0]
+    assert operator.run(*words, "--dry-run")[0].count("  + long/") == 23
+
+
 def test_json(operator):
     r = operator.client.put(b"json/\xff", '{"a":1}').revision
     operator.client.put(b"json/\xff", '{"a":2}')
