@@ -1,8 +1,8 @@
 """`miniraft open`: serves the past of an etcd or a miniraft from its files, read-only.
 
 `databases` and `log` read the inputs. `replay` applies committed entries to a scratch copy of the keyspace,
-and `evidence` judges whether the inputs belong together; neither does I/O. `opening` takes these steps in
-order, and `serving` puts etcd's API in front of the result.
+`etcd_rules` corrects that where etcd differs, and `evidence` judges whether the inputs belong together; none
+of the three does I/O. `opening` takes these steps in order, and `serving` puts etcd's API before the result.
 """
 
 
@@ -11,4 +11,4 @@ class PastError(Exception):
 
     def __init__(self, cause: str, remedy: str = "") -> None:
         super().__init__(f"{cause}. {remedy}" if remedy else cause)
-        self.cause = cause
+        self.cause, self.remedy = cause, remedy

@@ -6,6 +6,7 @@ import errno
 import gc
 import ipaddress
 import os
+import re
 import shlex
 import signal
 from contextlib import ExitStack, closing, suppress
@@ -59,6 +60,11 @@ _LARGE_FILES = "/var/tmp"  # noqa: S108 (a private folder is made there); /tmp i
     type=click.Path(path_type=Path, exists=True, file_okay=False, writable=True),
     help=f"Where to keep a copy of the data until the end.  [default: $TMPDIR, or {_LARGE_FILES}]",
 )
+@click.option(
+    "--etcd-version",
+    metavar="3.Y.Z",
+    help="The etcd that wrote the log. Asked for only if its releases would apply an entry differently.",
+)
 @click.option("--skip-check", is_flag=True, help="Do not compare the replay with the member's own database.")
 @click.option(
     _EXPOSE, is_flag=True, help="Allow other addresses than loopback: whoever connects reads it all."
@@ -71,6 +77,7 @@ def command(
     to_rev: int | None,
     listen_client_urls: str,
     scratch_dir: Path | None,
+    etcd_version: str | None,
     skip_check: bool,
     expose_without_login: bool,
     host_whitelist: str,
@@ -90,17 +97,27 @@ def command(
         *(url.host for url in urls),
         *filter(None, host_whitelist.split(",")),
     ]
+    release = None if etcd_version is None else _release(etcd_version)
     if scratch_dir is None:
         is_default = not os.environ.get("TMPDIR") and os.access(_LARGE_FILES, os.W_OK)
         scratch_dir = Path(_LARGE_FILES if is_default else gettempdir())
     from miniraft.past.opening import OpenRequest
 
     try:
-        _open(OpenRequest(path, log, to_rev, checks=not skip_check), urls, hosts, scratch_dir)
+        _open(
+            OpenRequest(path, log, to_rev, checks=not skip_check, release=release), urls, hosts, scratch_dir
+        )
     except BrokenPipeError:
         raise
     except OSError as error:
         raise PastError(_explain(error, scratch_dir)) from error
+
+
+def _release(text: str) -> tuple[int, int]:
+    found = re.fullmatch(r"v?3\.([4-7])\.([0-9]{1,3})([-+].*)?", text)
+    if found is None:
+        raise click.UsageError(f"--etcd-version {text!r} is not a release of 3.4 to 3.7, such as 3.5.21")
+    return int(found[1]), int(found[2])
 
 
 def _address(text: str, *, may_expose: bool) -> Url:
@@ -130,13 +147,13 @@ def _open(request: OpenRequest, urls: Sequence[Url], hosts: Sequence[str], scrat
 
     from miniraft.datadir.directory import DataDirectory, DataDirectoryError
     from miniraft.past.opening import fill
-    from miniraft.past.serving import STOP_SIGNALS, frozen_member, serve
+    from miniraft.past.serving import frozen_member, serve, stop_signals
     from miniraft.server import log
     from miniraft.server.listener import Listener
     from miniraft.server.sockets import ListenError
 
     os.umask(0o077)  # for a Unix socket, and the copies
-    for number in STOP_SIGNALS:
+    for number in stop_signals():
         signal.signal(number, signal.default_int_handler)  # so that the scratch folder is removed
     gc.set_threshold(100_000)  # rare collections: a replay creates no cycles
     log.configure("console", "error")

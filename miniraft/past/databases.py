@@ -22,7 +22,7 @@ from miniraft.member.position import APPLIED_INDEX_KEY, TERM_KEY
 from miniraft.migrate.bolt.pages import BoltError
 from miniraft.migrate.snapshot.contents import BoltContents, SnapshotError, format_of, open_contents, value_of
 from miniraft.past import PastError
-from miniraft.progress import Progress
+from miniraft.progress import Progress, show_step
 from miniraft.storage.log.records import SECTOR_BYTES
 from miniraft.storage.store import StoreDamaged
 from miniraft.version import API_VERSION, parse_version
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
     from miniraft.migrate.snapshot.contents import Contents
 
+SLOW_BYTES = 64 << 20  # a step on this much data takes long enough to be announced
 _META_BYTES = 128 << 10  # two pages of the largest size
 _COPY_ATTEMPTS = 5
 _OTHER_KINDS = {b"\x1f\x8b": "gzip", b"\x28\xb5\x2f\xfd": "zstd", b"\xfd7zXZ": "xz", b"PK\x03\x04": "zip"}
@@ -136,6 +137,8 @@ def _check_kind(path: Path) -> None:
 
 def _copy(path: Path, copy: Path) -> None:
     require_disk(copy.parent, path.stat().st_size, f"a copy of {path}")
+    if path.stat().st_size > SLOW_BYTES:
+        show_step(f"copying {path}")
     for _ in range(_COPY_ATTEMPTS):
         before = _meta_pages(path)
         shutil.copyfile(path, copy)

@@ -18,7 +18,13 @@ from miniraft.past import PastError
 from miniraft.past.databases import member_folder
 from miniraft.raft.entry import Entry, decode_entries
 from miniraft.raft.state import NO_MEMBER, HardState
-from miniraft.storage.log.records import MAGIC_BYTES, RecordKind, decode_hard_state, decode_snapshot
+from miniraft.storage.log.records import (
+    MAGIC_BYTES,
+    RecordKind,
+    WalMetadata,
+    decode_hard_state,
+    decode_snapshot,
+)
 from miniraft.storage.log.recovery import LogRefused, SegmentReader, end_of_nonzero
 from miniraft.storage.log.segment import segments_in
 
@@ -30,7 +36,6 @@ if TYPE_CHECKING:
     from miniraft.migrate.takeover.wal import Record
     from miniraft.progress import OnProgress
     from miniraft.raft.state import SnapshotMetadata
-    from miniraft.storage.log.records import WalMetadata
     from miniraft.storage.log.segment import Segment
 
 SNAPSHOT = -1  # the kind of an entry that stands for a snapshot: the member got its state in another way
@@ -88,15 +93,16 @@ class Log:
     def __init__(self, folder: Path, files: dict[Segment, FileIO]) -> None:
         self.folder = folder
         self.is_etcds = not any(file.read(len(MAGIC_BYTES)) == MAGIC_BYTES for file in files.values())
-        self.owner: WalMetadata | None = None  # these two are found by `records`
+        self.owner = WalMetadata(0, NO_MEMBER)  # these two are found by `records`
         self.torn_end = ""
         self._files = {segment.name: file for segment, file in files.items()}
         self._segments = [*files]
 
     def records(self, index: int, progress: OnProgress) -> Iterator[Record]:
-        """Yields the records, from one segment before that with the entry at `index`. Raises PastError."""
-        begun = sum(segment.first_index <= index for segment in self._segments)
-        segments = self._segments[max(0, begun - 2) :]
+        """Yields the records, from one segment before that with the entry after `index`. Raises PastError."""
+        start = max(0, sum(segment.first_index <= index + 1 for segment in self._segments) - 1)
+        first_number = self._segments[start].sequence - 1
+        segments = [segment for segment in self._segments if segment.sequence >= first_number]
         gaps = (
             end for end, pair in enumerate(pairwise(segments), 1) if pair[0].sequence + 1 != pair[1].sequence
         )
@@ -125,7 +131,7 @@ class Log:
         for number, segment in enumerate(segments):
             name, is_last = str(self.folder / segment.name), segment == self._segments[-1]
             for offset, record in reader.read(name, self._read(segment.name), is_last=is_last):
-                self.owner = reader.owner
+                self.owner = reader.owner or self.owner
                 if record is not None:
                     yield number, offset, record
         self.torn_end = reader.torn_end

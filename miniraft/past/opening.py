@@ -12,14 +12,14 @@ from google.protobuf.message import DecodeError
 from miniraft.datadir.room import require_disk
 from miniraft.member.apply import ApplyError
 from miniraft.member.bootstrap import FIRST_INDEX, FIRST_TERM
-from miniraft.member.commands import RequestKind
-from miniraft.member.proposals import request_id_of, split_proposal
+from miniraft.member.proposals import request_id_of
 from miniraft.migrate.snapshot.contents import MAX_REVISION, value_of
 from miniraft.migrate.snapshot.restore import Import
 from miniraft.migrate.takeover import UnusableError
 from miniraft.migrate.takeover.entries import ApplySettings, translate
 from miniraft.past import PastError
-from miniraft.past.databases import member_folder, open_database
+from miniraft.past.databases import SLOW_BYTES, member_folder, open_database
+from miniraft.past.etcd_rules import EtcdRules, commands_of
 from miniraft.past.evidence import LastPut, first_difference
 from miniraft.past.log import SNAPSHOT, Commits, log_folder, open_log
 from miniraft.past.replay import LOST_LEASE_TTL_SECONDS, Replay
@@ -35,11 +35,11 @@ if TYPE_CHECKING:
 
     from miniraft.datadir.lmdb_store import LmdbStore
     from miniraft.past.databases import Database
+    from miniraft.past.etcd_rules import Release
     from miniraft.past.log import Log
     from miniraft.raft.entry import Entry
 
 _COMMIT_BYTES = 16 << 20
-_SLOW_BYTES = 64 << 20  # indexing this much takes long enough to be mentioned
 _AS_ETCD = ApplySettings()
 _ONLY_LOOKED_AT = ApplySettings(bcrypt_cost=4)
 _OTHER_LOG = "Use another member's log"
@@ -53,6 +53,7 @@ class OpenRequest:
     log: Path | None = None
     to_revision: int | None = None
     checks: bool = True  # whether the result is compared with the member's database
+    release: Release | None = None  # of the etcd that wrote the log
 
 
 class Opened(NamedTuple):
@@ -106,8 +107,9 @@ class _Opening:
         self._seen = 0  # the index of the last committed entry that was read
         self._members = self._backup.members() if self._backup else {}
         self._revision_of_witness = 0  # the replay's, at the witness's index
+        self._rules: EtcdRules | None = None  # for a log of etcd
         self._is_restored = False
-        self._is_taken_over: bool | None = None  # whether the first request was translated from etcd's
+        self._is_taken_over = False  # whether requests in a log of miniraft were translated from etcd's
 
     def run(self) -> Opened:
         to_revision, backup = self._request.to_revision, self._backup
@@ -115,15 +117,19 @@ class _Opening:
             require_disk(self._scratch, backup.contents.size_bytes(), f"the keyspace of {backup.path}")
             with backup.reading(), Progress("reading the keyspace") as progress:
                 self._store.load(Import(backup.contents, progress).runs())
-            if backup.contents.size_bytes() > _SLOW_BYTES:
+            if backup.contents.size_bytes() > SLOW_BYTES:
                 show_step("indexing the keys")
         self._describe_sources()
         if self._log is None and to_revision is None:
             return Opened(self._applied, self._lines)
+        release = self._request.release if self._log is not None and self._log.is_etcds else None
         with backup.reading() if backup else ExitStack():
-            replay = Replay(self._store, to_revision or MAX_REVISION, self._commit_if_due)
+            replay = Replay(
+                self._store, to_revision or MAX_REVISION, self._commit_if_due, commands_of(release)
+            )
+            last_put = LastPut(replay.machine)
         if self._log is not None:
-            self._replay(replay, self._log)
+            self._replay(replay, self._log, last_put)
         if to_revision is not None:
             self._rewind(replay, to_revision)
         return Opened(self._applied, self._lines)
@@ -146,38 +152,46 @@ class _Opening:
                 self._lines.append(("Note", "the member's last writes may be only in its log: add --log"))
 
     # The replay -------------------------------------------------------------------------------
-    def _replay(self, replay: Replay, log: Log) -> None:
-        last_put, commits, stop = LastPut(replay.machine), Commits(), ""
+    def _replay(self, replay: Replay, log: Log, last_put: LastPut) -> None:
+        commits, stop = Commits(), None
+        if log.is_etcds:
+            is_old = self._backup is not None and not self._backup.term
+            self._rules = EtcdRules(replay, self._request.release, is_backup_of_3_4=is_old)
         try:
             for entry in self._committed(log, commits):
                 self._take(entry, log, replay, last_put)
         except _MisfitError:
             self._check_owner(log)
             raise
-        except (ApplyError, DecodeError, PastError, UnusableError, ValueError) as error:
+        except PastError as error:
+            stop = error
+        except (ApplyError, DecodeError, UnusableError, ValueError) as error:
             if isinstance(error.__cause__, OSError):  # from the scratch store
                 raise error.__cause__ from None
-            stop = str(error)
+            stop = PastError(str(error))
         replay.forget_compactions()
         revision, wanted = replay.keyspace.revision, self._request.to_revision
         self._check_owner(log)
         if stop and not (wanted and wanted <= revision and self._applied > self._first):
             is_usable = revision > replay.backup_revision
-            before = f", or --to-rev {revision} for what comes before that" if is_usable else ""
-            newer = "" if before or self._is_own_log else ", or a newer backup"
-            raise PastError(f"{stop}. {_OTHER_LOG}{before}{newer}")
+            before = f"; --to-rev {revision} opens what comes before" if is_usable else ""
+            other = "Open member/snap/db alone" if self._is_own_log else f"{_OTHER_LOG}, or a newer backup"
+            remedy = stop.remedy or other
+            raise PastError(stop.cause, remedy + before)
         if self._seen < self._first and not self._is_own_log and not commits.term_at(self._first):
             raise self._different(f"the log ends with entry {self._seen}, before the backup", log)
 
-        if log.owner is not None:
+        if log.owner.member_id:
             name = self._members.get(log.owner.member_id) or f"{log.owner.member_id:x}"
             self._lines.append(("Cluster", f"{log.owner.cluster_id:x}; the log is that of member {name}"))
-        left_out = f"{len(commits.pending)} left out, which may not be committed"
+        left_out = (
+            f"{len(commits.pending)} left out{', which may not be committed' if commits.pending else ''}"
+        )
         self._lines.append(
             ("Log", f"{log.folder}: {self._applied - self._first} entries replayed, {left_out}")
         )
         if stop:
-            self._lines.append(("Note", f"the replay ends at revision {revision}: {stop}"))
+            self._lines.append(("Note", f"the replay ends at revision {revision}: {stop.cause}"))
         elif log.torn_end:
             self._lines.append(("Note", f"the log ends with an incomplete record: {log.torn_end}"))
         self._judge(replay, log, last_put)
@@ -209,17 +223,15 @@ class _Opening:
             change = ConfigChange.FromString(entry.data)
             if not is_in_backup:
                 self._members.setdefault(change.member_id, change.name)
-        elif not entry.data:
-            pass
-        elif not is_in_backup:
-            if self._is_taken_over is None:
-                self._is_taken_over = not log.is_etcds and not request_id_of(entry.data)
-            replay.apply(entry)
-        else:
+        elif entry.data and is_in_backup:
             last_put.see(entry.data)
-            # etcd 3.4 may have stored a later disarm without its index: return to the alarms at that index.
-            if self._backup and not self._backup.term and split_proposal(entry.data)[1] == RequestKind.ALARM:
-                replay.apply(entry)
+            if self._rules is not None:
+                self._rules.see_in_backup(entry, log.owner.member_id)
+        elif entry.data and self._rules is not None:
+            self._rules.apply(entry, log.owner.member_id)
+        elif entry.data:
+            self._is_taken_over |= not request_id_of(entry.data)
+            replay.apply(entry)
         self._applied = max(self._applied, index)
         if self._witness is not None and index == self._witness.applied_index:
             self._revision_of_witness = replay.keyspace.revision
@@ -264,12 +276,13 @@ class _Opening:
     # The verdict ------------------------------------------------------------------------------
     def _check_owner(self, log: Log) -> None:
         is_judged = self._backup is not None and self._members and not self._is_own_log
-        if is_judged and log.owner is not None and log.owner.member_id not in self._members:
+        if is_judged and log.owner.member_id and log.owner.member_id not in self._members:
             known = ", ".join(f"{one:x}" for one in sorted(self._members))
             raise PastError(
                 f"the log in {log.folder} is of another cluster, or of a member that joined after the "
                 f"backup: it was written by member {log.owner.member_id:x} of cluster "
-                f"{log.owner.cluster_id:x}, but the backup has the members {known}. Use the log of one of those"
+                f"{log.owner.cluster_id:x}, but the backup has the members {known}",
+                "Use the log of one of those",
             )
 
     def _judge(self, replay: Replay, log: Log, last_put: LastPut) -> None:
@@ -284,7 +297,7 @@ class _Opening:
         is_confirmed = checked and not differing
         if last_put.is_contradicted and not is_confirmed and not self._is_own_log:
             raise self._different(f"their writes up to entry {self._first} differ", log)
-        doubts = [*self._doubts(replay, log)]
+        doubts = [*self._rules.doubts.values()] if self._rules else []
         if differing and self._witness is not None:
             cause = doubts[0] if doubts else "the backup may be of another history, or that file is damaged"
             raise PastError(
@@ -303,18 +316,6 @@ class _Opening:
             if self._backup is not None and not last_put.is_found:
                 doubts.append("only ids and positions show that the log continues this backup")
         self._lines += [("In doubt", doubt) for doubt in doubts]
-
-    def _doubts(self, replay: Replay, log: Log) -> Iterator[str]:
-        if replay.first_failed_read and log.is_etcds:
-            yield (
-                f"the transaction in entry {replay.first_failed_read} read a compacted or future revision. "
-                "It fails here as it did for its client, but etcd's other members may have applied it"
-            )
-        if replay.first_repeat and self._backup is not None and not self._backup.term:
-            yield (
-                f"etcd 3.4 may have stored the lease or alarm of entry {replay.first_repeat} ahead of the "
-                "backup's position, so a write that was refused before it may be applied here"
-            )
 
     def _compare(self, replay: Replay) -> tuple[int, int]:
         """Returns up to which revision the replay was compared, and where it differs; 0 for neither."""

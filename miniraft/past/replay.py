@@ -10,14 +10,14 @@ from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from miniraft.api.operations import COMMANDS
-from miniraft.errors import Compacted, FutureRevision, LeaseExists
+from miniraft.errors import (
+    LeaseExists,
+)
 from miniraft.member.apply import Applied, StateMachine
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.config import Limits
 from miniraft.member.membership import Cluster
 from miniraft.pb.kv_pb2 import KeyValue
-from miniraft.raft.entry import EntryKind
 from miniraft.storage.keyspace.encoding import revision_key
 from miniraft.storage.keyspace.keyspace import SCHEDULED_COMPACTION_KEY, Keyspace
 from miniraft.storage.keyspace.results import OperationCounters
@@ -26,8 +26,9 @@ from miniraft.storage.steps import run
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
+    from miniraft.member.commands import Command
     from miniraft.raft.entry import Entry
     from miniraft.storage.leases import Lease
     from miniraft.storage.store import Store
@@ -40,12 +41,12 @@ _DELETED_AT_ONCE = 1000
 class Replay:
     """A keyspace, and what has happened to it since the backup."""
 
-    def __init__(self, store: Store, last_revision: int, wrote: Callable[[], None]) -> None:
+    def __init__(
+        self, store: Store, last_revision: int, wrote: Callable[[], None], commands: Sequence[Command]
+    ) -> None:
         """`last_revision`: the one that `rewind` returns to. `wrote` lets the owner commit the store."""
         self.keyspace = Keyspace(store)
         self.backup_revision = self.keyspace.revision
-        self.first_failed_read = 0  # the index of a transaction that failed because of the revision it read
-        self.first_repeat = 0  # the index of a grant or disarm, after a write, whose effect was there already
         self._store = store
         self._wrote = wrote
         self._compacted = self.keyspace.compact_revision
@@ -58,39 +59,26 @@ class Replay:
             self.keyspace,
             Cluster(store),
             Authorization(store, 1),
-            COMMANDS,
+            commands,
             limits,
             OperationCounters(),
         )
         self.machine.awaits = lambda _request_id: False
         self.machine.begin_batch()
 
-    def apply(self, entry: Entry) -> None:
-        """Applies an entry in miniraft's encoding. Membership changes are skipped. Raises ApplyError."""
-        if entry.kind != EntryKind.NORMAL or not entry.data:
-            return
+    def apply(self, entry: Entry) -> Applied:
+        """Applies a request in miniraft's encoding. Raises ApplyError."""
         machine, before = self.machine, self.keyspace.revision
         applied = machine.apply(entry)
         if not isinstance(applied, Applied):
             applied = run(applied)
-        if applied.command != "Put":
-            self._note_doubt(entry, applied)
         if before == self._last_revision != self.keyspace.revision:
             self._at_last = {bucket: [*self._store.scan(bucket)] for bucket in _WITHOUT_HISTORY}
             self._revoked_after_last = machine.lease_changes.copy()
         machine.lease_changes.clear()
         machine.notes.clear()
         self._wrote()
-
-    def _note_doubt(self, entry: Entry, applied: Applied) -> None:
-        revision = self.keyspace.revision
-        if applied.command == "Txn" and isinstance(applied.error, Compacted | FutureRevision):
-            self.first_failed_read = self.first_failed_read or entry.index
-        is_repeat = isinstance(applied.error, LeaseExists) or (
-            applied.command == "Alarm" and not applied.result
-        )
-        if is_repeat and revision > self.backup_revision:
-            self.first_repeat = self.first_repeat or entry.index
+        return applied
 
     def forget_compactions(self) -> None:
         """Ends the replay: all revisions since the backup's compaction can be read again."""

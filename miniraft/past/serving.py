@@ -44,7 +44,6 @@ if TYPE_CHECKING:
     from miniraft.server.listener import Listener
 
 NAME = "miniraft-open"
-STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _SERVED = {  # Txn and Alarm may write, too: `_ReadOnlyService` refuses that
     *("Range", "RangeStream", "Txn", "Watch", "LeaseTimeToLive", "LeaseLeases", "MemberList"),
     *("Status", "Hash", "HashKV", "Alarm", "Snapshot", "Observe", "Check", "List", "ServerReflectionInfo"),
@@ -61,6 +60,12 @@ def _refuse(*_arguments: object) -> NoReturn:
 
 async def _refuse_call(*_arguments: object) -> NoReturn:
     _refuse()
+
+
+def stop_signals() -> list[signal.Signals]:
+    """Returns the signals that end the command. Under nohup, SIGHUP does not."""
+    is_hangup_ignored = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
+    return [signal.SIGINT, signal.SIGTERM, *([] if is_hangup_ignored else [signal.SIGHUP])]
 
 
 def frozen_member(store: LmdbStore, applied_index: int, urls: Sequence[str]) -> Member:
@@ -103,7 +108,7 @@ async def serve(
     """Serves until a signal comes. `hosts`: the names that HTTP requests may use. Raises OSError."""
     loop = asyncio.get_running_loop()
     stop = asyncio.Event()
-    for number in STOP_SIGNALS:
+    for number in stop_signals():
         loop.add_signal_handler(number, stop.set)
     metrics = Metrics()
     committer = StoreCommitter(

@@ -63,16 +63,16 @@ class Session:
 
     def __init__(self, member, user="", password=""):
         self.member = member
-        self._metadata = ()
+        self.metadata = ()
         if user:
             request = pb.AuthenticateRequest(name=user, password=password)
-            self._metadata = (("token", self.soon("Auth/Authenticate", request).token),)
+            self.metadata = (("token", self.soon("Auth/Authenticate", request).token),)
 
     def __call__(self, method, request, timeout=PATIENCE_SECONDS):
         process = self.member.process
         assert process is None or process.poll() is None, self.member.log()[-2000:]
         call = self.member.channel.unary_unary(f"/etcdserverpb.{method}")
-        raw = call(request.SerializeToString(), timeout=timeout, metadata=self._metadata)
+        raw = call(request.SerializeToString(), timeout=timeout, metadata=self.metadata)
         return _RESPONSES[method].FromString(raw)
 
     def soon(self, method, request):

@@ -1,0 +1,150 @@
+"""How long does `miniraft open` take, and how much memory? `python -m benchmarks.open`.
+
+A real etcd writes the inputs: a snapshot of keys with one revision each, and a log of single puts on 10,000
+keys, which is replayed from its beginning and compared with that etcd's database. Time runs until the command
+serves. Memory is what the process has allocated; pages of mapped files are cache, and are shown apart.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import re
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from contextlib import contextmanager
+from pathlib import Path
+from random import Random
+from typing import TYPE_CHECKING
+
+from benchmarks.clusters import free_ports, spawn
+from benchmarks.environment import find_etcd, interrupt_on_signals, missing, print_progress
+from benchmarks.machine import process_seconds
+from miniraft.client import AsyncClient, Client, put
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_WRITERS, _LOG_KEYS = 64, 10_000
+_TXN_BYTES, _TXN_PUTS = 1_000_000, 128
+_ENTRY_BYTES = 100  # of the log, besides the value
+_SAMPLE_SECONDS = 0.02
+
+
+@contextmanager
+def running_etcd(etcd: Path, data: Path) -> Iterator[str]:
+    """Yields the client URL of a single member that keeps its whole log."""
+    client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+    flags = ["--unsafe-no-fsync", "--max-wals=0", f"--quota-backend-bytes={8 << 30}", f"--data-dir={data}"]
+    flags += [
+        f"--listen-client-urls={client}",
+        f"--advertise-client-urls={client}",
+        f"--listen-peer-urls={peer}",
+    ]
+    with spawn([str(etcd), *flags], stderr=subprocess.DEVNULL) as process:
+        try:
+            yield client
+        finally:
+            process.terminate()
+
+
+def make_snapshot(etcd: Path, folder: Path, size_bytes: int, value_bytes: int) -> tuple[Path, int]:
+    """Returns a snapshot of at least that size, and its number of keys."""
+    value, file, count = Random(1).randbytes(value_bytes), folder / "snapshot.db", 0
+    at_once = max(1, min(_TXN_PUTS, _TXN_BYTES // value_bytes))
+    with running_etcd(etcd, folder / "source") as url, Client(url, timeout=120) as client:
+        while client.maintenance.status().db_size < size_bytes:
+            client.transaction(
+                then=[put(f"/registry/{count + number:09}", value) for number in range(at_once)]
+            )
+            count += at_once
+        with file.open("wb") as output, client.maintenance.snapshot() as chunks:
+            output.writelines(chunks)
+    return file, count
+
+
+def make_log(etcd: Path, folder: Path, size_bytes: int, value_bytes: int) -> tuple[Path, int]:
+    """Returns a data directory whose log has about that size, and its number of puts."""
+    value, count = Random(1).randbytes(value_bytes), size_bytes // (value_bytes + _ENTRY_BYTES)
+    numbers = iter(range(count))
+
+    async def write(client: AsyncClient) -> None:
+        for number in numbers:
+            await client.put(f"/registry/{number % _LOG_KEYS:09}", value)
+
+    async def write_all(url: str) -> None:
+        async with AsyncClient(url, timeout=120) as client:
+            await asyncio.gather(*(write(client) for _ in range(_WRITERS)))
+
+    with running_etcd(etcd, folder / "member") as url:
+        asyncio.run(write_all(url))
+    return folder / "member", count
+
+
+def measure(folder: Path, *words: str) -> str:
+    """Opens the files; returns the cells of a row."""
+    command = [sys.executable, "-m", "miniraft", "open", "--listen-client-urls=http://127.0.0.1:0"]
+    began, lines, peak_bytes = time.monotonic(), list[str](), 0
+    with spawn([*command, f"--scratch-dir={folder}", *words], stdout=subprocess.PIPE) as process:
+        output = process.stdout or ()
+        reader = threading.Thread(target=lambda: lines.extend(output), daemon=True)
+        reader.start()
+        try:
+            while not lines:
+                status = Path(f"/proc/{process.pid}/status").read_text()
+                if process.poll() is not None:
+                    raise RuntimeError("miniraft open has failed")
+                peak_bytes = max(peak_bytes, _bytes_of("RssAnon", status))
+                time.sleep(_SAMPLE_SECONDS)
+            seconds = time.monotonic() - began
+            processor_seconds = process_seconds(Path(f"/proc/{process.pid}/stat").read_text())
+        finally:
+            process.terminate()
+        reader.join()
+    print_progress("".join(lines))
+    mapped_bytes = _bytes_of("VmHWM", status)
+    memory = f"{peak_bytes / 1e6:.0f} MB | {mapped_bytes / 1e6:.0f} MB"
+    return f"{processor_seconds:.1f} s | {seconds:.1f} s | {memory}"
+
+
+def _bytes_of(name: str, status: str) -> int:
+    found = re.search(rf"{name}:\s+(\d+) kB", status)
+    return int(found[1]) << 10 if found else 0
+
+
+def main() -> int:
+    """Prints a table in Markdown."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--snapshot-megabytes", type=int, default=1000)
+    parser.add_argument("--log-megabytes", type=int, default=300)
+    parser.add_argument("--value-bytes", type=int, nargs="+", default=[1000, 100_000])
+    arguments = parser.parse_args()
+    etcd = find_etcd()
+    if etcd is None:
+        print_progress(missing(etcd, tools=False))
+        return 1
+    interrupt_on_signals()
+    rows = [
+        "| input | values | processor time | wall time | peak memory | with mapped files |",
+        "|---" * 6 + "|",
+    ]
+    cases = (
+        (make_snapshot, arguments.snapshot_megabytes, "snapshot of {} MB, {:,} keys", ()),
+        (make_log, arguments.log_megabytes, "log of {} MB, {:,} puts", ("--log",)),
+    )
+    for make, megabytes, name, flags in cases:
+        for value_bytes in arguments.value_bytes if megabytes else ():
+            with tempfile.TemporaryDirectory(prefix="benchmark-open-") as folder:
+                print_progress(f"etcd writes {megabytes} MB in values of {value_bytes} bytes")
+                path, count = make(etcd, Path(folder), megabytes * 1_000_000, value_bytes)
+                cells = measure(Path(folder), *flags, str(path))
+            rows.append(f"| {name.format(megabytes, count)} | {value_bytes:,} bytes | {cells} |")
+    print("\n".join(rows))
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
