@@ -98,9 +98,9 @@ def _run_member(words: list[str]) -> int:
 
 
 def _one_line(message: str, fix: str) -> str:
-    from miniraft.server.log import Event
+    from miniraft.server.log import LogEvent
 
-    return f"{Event('fatal', f'{message} ({fix})' if fix else message, {})}\n"
+    return f"{LogEvent('fatal', f'{message} ({fix})' if fix else message, {})}\n"
 
 
 def _report(message: str, fix: str) -> None:

@@ -36,7 +36,10 @@ MOVED: dict[str, tuple[str, ...]] = {
     "cluster.web.requests": ("view.model.requests",),
     "cluster.web.server": ("view.web.server", "view.sources.member_client", "cluster.page"),
     "lab.launch": (),
+    "lab.plan": ("lab.settings", "Plan=lab.settings:Settings"),
+    "lab.plane": ("lab.installation", "Plane=lab.installation:Installation"),
     "lab.tail": ("local.logs",),
+    "server.log": ("Event=server.log:LogEvent",),
     "server.storage": (),
     "server.storage.committed_state": ("datadir.committed_state",),
     "server.storage.data_dir": (

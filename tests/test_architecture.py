@@ -17,6 +17,10 @@ IO_MODULES = {
     "os", "pathlib", "queue", "random", "sched", "secrets", "select", "selectors", "shutil", "signal",
     "socket", "socketserver", "ssl", "subprocess", "tempfile", "threading", "time", "uuid", "uvloop",
 }  # fmt: skip
+# Whatever starts a process that runs beside its caller, or signals one. `subprocess.run` waits for the end.
+PROCESS_CALLS = re.compile(
+    r"Popen|create_subprocess_\w+|fork(pty)?|exec[lv]p?e?|(posix_)?spawn[lvpe]*|killpg|send_signal|terminate"
+)
 IO_BUILTINS = {"open", "input", "print"}
 
 
@@ -52,6 +56,7 @@ class Source(NamedTuple):
     imports: list  # (module, line, only for type checking)
     io_calls: list  # (line, built-in function)
     asserts: list  # lines
+    process_calls: list  # (line, function)
 
 
 @functools.cache
@@ -64,8 +69,10 @@ def read(path):
         if isinstance(node, ast.If) and ast.unparse(node.test) in ("TYPE_CHECKING", "typing.TYPE_CHECKING")
         for inner in ast.walk(node)
     }
-    source = Source([], [], [])
+    source = Source([], [], [], [])
     for node in nodes:
+        if isinstance(node, ast.Call) and controls_a_process(node.func):
+            source.process_calls.append((node.lineno, ast.unparse(node.func)))
         if isinstance(node, ast.Import | ast.ImportFrom):
             place = (node.lineno, id(node) in for_types)
             source.imports.extend((module, *place) for module in modules(node, path))
@@ -74,6 +81,13 @@ def read(path):
         elif isinstance(node, ast.Call) and getattr(node.func, "id", "") in IO_BUILTINS:
             source.io_calls.append((node.lineno, node.func.id))
     return source
+
+
+def controls_a_process(function):
+    owner, _, name = ast.unparse(function).rpartition(".")
+    if name.startswith(("fork", "exec", "spawn", "kill")) and owner != "os":
+        return False  # the names of our own methods too
+    return name == "kill" or bool(PROCESS_CALLS.fullmatch(name))
 
 
 def modules(node, path):
@@ -122,6 +136,40 @@ def test_the_command_line_client_does_not_import_the_server():
             parts = module.split(".")
             known = {"client", "pb", *SHARED_MODULES}
             assert parts[0] != "miniraft" or set(parts[1:2]) <= known, f"{path}:{line} {module}"
+
+
+def test_only_local_starts_and_signals_processes():
+    found = {path for path in all_sources() if read(path).process_calls}
+    assert {str(path.relative_to(MINIRAFT)) for path in found} == {
+        "local/fork_server.py",
+        "local/detached.py",
+        "server/snapshot_stream.py",  # a member's own helper, with pipes
+    }
+
+
+def test_only_a_process_chooses_the_signals():
+    """Front ends handle the signals that they get, but name none of those that control another process."""
+    sending = re.compile(r"signal\.SIG(KILL|STOP|CONT)\b")
+    found = {str(path.relative_to(ROOT)) for path in all_sources() if sending.search(path.read_text())}
+    assert {path for path in found if not path.startswith("miniraft/local/")} == {"miniraft/system.py"}
+
+
+def test_the_view_only_observes():
+    """It knows states and links, but runs nothing; and what runs members does not inherit from it."""
+    without_io = {f"miniraft.local.{name}" for name in ("state", "membership", "partitions")}
+    for module in without_io:  # the playground needs them in a browser
+        imported = [
+            one
+            for one, _, for_types in read(ROOT / f"{module.replace('.', '/')}.py").imports
+            if not for_types
+        ]
+        assert [one for one in imported if one.split(".")[0] in IO_MODULES] == []
+        assert {one for one in imported if one.startswith("miniraft.local")} <= without_io
+    imported = {module for path in sources("view") for module, *_ in read(path).imports}
+    assert {one for one in imported if one.startswith("miniraft.local")} <= without_io
+    heirs = re.compile(r"^class \w+\(.*\b(Source|LiveSource|Model)\b", re.MULTILINE)
+    front_ends = [path for package in ("cluster", "lab", "playground") for path in sources(package)]
+    assert [path for path in front_ends if heirs.search(path.read_text())] == []
 
 
 def test_there_are_no_import_cycles():

@@ -1,4 +1,4 @@
-"""The processes of `miniraft cluster` as the host of a change of members."""
+"""What a change of members needs of the processes of `miniraft cluster`."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ if TYPE_CHECKING:
     from miniraft.client.rpcs import Rpc
     from miniraft.cluster.supervisor import Supervisor
     from miniraft.local.layout import MemberLayout
-    from miniraft.local.membership import Member, Standing
-    from miniraft.local.state import State
+    from miniraft.local.membership import MemberStanding, Standing
+    from miniraft.local.state import ProcessState
 
 
-class ProcessHost:
-    """See `Host` in local/membership.py. `report` is called with what it does, as shell lines."""
+class ProcessOwner:
+    """See `Owner` in local/membership.py. `report` is called with what it does, as shell lines."""
 
     prefix = "miniraft cluster "
     etcdctl = "etcdctl-py"
@@ -35,15 +35,15 @@ class ProcessHost:
         self._report = report
 
     def standing(self) -> Standing:
-        """See `Host`."""
+        """See `Owner`."""
         return self._source.model.standing()
 
-    def states(self) -> dict[str, State]:
-        """See `Host`."""
+    def states(self) -> dict[str, ProcessState]:
+        """See `Owner`."""
         return {name: process.state for name, process in self._cluster.processes.items()}
 
-    def place(self, text: str, joined: Collection[str], waiting: Sequence[Member]) -> tuple[str, str]:
-        """See `Host`. The names are n1 to n7, and each has its ports."""
+    def place(self, text: str, joined: Collection[str], waiting: Sequence[MemberStanding]) -> tuple[str, str]:
+        """See `Owner`. The names are n1 to n7, and each has its ports."""
         layout = self._cluster.layout
         free = {one.name: one for one in layout.places() if one.name not in joined}
         for one in waiting:
@@ -64,7 +64,7 @@ class ProcessHost:
         return member.name, layout.peer_url(member)
 
     def prepare(self, name: str, peer_url: str) -> None:
-        """See `Host`. Checks its ports, and makes its certificates."""
+        """See `Owner`. Checks its ports, and makes its certificates."""
         layout, member = self._cluster.layout, self._member(name, peer_url)
         process = self._cluster.processes.get(name)
         if not (process and process.state.is_alive):
@@ -72,8 +72,8 @@ class ProcessHost:
         if layout.tls:
             layouts.make_certificates(layout.with_member(member))
 
-    async def start(self, name: str, peer_url: str, listed: Member) -> None:
-        """See `Host`."""
+    async def start(self, name: str, peer_url: str, listed: MemberStanding) -> None:
+        """See `Owner`."""
         if name not in self._cluster.processes:
             peers = (
                 f"{name if one.id == listed.id else one.name}={url}"
@@ -86,11 +86,11 @@ class ProcessHost:
             await self._supervisor.execute("restart", name)
 
     def why_exited(self, name: str) -> str:
-        """See `Host`."""
+        """See `Owner`."""
         return f"{self._cluster.processes[name].state_text}: {self._supervisor.why_exited(name)}"
 
     async def retire(self, name: str, *, keeps_data: bool) -> None:
-        """See `Host`. The data is kept in NAME.old."""
+        """See `Owner`. The data is kept in NAME.old."""
         layout = self._cluster.layout
         member = next((one for one in layout.places() if one.name == name), None)
         if member is None:
@@ -102,13 +102,13 @@ class ProcessHost:
             shutil.rmtree(layout.data_folder(member), ignore_errors=True)
 
     async def call(self, name: str, rpc: Rpc[Any], request: Message) -> None:
-        """See `Host`."""
+        """See `Owner`."""
         await self._source.caller.call(self._source.view().member(name).client_url, rpc, request)
 
     now = staticmethod(time.monotonic)
 
     async def sleep(self, seconds: float) -> None:
-        """See `Host`."""
+        """See `Owner`."""
         await asyncio.sleep(seconds)
 
     def _member(self, name: str, peer_url: str) -> MemberLayout:

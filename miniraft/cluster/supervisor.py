@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING
 
 from miniraft.certs import client_certificate
 from miniraft.client.certificates import TlsFiles, make_context
-from miniraft.cluster.changes import ProcessHost
+from miniraft.cluster.changes import ProcessOwner
 from miniraft.local.layout import DEFAULT_FOLDER, as_typed
 from miniraft.local.logs import MemberLog
 from miniraft.local.membership import Change
-from miniraft.local.state import CHANGES, COMMANDS, DONE, ClusterError, State
+from miniraft.local.state import CHANGES, COMMANDS, DONE, ClusterError, ProcessState
 from miniraft.view.cutter import ViewCutter
 from miniraft.view.model.events import moment
 from miniraft.view.model.state import ViewEvent, quorum_words
@@ -178,7 +178,7 @@ class Supervisor:
             name = next((one.name for one in self.cluster.layout.places() if str(one.number) == text), text)
         else:
             name = await self._find(text)
-        result = await Change(ProcessHost(self, report), report).execute(command, name)
+        result = await Change(ProcessOwner(self, report), report).execute(command, name)
         if command != "replace":
             report('# the endpoints have changed: eval "$(miniraft cluster env)"')
         return result
@@ -265,7 +265,7 @@ class Supervisor:
                 break
             await asyncio.sleep(START_POLL_SECONDS)
             self._read_logs()
-        if process.state is State.EXITED:
+        if process.state is ProcessState.EXITED:
             raise ClusterError(
                 f"{name} {process.state_text} immediately: {self.why_exited(name)}{self._advice(name)}"
             )
@@ -304,7 +304,7 @@ class Supervisor:
     @property
     def all_exited(self) -> bool:
         """Whether every member has exited on its own."""
-        return all(process.state is State.EXITED for process in self._processes.values())
+        return all(process.state is ProcessState.EXITED for process in self._processes.values())
 
     def _tell_model(self, process: Process) -> None:
         times_ms = (round(seconds * 1000, 3) for seconds in (process.started_at, process.changed_at))
@@ -320,7 +320,9 @@ class Supervisor:
         while True:
             self._read_logs()
             for name, process in self._processes.items():
-                is_new = process.state is State.EXITED and self._exits_told.get(name) != process.started_at
+                is_new = (
+                    process.state is ProcessState.EXITED and self._exits_told.get(name) != process.started_at
+                )
                 if is_new and not self._changing.locked():
                     self._exits_told[name] = process.started_at
                     self.source.say(name, f"{process.state_text}{self._advice(name)}", "problem")

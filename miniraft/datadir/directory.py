@@ -75,7 +75,7 @@ def _no_log(_level: str, _message: str, **_fields: object) -> None:
 
 
 class DataDirectoryError(Exception):
-    """The data folder cannot be used. The message says why, and what to do."""
+    """The data directory cannot be used. The message says why, and what to do."""
 
 
 class DataDirectory:
@@ -115,7 +115,7 @@ class DataDirectory:
             raise DataDirectoryError(f"{error.filename}: {error.strerror}") from error
         except OSError as error:
             raise DataDirectoryError(
-                f"cannot use {root} as data folder: {error.strerror or error}; choose another with "
+                f"cannot use {root} as data directory: {error.strerror or error}; choose another with "
                 f"--data-dir, or give this user write permission"
             ) from error
         try:
@@ -129,7 +129,7 @@ class DataDirectory:
             self._prepare()
         except OSError as error:
             self._lock.release()
-            raise DataDirectoryError(f"cannot prepare data folder {root}: {error}") from error
+            raise DataDirectoryError(f"cannot prepare data directory {root}: {error}") from error
         except UpgradeError as error:
             self._lock.release()
             raise DataDirectoryError(str(error)) from error
@@ -376,7 +376,7 @@ class DataDirectory:
         if self.store_file.exists() or log:
             raise DataDirectoryError(
                 f"{self.root} holds files that this program did not write (member/format is missing): "
-                f"nothing was changed; start with an empty --data-dir, or restore the whole folder"
+                f"nothing was changed; start with an empty --data-dir, or restore the whole data directory"
             )
 
     def _prepare(self) -> None:

@@ -1,4 +1,4 @@
-"""The real disk: log files in a folder, and the lock on a data folder."""
+"""The real disk: log files in a folder, and the lock on a data directory."""
 
 from __future__ import annotations
 
@@ -167,7 +167,7 @@ def make_folder(folder: Path) -> None:
 
 
 class FolderLock:
-    """A lock on a data folder against other processes, held until `release`.
+    """A lock on a data directory against other processes, held until `release`.
 
     The operating system releases it when the process ends, however that happens. Raises BlockingIOError
     with the folder and the process that holds the lock.
@@ -184,8 +184,8 @@ class FolderLock:
             self.release()
             raise BlockingIOError(
                 errno.EWOULDBLOCK,
-                f"another process{f' (pid {holder})' if holder.isdigit() else ''} is using the data folder: "
-                "stop it, or give this member a folder of its own with --data-dir",
+                f"another process{f' (pid {holder})' if holder.isdigit() else ''} is using the data "
+                "directory: stop it, or give this member a data directory of its own with --data-dir",
                 str(folder),
             ) from None
         with contextlib.suppress(OSError):  # the id is only for that message, and the disk may be full

@@ -2,7 +2,7 @@
 
 Reads on the event loop see the last finished commit and the later changes in memory. Copies use a read
 transaction of their own, so commits continue meanwhile and do not reuse the pages that a copy reads.
-LMDB's lock file is removed once the store is open: the lock on the data folder keeps out other
+LMDB's lock file is removed once the store is open: the lock on the data directory keeps out other
 processes.
 
 Power loss. LMDB syncs the pages of a commit before it writes the meta page that refers to them, and

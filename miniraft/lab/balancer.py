@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from miniraft.lab.node import Node
-    from miniraft.lab.plan import Plan
+    from miniraft.lab.settings import Settings
 
 _CONFIGURATION = """\
 # Written at each start of the cluster.
@@ -50,26 +50,26 @@ listen statistics
 """
 
 
-def haproxy_command(program: Path, plan: Plan, nodes: Sequence[Node]) -> list[str]:
+def haproxy_command(program: Path, settings: Settings, nodes: Sequence[Node]) -> list[str]:
     """Writes HAProxy's configuration and returns its command line. Raises OSError."""
-    file = plan.folder / "haproxy.cfg"
+    file = settings.folder / "haproxy.cfg"
     file.write_text(
         _CONFIGURATION.format(
             host=HOST,
-            port=plan.port,
+            port=settings.port,
             nodes=len(nodes),
-            authority=(nodes[0].pki / "ca.crt").relative_to(plan.folder),  # needs no quoting
+            authority=(nodes[0].pki / "ca.crt").relative_to(settings.folder),  # needs no quoting
             servers="\n".join(f"    server {node.name} {HOST}:{node.port}" for node in nodes),
-            statistics_port=plan.statistics_port(len(nodes)),
+            statistics_port=settings.statistics_port(len(nodes)),
         )
     )
-    return [str(program), "-db", "-C", str(plan.folder), "-f", file.name]
+    return [str(program), "-db", "-C", str(settings.folder), "-f", file.name]
 
 
-def gateway_command(plan: Plan, nodes: Sequence[Node]) -> list[str]:
+def gateway_command(settings: Settings, nodes: Sequence[Node]) -> list[str]:
     """Returns the gateway's command line. It checks no health, and skips only who refuses a connection."""
     endpoints = ",".join(f"{HOST}:{node.port}" for node in nodes)
-    flags = (f"--listen-addr={HOST}:{plan.port}", f"--endpoints={endpoints}", "--retry-delay=1s")
+    flags = (f"--listen-addr={HOST}:{settings.port}", f"--endpoints={endpoints}", "--retry-delay=1s")
     return module_command("miniraft", "gateway", "start", *flags)
 
 

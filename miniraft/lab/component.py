@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.local.logs import Tail
 from miniraft.local.process import Process, RestartPolicy
-from miniraft.local.state import State
+from miniraft.local.state import ProcessState
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -54,7 +54,7 @@ class Component(Process):
         `may_begin` holds back only the first start.
         """
         pid = self.pid
-        failure = self.poll() if may_begin or self.state is not State.WAITING else None
+        failure = self.poll() if may_begin or self.state is not ProcessState.WAITING else None
         if pid is not None:
             self._read_log(pid)
         return self._describe(failure) if failure else ""

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any
 from miniraft.cluster.extension import Running
 from miniraft.cluster.supervisor import for_each
 from miniraft.lab import state as states
+from miniraft.lab.installation import Installation
 from miniraft.lab.monitor import Monitor
-from miniraft.lab.plan import API_SERVER, BALANCER, COMPONENTS, CONTROLLER_MANAGER, TOPOLOGIES
-from miniraft.lab.plane import Plane
 from miniraft.lab.requests import Requests
+from miniraft.lab.settings import API_SERVER, BALANCER, COMPONENTS, CONTROLLER_MANAGER, TOPOLOGIES
 from miniraft.local.layout import as_typed
 from miniraft.local.state import COMMANDS, DONE, ClusterError
 
@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from miniraft.cluster.supervisor import Supervisor
     from miniraft.lab.component import Component
     from miniraft.lab.node import Node
-    from miniraft.lab.plan import Plan
     from miniraft.lab.programs import Programs
-    from miniraft.lab.state import PlaneState
+    from miniraft.lab.settings import Settings
+    from miniraft.lab.state import ControlPlaneState
     from miniraft.local.cluster import LocalCluster
 
 TICK_SECONDS = 0.25
@@ -39,14 +39,14 @@ class ControlPlane(Running):
     modules = ("/lab/module.js",)
     _host: Supervisor
 
-    def __init__(self, plan: Plan, programs: Programs, cluster: LocalCluster) -> None:
+    def __init__(self, settings: Settings, programs: Programs, cluster: LocalCluster) -> None:
         """Writes all files. Raises ClusterError."""
-        self._plane = Plane(plan, programs, cluster)
-        self._monitor = Monitor(self._plane)
-        self._requests = Requests(self._plane)
-        self._locks = {one.name: asyncio.Lock() for one in self._plane.all_components()}
+        self._installation = Installation(settings, programs, cluster)
+        self._monitor = Monitor(self._installation)
+        self._requests = Requests(self._installation)
+        self._locks = {one.name: asyncio.Lock() for one in self._installation.all_components()}
         self._tasks: list[asyncio.Task[None]] = []
-        self._reported: PlaneState | None = None
+        self._reported: ControlPlaneState | None = None
         self._highest_revision = 0
         self._has_ended = False
         self.files = {f"/lab/{file.name}": file for file in Path(__file__).with_name("page").iterdir()}
@@ -55,13 +55,13 @@ class ControlPlane(Running):
     async def start(self, host: Supervisor) -> None:
         self._host, commands = host, host.source.offer.commands
         commands["topology"] = commands["kill"].replace(" kill ", " topology ", 1)
-        if self._plane.programs.haproxy is None:
+        if self._installation.programs.haproxy is None:
             host.source.say(BALANCER, "is miniraft gateway, which checks no health: haproxy was not found")
         self._tasks = [asyncio.create_task(self._tick_regularly()), asyncio.create_task(self._monitor.run())]
 
     async def shut_down(self) -> None:
         self.kill_all()  # components keep nothing, and an API server takes a minute to stop
-        ends = [component.ended() for component in self._plane.all_components()]
+        ends = [component.ended() for component in self._installation.all_components()]
         await asyncio.gather(*self._tasks, *ends, return_exceptions=True)
 
     def kill_all(self) -> None:
@@ -69,7 +69,7 @@ class ControlPlane(Running):
         for task in self._tasks:
             task.cancel()
         self._requests.close()
-        for component in self._plane.all_components():
+        for component in self._installation.all_components():
             if component.state.is_changed_by("kill"):
                 component.kill()
 
@@ -77,16 +77,16 @@ class ControlPlane(Running):
         return states.table(self._monitor.state(), time.time() * 1000)
 
     def status(self) -> Any:
-        more = {"kubeconfig": str(self._plane.nodes[0].kubeconfig), "revision": self._highest_revision}
+        more = {"kubeconfig": str(self._installation.nodes[0].kubeconfig), "revision": self._highest_revision}
         return states.as_json(self._monitor.state()) | more
 
     # Keeping it running ----------------------------------------------------------------------
     async def _tick_regularly(self) -> None:
-        plane = self._plane
+        installation = self._installation
         while True:
             self._highest_revision = max(self._highest_revision, self._host.source.view().revision)
-            self._keep_running(plane.balancer, may_begin=True)
-            for node, own in plane.components.items():
+            self._keep_running(installation.balancer, may_begin=True)
+            for node, own in installation.components.items():
                 for kind, component in own.items():
                     self._keep_running(
                         component, may_begin=kind == API_SERVER or self._monitor.is_ready(node)
@@ -116,7 +116,7 @@ class ControlPlane(Running):
         for name, text in states.changes(before or state, state):
             host.source.say(name, text)
         if state.has_started and not (before and before.has_started):
-            kubeconfig = as_typed(self._plane.nodes[0].kubeconfig)
+            kubeconfig = as_typed(self._installation.nodes[0].kubeconfig)
             host.line(f"kubernetes ready server={state.url} kubeconfig={kubeconfig}")
             host.source.say("kubernetes", "is ready for kubectl")
 
@@ -132,8 +132,10 @@ class ControlPlane(Running):
             if command == "topology":
                 return await self._use_topology(target)
             if target == WHOLE:
-                return await self._for_all(command, self._plane.nodes, [self._plane.balancer], target)
-            if one := next((one for one in self._plane.all_components() if one.name == target), None):
+                return await self._for_all(
+                    command, self._installation.nodes, [self._installation.balancer], target
+                )
+            if one := next((one for one in self._installation.all_components() if one.name == target), None):
                 return await self._for_one(command, one)
             node = self._find_node(target)
             return await self._for_all(command, [node], [], node.name)
@@ -142,7 +144,7 @@ class ControlPlane(Running):
 
     def _find_node(self, target: str) -> Node:
         name = self._monitor.state().active(CONTROLLER_MANAGER) if target == ACTIVE else target
-        nodes = {node.name: node for node in self._plane.nodes}
+        nodes = {node.name: node for node in self._installation.nodes}
         if not name:
             raise ClusterError(f"no controller-manager is active; give a node: {', '.join(nodes)}")
         if name not in nodes:
@@ -164,9 +166,9 @@ class ControlPlane(Running):
 
     async def _for_all(self, command: str, nodes: list[Node], more: list[Component], target: str) -> str:
         """Carries out a command for everything on the nodes at once, if it applies."""
-        plane, processes = self._plane, self._host.cluster.processes
-        members = [name for name in map(plane.member_on, nodes) if name in processes]
-        components = [*more, *(one for node in nodes for one in plane.components[node].values())]
+        installation, processes = self._installation, self._host.cluster.processes
+        members = [name for name in map(installation.member_on, nodes) if name in processes]
+        components = [*more, *(one for node in nodes for one in installation.components[node].values())]
         work = [
             self._host.execute(command, one) for one in members if processes[one].state.is_changed_by(command)
         ]
@@ -174,20 +176,20 @@ class ControlPlane(Running):
         return await for_each([work]) or f"nothing to {command} in {target}"
 
     async def _use_topology(self, topology: str) -> str:
-        plane = self._plane
+        installation = self._installation
         if topology not in TOPOLOGIES:
             raise ClusterError(f"there is no topology {topology!r}; use {' or '.join(TOPOLOGIES)}")
-        if topology == plane.plan.topology:
+        if topology == installation.settings.topology:
             return f"the topology is already {topology}"
-        plane.change_topology(topology)
+        installation.change_topology(topology)
         self._host.source.say("kubernetes", f"changes to the {topology} topology", "action")
-        servers = [own[API_SERVER] for own in plane.components.values() if own[API_SERVER].pid]
+        servers = [own[API_SERVER] for own in installation.components.values() if own[API_SERVER].pid]
         for command in ("kill", "restart"):
             for server in servers:
                 async with self._locks[server.name]:
                     with contextlib.suppress(ClusterError):  # ended meanwhile
                         await server.carry_out(command)
         return "\n".join(
-            f"{node.name}/{API_SERVER} --etcd-servers={','.join(plane.etcd_of(node).urls)}"
-            for node in plane.nodes
+            f"{node.name}/{API_SERVER} --etcd-servers={','.join(installation.etcd_of(node).urls)}"
+            for node in installation.nodes
         )

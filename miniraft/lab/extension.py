@@ -9,8 +9,17 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from miniraft.cluster.extension import Extension
-from miniraft.lab import plan as plans
+from miniraft.lab import settings as lab_settings
 from miniraft.lab.programs import PROGRAMS_VARIABLE, find_programs, named_folder
+from miniraft.lab.settings import (
+    BALANCER,
+    COMPONENTS,
+    DEFAULT_PORT,
+    PORT_OFFSET,
+    TOPOLOGIES,
+    Settings,
+    folder_in,
+)
 from miniraft.local.layout import DEFAULT_FOLDER, FOLDER_VARIABLE
 from miniraft.local.state import ClusterError
 
@@ -26,7 +35,7 @@ REVISION_MARGIN = 1_000_000  # more than is written between the question and the
 
 
 @click.command()
-@click.argument("name", type=click.Choice(plans.TOPOLOGIES))
+@click.argument("name", type=click.Choice(TOPOLOGIES))
 @click.option("--data-dir", help=f"The cluster's folder.  [default: ${FOLDER_VARIABLE}, or {DEFAULT_FOLDER}]")
 @click.pass_context
 def topology(context: click.Context, name: str, data_dir: str | None) -> None:
@@ -53,7 +62,7 @@ class Kubernetes(Extension):
         ),
         click.Option(
             ["--topology"],
-            type=click.Choice(plans.TOPOLOGIES),
+            type=click.Choice(TOPOLOGIES),
             help="stacked: each node has a member, the only one that its API server uses. external: the "
             "members are on no node, and each API server uses all.  [default: stacked]",
         ),
@@ -67,7 +76,7 @@ class Kubernetes(Extension):
             ["--kubernetes-port"],
             type=int,
             help="Port of the load balancer; the API servers and HAProxy's page take the next ones.  "
-            f"[default: {plans.DEFAULT_PORT}, or {plans.PORT_OFFSET} above --base-port]",
+            f"[default: {DEFAULT_PORT}, or {PORT_OFFSET} above --base-port]",
         ),
     )
 
@@ -77,58 +86,58 @@ class Kubernetes(Extension):
             raise ClusterError(f"--{given[0].replace('_', '-')} contradicts --no-kubernetes; leave one out")
         if given or values["kubernetes"]:
             common = click.get_current_context().params
-            folder = plans.folder_in(Path(common["data_dir"] or DEFAULT_FOLDER))
-            _find(values["programs"], None if common["fresh"] else plans.load(folder))
+            folder = folder_in(Path(common["data_dir"] or DEFAULT_FOLDER))
+            _find(values["programs"], None if common["fresh"] else lab_settings.load(folder))
 
     def prepare(self, cluster: LocalCluster, values: Mapping[str, Any]) -> Running | None:
         layout = cluster.layout
-        saved = plans.load(plans.folder_in(layout.folder))
+        saved = lab_settings.load(folder_in(layout.folder))
         is_asked_for = any(values[name] is not None for name in ("topology", "programs", "kubernetes_port"))
         is_on = values["kubernetes"]
         if is_on is None:
             is_on = is_asked_for or bool(saved and saved.is_on)
         if not is_on:
             if saved and saved.is_on:
-                plans.save(saved._replace(is_on=False))
+                lab_settings.save(saved._replace(is_on=False))
             return None
         from miniraft.lab.control_plane import ControlPlane
 
-        plan = saved or plans.Plan(plans.folder_in(layout.folder), plans.default_port(layout))
+        settings = saved or Settings(folder_in(layout.folder), lab_settings.default_port(layout))
         programs, port = _find(values["programs"], saved), values["kubernetes_port"]
-        plan = plan._replace(
-            port=plan.port if port is None else port,
-            topology=values["topology"] or plan.topology,
-            programs=named_folder(values["programs"]) or plan.programs,
+        settings = settings._replace(
+            port=settings.port if port is None else port,
+            topology=values["topology"] or settings.topology,
+            programs=named_folder(values["programs"]) or settings.programs,
             is_on=True,
         )
-        plans.check_ports(plan, layout)
-        plans.save(plan)
-        return ControlPlane(plan, programs, cluster)
+        lab_settings.check_ports(settings, layout)
+        lab_settings.save(settings)
+        return ControlPlane(settings, programs, cluster)
 
     def environment(self, layout: ClusterLayout) -> dict[str, str]:
-        plan = plans.load(plans.folder_in(layout.folder))
-        if plan is None or not plan.is_on:
+        settings = lab_settings.load(folder_in(layout.folder))
+        if settings is None or not settings.is_on:
             return {}
-        variables = plans.kubectl_environment(plan.node_folder(1))
-        if plan.programs and shutil.which("kubectl") is None:
-            variables["PATH"] = str(plan.programs)
+        variables = lab_settings.kubectl_environment(settings.node_folder(1))
+        if settings.programs and shutil.which("kubectl") is None:
+            variables["PATH"] = str(settings.programs)
         return variables
 
     def wipe(self, layout: ClusterLayout) -> None:
-        if plans.exists(plans.folder_in(layout.folder)):  # otherwise, a folder of this name is the user's
-            shutil.rmtree(plans.folder_in(layout.folder), ignore_errors=True)
+        if lab_settings.exists(folder_in(layout.folder)):  # otherwise, a folder of this name is the user's
+            shutil.rmtree(folder_in(layout.folder), ignore_errors=True)
 
     def log_file(self, layout: ClusterLayout, name: str) -> Path | None:
-        if name != plans.BALANCER and not name.startswith("node"):
+        if name != BALANCER and not name.startswith("node"):
             return None
-        plan = plans.load(plans.folder_in(layout.folder))
-        if plan is None:
+        settings = lab_settings.load(folder_in(layout.folder))
+        if settings is None:
             return None
         node, _, part = name.partition("/")
-        if name != plans.BALANCER and not (node[4:].isdecimal() and part in (*plans.COMPONENTS, "audit")):
-            parts = ", ".join(f"node1/{kind}" for kind in (*plans.COMPONENTS, "audit"))
+        if name != BALANCER and not (node[4:].isdecimal() and part in (*COMPONENTS, "audit")):
+            parts = ", ".join(f"node1/{kind}" for kind in (*COMPONENTS, "audit"))
             raise ClusterError(f"there is no log {name!r}; use a name like {parts}")
-        return plan.log_file(name)
+        return settings.log_file(name)
 
     def restore_flags(self, layout: ClusterLayout) -> list[str]:
         """The caches of running API servers notice a restore only if the revision does not go back."""
@@ -142,7 +151,7 @@ class Kubernetes(Extension):
         return [f"--bump-revision={running['revision'] + REVISION_MARGIN}", "--mark-compacted"]
 
 
-def _find(given: Path | None, saved: plans.Plan | None) -> Programs:
+def _find(given: Path | None, saved: Settings | None) -> Programs:
     """Finds the programs in the folder that is named now, or else in that of the last start."""
     last = saved.programs if saved and saved.programs and saved.programs.is_dir() else None
     return find_programs(given or (None if named_folder() else last))

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.certs import CertificateError
 from miniraft.lab import pki
-from miniraft.lab.plan import kubectl_environment
+from miniraft.lab.settings import kubectl_environment
 from miniraft.local.layout import HOST
 from miniraft.local.state import ClusterError
 

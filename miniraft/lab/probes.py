@@ -11,7 +11,7 @@ import aiohttp
 import orjson
 
 from miniraft.lab.balancer import in_rotation
-from miniraft.lab.plan import ELECTED
+from miniraft.lab.settings import ELECTED
 from miniraft.lab.state import Lease, read_lease
 
 if TYPE_CHECKING:

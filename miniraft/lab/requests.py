@@ -18,7 +18,7 @@ from miniraft.local.state import ClusterError
 from miniraft.view.model.requests import BadRequest
 
 if TYPE_CHECKING:
-    from miniraft.lab.plane import Plane
+    from miniraft.lab.installation import Installation
 
 MAX_RUNNING = 4
 MAX_TEXT = 4000
@@ -40,8 +40,8 @@ _LINES = re.compile(
 class Requests:
     """The handlers. They raise BadRequest, and ClusterError if too many are running."""
 
-    def __init__(self, plane: Plane) -> None:
-        self._plane = plane
+    def __init__(self, installation: Installation) -> None:
+        self._installation = installation
         self._running = asyncio.Semaphore(MAX_RUNNING)
         self._processes: set[Process] = set()
 
@@ -50,7 +50,7 @@ class Requests:
         line, name = _fields(body, "line", "node")
         if not _LINES.fullmatch(line):
             raise BadRequest("the page runs only the kubectl lines of its scenarios; type others in a shell")
-        nodes = {node.name: node for node in self._plane.nodes}
+        nodes = {node.name: node for node in self._installation.nodes}
         if name and name not in nodes:
             raise BadRequest(f"there is no such node; send one of {', '.join(nodes)}, or none")
         words = [*line.split(), f"--request-timeout={KUBECTL_SECONDS}s"]
@@ -82,14 +82,18 @@ class Requests:
         return self._running
 
     async def _run(self, words: list[str]) -> tuple[bool, str]:
-        plane, node = self._plane, self._plane.nodes[0]
+        installation, node = self._installation, self._installation.nodes[0]
         command, variables = (
-            [str(plane.programs.kubectl), *words],
+            [str(installation.programs.kubectl), *words],
             node.environment | node.kubectl_environment,
         )
         with tempfile.NamedTemporaryFile(prefix="miniraft-") as output:
             process = Process(
-                "kubectl", lambda: command, Path(output.name), plane.cluster.forks, environment=variables
+                "kubectl",
+                lambda: command,
+                Path(output.name),
+                installation.cluster.forks,
+                environment=variables,
             )
             process.start()
             self._processes.add(process)
@@ -107,8 +111,8 @@ class Requests:
     def _read(self, key: str, revision: int) -> dict[str, Any]:
         from miniraft.client import Client, EtcdError
 
-        layout = self._plane.cluster.layout
-        _, cacert, cert, key_file = self._plane.etcd_of(self._plane.nodes[0])
+        layout = self._installation.cluster.layout
+        _, cacert, cert, key_file = self._installation.etcd_of(self._installation.nodes[0])
         urls = [layout.client_url(member) for member in layout.members]
         try:
             with Client(urls, cacert=cacert, cert=cert, key=key_file) as client:

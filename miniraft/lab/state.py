@@ -7,8 +7,8 @@ import re
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.lab.plan import API_SERVER, BALANCER, ELECTED
-from miniraft.local.state import State
+from miniraft.lab.settings import API_SERVER, BALANCER, ELECTED
+from miniraft.local.state import ProcessState
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -62,7 +62,7 @@ def with_holder(lease: Lease, acquired: Mapping[str, tuple[float, int]]) -> Leas
 class ComponentState(NamedTuple):
     """A component's process. `role` is its state or, if it runs: active or standby; ready or why not."""
 
-    state: State
+    state: ProcessState
     role: str
     pid: int | None
     restarts: int
@@ -80,7 +80,7 @@ class NodeState(NamedTuple):
     last_request: str
 
 
-class PlaneState(NamedTuple):
+class ControlPlaneState(NamedTuple):
     """The whole control plane."""
 
     topology: str
@@ -116,15 +116,15 @@ def as_record(value: Any) -> dict[str, Any]:
     return dict(as_json(value, lambda name: re.sub(r"_(.)", lambda found: found[1].upper(), name)))
 
 
-def status_line(state: PlaneState) -> str:
+def status_line(state: ControlPlaneState) -> str:
     """Returns the state as one line of key=value."""
     actives = " ".join(f"{name}={state.active(name) or '-'}" for name in ELECTED)
     return f"kubernetes topology={state.topology} apiservers={state.ready}/{len(state.nodes)} {actives}"
 
 
-def table(state: PlaneState, now_ms: float) -> list[str]:
+def table(state: ControlPlaneState, now_ms: float) -> list[str]:
     """Returns a heading, and a table with a row for each node."""
-    is_balanced = state.balancer.state is State.RUNNING
+    is_balanced = state.balancer.state is ProcessState.RUNNING
     phase = "ready for kubectl" if is_balanced and state.ready else "DOWN"
     heading = (
         f"Kubernetes, {state.topology}: {phase if state.has_started else 'starting'}; "
@@ -151,13 +151,17 @@ def _elected_text(node: NodeState, name: str, lease: Lease | None, now_ms: float
     return f"{role}, lease {left:2} s" if left else f"{role}, lease over"
 
 
-def changes(before: PlaneState, after: PlaneState) -> Iterator[tuple[str, str]]:
+def changes(before: ControlPlaneState, after: ControlPlaneState) -> Iterator[tuple[str, str]]:
     """Yields what is worth an event: a node or the load balancer, and a sentence."""
     for old, new in zip(before.nodes, after.nodes, strict=True):
         was, now = old.components[API_SERVER].role, new.components[API_SERVER].role
         if now != was and now in _READINESS:
             yield new.name, f"apiserver {_READINESS[now]}"
-        if after.has_started and after.balancer.state is State.RUNNING and new.in_rotation != old.in_rotation:
+        if (
+            after.has_started
+            and after.balancer.state is ProcessState.RUNNING
+            and new.in_rotation != old.in_rotation
+        ):
             yield BALANCER, f"{'uses' if new.in_rotation else 'no longer uses'} {new.name}"
     for kind, lease in after.leases.items():
         last = before.leases.get(kind)

@@ -1,7 +1,7 @@
 """Adds, removes and replaces members of a running cluster, as an operator would with etcdctl. Does no I/O.
 
 A member joins as a learner and is promoted once it has caught up. A learner does not count for the quorum,
-so whatever goes wrong, it can be removed again. The members are those of a `Host`: processes, or simulated.
+so whatever goes wrong, it can be removed again. The members are those of an `Owner`: processes, or simulated.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from miniraft.client import rpcs
 from miniraft.client.transport import RpcFailure
 from miniraft.errors import Code
 from miniraft.local.partitions import link
-from miniraft.local.state import MAX_NODES, ClusterError, State
+from miniraft.local.state import MAX_NODES, ClusterError, ProcessState
 from miniraft.pb import rpc_pb2
 from miniraft.raft.quorum import majority
 
@@ -34,7 +34,7 @@ _PASSING = (errors.UnhealthyCluster.message, errors.LearnerNotReady.message)
 _NEED_ROOT = (errors.UserNameEmpty.message, errors.PermissionDenied.message)
 
 
-class Member(NamedTuple):
+class MemberStanding(NamedTuple):
     """A member in the cluster's list, and what is known of it."""
 
     id: int
@@ -50,13 +50,13 @@ class Member(NamedTuple):
 class Standing(NamedTuple):
     """The cluster at one moment."""
 
-    members: tuple[Member, ...]  # empty until one has answered
+    members: tuple[MemberStanding, ...]  # empty until one has answered
     leader: str  # or empty
     links: Links  # those that are cut
     quorum_words: str  # how many voters are alive, and how many more may fail
 
 
-class Host(Protocol):
+class Owner(Protocol):
     """Whoever runs the members. Any method may raise ClusterError."""
 
     prefix: str  # what a user types before a command such as `add n4`
@@ -65,17 +65,17 @@ class Host(Protocol):
     def standing(self) -> Standing:
         """Returns what the members last told."""
 
-    def states(self) -> dict[str, State]:
+    def states(self) -> dict[str, ProcessState]:
         """Returns the states of the members that it runs, listed or not, by name."""
 
-    def place(self, text: str, joined: Collection[str], waiting: Sequence[Member]) -> tuple[str, str]:
+    def place(self, text: str, joined: Collection[str], waiting: Sequence[MemberStanding]) -> tuple[str, str]:
         """Returns name and peer URL for a member to add. Without a `text`, one that is `waiting` is first."""
 
     def prepare(self, name: str, peer_url: str) -> None:
         """Makes sure that a member could start, before the cluster is changed."""
 
-    async def start(self, name: str, peer_url: str, listed: Member) -> None:
-        """Starts a listed member unless it runs. It may be new to the host."""
+    async def start(self, name: str, peer_url: str, listed: MemberStanding) -> None:
+        """Starts a listed member unless it runs. It may be new to the owner."""
 
     def why_exited(self, name: str) -> str:
         """Returns the state of a member's process, with the reason."""
@@ -96,14 +96,14 @@ class Host(Protocol):
 class Change:
     """One command. `report` is called with each step, as the line that a user would type for it."""
 
-    def __init__(self, host: Host, report: Callable[[str], None]) -> None:
-        self._host = host
+    def __init__(self, owner: Owner, report: Callable[[str], None]) -> None:
+        self._owner = owner
         self._report = report
 
     async def execute(self, command: str, name: str) -> str:
         """Carries out add, remove or replace, and returns a line with the result. Raises ClusterError.
 
-        `name` is that of a member which is listed or run by the host; for add, see `Host.place`.
+        `name` is that of a member which is listed or run by the owner; for add, see `Owner.place`.
         """
         await self._until(lambda: bool(self._members()), "no member answers; restart them")
         if command == "add":
@@ -116,62 +116,65 @@ class Change:
         else:
             await self._replace(name)
             done = "is a voter again, with a new id and the others' data"
-        return f"{name} {done}: {self._host.standing().quorum_words}"
+        return f"{name} {done}: {self._owner.standing().quorum_words}"
 
     # Adding ----------------------------------------------------------------------------------
     def _newcomer(self, text: str) -> tuple[str, str]:
-        members, states = self._members(), self._host.states()
+        members, states = self._members(), self._owner.states()
         running = {name for name, state in states.items() if state.is_alive}
         joined = {
             one.name for one in members if not one.is_learner and (one.has_started or one.name in running)
         }
         if text in joined:
             raise ClusterError(
-                f"{text} is a member already; to give it new data: {self._host.prefix}replace {text}"
+                f"{text} is a member already; to give it new data: {self._owner.prefix}replace {text}"
             )
         if len(joined) >= MAX_NODES:
             raise ClusterError(f"a cluster here has at most {MAX_NODES} members; remove one first")
-        name, peer_url = self._host.place(text, joined, [one for one in members if one.name not in joined])
+        name, peer_url = self._owner.place(text, joined, [one for one in members if one.name not in joined])
         if (other := self._listed_at(peer_url)) and other.name in joined:
             raise ClusterError(f"{other.name} has the peer URL {peer_url}; add a member of another name")
         return name, peer_url
 
     def _check_can_join(self, name: str) -> None:
-        standing, states = self._host.standing(), self._host.states()
+        standing, states = self._owner.standing(), self._owner.states()
         if any(name not in ends for ends in standing.links):
             raise self._network_is_cut()
         for other in (one for one in standing.members if one.name != name):
             state = states.get(other.name)
             if other.is_learner or not (other.has_started or state):
                 is_foreign = other.has_started and not state
-                promote, add = f"{self._host.etcdctl} member promote", f"{self._host.prefix}add {other.name}"
+                promote, add = (
+                    f"{self._owner.etcdctl} member promote",
+                    f"{self._owner.prefix}add {other.name}",
+                )
                 raise ClusterError(
                     f"{other.name} has not fully joined; remove it, or finish that first: "
                     f"{promote if is_foreign else add}"
                 )
             if not self._runs(other):
-                how = "resume" if state is State.PAUSED else "restart" if state else "start"
+                how = "resume" if state is ProcessState.PAUSED else "restart" if state else "start"
                 raise ClusterError(
                     f"{other.name} does not answer, and members are added only while all do; "
                     f"{how} or remove {other.name} first"
                 )
 
     async def _join(self, name: str, peer_url: str) -> None:
-        host = self._host
-        is_new, was_own = self._listed_at(peer_url) is None, name in host.states()
-        if is_new and list(host.states()) == [name]:
+        owner = self._owner
+        is_new, was_own = self._listed_at(peer_url) is None, name in owner.states()
+        if is_new and list(owner.states()) == [name]:
             raise ClusterError(f"{name} is the last member that runs here; add another first")
         if is_new:
             self._check_can_join(name)
-        elif any(name in ends for ends in host.standing().links):
+        elif any(name in ends for ends in owner.standing().links):
             raise self._network_is_cut()
         if is_new and was_own:
             self._check_is_removed(name)
-        host.prepare(name, peer_url)
+        owner.prepare(name, peer_url)
         if is_new or not was_own:
-            await host.retire(name, keeps_data=True)  # whatever is left of an earlier member of this name
+            await owner.retire(name, keeps_data=True)  # whatever is left of an earlier member of this name
         if is_new:
-            self._report(f"{host.etcdctl} member add {name} --learner --peer-urls={peer_url}")
+            self._report(f"{owner.etcdctl} member add {name} --learner --peer-urls={peer_url}")
             request = rpc_pb2.MemberAddRequest(peerURLs=[peer_url], isLearner=True)
             await self._ask(rpcs.MEMBER_ADD, request, name, lambda: self._listed_at(peer_url) is not None)
         try:
@@ -182,25 +185,25 @@ class Change:
                 raise
             if is_new and (learner := self._listed_at(peer_url)):
                 await self._remove_from_list(learner)  # if that fails too, the next add goes on from here
-            await host.retire(name, keeps_data=False)
+            await owner.retire(name, keeps_data=False)
             left = "which was undone" if is_new else "and stays in the member list"
             raise ClusterError(f"{name} could not join, {left}: {error}") from None
 
     async def _start(self, name: str, peer_url: str) -> None:
-        host = self._host
+        owner = self._owner
 
-        def listed() -> Member:
+        def listed() -> MemberStanding:
             if (found := self._listed_at(peer_url)) is None:
                 raise ClusterError(f"{name} was removed or has changed its URL meanwhile")
             return found
 
         def has_started() -> bool:
-            if not host.states()[name].is_alive:
-                raise ClusterError(f"{name} {host.why_exited(name)}")
+            if not owner.states()[name].is_alive:
+                raise ClusterError(f"{name} {owner.why_exited(name)}")
             member = listed()
             return member.has_started and member.is_alive
 
-        await host.start(name, peer_url, listed())
+        await owner.start(name, peer_url, listed())
         await self._until(has_started, f"{name} does not answer; see its events")
 
     async def _promote(self, name: str, peer_url: str) -> None:
@@ -209,18 +212,18 @@ class Change:
             return listed is not None and not listed.is_learner
 
         if (listed := self._listed_at(peer_url)) and not is_voter():
-            self._report(f"{self._host.etcdctl} member promote {listed.id:x}")
+            self._report(f"{self._owner.etcdctl} member promote {listed.id:x}")
             await self._ask(rpcs.MEMBER_PROMOTE, rpc_pb2.MemberPromoteRequest(ID=listed.id), name, is_voter)
 
     # Removing --------------------------------------------------------------------------------
     async def _remove(self, name: str) -> None:
-        if list(self._host.states()) == [name]:
+        if list(self._owner.states()) == [name]:
             raise ClusterError(f"{name} is the last member that runs here; add another first")
         await self._leave(name)
-        await self._host.retire(name, keeps_data=True)
+        await self._owner.retire(name, keeps_data=True)
 
     async def _leave(self, name: str) -> None:
-        standing = self._host.standing()
+        standing = self._owner.standing()
         listed = next((one for one in standing.members if one.name == name), None)
         if listed is None:
             self._check_is_removed(name)  # by etcdctl; only its process and data remain
@@ -243,21 +246,21 @@ class Change:
 
     def _check_is_removed(self, name: str) -> None:
         """Only a leader's member list shows that; another member may just not know of it yet."""
-        if not self._host.standing().leader:
+        if not self._owner.standing().leader:
             raise ClusterError(
                 f"without a leader it is not certain that {name} was removed; restart the others"
             )
 
-    async def _hand_over(self, leader: str, others: list[Member]) -> None:
+    async def _hand_over(self, leader: str, others: list[MemberStanding]) -> None:
         """Spares the cluster an election timeout without a leader. If that fails, it elects one as usual."""
         if answering := [one for one in others if one.is_alive]:
             heir = max(answering, key=lambda one: one.applied_index).id
-            self._report(f"{self._host.etcdctl} move-leader {heir:x}")
+            self._report(f"{self._owner.etcdctl} move-leader {heir:x}")
             with contextlib.suppress(RpcFailure):
-                await self._host.call(leader, rpcs.MOVE_LEADER, rpc_pb2.MoveLeaderRequest(targetID=heir))
+                await self._owner.call(leader, rpcs.MOVE_LEADER, rpc_pb2.MoveLeaderRequest(targetID=heir))
 
-    async def _remove_from_list(self, listed: Member) -> None:
-        self._report(f"{self._host.etcdctl} member remove {listed.id:x}")
+    async def _remove_from_list(self, listed: MemberStanding) -> None:
+        self._report(f"{self._owner.etcdctl} member remove {listed.id:x}")
         await self._ask(
             rpcs.MEMBER_REMOVE,
             rpc_pb2.MemberRemoveRequest(ID=listed.id),
@@ -266,61 +269,63 @@ class Change:
         )
 
     async def _replace(self, name: str) -> None:
-        host = self._host
-        if name not in host.states():
+        owner = self._owner
+        if name not in owner.states():
             raise ClusterError(f"{name} was not started here; remove it, and add another")
-        if len(host.states()) == 1:
+        if len(owner.states()) == 1:
             raise ClusterError(f"{name} is the only member, so none has its data; restore a snapshot instead")
-        _, peer_url = host.place(name, (), ())
+        _, peer_url = owner.place(name, (), ())
         self._check_can_join(name)  # now, while nothing has changed
-        host.prepare(name, peer_url)
+        owner.prepare(name, peer_url)
         await self._leave(name)
-        await host.retire(name, keeps_data=True)
+        await owner.retire(name, keeps_data=True)
         try:
-            await self._until(lambda: not host.standing().links, "the network is cut")  # as its own links go
+            await self._until(lambda: not owner.standing().links, "the network is cut")  # as its own links go
             await self._join(name, peer_url)
         except ClusterError as error:
-            raise ClusterError(f"{error}. {name} stays removed; try again: {host.prefix}add {name}") from None
+            raise ClusterError(
+                f"{error}. {name} stays removed; try again: {owner.prefix}add {name}"
+            ) from None
 
     # Requests --------------------------------------------------------------------------------
-    def _members(self) -> tuple[Member, ...]:
-        return self._host.standing().members
+    def _members(self) -> tuple[MemberStanding, ...]:
+        return self._owner.standing().members
 
-    def _listed_at(self, peer_url: str) -> Member | None:
+    def _listed_at(self, peer_url: str) -> MemberStanding | None:
         return next((one for one in self._members() if peer_url in one.peer_urls), None)
 
-    def _runs(self, member: Member) -> bool:
+    def _runs(self, member: MemberStanding) -> bool:
         """A process that runs counts before it answers, as it may be waiting for a leader."""
-        state = self._host.states().get(member.name)
-        return state is State.RUNNING if state else member.is_alive
+        state = self._owner.states().get(member.name)
+        return state is ProcessState.RUNNING if state else member.is_alive
 
     def _network_is_cut(self) -> ClusterError:
-        return ClusterError(f"the network is cut; heal it first: {self._host.prefix}heal")
+        return ClusterError(f"the network is cut; heal it first: {self._owner.prefix}heal")
 
     async def _ask(
         self, rpc: rpcs.Rpc[Any], request: Message, about: str, is_done: Callable[[], bool]
     ) -> None:
         """Sends a change until the member list shows it; each of them can be applied only once."""
-        host = self._host
-        until, why, is_told = host.now() + PATIENCE_SECONDS, "", False
+        owner = self._owner
+        until, why, is_told = owner.now() + PATIENCE_SECONDS, "", False
         while not is_done():
-            standing = host.standing()
+            standing = owner.standing()
             voters = [one for one in standing.members if not one.is_learner]
             if sum(map(self._runs, voters)) < majority(len(voters)):
                 raise ClusterError(
                     f"members change only with a majority ({standing.quorum_words}); restart the others"
                 )
-            if host.now() > until:
+            if owner.now() > until:
                 raise ClusterError(f"the cluster refused: {why or 'it has no leader'}; see its events")
             # Another member than the one concerned, which may end before it has answered
             able = [one.name for one in voters if one.leader and one.name != about]
             if able:
                 try:
-                    await host.call(standing.leader if standing.leader in able else able[0], rpc, request)
+                    await owner.call(standing.leader if standing.leader in able else able[0], rpc, request)
                 except RpcFailure as failure:
                     is_unsure = failure.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
                     if not (why or is_unsure or failure.message in _PASSING) or failure.is_permanent:
-                        advice = f"; as root, use {host.etcdctl} member" * (failure.message in _NEED_ROOT)
+                        advice = f"; as root, use {owner.etcdctl} member" * (failure.message in _NEED_ROOT)
                         raise ClusterError(f"the cluster refused: {failure.message}{advice}") from None
                     why = failure.message
                     if why == errors.UnhealthyCluster.message and not is_told:
@@ -329,13 +334,13 @@ class Change:
                 else:
                     await self._until(is_done, "the change does not show in the member list; see the events")
                     return
-            await host.sleep(
+            await owner.sleep(
                 UNHEALTHY_RETRY_SECONDS if why == errors.UnhealthyCluster.message else RETRY_SECONDS
             )
 
     async def _until(self, is_done: Callable[[], bool], otherwise: str) -> None:
-        until = self._host.now() + PATIENCE_SECONDS
+        until = self._owner.now() + PATIENCE_SECONDS
         while not is_done():
-            if self._host.now() > until:
+            if self._owner.now() > until:
                 raise ClusterError(otherwise)
-            await self._host.sleep(POLL_SECONDS)
+            await self._owner.sleep(POLL_SECONDS)

@@ -9,7 +9,7 @@ import signal
 import time
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.local.state import ClusterError, State
+from miniraft.local.state import ClusterError, ProcessState
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -58,7 +58,7 @@ class Process:
         self.name = name
         self.command = command
         self.log_file = log_file
-        self.state = State.STOPPED
+        self.state = ProcessState.STOPPED
         self.pid: int | None = None  # None while there is no process
         self.exit_code: int | None = None  # of the last process
         self.started_at = 0.0  # 0 before the first start
@@ -68,7 +68,7 @@ class Process:
         self._forks = forks
         self._environment = environment
         self._policy = policy
-        self._state_after_exit: State | None = None  # None: it was not told to exit
+        self._state_after_exit: ProcessState | None = None  # None: it was not told to exit
         self._kill_at = self._start_at = math.inf  # on the monotonic clock
         self._delay_seconds = 0.0  # after the last of the failures in a row
 
@@ -93,31 +93,31 @@ class Process:
         self._expect_none()
         self._start_at = 0.0
         if not self.state.is_scheduled:
-            self._change(State.WAITING)
+            self._change(ProcessState.WAITING)
 
     def stop(self) -> None:
         """Tells the process to shut down (SIGTERM). If that takes too long, `poll` kills it."""
-        if self._end(State.STOPPED, signal.SIGTERM):
+        if self._end(ProcessState.STOPPED, signal.SIGTERM):
             self._kill_at = min(self._kill_at, time.monotonic() + STOP_TIMEOUT_SECONDS)
             self._send(signal.SIGCONT)  # a paused process would not see the signal
 
     def kill(self) -> None:
         """Kills the process without a clean shutdown (SIGKILL)."""
-        self._end(State.KILLED, signal.SIGKILL)
+        self._end(ProcessState.KILLED, signal.SIGKILL)
 
     def pause(self) -> None:
         """Pauses the process (SIGSTOP): its connections stay open, but it does not respond."""
-        if self.state is State.PAUSED:
+        if self.state is ProcessState.PAUSED:
             raise ClusterError(f"{self.name} is already paused; resume {self.name}")
         self._send(signal.SIGSTOP)
-        self._change(State.PAUSED)
+        self._change(ProcessState.PAUSED)
 
     def resume(self) -> None:
         """Resumes a paused process (SIGCONT)."""
-        if self.state is State.RUNNING:
+        if self.state is ProcessState.RUNNING:
             raise ClusterError(f"{self.name} is not paused")
         self._send(signal.SIGCONT)
-        self._change(State.RUNNING)
+        self._change(ProcessState.RUNNING)
 
     async def carry_out(self, command: str) -> None:
         """Carries out kill, stop, pause, resume or restart, and waits for the effect."""
@@ -137,7 +137,7 @@ class Process:
             return self._check_exit(self.pid)
         if not self.state.is_scheduled or time.monotonic() < self._start_at:
             return None
-        is_restart = self.state is State.RESTARTING
+        is_restart = self.state is ProcessState.RESTARTING
         try:
             self._start()
         except ClusterError as error:
@@ -172,9 +172,9 @@ class Process:
         now = time.time()  # before the process can log anything
         self.pid = self._forks.start(self.command(), self.log_file, self._environment)
         self.started_at = now
-        self._change(State.RUNNING, now)
+        self._change(ProcessState.RUNNING, now)
 
-    def _end(self, state: State, number: signal.Signals) -> bool:
+    def _end(self, state: ProcessState, number: signal.Signals) -> bool:
         """Returns whether there was a process to end, and not only a start to call off."""
         self._delay_seconds = 0.0
         if self.state.is_scheduled:
@@ -196,7 +196,7 @@ class Process:
             self._change(wanted, self.changed_at)
             return None
         if self._policy is None:
-            self._change(State.EXITED)
+            self._change(ProcessState.EXITED)
             return None
         if time.time() - self.started_at > self._policy.stable_seconds:
             self._delay_seconds = 0.0
@@ -206,10 +206,10 @@ class Process:
         first, most, _ = self._policy or RestartPolicy(math.inf, math.inf)
         self._delay_seconds = min(2 * self._delay_seconds or first, most)
         self._start_at = time.monotonic() + self._delay_seconds
-        self._change(State.RESTARTING)
+        self._change(ProcessState.RESTARTING)
         return Failure(exit_code, error, self._delay_seconds)
 
-    def _change(self, state: State, since: float = 0.0) -> None:
+    def _change(self, state: ProcessState, since: float = 0.0) -> None:
         self.state, self.changed_at = state, since or time.time()
         self.on_change(self)
 

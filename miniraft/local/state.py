@@ -9,7 +9,7 @@ class ClusterError(Exception):
     """An error of a command for a cluster. The message says what is wrong and what to do."""
 
 
-class State(StrEnum):
+class ProcessState(StrEnum):
     """What a process does, or why there is none."""
 
     RUNNING = "running"
@@ -23,23 +23,23 @@ class State(StrEnum):
     @property
     def is_alive(self) -> bool:
         """Whether there is a process."""
-        return self in (State.RUNNING, State.PAUSED)
+        return self in (ProcessState.RUNNING, ProcessState.PAUSED)
 
     @property
     def is_scheduled(self) -> bool:
         """Whether a process will be started without a command."""
-        return self in (State.WAITING, State.RESTARTING)
+        return self in (ProcessState.WAITING, ProcessState.RESTARTING)
 
     def text(self, exit_code: int | None) -> str:
         """Returns the state as it is shown, such as `running` or `exited 1`."""
-        return f"{self} {exit_code}" if self is State.EXITED else self.value
+        return f"{self} {exit_code}" if self is ProcessState.EXITED else self.value
 
     def is_changed_by(self, command: str) -> bool:
         """Returns whether one of COMMANDS, given to many processes at once, applies to one in this state."""
         if command == "restart":
-            return self is not State.RUNNING
+            return self is not ProcessState.RUNNING
         if command in ("pause", "resume"):
-            return self is (State.RUNNING if command == "pause" else State.PAUSED)
+            return self is (ProcessState.RUNNING if command == "pause" else ProcessState.PAUSED)
         return self.is_alive or self.is_scheduled
 
 

@@ -12,9 +12,9 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from miniraft.local.membership import Change
-from miniraft.local.state import CHANGES, COMMANDS, DONE, ClusterError, State
+from miniraft.local.state import CHANGES, COMMANDS, DONE, ClusterError, ProcessState
 from miniraft.member.report import Report, election_timer
-from miniraft.playground.membership import SimulatedHost
+from miniraft.playground.membership import SimulatedOwner
 from miniraft.playground.network import TabNetwork, message_record
 from miniraft.sim.client_network import ClientNetwork
 from miniraft.sim.options import CALM
@@ -58,7 +58,7 @@ class _Shown:
 
     def __init__(self, server: SimServer) -> None:
         self.server = server
-        self.state = State.STOPPED
+        self.state = ProcessState.STOPPED
         self.started_ms = 0.0
         self.report: Report | None = None
         self.is_told = False  # whether the model has its state since the process last changed
@@ -150,14 +150,14 @@ class TabCluster(Observer):
 
     def crashed(self, server: SimServer) -> None:
         if self._shown[server.name].state.is_alive:  # not by a command: it was removed
-            self._change(server.name, State.EXITED)
+            self._change(server.name, ProcessState.EXITED)
 
     # Processes ---------------------------------------------------------------------------------
     def server(self, name: str) -> SimServer | None:
         """Returns a member's server, if it has one."""
         return self._shown[name].server if name in self._shown else None
 
-    def states(self) -> dict[str, State]:
+    def states(self) -> dict[str, ProcessState]:
         """Returns the state of each server."""
         return {name: shown.state for name, shown in self._shown.items()}
 
@@ -181,9 +181,9 @@ class TabCluster(Observer):
         if shown.server.process is None:
             raise ClusterError(f"{name} cannot start: it reaches no member that lists it; heal, or remove it")
         shown.report, shown.started_ms = Report(shown.server.process.api.service), self.now_ms()
-        self._change(name, State.RUNNING)
+        self._change(name, ProcessState.RUNNING)
 
-    def _change(self, name: str, state: State) -> None:
+    def _change(self, name: str, state: ProcessState) -> None:
         shown = self._shown[name]
         shown.state, shown.is_told = state, False
         pid = shown.server.incarnation if state.is_alive else None
@@ -203,7 +203,7 @@ class TabCluster(Observer):
             raise ClusterError(f"{server.name} has ended meanwhile; try again")
         server.resume()
         server.stop()
-        self._change(server.name, State.STOPPED)
+        self._change(server.name, ProcessState.STOPPED)
 
     # Commands ----------------------------------------------------------------------------------
     async def _execute(self, command: str, name: str) -> str:
@@ -222,14 +222,14 @@ class TabCluster(Observer):
         if command != "restart" and shown.server.member is None:
             raise ClusterError(f"{name} is not running ({shown.state.text(0)}); restart {name}")
         if command == "kill":
-            self._change(name, State.KILLED)
+            self._change(name, ProcessState.KILLED)
             shown.server.crash(power_loss=False, reason="kill -9")
         elif command == "pause":
             shown.server.pause()
-            self._change(name, State.PAUSED)
+            self._change(name, ProcessState.PAUSED)
         elif command == "resume":
             shown.server.resume()
-            self._change(name, State.RUNNING)
+            self._change(name, ProcessState.RUNNING)
         else:
             await self._stop(shown)
             if command == "restart":
@@ -245,7 +245,7 @@ class TabCluster(Observer):
         try:
             name = name if command == "add" else self.source.view().member(name).name
             steps: list[str] = []
-            result = await Change(SimulatedHost(self), steps.append).execute(command, name)
+            result = await Change(SimulatedOwner(self), steps.append).execute(command, name)
             return "\n".join((*steps, result))
         finally:
             self._is_changing = False

@@ -1,4 +1,4 @@
-"""The simulated servers as the host of a change of members."""
+"""What a change of members needs of the simulated servers."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from miniraft.client.rpcs import Rpc
-    from miniraft.local.membership import Member, Standing
-    from miniraft.local.state import State
+    from miniraft.local.membership import MemberStanding, Standing
+    from miniraft.local.state import ProcessState
     from miniraft.playground.cluster import TabCluster
 
 _TIMEOUT_SECONDS = 2.0
 _NAME = re.compile(r"[a-z][a-z0-9-]{0,19}")  # it is also the host name
 
 
-class SimulatedHost:
-    """See `Host` in local/membership.py."""
+class SimulatedOwner:
+    """See `Owner` in local/membership.py."""
 
     prefix = ""
     etcdctl = "etcdctl"
@@ -33,15 +33,15 @@ class SimulatedHost:
         self._cluster = cluster
 
     def standing(self) -> Standing:
-        """See `Host`."""
+        """See `Owner`."""
         return self._cluster.model.standing()
 
-    def states(self) -> dict[str, State]:
-        """See `Host`."""
+    def states(self) -> dict[str, ProcessState]:
+        """See `Owner`."""
         return self._cluster.states()
 
-    def place(self, text: str, joined: Collection[str], waiting: Sequence[Member]) -> tuple[str, str]:
-        """See `Host`. Any short host name will do."""
+    def place(self, text: str, joined: Collection[str], waiting: Sequence[MemberStanding]) -> tuple[str, str]:
+        """See `Owner`. Any short host name will do."""
         free = (name for number in range(len(joined) + 1) if (name := f"n{number + 1}") not in joined)
         name = text or (waiting[0].name if waiting else next(free))
         if not _NAME.fullmatch(name):
@@ -50,10 +50,10 @@ class SimulatedHost:
         return name, next(urls, default_peer_url(name))
 
     def prepare(self, name: str, peer_url: str) -> None:
-        """See `Host`. A simulated server needs nothing."""
+        """See `Owner`. A simulated server needs nothing."""
 
-    async def start(self, name: str, peer_url: str, listed: Member) -> None:
-        """See `Host`."""
+    async def start(self, name: str, peer_url: str, listed: MemberStanding) -> None:
+        """See `Owner`."""
         cluster, until = self._cluster, self.now() + PATIENCE_SECONDS
         server = cluster.server(name)
         if server is None or server.member_id != listed.id:
@@ -70,24 +70,24 @@ class SimulatedHost:
                 await self.sleep(RETRY_SECONDS)
 
     def why_exited(self, name: str) -> str:
-        """See `Host`."""
+        """See `Owner`."""
         return self._cluster.source.view().member(name).state
 
     async def retire(self, name: str, *, keeps_data: bool) -> None:  # noqa: ARG002 (nobody could read it)
-        """See `Host`."""
+        """See `Owner`."""
         if self._cluster.server(name):
             self._cluster.retire(name)
 
     async def call(self, name: str, rpc: Rpc[Any], request: Message) -> None:
-        """See `Host`."""
+        """See `Owner`."""
         await self._cluster.client.call(
             f"http://{name}", rpc.path, request.SerializeToString(), (), _TIMEOUT_SECONDS
         )
 
     def now(self) -> float:
-        """See `Host`. It does not depend on the browser's clock."""
+        """See `Owner`. It does not depend on the browser's clock."""
         return self._cluster.world.scheduler.now_us / 1e6
 
     async def sleep(self, seconds: float) -> None:
-        """See `Host`."""
+        """See `Owner`."""
         await self._cluster.sleep(round(seconds * 1e6))

@@ -1,17 +1,17 @@
-"""Decides how a member starts, from its data folder, its flags and the answers of its peers.
+"""Decides how a member starts, from its data directory, its flags and the answers of its peers.
 
-| data folder | --initial-cluster-state | what happens                                           |
-|-------------|-------------------------|--------------------------------------------------------|
-| has a log   | ignored                 | restart with the identity stored in the log; with      |
-|             |                         | --force-new-cluster the member continues alone, if     |
-|             |                         | the others are really gone. A damaged or missing       |
-|             |                         | keyspace is replaced by a copy of another member's     |
-|             |                         | (`keyspace_replacement`)                               |
-| empty       | new                     | forms a new cluster, unless a peer objects: then the   |
-|             |                         | start fails with instructions. A member that was       |
-|             |                         | removed and added again joins                          |
-| empty       | existing                | asks the others for this member's id, starts empty     |
-|             |                         | and waits for the leader                               |
+| data directory | --initial-cluster-state | what happens                                           |
+|----------------|-------------------------|--------------------------------------------------------|
+| has a log      | ignored                 | restart with the identity stored in the log; with      |
+|                |                         | --force-new-cluster the member continues alone, if     |
+|                |                         | the others are really gone. A damaged or missing       |
+|                |                         | keyspace is replaced by a copy of another member's     |
+|                |                         | (`keyspace_replacement`)                               |
+| empty          | new                     | forms a new cluster, unless a peer objects: then the   |
+|                |                         | start fails with instructions. A member that was       |
+|                |                         | removed and added again joins                          |
+| empty          | existing                | asks the others for this member's id, starts empty     |
+|                |                         | and waits for the leader                               |
 
 Peers that are down now can object later, by the same rule: `member/recognition.py`.
 """
@@ -94,7 +94,8 @@ async def bootstrap(config: ServerConfig, folder: DataDirectory, tls: TlsOptions
     if config.force_new_cluster:
         raise BootstrapError(
             f"--force-new-cluster creates a cluster from the data of one member, but there is no log in "
-            f"{folder.wal}: point --data-dir (and --wal-dir) at that member's folder, or omit the flag"
+            f"{folder.wal}: point --data-dir (and --wal-dir) at that member's data directory, "
+            "or omit the flag"
         )
     with contextlib.ExitStack() as opened:
         store = await asyncio.to_thread(folder.open_keyspace)

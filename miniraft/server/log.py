@@ -23,6 +23,8 @@ import sys
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from miniraft.moved import forward
+
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
@@ -40,7 +42,7 @@ _logger.addHandler(logging.NullHandler())  # otherwise warnings would go to stde
 _outputs: list[logging.Handler] = []
 
 
-class Event(NamedTuple):
+class LogEvent(NamedTuple):
     """One line of the log, before formatting."""
 
     level: str
@@ -56,7 +58,7 @@ class Event(NamedTuple):
 def event(level: str, message: str, *, brief: str = "", **fields: Any) -> None:
     """Logs one event. `level` is one of LEVELS; `fatal` does not end the process, the caller must."""
     if _logger.isEnabledFor(LEVELS[level]):
-        _logger.log(LEVELS[level], Event(level, message, fields, brief), stacklevel=2)
+        _logger.log(LEVELS[level], LogEvent(level, message, fields, brief), stacklevel=2)
 
 
 # Configuration ------------------------------------------------------------------------------
@@ -92,7 +94,7 @@ def set_level(level: str) -> None:
     if level not in LEVELS:
         raise KeyError(level)
     _apply_level("info")
-    _logger.info(Event("info", "changed the log level", {"level": level}), stacklevel=2)
+    _logger.info(LogEvent("info", "changed the log level", {"level": level}), stacklevel=2)
     _apply_level(level)
 
 
@@ -149,7 +151,7 @@ class ConsoleLines(logging.Formatter):
         return console_line(_time(record), _event_of(record), coloured=self._coloured)
 
 
-def console_line(time: datetime, event: Event, *, coloured: bool = False) -> str:
+def console_line(time: datetime, event: LogEvent, *, coloured: bool = False) -> str:
     """Formats an event for people, without a newline."""
     level_colour = message_colour = field_colour = ""
     if coloured:
@@ -159,7 +161,7 @@ def console_line(time: datetime, event: Event, *, coloured: bool = False) -> str
     clock = f"{time.astimezone():%H:%M:%S.%f}"[:-3]
     level = _painted(f"{event.level.upper():5}", level_colour)
     if event.brief:
-        event = Event(event.level, event.brief, {})
+        event = LogEvent(event.level, event.brief, {})
     return f"{clock} {level} {_text(event, message_colour, field_colour)}"
 
 
@@ -170,7 +172,7 @@ def readable(line: str) -> str:
         time = datetime.fromisoformat(fields.pop("ts"))
         level, message = fields.pop("level"), fields.pop("msg")
         fields.pop("caller", None)
-        return f"{console_line(time, Event(level, message, fields))}\n"
+        return f"{console_line(time, LogEvent(level, message, fields))}\n"
     except (ValueError, KeyError, TypeError, AttributeError):
         return line
 
@@ -186,9 +188,9 @@ def _formatter(format_name: str, stream: Any) -> logging.Formatter:
     )
 
 
-def _event_of(record: logging.LogRecord) -> Event:
+def _event_of(record: logging.LogRecord) -> LogEvent:
     """Converts a log record to an event. The traceback of a library's record becomes a field."""
-    if isinstance(record.msg, Event):
+    if isinstance(record.msg, LogEvent):
         return record.msg
     level = next((name for name, number in reversed(LEVELS.items()) if number <= record.levelno), "debug")
     fields: dict[str, Any] = {}
@@ -199,14 +201,14 @@ def _event_of(record: logging.LogRecord) -> Event:
         message = record.getMessage()
     except (TypeError, ValueError):
         message = str(record.msg)  # keep the message even if its arguments do not match
-    return Event(level, message, fields)
+    return LogEvent(level, message, fields)
 
 
 def _time(record: logging.LogRecord) -> datetime:
     return datetime.fromtimestamp(record.created, UTC)
 
 
-def _text(event: Event, message_colour: str, field_colour: str) -> str:
+def _text(event: LogEvent, message_colour: str, field_colour: str) -> str:
     """Returns the message and its fields as text."""
     fields = " ".join(
         f"{_key(name)}={_console_value(value)}" for name, value in event.fields.items() if name != "logger"
@@ -243,3 +245,7 @@ def _as_json(value: Any) -> Any:
 
 def _key(name: str) -> str:
     return name.replace("_", "-")
+
+
+if not TYPE_CHECKING:
+    __getattr__ = forward(__name__)

@@ -17,7 +17,7 @@ from miniraft.raft.observation import ElectionStarted, LeaderChanged, SteppedDow
 from miniraft.raft.quorum import majority
 from miniraft.raft.state import ConfigChangeKind, Role
 from miniraft.server import log
-from miniraft.server.log import Event
+from miniraft.server.log import LogEvent
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -116,7 +116,7 @@ def disk_failure(what: str, error: Exception) -> str:
 
 
 # The cluster ----------------------------------------------------------------------------------
-def describe_note(note: Note, name_of: Callable[[int], str], revision: int) -> Event:
+def describe_note(note: Note, name_of: Callable[[int], str], revision: int) -> LogEvent:
     """Returns the log event for a note. `revision` is the current one, suggested for a compaction."""
     if isinstance(note, MembersChanged):
         return _members_changed(note)
@@ -124,17 +124,17 @@ def describe_note(note: Note, name_of: Callable[[int], str], revision: int) -> E
         return _alarm_changed(note, name_of(note.alarm.member_id), revision)
     if isinstance(note, CompactionDue):
         message = f"compacting to revision {note.target} (--auto-compaction-retention)"
-        return Event("info", message, {"revision": note.target, "current_revision": note.revision})
+        return LogEvent("info", message, {"revision": note.target, "current_revision": note.revision})
     if isinstance(note, CompactionFinished):
         fields: dict[str, Any] = {"compact_revision": note.revision}
         if note.revision_hash is not None:
             fields["hash"] = note.revision_hash.hash
-        return Event("info", "finished scheduled compaction", fields)
-    return Event("info", "set the cluster version", {"cluster_version": note.version})
+        return LogEvent("info", "finished scheduled compaction", fields)
+    return LogEvent("info", "set the cluster version", {"cluster_version": note.version})
 
 
 # Membership ---------------------------------------------------------------------------------
-def _members_changed(note: MembersChanged) -> Event:
+def _members_changed(note: MembersChanged) -> LogEvent:
     member = note.member
     name = member.name or ",".join(member.peer_urls)
     fields: dict[str, Any] = {
@@ -144,11 +144,11 @@ def _members_changed(note: MembersChanged) -> Event:
     }
     kind = note.kind
     if kind == ConfigChangeKind.UPDATE:
-        return Event("info", f"updated the peer URLs of {name}: {','.join(member.peer_urls)}", fields)
+        return LogEvent("info", f"updated the peer URLs of {name}: {','.join(member.peer_urls)}", fields)
     before, after = voters_of(note.before), voters_of(note.after)
     if len(before) == len(after):
         done = "added learner" if kind == ConfigChangeKind.ADD_LEARNER else "removed learner"
-        return Event("info", f"{done} {name}: quorum stays {majority(len(after))}", fields)
+        return LogEvent("info", f"{done} {name}: quorum stays {majority(len(after))}", fields)
     done = {
         ConfigChangeKind.ADD_VOTER: "added",
         ConfigChangeKind.REMOVE: "removed",
@@ -158,7 +158,7 @@ def _members_changed(note: MembersChanged) -> Event:
     spare = len(after) - majority(len(after))
     spare_now = spare - sum(not voter.name for voter in after)
     level = "warn" if spare_now < 0 or spare_now == 0 < spare else "info"
-    return Event(level, f"{done} {name}: {_quorum_effect(before, after)}", fields)
+    return LogEvent(level, f"{done} {name}: {_quorum_effect(before, after)}", fields)
 
 
 def _quorum_effect(before: Sequence[MemberInfo], after: Sequence[MemberInfo]) -> str:
@@ -180,11 +180,11 @@ def _failures(count: int) -> str:
 
 
 # Alarms -------------------------------------------------------------------------------------
-def _alarm_changed(note: AlarmChanged, member: str, revision: int) -> Event:
+def _alarm_changed(note: AlarmChanged, member: str, revision: int) -> LogEvent:
     name = alarm_name(note.alarm.type)
     fields = {"alarm": name, "member": member, "member_id": format_id(note.alarm.member_id)}
     if not note.is_raised:
-        return Event("info", f"alarm {name} of {member} disarmed", fields)
+        return LogEvent("info", f"alarm {name} of {member} disarmed", fields)
     message = f"alarm {name} raised for {member}"
     if note.alarm.type == NOSPACE:
         message = (
@@ -200,7 +200,7 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int) -> Event:
             f"member/snap/db in its data directory and start it again: it fetches a copy of another member's "
             f"keyspace. Then run etcdctl alarm disarm"
         )
-    return Event("error", message, fields)
+    return LogEvent("error", message, fields)
 
 
 # The quota ------------------------------------------------------------------------------------
@@ -212,7 +212,7 @@ class QuotaWatch:
         self._quota_bytes = quota_bytes
         self._reached = 0
 
-    def check(self, size_bytes: int, in_use_bytes: int, revision: int) -> Event | None:
+    def check(self, size_bytes: int, in_use_bytes: int, revision: int) -> LogEvent | None:
         """Returns a warning if the size has reached a new step."""
         if self._quota_bytes <= 0:
             return None
@@ -223,7 +223,7 @@ class QuotaWatch:
                 self._reached = step
             return None
         self._reached = step
-        return Event(
+        return LogEvent(
             "warn",
             f"the keyspace takes {share}% of its quota; at 100% writes are rejected. To free space: "
             f"etcdctl compact {revision}, then etcdctl defrag --cluster; or raise --quota-backend-bytes",

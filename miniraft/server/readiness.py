@@ -98,7 +98,7 @@ def _hosts(config: ServerConfig) -> list[str]:
     return [urlsplit(url).hostname or "" for url in config.initial_advertise_peer_urls]
 
 
-async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> log.Event:
+async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> log.LogEvent:
     """Returns what the member waits for. `is_long`: it has waited for a while."""
     voters = node.member.raft.config.voters
     quorum = majority(len(voters))
@@ -139,7 +139,7 @@ async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> 
     brief = message + (f" (missing: {', '.join(sorted(missing))})" if missing else "")
     if advice and is_fix_shown:
         brief += f"; {advice['fix']}"
-    return log.Event(
+    return log.LogEvent(
         "warn", message, {"connected": connected, "missing": missing, "leader": leader, **advice}, brief
     )
 

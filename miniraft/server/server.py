@@ -1,6 +1,6 @@
 """Starts and stops a member, as a process or within another program.
 
-Startup order: data folder, client and peer ports, peer API (it answers Describe before the member has
+Startup order: data directory, client and peer ports, peer API (it answers Describe before the member has
 found its cluster, so that members that start together can find each other), log and keyspace, member,
 streams to the peers, and the client API once the member is ready.
 """

@@ -50,8 +50,8 @@ async def snapshot_blobs(
     """Yields (blob, remaining bytes) for each SnapshotResponse; all work is done off the event loop.
 
     The snapshot includes all previous writes. `export` is the path of a temporary file on the disk of the
-    data folder, which may become slightly larger than the store. It is removed when the generator ends: use
-    `contextlib.aclosing`, because a client may disconnect during the transfer.
+    data directory, which may become slightly larger than the store. It is removed when the generator ends:
+    use `contextlib.aclosing`, because a client may disconnect during the transfer.
 
     As in etcd, the last blob is the SHA-256 hash of the others and is not included in the remaining bytes.
     Raises OSError, possibly after part of the snapshot has been sent.

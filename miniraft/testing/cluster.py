@@ -22,7 +22,7 @@ from miniraft.local.detached import TemporaryFolder
 from miniraft.local.fork_server import MINIRAFT, ForkServer
 from miniraft.local.layout import make_certificates, plan
 from miniraft.local.logs import parse_line
-from miniraft.local.state import MAX_NODES, ClusterError, State
+from miniraft.local.state import MAX_NODES, ClusterError, ProcessState
 from miniraft.pb.rpc_pb2 import StatusRequest
 from miniraft.testing.etcd import read_flags
 from miniraft.testing.resources import HeldPorts, ServerError
@@ -274,7 +274,7 @@ class EtcdCluster:
         self._close_client()
         try:
             self.heal()
-            for name in self._names_in(State.PAUSED):
+            for name in self._names_in(ProcessState.PAUSED):
                 self.resume(name)
             self._start_missing()
             with Client(self.endpoints, **self._tls_files()) as client:
@@ -320,7 +320,7 @@ class EtcdCluster:
         with _as_server_error():
             yield self._running().process(name)
 
-    def _names_in(self, state: State) -> list[str]:
+    def _names_in(self, state: ProcessState) -> list[str]:
         processes = self._cluster.processes if self._cluster else {}
         return [name for name, process in processes.items() if process.state is state]
 
@@ -337,7 +337,7 @@ class EtcdCluster:
         )
 
     def _cut(self, links: Links) -> None:
-        Threads().run(self._cutter.cut(links, self._links, self._names_in(State.RUNNING), self.names))
+        Threads().run(self._cutter.cut(links, self._links, self._names_in(ProcessState.RUNNING), self.names))
         self._links = links
 
     async def _tell_cuts(self, cuts: Mapping[str, set[str]]) -> dict[str, RpcFailure]:
@@ -376,7 +376,9 @@ class EtcdCluster:
 
     def _leader_followed_by(self, count: int) -> str | None:
         """Returns the name of a leader that at least `count` members follow, including itself."""
-        opinions = {name: found for name in self._names_in(State.RUNNING) if (found := self._opinion(name))}
+        opinions = {
+            name: found for name in self._names_in(ProcessState.RUNNING) if (found := self._opinion(name))
+        }
         for name, own in opinions.items():
             if [(one.leader_id, one.term) for one in opinions.values()].count(
                 (own.member_id, own.term)
@@ -398,7 +400,7 @@ class EtcdCluster:
             if value := condition():
                 return value
             self._running().poll()
-            for name in self._names_in(State.EXITED):
+            for name in self._names_in(ProcessState.EXITED):
                 raise ServerError(self._why_exited(name))
             time.sleep(_POLL_SECONDS)
         raise ServerError(f"timed out after {_WAIT_TIMEOUT_SECONDS:g} s waiting for {what}")

@@ -238,6 +238,22 @@ async def test_a_partition_holds_across_restarts_and_heals_a_member_that_was_pau
         await eventually(lambda: cut_by(supervisor, "n2") == ["n1"], "one link is cut")
 
 
+@pytest.mark.slow
+@async_test
+async def test_a_member_that_is_cut_off_is_replaced(tmp_path):
+    async with cluster(tmp_path, 3) as supervisor:
+        source = supervisor.source
+        await through(supervisor, "n1", put("a", "1"))
+        leader = (await supervisor.find_leader()).name
+        lost, last = (name for name in names(supervisor) if name != leader)
+        await carry_out(source, "partition", lost)
+        with pytest.raises(ClusterError, match="heal it first: miniraft cluster heal"):
+            await supervisor.execute("remove", last)
+        await supervisor.execute("replace", lost)
+        assert source.view().links == ()
+        assert await through(supervisor, lost, lambda client: client.get("a").text) == "1"
+
+
 def test_a_layout_of_the_first_format_opens(tmp_path):
     members = [
         {"number": number, "name": f"n{number}", "client_port": port, "peer_port": port + 1}

@@ -1,4 +1,4 @@
-"""The data folder is checked before anything in it is changed."""
+"""The data directory is checked before anything in it is changed."""
 
 import struct
 

@@ -1,4 +1,4 @@
-"""The disk under the log, and the lock on a data folder."""
+"""The disk under the log, and the lock on a data directory."""
 
 import os
 import resource

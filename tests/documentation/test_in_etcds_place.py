@@ -2,12 +2,10 @@
 
 import contextlib
 import functools
-import os
 import re
 import shlex
 import shutil
 import socket
-import subprocess
 import sys
 import urllib.request
 from pathlib import Path
@@ -22,6 +20,7 @@ from tests.documentation.pages import blocks
 from tests.support.certificates import Authority
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.processes import launch
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
 
@@ -46,10 +45,9 @@ class Machines:
             word = re.sub(r"([\d.]{7,}):(\d+)", lambda found: self.address(name, *found.groups()), word)
             return re.sub(r"/(?:etc|var)/.*", lambda found: self._file(name, found[0]), word)
 
-        environment = {key: value for key, value in os.environ.items() if not key.startswith("ETCD")}
-        with (self.folder / f"{name}.log").open("ab") as log:
-            command = [program, *map(move, arguments)]
-            self.processes.append(subprocess.Popen(command, stderr=log, env=environment | variables))
+        self.processes.append(
+            launch([program, *map(move, arguments)], self.folder / f"{name}.log", **variables)
+        )
 
     def _file(self, name, path):
         """Returns the place of a file, and creates it if it is a certificate or key."""

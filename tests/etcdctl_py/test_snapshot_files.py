@@ -15,6 +15,7 @@ from miniraft.migrate.etcdutl import commands as etcdutl
 from tests.support.etcdctl import assert_equal, run_ours, run_process, run_real
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.processes import launch
 from tests.support.server_under_test import MINIRAFT, running_server
 
 
@@ -233,9 +234,7 @@ class ControlPlane:
             *(f"--cert-file={self.pair.cert_file}", f"--key-file={self.pair.key_file}"),
             f"--trusted-ca-file={self.authority_file}",
         ]
-        environment = {key: value for key, value in os.environ.items() if not key.startswith("ETCD")}
-        with (self.folder / "member.log").open("ab") as log:
-            process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
+        process = launch(command, self.folder / "member.log")
         try:
             self._wait(process)
             yield

@@ -11,6 +11,7 @@ import pytest
 from tests.support.etcdctl import post, run_ours, run_process, run_real, running
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.processes import launch
 from tests.support.waiting import until
 
 
@@ -173,8 +174,7 @@ class RestartableMember:
 
     @contextlib.contextmanager
     def serving(self):
-        with (self._folder / "log").open("ab") as log:
-            process = subprocess.Popen(self._command, stdout=log, stderr=log)
+        process = launch(self._command, self._folder / "log")
         try:
             until(lambda: self.run("get", "x").code == 0)
             yield

@@ -16,8 +16,8 @@ import pytest
 import yaml
 from cryptography import x509
 
-from miniraft.lab import plan as plans
-from miniraft.lab.plane import Plane
+from miniraft.lab import settings as lab_settings
+from miniraft.lab.installation import Installation
 from miniraft.lab.programs import find_programs
 from miniraft.lab.requests import Requests
 from miniraft.local import layout as layouts
@@ -56,7 +56,7 @@ def started(folder, *words):
 
 
 def new_cluster(programs, nodes):
-    first = free_ports(plans.PORT_OFFSET + nodes + 2)[0]
+    first = free_ports(lab_settings.PORT_OFFSET + nodes + 2)[0]
     return (f"--nodes={nodes}", f"--base-port={first}", "--kubernetes", f"--programs={programs}")
 
 
@@ -144,12 +144,12 @@ def test_the_next_start_continues_until_it_is_told_otherwise(tmp_path, programs)
         assert not folder.exists()
 
 
-def plane_in(folder, programs):
+def installation_in(folder, programs):
     """Writes the files of three nodes, and starts nothing."""
     layout = layouts.plan(folder, 3, free_ports(6)[0], tls=True)
-    plan = plans.Plan(plans.folder_in(folder), free_ports(5)[0])
-    plans.save(plan)
-    return Plane(plan, programs, LocalCluster(layout, forks=None))
+    settings = lab_settings.Settings(lab_settings.folder_in(folder), free_ports(5)[0])
+    lab_settings.save(settings)
+    return Installation(settings, programs, LocalCluster(layout, forks=None))
 
 
 def test_a_port_that_is_taken_is_named(tmp_path):
@@ -157,12 +157,12 @@ def test_a_port_that_is_taken_is_named(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as other:
         for port in (other.getsockname()[1], layout.members[1].peer_port, 0, 70000):
             with pytest.raises(ClusterError, match=f"and {port} cannot be used: .*--kubernetes-port"):
-                plans.check_ports(plans.Plan(tmp_path, port), layout)
+                lab_settings.check_ports(lab_settings.Settings(tmp_path, port), layout)
 
 
 def test_the_files_are_named_as_by_kubeadm(tmp_path, programs):
-    plane = plane_in(tmp_path, find_programs(programs))
-    first, _, third = plane.nodes
+    installation = installation_in(tmp_path, find_programs(programs))
+    first, _, third = installation.nodes
     pairs = (
         *("ca", "apiserver", "apiserver-kubelet-client", "apiserver-etcd-client", "front-proxy-ca"),
         *("front-proxy-client", "etcd/ca", "etcd/server", "etcd/peer", "etcd/healthcheck-client"),
@@ -176,23 +176,27 @@ def test_the_files_are_named_as_by_kubeadm(tmp_path, programs):
         for file in (third.pki / "apiserver.crt", first.pki / "ca.crt")
     )
     leaf.verify_directly_issued_by(authority)
-    for name, server in (("admin", plane.plan.url), ("scheduler", third.url)):
+    for name, server in (("admin", installation.settings.url), ("scheduler", third.url)):
         file = third.folder / f"{name}.conf"
         assert yaml.safe_load(file.read_text())["clusters"][0]["cluster"]["server"] == server
         assert file.stat().st_mode & 0o077 == 0
 
 
 def test_without_haproxy_the_gateway_skips_an_api_server_that_is_down(tmp_path, programs):
-    plane = plane_in(tmp_path, find_programs(programs)._replace(haproxy=None))
+    installation = installation_in(tmp_path, find_programs(programs)._replace(haproxy=None))
     with contextlib.ExitStack() as stack:
-        only = stack.enter_context(socket.create_server(("127.0.0.1", plane.nodes[2].port)))
+        only = stack.enter_context(socket.create_server(("127.0.0.1", installation.nodes[2].port)))
         only.settimeout(60)
-        gateway = stack.enter_context(subprocess.Popen(plane.balancer.command(), stderr=subprocess.DEVNULL))
+        gateway = stack.enter_context(
+            subprocess.Popen(installation.balancer.command(), stderr=subprocess.DEVNULL)
+        )
         stack.callback(gateway.kill)
 
         def connect():
             with contextlib.suppress(ConnectionRefusedError):
-                return stack.enter_context(socket.create_connection(("127.0.0.1", plane.plan.port)))
+                return stack.enter_context(
+                    socket.create_connection(("127.0.0.1", installation.settings.port))
+                )
 
         until(connect, "the gateway").sendall(b"hello")
         assert stack.enter_context(only.accept()[0]).recv(5) == b"hello"
@@ -213,6 +217,6 @@ def test_without_haproxy_the_gateway_skips_an_api_server_that_is_down(tmp_path, 
 )
 def test_the_page_can_send_only_what_its_scenarios_need(tmp_path, programs, handler, body):
     (programs / "kubectl").write_text("#!/bin/sh\n")
-    requests = Requests(plane_in(tmp_path, find_programs(programs)))
+    requests = Requests(installation_in(tmp_path, find_programs(programs)))
     with pytest.raises(BadRequest):
         asyncio.run(getattr(requests, handler)(body))

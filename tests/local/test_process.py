@@ -9,7 +9,7 @@ import pytest
 
 from miniraft.local import process as processes
 from miniraft.local.process import STOP_TIMEOUT_SECONDS, Process, RestartPolicy
-from miniraft.local.state import ClusterError, State
+from miniraft.local.state import ClusterError, ProcessState
 from tests.support.processes import fork_server
 from tests.support.waiting import until
 
@@ -53,15 +53,15 @@ def test_a_process_that_does_not_stop_is_killed_after_its_time(shell, clock):
     clock.now += STOP_TIMEOUT_SECONDS - 1
     process.stop()  # gives it no more time
     process.poll()
-    assert (process.state, process.is_ending) == (State.RUNNING, True)
+    assert (process.state, process.is_ending) == (ProcessState.RUNNING, True)
     clock.now += 2
     process.wait()
-    assert (process.state, process.exit_code, process.pid) == (State.KILLED, -signal.SIGKILL, None)
+    assert (process.state, process.exit_code, process.pid) == (ProcessState.KILLED, -signal.SIGKILL, None)
 
     process.start()
     clock.now += 10 * STOP_TIMEOUT_SECONDS
     process.poll()
-    assert (process.state, process.is_ending) == (State.RUNNING, False)
+    assert (process.state, process.is_ending) == (ProcessState.RUNNING, False)
 
 
 def test_a_paused_process_is_stopped_and_not_killed(shell, clock):
@@ -71,7 +71,7 @@ def test_a_paused_process_is_stopped_and_not_killed(shell, clock):
     process.pause()
     asyncio.run(process.carry_out("restart"))
     assert process.exit_code == -signal.SIGTERM
-    assert seen == [State.RUNNING, State.PAUSED, State.STOPPED, State.RUNNING]
+    assert seen == [ProcessState.RUNNING, ProcessState.PAUSED, ProcessState.STOPPED, ProcessState.RUNNING]
     with pytest.raises(ClusterError, match="p is already running"):
         process.start()
 
@@ -82,7 +82,7 @@ def test_without_a_policy_an_exit_is_final(shell, clock):
     process.wait()
     clock.now += 3600
     assert process.poll() is None
-    assert (process.state, process.exit_code, process.state_text) == (State.EXITED, 3, "exited 3")
+    assert (process.state, process.exit_code, process.state_text) == (ProcessState.EXITED, 3, "exited 3")
     with pytest.raises(ClusterError, match=r"p is not running \(exited 3\); restart p"):
         process.pause()
 
@@ -92,21 +92,21 @@ def test_the_delay_doubles_up_to_its_limit_and_begins_anew_after_a_long_run(shel
     process.schedule()
     for run_seconds in (0, 0, 59, 0, 61, 0):
         process.poll()
-        assert process.state is State.RUNNING
+        assert process.state is ProcessState.RUNNING
         clock.now += run_seconds
         failure = until(process.poll, "the exit")
         assert failure.exit_code == 3
         delays.append(failure.delay_seconds)
         clock.now += failure.delay_seconds - 0.5
         process.poll()
-        assert process.state is State.RESTARTING
+        assert process.state is ProcessState.RESTARTING
         clock.now += 0.5
     assert (delays, process.restarts) == ([1, 2, 4, 4, 1, 2], 5)
 
     process.kill()  # calls the next start off
     clock.now += 3600
     process.poll()
-    assert process.state is State.KILLED
+    assert process.state is ProcessState.KILLED
 
 
 def test_a_start_that_fails_is_repeated(shell, clock):
@@ -116,7 +116,7 @@ def test_a_start_that_fails_is_repeated(shell, clock):
     assert "Is a directory" in process.poll().error
     process.log_file.rmdir()
     clock.now += 1
-    assert (process.poll(), process.state) == (None, State.RUNNING)
+    assert (process.poll(), process.state) == (None, ProcessState.RUNNING)
 
 
 def test_a_program_gets_exactly_its_environment_and_a_missing_one_is_named(tmp_path):

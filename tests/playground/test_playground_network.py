@@ -55,6 +55,24 @@ def test_the_leader_is_removed_and_a_killed_member_is_replaced(tab):
     assert f"there is no member '{first}'" in refusal(tab, "/member", command="kill", member=first)
 
 
+def test_of_a_split_cluster_only_a_member_that_is_cut_off_is_replaced(tab):
+    assert tab.put("kept")["ok"]
+    first = tab.leader()
+    lost, last = tab.others(first)
+    tab.must("/partition", groups=[[lost]])
+    for command, name in (("add", ""), ("replace", last), ("remove", last), ("remove", first)):
+        assert "the network is cut; heal it first" in refusal(tab, "/member", command=command, member=name)
+    assert (tab.names(), tab.leader()) == (["n1", "n2", "n3"], first)
+    tab.do("replace", lost)
+    assert tab.get(lost)["text"] == "kept"
+
+
+def test_a_leader_hands_over_before_it_is_removed(tab):
+    said = tab.do("remove", tab.leader()).splitlines()
+    assert said[0].startswith("etcdctl move-leader ")
+    assert said[-1].endswith("is removed: alive 2/2, quorum 2, can lose 0")
+
+
 def test_members_that_etcdctl_adds_and_removes_appear(tab):
     tab.advance(6000)
     assert tab.etcdctl("member add extra --peer-urls=http://extra:2380")[0] == 0

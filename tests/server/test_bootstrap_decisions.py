@@ -1,4 +1,4 @@
-"""How a member bootstraps, depending on its data folder, its flags and its peers' replies."""
+"""How a member bootstraps, depending on its data directory, its flags and its peers' replies."""
 
 import asyncio
 import dataclasses

@@ -25,6 +25,7 @@ from tests.support.etcdctl import run_real
 from tests.support.free_ports import free_port
 from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.processes import launch
 from tests.support.real_etcd import real_binary
 from tests.support.server_under_test import running_etcd
 from tests.support.waiting import retry_until
@@ -45,8 +46,7 @@ class GatewayProcess:
             self.address,
             *flags,
         ]
-        with self.log_file.open("ab") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
+        self.process = launch(command, self.log_file)
 
     def log(self):
         return self.log_file.read_text()

@@ -19,15 +19,19 @@ from miniraft.local.fork_server import MINIRAFT, ForkServer
 _first_call = threading.Lock()
 
 
-def launch(command, log_file):
-    """Starts a program without etcd's variables, and appends its output to a file. See `start`."""
+def launch(command, log_file, **variables):
+    """Starts a program with only these of etcd's variables, and appends its output to a file. See `start`."""
     environment = {key: value for key, value in os.environ.items() if not key.startswith("ETCD")}
-    return _Child(command, log_file, environment)
+    is_forked = tuple(command[:3]) == MINIRAFT and not variables
+    return _Child(command, log_file, None if is_forked else environment | variables)
 
 
 def start(command, log, environment):
     """Starts a program that writes to an open log file. Returns an object that acts like a Popen."""
-    return _Child(command, log.name, os.environ if environment is None else environment)
+    is_forked = tuple(command[:3]) == MINIRAFT
+    return _Child(
+        command, log.name, None if is_forked else os.environ if environment is None else environment
+    )
 
 
 def fork_server():
@@ -48,8 +52,7 @@ class _Child:
     def __init__(self, command, log_file, environment):
         self._server = fork_server()
         self._name = command[0]
-        is_forked = tuple(command[:3]) == MINIRAFT
-        self.pid = self._server.start(command, log_file, None if is_forked else environment)
+        self.pid = self._server.start(command, log_file, environment)
 
     @property
     def returncode(self):

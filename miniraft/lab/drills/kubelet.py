@@ -28,7 +28,7 @@ from miniraft.lab.drills.site import load
 from miniraft.local.control import ADDRESS_FILE, serving
 from miniraft.local.fork_server import MINIRAFT, ForkServer
 from miniraft.local.process import Process, RestartPolicy
-from miniraft.local.state import ClusterError, State
+from miniraft.local.state import ClusterError, ProcessState
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -73,13 +73,13 @@ class Container:
 
     def retry(self) -> None:
         """Ends the wait after a failure."""
-        if self.process.state is State.RESTARTING:
+        if self.process.state is ProcessState.RESTARTING:
             self.process.schedule()
 
     def step(self) -> None:
         """Notices an exit, and starts or kills the process when that is due."""
         failure = self.process.poll()
-        if self._spec is not None and self.process.state in (State.STOPPED, State.KILLED):
+        if self._spec is not None and self.process.state in (ProcessState.STOPPED, ProcessState.KILLED):
             self.process.schedule()
             failure = self.process.poll()
         if failure:

@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 from miniraft.server.config.settings import FLAGS
 from miniraft.server.config.tokens import read_token_options
 from miniraft.server.config.values import is_socket
-from miniraft.server.log import LEVELS, Event
+from miniraft.server.log import LEVELS, LogEvent
 from miniraft.server.names import describe_unresolved, wait_for_match
 from miniraft.server.remedies import remedy
 from miniraft.server.tls.context import check_limits
@@ -57,12 +57,12 @@ class InvalidValue(UsageError):
     """A flag on the command line has an invalid value: the usage would not help."""
 
 
-class Warnings(list[Event]):
+class Warnings(list[LogEvent]):
     """Warnings about a configuration, collected until the log has been configured."""
 
     def add(self, message: str, **fields: Any) -> None:
         """Adds a warning."""
-        self.append(Event("warn", message, fields))
+        self.append(LogEvent("warn", message, fields))
 
 
 def read_file(flag: str, path: str) -> bytes:
@@ -109,7 +109,7 @@ def check(
 
 
 def already_bootstrapped(config: ServerConfig) -> bool:
-    """Whether the data folder already holds a member's data. Raises ConfigError if it cannot be read."""
+    """Whether the data directory already holds a member's data. Raises ConfigError if it cannot be read."""
     try:
         return any(Path(config.wal_folder).iterdir())
     except (FileNotFoundError, NotADirectoryError):

@@ -324,7 +324,7 @@ class ServerConfig:
 
     @property
     def data_folder(self) -> str:
-        """The effective data folder."""
+        """The effective data directory."""
         return self.data_dir or f"{self.name}.etcd"
 
     @property

@@ -102,7 +102,7 @@ def _advice(case: Case, metadata: WalMetadata | None) -> str:
     member = f"{metadata.member_id:x}" if metadata else "MEMBER_ID"
     first = {
         Case.MISSING_SEGMENT: "Put the missing file back if it was moved. Otherwise, ",
-        Case.FOREIGN_SEGMENT: "Start each member with its own folder. If the files were mixed up, ",
+        Case.FOREIGN_SEGMENT: "Start each member with its own data directory. If the files were mixed up, ",
         Case.UNKNOWN_RECORD: "Start the version that wrote it. Otherwise, ",
     }.get(case, "")
     advice = (

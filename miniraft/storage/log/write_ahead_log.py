@@ -286,7 +286,7 @@ def create_log(
     Raises WalError if the folder already contains a log. Raises OSError.
     """
     if log_exists(disk):
-        raise WalError("there is a log in this folder already: open it, or use an empty folder")
+        raise WalError("there is a log in this folder already: open it, or use an empty data directory")
     remove_unfinished(disk)
     hard_state = HardState(term=snapshot.term, vote=0, commit=snapshot.index)
     segment = Segment(0, snapshot.index + 1)

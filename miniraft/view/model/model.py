@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from miniraft.local.membership import Member, Standing
+from miniraft.local.membership import MemberStanding, Standing
 from miniraft.local.partitions import link
 from miniraft.pb.observer_pb2 import LEADER
 from miniraft.view.model import partitions, records, roster
@@ -177,7 +177,7 @@ class Model:
                 seen.leader,
                 seen.answer.applied_index if seen.answer else 0,
             )
-            members.append(Member(one.id, one.name, one.peer_urls, one.is_learner, *known))
+            members.append(MemberStanding(one.id, one.name, one.peer_urls, one.is_learner, *known))
         return Standing(
             tuple(members), view.leader.name if view.leader else "", self.links, quorum_words(view)
         )

@@ -27,7 +27,7 @@ def record(level, message, fields):
             "created": datetime(2026, 1, 2, 3, 4, 5, 678901, tzinfo=UTC).timestamp(),
             "pathname": "/somewhere/raft/raft.py",
             "lineno": 10,
-            "msg": log.Event(level, message, fields),
+            "msg": log.LogEvent(level, message, fields),
         }
     )
 

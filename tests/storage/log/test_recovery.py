@@ -306,7 +306,7 @@ def test_segment_of_another_member():
 
 def test_log_of_an_unexpected_member():
     error = refused(many_segments(), Case.FOREIGN_SEGMENT, WalMetadata(METADATA.cluster_id, 0x77))
-    assert "Start each member with its own folder" in str(error)
+    assert "Start each member with its own data directory" in str(error)
 
 
 def test_renamed_segment():

@@ -11,7 +11,7 @@ from miniraft.certs import CertificateError, client_certificate, member_flags
 from miniraft.lab import audit, balancer, pki
 from miniraft.lab.component import Component
 from miniraft.lab.node import Etcd, Node
-from miniraft.lab.plan import API_SERVER, BALANCER, CONTROLLER_MANAGER, SCHEDULER, STACKED, save
+from miniraft.lab.settings import API_SERVER, BALANCER, CONTROLLER_MANAGER, SCHEDULER, STACKED, save
 from miniraft.local.layout import HOST
 from miniraft.local.state import ClusterError
 
@@ -19,41 +19,43 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from miniraft.lab.plan import Plan
     from miniraft.lab.programs import Programs
+    from miniraft.lab.settings import Settings
     from miniraft.local.cluster import LocalCluster
     from miniraft.local.fork_server import ForkServer
 
 OBSERVER = "observer"  # the user as which the view asks, so that its requests are not counted as kubectl's
 
 
-class Plane:
+class Installation:
     """A node for each member that the cluster has at its start, and the load balancer. Starts nothing."""
 
-    def __init__(self, plan: Plan, programs: Programs, cluster: LocalCluster) -> None:
+    def __init__(self, settings: Settings, programs: Programs, cluster: LocalCluster) -> None:
         """Writes all files. Raises ClusterError."""
-        self.plan = plan
+        self.settings = settings
         self.programs = programs
         self.cluster = cluster
         members, forks = cluster.layout.members, cluster.forks
         self.nodes = [
-            Node(plan.node_folder(position), plan.api_server_port(position))
+            Node(settings.node_folder(position), settings.api_server_port(position))
             for position in range(1, len(members) + 1)
         ]
         self._members = dict(zip(self.nodes, members, strict=True))
-        policy = plan.folder / "audit-policy.yaml"
+        policy = settings.folder / "audit-policy.yaml"
         self.audit_logs = {
-            node: audit.AuditLog(plan.log_file(f"{node.name}/audit"), policy) for node in self.nodes
+            node: audit.AuditLog(settings.log_file(f"{node.name}/audit"), policy) for node in self.nodes
         }
         with self._writing():
             balancer_command = self._write_files(policy)
-        self.balancer = Component(BALANCER, lambda: balancer_command, None, plan.log_file(BALANCER), forks)
+        self.balancer = Component(
+            BALANCER, lambda: balancer_command, None, settings.log_file(BALANCER), forks
+        )
         self.components = {node: self._components_of(node, forks) for node in self.nodes}
 
     @property
     def statistics_url(self) -> str:
         """The URL of HAProxy's own page; empty without HAProxy."""
-        port = self.plan.statistics_port(len(self.nodes))
+        port = self.settings.statistics_port(len(self.nodes))
         return f"http://{HOST}:{port}/" if self.programs.haproxy else ""
 
     def all_components(self) -> list[Component]:
@@ -62,13 +64,13 @@ class Plane:
 
     def member_on(self, node: Node) -> str:
         """Returns the name of the etcd member on a node; empty if etcd is external."""
-        return self._members[node].name if self.plan.topology == STACKED else ""
+        return self._members[node].name if self.settings.topology == STACKED else ""
 
     def etcd_of(self, node: Node) -> Etcd:
         """Returns how a node's API server reaches etcd."""
         layout = self.cluster.layout
         members = layout.members
-        if self.plan.topology == STACKED:
+        if self.settings.topology == STACKED:
             own = self._members[node]
             members = (next((member for member in members if member.name == own.name), own),)
         urls = [layout.client_url(member) for member in members]
@@ -79,9 +81,9 @@ class Plane:
 
     def change_topology(self, topology: str) -> None:
         """Takes effect for each API server at its next start. Raises ClusterError."""
-        plan = self.plan._replace(topology=topology)
-        save(plan)
-        self.plan = plan
+        settings = self.settings._replace(topology=topology)
+        save(settings)
+        self.settings = settings
         with self._writing():
             for node in self.nodes:
                 self._link_etcd_files(node)
@@ -92,7 +94,7 @@ class Plane:
             yield
         except OSError as error:
             raise ClusterError(
-                f"cannot write to {self.plan.folder}: {error.strerror}; free some space"
+                f"cannot write to {self.settings.folder}: {error.strerror}; free some space"
             ) from None
         except CertificateError as error:
             raise ClusterError(str(error)) from None
@@ -127,16 +129,16 @@ class Plane:
 
     def _write_files(self, policy: Path) -> list[str]:
         """Returns the command line of the load balancer."""
-        plan, first = self.plan, self.nodes[0]
-        plan.logs.mkdir(exist_ok=True)
+        settings, first = self.settings, self.nodes[0]
+        settings.logs.mkdir(exist_ok=True)
         policy.write_text(audit.POLICY)
         for node in self.nodes:
-            node.make_files(None if node == first else first, plan.url)
+            node.make_files(None if node == first else first, settings.url)
             self._link_etcd_files(node)
-        pki.write_client(plan.folder, first.pki, OBSERVER)
+        pki.write_client(settings.folder, first.pki, OBSERVER)
         if self.programs.haproxy:
-            return balancer.haproxy_command(self.programs.haproxy, plan, self.nodes)
-        return balancer.gateway_command(plan, self.nodes)
+            return balancer.haproxy_command(self.programs.haproxy, settings, self.nodes)
+        return balancer.gateway_command(settings, self.nodes)
 
     def _components_of(self, node: Node, forks: ForkServer) -> dict[str, Component]:
         commands: dict[str, Callable[[], list[str]]] = {
@@ -146,7 +148,7 @@ class Plane:
         }
         names = {kind: f"{node.name}/{kind}" for kind in commands}
         return {
-            kind: Component(name, commands[kind], node.environment, self.plan.log_file(name), forks)
+            kind: Component(name, commands[kind], node.environment, self.settings.log_file(name), forks)
             for kind, name in names.items()
         }
 

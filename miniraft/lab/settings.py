@@ -29,7 +29,7 @@ PORT_OFFSET = 20  # from --base-port
 _FILE = "plan.json"
 
 
-class Plan(NamedTuple):
+class Settings(NamedTuple):
     """What the user chose. `port` is the load balancer's; the others follow it."""
 
     folder: Path  # absolute
@@ -85,14 +85,14 @@ def default_port(layout: ClusterLayout) -> int:
     return DEFAULT_PORT if layout.base_port is None else layout.base_port + PORT_OFFSET
 
 
-def load(folder: Path) -> Plan | None:
-    """Reads the plan in a control plane's folder; returns None if there is none. Raises ClusterError."""
+def load(folder: Path) -> Settings | None:
+    """Reads the settings in a control plane's folder; returns None if there are none. Raises ClusterError."""
     file = folder / _FILE
     try:
         saved = json.loads(file.read_text())
         programs = Path(saved["programs"]) if saved["programs"] else None
         topology = TOPOLOGIES[TOPOLOGIES.index(saved["topology"])]
-        return Plan(folder, int(saved["port"]), topology, programs, bool(saved["is_on"]))
+        return Settings(folder, int(saved["port"]), topology, programs, bool(saved["is_on"]))
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:
@@ -101,32 +101,39 @@ def load(folder: Path) -> Plan | None:
         raise ClusterError(f"{file} is damaged; delete {folder}, and start again with --kubernetes") from None
 
 
-def save(plan: Plan) -> None:
-    """Writes a plan atomically. Raises ClusterError."""
-    programs = str(plan.programs or "")
-    saved = {"port": plan.port, "topology": plan.topology, "programs": programs, "is_on": plan.is_on}
-    unfinished = plan.folder / f".{_FILE}"
+def save(settings: Settings) -> None:
+    """Writes the settings atomically. Raises ClusterError."""
+    programs = str(settings.programs or "")
+    saved = {
+        "port": settings.port,
+        "topology": settings.topology,
+        "programs": programs,
+        "is_on": settings.is_on,
+    }
+    unfinished = settings.folder / f".{_FILE}"
     try:
-        plan.folder.mkdir(mode=0o700, exist_ok=True)
-        if not exists(plan.folder) and set(plan.folder.iterdir()) - {unfinished}:
-            raise ClusterError(f"{plan.folder} contains files that are not a control plane's; move it away")
+        settings.folder.mkdir(mode=0o700, exist_ok=True)
+        if not exists(settings.folder) and set(settings.folder.iterdir()) - {unfinished}:
+            raise ClusterError(
+                f"{settings.folder} contains files that are not a control plane's; move it away"
+            )
         unfinished.write_text(json.dumps(saved, indent=2) + "\n")
-        system.replace_durably(unfinished, plan.folder / _FILE)
+        system.replace_durably(unfinished, settings.folder / _FILE)
     except OSError as error:
-        raise ClusterError(f"cannot write to {plan.folder}: {error.strerror}; free some space") from None
+        raise ClusterError(f"cannot write to {settings.folder}: {error.strerror}; free some space") from None
 
 
-def check_ports(plan: Plan, layout: ClusterLayout) -> None:
+def check_ports(settings: Settings, layout: ClusterLayout) -> None:
     """Raises ClusterError if a port of the control plane cannot be used."""
-    last = plan.statistics_port(len(layout.members))
+    last = settings.statistics_port(len(layout.members))
     ours = {port for member in layout.places() for port in (member.client_port, member.peer_port)}
-    for port in range(plan.port, last + 1):
+    for port in range(settings.port, last + 1):
         if not 0 < port <= MAX_PORT:
             why = "that is no port"
         else:
             why = "the cluster has it" if port in ours | {layout.page_port} else why_taken(port)
         if why:
             raise ClusterError(
-                f"Kubernetes needs the ports {plan.port} to {last}, and {port} cannot be used: {why}; "
+                f"Kubernetes needs the ports {settings.port} to {last}, and {port} cannot be used: {why}; "
                 "choose others with --kubernetes-port"
             )
