@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import tempfile
+import threading
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,7 +18,7 @@ _REMOVE_AFTERWARDS = 'read -r _; for _ in 1 2 3 4 5 6 7 8 9; do rm -rf "$0" && b
 def start_detached(command: Sequence[str], log_file: Path, folder: Path, lock: int) -> None:
     """Starts a program in the background, in a folder. It holds the open file `lock` until it ends."""
     with log_file.open("a") as log:
-        subprocess.Popen(
+        process = subprocess.Popen(
             command,
             stdin=subprocess.DEVNULL,
             stdout=log,
@@ -26,6 +27,7 @@ def start_detached(command: Sequence[str], log_file: Path, folder: Path, lock: i
             pass_fds=(lock,),
             start_new_session=True,
         )
+    threading.Thread(target=process.wait, daemon=True).start()  # no zombie, if this process lives longer
 
 
 class TemporaryFolder:

@@ -45,6 +45,7 @@ class MemberStanding(NamedTuple):
     is_alive: bool  # it answers
     leader: str  # the one that it reports, or empty
     applied_index: int
+    acts_as_learner: bool  # as it does, refusing clients, until it has applied its promotion
 
 
 class Standing(NamedTuple):
@@ -188,6 +189,10 @@ class Change:
             await owner.retire(name, keeps_data=False)
             left = "which was undone" if is_new else "and stays in the member list"
             raise ClusterError(f"{name} could not join, {left}: {error}") from None
+        await self._until(
+            lambda: not any(one.acts_as_learner for one in self._members() if peer_url in one.peer_urls),
+            f"{name} was promoted, but has not learned of it; see its events",
+        )
 
     async def _start(self, name: str, peer_url: str) -> None:
         owner = self._owner

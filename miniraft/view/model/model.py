@@ -171,13 +171,19 @@ class Model:
         view, members = self.view(), []
         for one in self.members:
             seen = view.member(one.name)
-            known = (
-                seen.has_started,
-                seen.is_alive,
-                seen.leader,
-                seen.answer.applied_index if seen.answer else 0,
+            members.append(
+                MemberStanding(
+                    one.id,
+                    one.name,
+                    one.peer_urls,
+                    is_learner=one.is_learner,
+                    has_started=seen.has_started,
+                    is_alive=seen.is_alive,
+                    leader=seen.leader,
+                    applied_index=seen.answer.applied_index if seen.answer else 0,
+                    acts_as_learner=seen.answer is not None and seen.answer.learner,
+                )
             )
-            members.append(MemberStanding(one.id, one.name, one.peer_urls, one.is_learner, *known))
         return Standing(
             tuple(members), view.leader.name if view.leader else "", self.links, quorum_words(view)
         )
