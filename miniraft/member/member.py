@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 REMOVED = "the member has been permanently removed from the cluster"
 _COMPACTION_SLICE_AT_DRAIN = 50
 _NO_LEADER_STATUS = "etcdserver: no leader"
+_RECOVERING_STATUS = "catching up from an old copy, without a vote"
 
 
 class MemberStatus(NamedTuple):
@@ -430,6 +431,8 @@ class Member:
             f"memberID:{alarm.member_id} alarm:{alarm_name(alarm.type)}"
             for alarm in self._machine.alarms.all()
         ]
+        if self.raft.recovery is not None:
+            alarms.append(_RECOVERING_STATUS)
         if self.shortage:
             alarms.append(self.shortage)
         return tuple(alarms if self.raft.leader else [_NO_LEADER_STATUS, *alarms])

@@ -159,7 +159,7 @@ class Recognition:
             self._gone.pop(listed_id, None)
         reason = ""
         if action is Action.CATCH_UP:
-            self._catch_up(peer)
+            self._catch_up(peer, peer.log.term if is_listed else 0)  # a caller could name any term
         elif action is Action.ADOPT_LINEAGE:
             self._change(self.directory._replace(lineage=peer.directory.lineage))
         elif action is Action.COUNT_AS_GONE:
@@ -183,11 +183,9 @@ class Recognition:
                 self._contradicted.clear()
             self._contradicted.add(peer.member_id)
 
-    def _catch_up(self, witness: Introduction) -> None:
+    def _catch_up(self, witness: Introduction, term: int) -> None:
         if self._raft is not None:
-            self._raft.recover(
-                witness.member_id, witness.log.term, may_lead_alone=witness.log.voter_count == 1
-            )
+            self._raft.recover(witness.member_id, term, may_lead_alone=witness.log.voter_count == 1)
         if not self.directory.is_catching_up:
             self.record_recovery(is_catching_up=True)  # if that fails, the member's next drain stops it
 

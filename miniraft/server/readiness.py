@@ -42,6 +42,7 @@ def is_ready(node: Node, config: ServerConfig) -> bool:
         and own.directory_id == recognition.directory.id
         and (recognition.directory.is_established or recognition.may_be_expected)
         and node.member.is_caught_up
+        and node.member.raft.recovery is None  # or an operator would take it for part of a majority
     )
 
 

@@ -144,7 +144,7 @@ def never_campaign(monkeypatch):
 
 PLANTED = {
     grant_every_vote: "votes twice|lead term|two leaders",
-    vote_for_any_log: "leader completeness|is committed with term|state machine safety|on this member's disk",
+    vote_for_any_log: "leader completeness|is committed with term|state machine safety",
     vote_before_it_is_durable: "votes twice|lead term|two leaders",
     acknowledge_before_it_is_durable: "acknowledges",
     skip_the_consistency_check: "log matching|state machine safety|is committed with term",

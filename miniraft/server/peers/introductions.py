@@ -39,7 +39,14 @@ def encode(introduction: Introduction, receiver_id: int) -> peer_pb2.Introductio
         is_receiver_removed=introduction.is_receiver_removed,
         expected_id=introduction.expected_id,
         is_catching_up=directory.is_catching_up,
-        log=peer_pb2.LogSummary(**log._asdict() | {"fingerprints": fingerprints}),
+        log=peer_pb2.LogSummary(
+            term=log.term,
+            commit_index=log.commit_index,
+            commit_term=log.commit_term,
+            voter_count=log.voter_count,
+            is_alone=log.is_alone,
+            fingerprints=fingerprints,
+        ),
         has_other_entries=introduction.has_other_entries,
     )
 
