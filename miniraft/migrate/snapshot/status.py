@@ -16,6 +16,7 @@ from miniraft.storage.store import BUCKET_NAMES, Bucket
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from miniraft.migrate.bolt.pages import Run
     from miniraft.migrate.snapshot.contents import Contents
     from miniraft.storage.keyspace.hashes import RevisionHash
 
@@ -89,6 +90,9 @@ class _SnapshotStore(MemoryStore):
         self.name = str(contents.path)
         self._contents = contents
         self._deleted: set[bytes] = set()  # from Bucket.KEY
+        # Where the last scan of that bucket has stopped. A hash goes on from there, a few hundred at a time.
+        self._run: Run = [], []
+        self._later_runs: Iterator[Run] = iter(())
 
     def get(self, bucket: Bucket, key: bytes) -> bytes | None:
         written = super().get(bucket, key)
@@ -102,9 +106,23 @@ class _SnapshotStore(MemoryStore):
     def scan(
         self, bucket: Bucket, start: bytes = b"", end: bytes | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
-        for keys, values in self._contents.runs(BUCKET_NAMES[bucket]):
+        runs = (
+            self._revisions_from(start) if bucket is Bucket.KEY else self._contents.runs(BUCKET_NAMES[bucket])
+        )
+        for keys, values in runs:
             for pair in zip(keys, values, strict=True):
                 if end is not None and pair[0] >= end:
                     return
                 if pair[0] >= start and pair[0] not in self._deleted:
                     yield pair
+
+    def _revisions_from(self, start: bytes) -> Iterator[Run]:
+        """A new scan invalidates the previous one."""
+        keys, _ = self._run
+        if keys and keys[0] <= start:
+            yield self._run
+        else:
+            self._later_runs = self._contents.runs(_KEY_BUCKET)
+        for run in self._later_runs:
+            self._run = run
+            yield run
