@@ -35,6 +35,7 @@ nav:
       - I deleted something: undo.md
       - Guide: guide.md
       - Backups: backups.md
+      - Opening a backup: open.md
       - What fills the database: du.md
       - Members by hand: members.md
       - In etcd's place: in-etcds-place.md

@@ -6,7 +6,7 @@ import contextlib
 import errno
 import fcntl
 import os
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, BinaryIO
 
 from miniraft import system
 from miniraft.storage.log.disk import AppendFile, Disk
@@ -96,12 +96,7 @@ class RealDisk(Disk):
     def read(self, name: str) -> bytes:
         """See `Disk.read`. Omits most of the preallocated space after the data."""
         with (self._folder / name).open("rb") as file:
-            pieces = [file.read(_end_of_data(file.fileno()))]
-            # Some file systems have reported freshly written data as a hole. To lose no record that way, read
-            # on until a piece is all zeros: there are no gaps between records.
-            while (piece := file.read(_READ_BYTES)).strip(b"\0"):
-                pieces.append(piece)
-        return b"".join(pieces)
+            return read_written(file)
 
     def create(self, name: str, preallocate_bytes: int = 0) -> RealAppendFile:
         path = self._folder / name
@@ -212,6 +207,16 @@ def _write_rest(descriptor: int, rest: memoryview, offset: int) -> int:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         rest, offset = rest[written:], offset + written
     return total
+
+
+def read_written(file: BinaryIO) -> bytes:
+    """Reads a log file that was just opened, without most of the preallocated space after its data."""
+    pieces = [file.read(_end_of_data(file.fileno()))]
+    # Some file systems have reported freshly written data as a hole. To lose no record that way, read
+    # on until a piece is all zeros: there are no gaps between records.
+    while (piece := file.read(_READ_BYTES)).strip(b"\0"):
+        pieces.append(piece)
+    return b"".join(pieces)
 
 
 def _end_of_data(descriptor: int) -> int:

@@ -21,16 +21,21 @@ from miniraft.member.membership import decode_member
 from miniraft.member.position import APPLIED_INDEX_KEY, TERM_KEY
 from miniraft.migrate.bolt.pages import BoltError
 from miniraft.migrate.snapshot.contents import BoltContents, SnapshotError, format_of, open_contents, value_of
+from miniraft.migrate.snapshot.restore import Import
 from miniraft.past import PastError
+from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.progress import Progress, show_step
+from miniraft.storage.keyspace.encoding import is_tombstone, main_of
 from miniraft.storage.log.records import SECTOR_BYTES
-from miniraft.storage.store import StoreDamaged
+from miniraft.storage.store import Bucket, StoreDamaged
 from miniraft.version import API_VERSION, parse_version
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from miniraft.migrate.bolt.pages import Run
     from miniraft.migrate.snapshot.contents import Contents
+    from miniraft.progress import OnProgress
 
 SLOW_BYTES = 64 << 20  # a step on this much data takes long enough to be announced
 _META_BYTES = 128 << 10  # two pages of the largest size
@@ -52,6 +57,15 @@ class Database(NamedTuple):
             removed = {int(key, 16): "" for keys, _ in self.contents.runs(b"members_removed") for key in keys}
             listed = (decode_member(one) for _, values in self.contents.runs(b"members") for one in values)
             return removed | {member.id: member.name for member in listed}
+
+    def runs(self, progress: OnProgress) -> Iterator[tuple[Bucket, Run]]:
+        """Yields what a restore imports. No hash vouches for a `db` file, so its pairs are decoded."""
+        for bucket, (places, pairs) in Import(self.contents, progress).runs():
+            if bucket is Bucket.KEY and not self.contents.has_hash:
+                for place, pair in zip(places, map(KeyValue.FromString, pairs), strict=True):
+                    if pair.key and not is_tombstone(place) and pair.mod_revision != main_of(place):
+                        raise ValueError(f"revision {main_of(place)} holds a pair of another one")
+            yield bucket, (places, pairs)
 
     @contextmanager
     def reading(self) -> Iterator[None]:

@@ -11,6 +11,7 @@ from contextlib import ExitStack, contextmanager
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
+from miniraft.datadir.disk import read_written
 from miniraft.datadir.upgrade_from_1 import decode_old_entries
 from miniraft.migrate.takeover import UnusableError
 from miniraft.migrate.takeover.wal import RecordReader
@@ -157,14 +158,13 @@ class Log:
         """Returns a segment. If a member is appending to it: as far as it was written at one moment."""
         file = self._files[name]
         file.seek(0)
-        data = file.readall()
-        if name == self._segments[-1].name:
-            # A read that overtakes a write sees a hole. A second one has all that the first has reached.
-            written = end_of_nonzero(data, 0)
-            file.seek(0)
-            if not data.startswith(again := file.read(written)):
-                return again
-        return data
+        if name != self._segments[-1].name:
+            return file.read()
+        # A read that overtakes a write sees a hole. A second one has all that the first has reached.
+        data = read_written(file)
+        file.seek(0)
+        again = file.read(end_of_nonzero(data, 0))
+        return data if data.startswith(again) else again
 
 
 def _decode(kind: int, payload: bytes) -> Iterable[Record]:

@@ -14,7 +14,6 @@ from miniraft.member.apply import ApplyError
 from miniraft.member.bootstrap import FIRST_INDEX, FIRST_TERM
 from miniraft.member.proposals import request_id_of
 from miniraft.migrate.snapshot.contents import MAX_REVISION, value_of
-from miniraft.migrate.snapshot.restore import Import
 from miniraft.migrate.takeover import UnusableError
 from miniraft.migrate.takeover.entries import ApplySettings, translate
 from miniraft.past import PastError
@@ -116,7 +115,7 @@ class _Opening:
         if backup is not None:
             require_disk(self._scratch, backup.contents.size_bytes(), f"the keyspace of {backup.path}")
             with backup.reading(), Progress("reading the keyspace") as progress:
-                self._store.load(Import(backup.contents, progress).runs())
+                self._store.load(backup.runs(progress))
             if backup.contents.size_bytes() > SLOW_BYTES:
                 show_step("indexing the keys")
         self._describe_sources()
@@ -246,11 +245,14 @@ class _Opening:
         self._is_restored |= is_snapshot and entry.term == FIRST_TERM
         last_missing = entry.index if is_snapshot else entry.index - 1
         if self._backup is None and (self._is_restored or not self._seen):
-            start = "a restore" if self._is_restored else f"entry {last_missing + 1}"
+            restore = "a restore" if log.is_etcds else "a restore or a takeover"
+            start = restore if self._is_restored else f"entry {last_missing + 1}"
             raise _MisfitError(
                 f"the log in {log.folder} does not go back to the beginning, only to {start}: name a backup "
                 f"that is newer than that, as in: miniraft open BACKUP --log {shlex.quote(str(log.folder))}"
             )
+        if last_missing > self._applied and is_snapshot and entry.term == FIRST_TERM:
+            raise self._different(f"it begins after entry {last_missing}", log)
         if last_missing > self._applied:
             why = (
                 "the member got a snapshot instead"

@@ -363,6 +363,9 @@ def run_history(folder, system, seed):
             assert opened.revisions()[0] <= newest, opened.log()
             check(opened, history.events, last)
             served = besides_keys(opened.call)
+            if system != "miniraft" and len(history.members) > 1:
+                # Only the leader tells a lease's keys, and `read_old` makes etcd's members diverge.
+                served["leases"], others["leases"] = set(served["leases"]), set(others["leases"])
             assert served == others, (served, others)
             first, is_checked = opened.revisions()[0], opened.said("Checked").startswith("equal")
             assert is_checked or ending != "stopped", opened.log()

@@ -1,6 +1,7 @@
 """Replays of logs that are built here: several segments, purges, overwritten entries, leaders' snapshots."""
 
 from contextlib import closing
+from random import Random
 
 import pytest
 
@@ -107,7 +108,7 @@ def replayed(folder, path=None, to_revision=None, release=None):
     (folder / "store").unlink(missing_ok=True)
     with closing(LmdbStore(folder / "store", unsafe_no_fsync=True)) as store:
         opened = fill(store, OpenRequest(path, folder / "log", to_revision, release=release), folder)
-        values = [KeyValue.FromString(pair).value.decode() for _, pair in store.scan(Bucket.KEY)]
+        values = [KeyValue.FromString(pair).value.decode("latin-1") for _, pair in store.scan(Bucket.KEY)]
         return " ".join(values), str(opened.lines)
 
 
@@ -238,3 +239,16 @@ def test_a_transaction_that_releases_of_etcd_apply_differently(tmp_path):
         replayed(tmp_path)
     assert replayed(tmp_path, release=(5, 32))[0] == "1/2 4/2"
     assert replayed(tmp_path, release=(5, 33))[0] == "1/2"
+
+
+def test_damage_anywhere_in_a_db_file_gives_a_refusal_or_a_result_but_no_crash(log, tmp_path):
+    log.write(2, 2, 12, commit=12)
+    whole, random, refusals = backup(tmp_path, 9).read_bytes()[:-32], Random(1), 0
+    used = [offset for offset, byte in enumerate(whole) if byte]
+    for offset in random.sample(used, 60):
+        (tmp_path / "db").write_bytes(whole[:offset] + random.randbytes(1) + whole[offset + 1 :])
+        try:
+            replayed(tmp_path, tmp_path / "db")
+        except PastError as error:
+            refusals += "\n" not in str(error)
+    assert refusals > 10

@@ -60,6 +60,13 @@ def restore(system, snapshot, member):
         )
 
 
+def enable_auth(call):
+    call("Auth/UserAdd", pb.AuthUserAddRequest(name="root", password="secret", options={}))
+    call("Auth/RoleAdd", pb.AuthRoleAddRequest(name="root"))
+    call("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user="root", role="root"))
+    call("Auth/AuthEnable", pb.AuthEnableRequest())
+
+
 def have_accident(folder, system):
     """A backup at revision 3; keys up to 6; their deletion at 7, compacted; one more key at 8."""
     with Processes(folder) as processes:
@@ -70,10 +77,7 @@ def have_accident(folder, system):
         backup = save_snapshot(member.channel, folder / "backup.db")
         call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=LEASE, TTL=600))
         call.put(b"app/leased", lease=LEASE)
-        call("Auth/UserAdd", pb.AuthUserAddRequest(name="root", password="secret", options={}))
-        call("Auth/RoleAdd", pb.AuthRoleAddRequest(name="root"))
-        call("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user="root", role="root"))
-        call("Auth/AuthEnable", pb.AuthEnableRequest())
+        enable_auth(call)
         call = Session(member, "root", "secret")
         call.put(b"app/new", b"after the backup")
         call.put(b"other")
@@ -451,3 +455,49 @@ def test_a_backup_of_etcd_3_4_has_the_end_of_an_alarm_but_not_its_index(tmp_path
         stop(member)
     with Opened(backup, "--log", member.data) as opened:
         assert (opened.keys(), opened.said("In doubt")) == ({b"accepted": b"v"}, "")
+
+
+@pytest.mark.programs
+@pytest.mark.slow
+def test_etcd_3_5_checks_no_permissions_during_an_alarm_until_it_restarts(tmp_path):
+    def delete(key):
+        return "KV/DeleteRange", pb.DeleteRangeRequest(key=key)
+
+    with Processes(tmp_path) as processes:
+        member = processes.new("n1")
+        call = start(member, "3.5")
+        call.put(b"first")
+        call.put(b"second")
+        enable_auth(call)
+        Session(member, "root", "secret")(
+            "Maintenance/Alarm", pb.AlarmRequest(action="ACTIVATE", alarm="NOSPACE")
+        )
+        assert call(*delete(b"first")).deleted == 1
+        stop(member)
+        start(member, "3.5")
+        root = Session(member, "root", "secret")
+        assert "user name is empty" in call.refused(*delete(b"second"))
+        root("Maintenance/Alarm", pb.AlarmRequest(action="DEACTIVATE", alarm="NOSPACE"))
+        stop(member)
+    assert "--etcd-version" in Opened("--log", member.data).refusal()
+    with Opened("--log", member.data, "--etcd-version", "3.5.30") as opened:
+        assert opened.keys().keys() == {b"second"}
+        assert "during an alarm" in opened.said("In doubt")
+        assert opened.said("Checked").startswith("equal")
+
+
+@pytest.mark.programs
+@pytest.mark.slow
+def test_a_backup_of_etcd_and_the_logs_on_both_sides_of_a_takeover(tmp_path):
+    with Processes(tmp_path) as processes:
+        member = processes.new("n1")
+        call = start(member, "3.5")
+        call.put(b"in the backup")
+        backup = save_snapshot(member.channel, tmp_path / "backup.db")
+        call.put(b"on etcd")
+        stop(member)
+        start(member, "miniraft").put(b"on miniraft")
+        stop(member)
+    for log, last in ((member.data / "member.etcd", 3), (member.data, 4)):
+        with Opened(backup, "--log", log) as opened:
+            assert opened.said("Checked").endswith(f"database at revision {last}")
