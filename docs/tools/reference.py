@@ -39,6 +39,7 @@ VARIABLES = {
     "NO_COLOR": "If set, turns off colours in the log and in the live view of `miniraft cluster`.",
     "TERM": "`dumb` turns off colours in the log.",
     "XDG_CACHE_HOME": "Where `miniraft playground` keeps what it has built, instead of `~/.cache`.",
+    "TMPDIR": "Where `miniraft open` keeps its copy of the data, unless `--scratch-dir` is given.",
     "MINIRAFT_KUBERNETES": "The folder of kube-apiserver, kubectl and the others, if not on the PATH.",
     "NOTIFY_SOCKET": "Set by systemd for `Type=notify`: the member reports there when it is ready.",
     "HTTPS_PROXY": "An HTTP proxy for members that a client cannot reach directly. `grpc_proxy` and"
