@@ -51,6 +51,7 @@ class Cluster:
         self.client = client
         self.in_this_thread = in_this_thread
         self.sleep: Callable[[float], object] = time.sleep
+        self.now: Callable[[], float] = time.perf_counter
         self._urls = urls
         self._options = options
 
@@ -125,6 +126,7 @@ def connect(options: Options, console: Console, prompt: str = "Password: ") -> C
     cluster = Cluster(client, urls, options, in_this_thread=runtime is not None)
     if runtime is not None:  # its time passes only while it waits
         cluster.sleep = lambda seconds: runtime.run(runtime.event().wait(seconds))
+        cluster.now = runtime.now
     return cluster
 
 

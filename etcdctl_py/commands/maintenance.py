@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from etcdctl_py.cluster import in_parallel
@@ -92,13 +91,13 @@ def health(call: Invocation) -> None:
 
 
 def _check_health(cluster: Cluster, endpoint: str, request: pb.RangeRequest) -> Health:
-    start_ns = time.perf_counter_ns()
+    start_seconds = cluster.now()
     notes: tuple[str, ...] = ()
     try:
         error = _read_health_key(cluster.at(endpoint), request)
     except CommandError as failure:
         error, notes = failure.summary, failure.notes
-    return Health(endpoint, error, time.perf_counter_ns() - start_ns, notes)
+    return Health(endpoint, error, round((cluster.now() - start_seconds) * 1e9), notes)
 
 
 def _read_health_key(member: Cluster, request: pb.RangeRequest) -> str:

@@ -1,5 +1,6 @@
 """The playground's cluster without a browser: the messages that its page receives."""
 
+import re
 import subprocess
 import sys
 
@@ -184,6 +185,12 @@ def test_a_deletion_is_undone_by_the_command_that_history_prints(tab):
     revert = tab.etcdctl("history k")[1].splitlines()[-1].strip()
     assert tab.etcdctl(f"{revert} --yes")[1].endswith("Reverted 1 key.\n")
     assert tab.etcdctl("get k") == (0, "k\nold\n")
+
+
+def test_endpoint_health_measures_the_clusters_time(tab):
+    took_ms = re.findall(r"took = ([\d.]+)ms", tab.etcdctl("endpoint health")[1])
+    assert len(took_ms) == 3
+    assert all(float(one) >= 40 for one in took_ms), "a read index takes two messages of 20 ms or more"
 
 
 def test_a_watch_outlives_its_member_and_prints_each_write_once(tab):
