@@ -15,6 +15,7 @@ from tests.lifecycle.actions import (
     outages,
     partitions,
     recovery,
+    rollbacks,
     takeover,
 )
 from tests.lifecycle.actions.base import Action, Interruption, Shape
@@ -28,7 +29,7 @@ ACTIONS = (
     *(outages.Kill, outages.StopAll, outages.RollingRestart, outages.FillDisk),
     *(mistakes.Wipe, mistakes.StartOldCopy, mistakes.RestoreOne),
     *(access.Expel, access.EnableAuthentication, access.DisableAuthentication),
-    *(partitions.Partition, takeover.TakeOver),
+    *(partitions.Partition, rollbacks.RollBack, takeover.TakeOver),
 )
 _INTERRUPTED_SHARE = 0.4
 

@@ -11,7 +11,8 @@ from miniraft.client import rpcs
 from miniraft.pb.auth_pb2 import Permission
 from tests.lifecycle.actions.base import Action
 from tests.lifecycle.actions.maintenance import write_to_the_log
-from tests.lifecycle.actions.partitions import cut_off
+from tests.lifecycle.actions.partitions import Partition, cut_off
+from tests.lifecycle.actions.rollbacks import RollBack, put_back_copy, take_copy
 from tests.lifecycle.model import ABSENT, AUTHENTICATION, Record
 from tests.lifecycle.security import PASSWORD, ROOT
 from tests.lifecycle.traffic import ROLE
@@ -65,14 +66,18 @@ class _Forbidding(Action):
     """Takes a client's permission away. `visitors` then knock at every member that starts."""
 
     away: str | None
-    state: str  # of that member: "down" or "cut off"
+    state: str  # of that member: "down", "cut off", or "copied": it goes back to the copy afterwards
     missed_megabytes: int  # the more it has missed, the longer it has the old rules after its start
 
     @classmethod
     def _plan_absence(cls, random, shape):
         spare = [name for name in shape.members if shape.can_spare(name)]
         away = random.choice(spare) if spare and random.random() < 0.85 else None
-        return away, random.choice(("down", "down", "cut off")), random.choice((0, 2, 8))
+        return (
+            away,
+            random.choice(("down", "down", "down", "cut off", "cut off", "copied")),
+            random.choice((0, 2, 8)),
+        )
 
     @property
     def _is_cut_off(self):
@@ -85,9 +90,14 @@ class _Forbidding(Action):
 
     @property
     def fault_of_etcd(self):
-        return "it cannot cut its links" if self._is_cut_off else None
+        faults = {"cut off": Partition.fault_of_etcd, "copied": RollBack.fault_of_etcd}
+        return faults.get(self.state) if self.away else None
 
     def _meanwhile(self):
+        if self.away and self.state == "copied":
+            return (
+                f" after a copy of {self.away}, which goes back to it and misses {self.missed_megabytes} MiB"
+            )
         return f" while {self.away} is {self.state} and misses {self.missed_megabytes} MiB" * bool(self.away)
 
     def _wait_until_admitted(self, operator, visitor):
@@ -109,6 +119,13 @@ class _Forbidding(Action):
                 yield
                 operator.visitors.knock_at_cut_off(member)
                 operator.write(10)
+        elif self.state == "copied":
+            take_copy(operator, member)
+            write_to_the_log(operator, operator.any_voter(), self.missed_megabytes)
+            yield
+            operator.cluster.stop([member])
+            put_back_copy(member)
+            operator.start(member)
         else:
             operator.write(20)
             operator.let_keyspaces_commit()

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from tests.lifecycle.actions.base import Action
 from tests.lifecycle.actions.membership import add, remove
 from tests.lifecycle.actions.recovery import restore
+from tests.lifecycle.actions.rollbacks import put_back_copy, take_copy
 from tests.lifecycle.cluster import Fault, initial_cluster
 
 _REPLACE = re.compile(r"'etcdctl member remove (\w+)' and 'etcdctl member add (\S+) --peer-urls=([^']+)'")
@@ -84,18 +85,18 @@ class StartOldCopy(_Mistake):
 
     def run(self, operator):
         cluster, member = operator.cluster, operator.cluster.members[self.name]
-        copy, current = member.disk.path / "copy", member.disk.path / "current"
-        cluster.stop([member])
-        shutil.copytree(member.data, copy)
-        for _ in range(2):  # at each start, a member tells the cluster how far its log has reached
-            member.start()
-            operator.wait_until_serving(member)
-            operator.write(20)
-            cluster.stop([member], signal.SIGTERM)
+        current = member.disk.path / "current"
+        take_copy(operator, member, signal.SIGKILL)
+        cluster.stop([member], signal.SIGTERM)
         member.data.rename(current)
-        _exchange(member, copy)
+        put_back_copy(member)
+        logged = len(
+            member.log_file.read_bytes()
+        )  # an interruption may start it again after it has caught up
         operator.start(member)
-        cluster.until(lambda: "votes again" in member.process.output(), f"{member.name} to catch up")
+        cluster.until(
+            lambda: b"votes again" in member.log_file.read_bytes()[logged:], f"{member.name} to catch up"
+        )
         if self.is_current_lost:
             shutil.rmtree(current)
         else:  # which is an old copy by now
