@@ -52,6 +52,7 @@ _COMMANDS = {
 # These cannot be abbreviated, so that `r` still means `role`, as in etcdctl.
 _OWN_COMMANDS = {
     "backup": "backup:backup",
+    "doctor": "doctor:doctor",
     "du": "du:du",
     "history": "history:history",
     "revert": "revert:revert",

@@ -55,6 +55,11 @@ class Cluster:
         self._urls = urls
         self._options = options
 
+    @property
+    def urls(self) -> list[str]:
+        """The URLs of the endpoints."""
+        return list(self._urls.values())
+
     def at(self, endpoint: str) -> Cluster:
         """Returns a cluster that sends to one member only."""
         url = self._urls.get(endpoint) or url_of(endpoint, self._options, may_probe=not self.in_this_thread)

@@ -36,6 +36,7 @@ nav:
       - Guide: guide.md
       - Backups: backups.md
       - Opening a backup: open.md
+      - What is wrong: doctor.md
       - What fills the database: du.md
       - Members by hand: members.md
       - In etcd's place: in-etcds-place.md

@@ -83,6 +83,7 @@ def sections(page):
         "docs/first-cluster.md",
         "docs/guide.md",
         "docs/backups.md",
+        "docs/doctor.md",
         "docs/du.md",
         "docs/drills.md",
     ],

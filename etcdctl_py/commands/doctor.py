@@ -1,0 +1,109 @@
+"""`doctor`: what is wrong with a cluster, and how to mend it."""
+
+from __future__ import annotations
+
+import textwrap
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from etcdctl_py.command import command
+from etcdctl_py.command_lines import command_line
+from etcdctl_py.failure import ExitCode, SilentExit, bad_arguments
+from etcdctl_py.flags import DURATION, LIST, Flag, switch
+from etcdctl_py.options import GLOBAL_FLAGS, Options
+from etcdctl_py.selection import counted, to_json, wants_json
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdctl_py.cli import Invocation
+    from etcdctl_py.console import Console
+    from etcdctl_py.doctor import Command, Report, Settings
+
+_MAX_SAMPLE_SECONDS = 3600
+_WIDTH = 100
+
+
+@command(
+    "doctor [options]",
+    Flag("sample", DURATION, 3.0, "how long to watch disks, peers and progress, up to 1h"),
+    Flag("metrics-urls", LIST, [], "where members serve /metrics, if not at their client URLs"),
+    switch("hashes", "compare the members' data even beyond 100 MB, which reads all of it; =false: never"),
+)
+def doctor(call: Invocation) -> None:
+    """Say what is wrong with the cluster, and print the commands that mend it.
+
+    It examines all members, also those that --endpoints leaves out, and changes nothing. The exit code is 1
+    if something needs action. A member that does not answer or catch up within --command-timeout is reported.
+    """
+    from etcdctl_py.doctor import examine
+
+    call.take(0, "doctor takes no arguments")
+    is_json, settings = wants_json(call), _settings(call)
+    notice = call.console.notice_when_slow("Examining the members")
+    with call.cluster.requesting() as client, notice:
+        report = examine(client, call.cluster.urls, settings, partial(line_of, call.console, call.options))
+    if is_json:
+        fields = asdict(report) | {"unchecked": [one._asdict() for one in report.unchecked]}
+        call.console.line(to_json({"needs_action": report.needs_action} | fields))
+    else:
+        for line in _lines(report):
+            call.console.line(line)
+    if report.needs_action:
+        raise SilentExit(ExitCode.ERROR)
+
+
+def _settings(call: Invocation) -> Settings:
+    from etcdctl_py.doctor import Settings, Tls
+    from miniraft.client.endpoints import address
+
+    options = call.options
+    if not 0 <= call.flags["sample"] <= _MAX_SAMPLE_SECONDS:
+        raise bad_arguments("--sample must be from 0s to 1h")
+    try:
+        metrics_urls = [address(url, tls=False) for url in call.flags["metrics-urls"]]
+    except ValueError as error:
+        raise bad_arguments(f"--metrics-urls: {error}") from None
+    cacert, cert, key = (
+        options[name] and Path(options[name]).absolute() for name in ("cacert", "cert", "key")
+    )
+    return Settings(
+        Tls(cacert, cert, key, not options["insecure-skip-tls-verify"], options.server_name),
+        metrics_urls,
+        sample_seconds=call.flags["sample"],
+        timeout_seconds=min(options.start_timeout_seconds, _MAX_SAMPLE_SECONDS),
+        hashes=call.given.get("hashes"),
+        has_network=not call.cluster.in_this_thread,
+        sleep=call.cluster.sleep,
+    )
+
+
+def line_of(console: Console, options: Options, mend: Command) -> str:
+    """Returns a command with the user's flags for TLS and login, and its own endpoints."""
+    if not mend.endpoints:
+        return str(mend)
+    values = {flag.long: options[flag.long] for flag in GLOBAL_FLAGS}
+    values |= {"endpoints": list(mend.endpoints), "discovery-srv": "", "discovery-srv-name": ""}
+    # A flag would conflict with the user's variable.
+    words = [word for word in mend.words if word.partition("=")[0][2:] not in options.from_variables]
+    line = command_line(console, Options(values, options.given, options.from_variables), words)
+    return f"ETCDCTL_DISCOVERY_SRV= {line}" if "discovery-srv" in options.from_variables else line
+
+
+def _lines(report: Report) -> Iterator[str]:
+    wrap = partial(textwrap.wrap, width=_WIDTH, break_long_words=False, break_on_hyphens=False)
+    yield report.summary
+    for finding in report.findings:
+        yield f"\n{'Problem' if finding.needs_action else 'Note'}: {finding.sentence}"
+        yield from (f"  - {line}" for line in finding.evidence)
+        yield from wrap(finding.advice, initial_indent="  ", subsequent_indent="  ")
+        yield from (f"    {line}" for line in finding.commands)
+    if report.unchecked:
+        yield "\nNot checked:"
+        for one in report.unchecked:
+            yield from wrap(f"{one}.", initial_indent="  - ", subsequent_indent="    ")
+    problems = sum(finding.needs_action for finding in report.findings)
+    verdict = f"{counted(problems, 'problem')} to mend." if problems else "Nothing needs action."
+    yield f"\n{verdict}" if report.findings or report.unchecked else verdict

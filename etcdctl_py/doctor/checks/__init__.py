@@ -1,0 +1,59 @@
+"""Judges the facts, without I/O. To add a check, write a function with `@check` in one of these modules."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdctl_py.doctor.checks import certificates, data, members, speed
+from etcdctl_py.doctor.checks.common import CHECKS
+from etcdctl_py.doctor.report import Finding, Report, Unchecked
+from etcdctl_py.selection import counted
+from miniraft.gotext import humanize_bytes
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdctl_py.doctor.facts import Facts
+    from etcdctl_py.doctor.report import Command
+
+_MODULES = [module.__name__ for module in (members, certificates, data, speed)]  # causes before effects
+_NOT_IN_A_BACKUP = Unchecked(
+    "Members, leader, quota, free space, disks, peers, elections, hashes, certificates and versions",
+    "they do not apply to files that 'miniraft open' serves; 'du' shows what fills these",
+)
+
+
+def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
+    """Runs all checks. `write` makes a line from a command."""
+    findings, unchecked = [], [*facts.unchecked, *[_NOT_IN_A_BACKUP] * facts.is_backup]
+    for function, on_backups in sorted(CHECKS, key=lambda one: _MODULES.index(one[0].__module__)):
+        for one in function(facts) if on_backups or not facts.is_backup else ():
+            if isinstance(one, Unchecked):
+                unchecked.append(one)
+                continue
+            evidence, commands = tuple(map(_printable, one.evidence)), tuple(map(write, one.commands))
+            sentence, advice = _printable(one.sentence), _printable(one.advice)
+            findings.append(Finding(one.name, one.needs_action, sentence, evidence, advice, commands))
+    return Report(
+        _printable(_summary(facts)),
+        tuple(sorted(findings, key=lambda finding: not finding.needs_action)),
+        tuple(Unchecked(*map(_printable, one)) for one in unchecked),
+    )
+
+
+def _summary(facts: Facts) -> str:
+    if not facts.answering:
+        return "No member gave its status."
+    statuses = [one.status for one in facts.answering]
+    revision = max(status.header.revision for status in statuses)
+    if facts.is_backup:
+        return f"Opened files, at revision {revision}."
+    count = counted(max(len(facts.members), len(statuses)), "member")
+    leader = f"leader {facts.name_of(facts.leader_id)}" if facts.leader_id else "no leader"
+    size = humanize_bytes(max(status.dbSize for status in statuses))
+    return f"Cluster {statuses[0].header.cluster_id:x}: {count}, {leader}, revision {revision}, {size}."
+
+
+def _printable(text: str) -> str:
+    """Escapes control characters: names and messages come from the servers."""
+    return "".join(one if one.isprintable() else ascii(one)[1:-1] for one in text)

@@ -1,0 +1,57 @@
+"""Reads the few metrics that the checks need from Prometheus's text format."""
+
+from __future__ import annotations
+
+import math
+import re
+from contextlib import suppress
+from typing import NamedTuple
+
+_SAMPLE = re.compile(r"^((?:etcd|miniraft|process)_\w+)(?:\{(.*)\})? (\S+)", re.MULTILINE)
+_LABEL = re.compile(r'\b(\w+)="([^"]*)"')  # those that we read are ids, versions and numbers: no escapes
+
+
+class Timings(NamedTuple):
+    """How many operations were timed, and how many of them took longer than some limit."""
+
+    total: int = 0
+    slow: int = 0
+
+    def since(self, earlier: Timings) -> Timings:
+        """Returns those after an earlier reading; none if the member has restarted in between."""
+        found = Timings(self.total - earlier.total, self.slow - earlier.slow)
+        return found if 0 <= found.slow <= found.total else Timings()
+
+    @property
+    def are_mostly_slow(self) -> bool:
+        """Whether the median is above the limit."""
+        return 2 * self.slow > self.total
+
+
+class Metrics:
+    """One reading of a member's /metrics. False if it has none."""
+
+    def __init__(self, text: str = "") -> None:
+        self._samples: dict[str, list[tuple[dict[str, str], float]]] = {}
+        for name, labels, value in _SAMPLE.findall(text):
+            with suppress(ValueError):
+                if math.isfinite(float(value)):
+                    self._samples.setdefault(name, []).append((dict(_LABEL.findall(labels)), float(value)))
+
+    def __bool__(self) -> bool:
+        return bool(self._samples)
+
+    def value(self, name: str, **labels: str) -> float | None:
+        """Returns the first sample with these labels."""
+        samples = self._samples.get(name, ())
+        return next((value for own, value in samples if labels.items() <= own.items()), None)
+
+    def label(self, name: str, label: str) -> str:
+        """Returns the text that a metric such as a version carries in a label, or ""."""
+        return next((own.get(label, "") for own, value in self._samples.get(name, ()) if value), "")
+
+    def timings(self, name: str, limit_seconds: float, **labels: str) -> Timings:
+        """Counts a histogram. The limit must be the bound of a bucket, or nothing is counted."""
+        total = self.value(f"{name}_count", **labels)
+        quick = self.value(f"{name}_bucket", le=str(limit_seconds), **labels)
+        return Timings() if total is None or quick is None else Timings(int(total), int(total - quick))

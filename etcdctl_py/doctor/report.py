@@ -1,0 +1,57 @@
+"""The result of an examination."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Generic, NamedTuple, TypeVar
+
+from etcdctl_py.command_lines import shell_word
+
+Line = TypeVar("Line")
+
+
+class Command(NamedTuple):
+    """A command that mends something."""
+
+    words: tuple[str, ...]
+    endpoints: tuple[str, ...] = ()  # the URLs to send it to; none: it is a program other than etcdctl-py
+
+    def __str__(self) -> str:
+        start = ("etcdctl-py", f"--endpoints={','.join(self.endpoints)}") if self.endpoints else ()
+        return " ".join(map(shell_word, (*start, *self.words)))
+
+
+@dataclass(frozen=True)
+class Finding(Generic[Line]):
+    """One thing that is wrong. A check gives `Command`s, and a report has them as lines of text."""
+
+    name: str
+    needs_action: bool
+    sentence: str
+    evidence: tuple[str, ...]
+    advice: str  # what to do, including what the commands cost and what no command can do
+    commands: tuple[Line, ...] = ()
+
+
+class Unchecked(NamedTuple):
+    """Something that could not be checked."""
+
+    what: str
+    why: str
+
+    def __str__(self) -> str:
+        return f"{self.what}: {self.why}"
+
+
+@dataclass(frozen=True)
+class Report:
+    """What was examined, the findings with those that need action first, and what is unknown."""
+
+    summary: str
+    findings: tuple[Finding[str], ...]
+    unchecked: tuple[Unchecked, ...]
+
+    @property
+    def needs_action(self) -> bool:
+        """Whether any finding does."""
+        return any(finding.needs_action for finding in self.findings)

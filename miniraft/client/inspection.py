@@ -1,0 +1,83 @@
+"""Reads what a member shows outside gRPC: its certificate and its pages, such as /metrics."""
+
+from __future__ import annotations
+
+import http.client
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.certs.contexts import certificates_in
+from miniraft.certs.hosts import CertificateNames
+from miniraft.client.certificates import Pem, make_context, secure
+from miniraft.client.endpoints import connect, uses_tls
+
+if TYPE_CHECKING:
+    import ssl
+    from collections.abc import Callable
+
+    from miniraft.client.certificates import File
+
+MAX_PAGE_BYTES = 16_000_000
+
+
+class Certificate(NamedTuple):
+    """What an operator needs to know of a certificate."""
+
+    begins_unix_seconds: float
+    ends_unix_seconds: float
+    subject: str
+    issuer: str
+    hosts: str  # as a text
+    covers: Callable[[str], bool]  # whether it is for this host
+
+
+def _describe(encoded: bytes) -> Certificate:
+    from cryptography import x509
+
+    try:
+        found = x509.load_der_x509_certificate(encoded)
+    except x509.InvalidVersion as error:
+        raise ValueError(str(error)) from None
+    names = CertificateNames(found)
+    begins, ends = found.not_valid_before_utc.timestamp(), found.not_valid_after_utc.timestamp()
+    return Certificate(begins, ends, found.subject.rfc4514_string(), names.issuer, str(names), names.covers)
+
+
+def certificates_of_file(file: File) -> list[Certificate]:
+    """Returns the certificates that can be read in a PEM file. Raises OSError."""
+    found = []
+    for encoded in certificates_in(file.data if isinstance(file, Pem) else Path(file).read_bytes()):
+        with suppress(ValueError):
+            found.append(_describe(encoded))
+    return found
+
+
+def certificate_at(url: str, timeout_seconds: float, cert: File | None, key: File | None) -> Certificate:
+    """Returns the certificate that a server presents, valid or not; sends it no data.
+
+    Raises OSError and ValueError.
+    """
+    context = make_context(None, cert, key, verify=False)
+    with secure(connect(url, timeout_seconds), url, context, timeout_seconds) as connection:
+        return _describe(connection.getpeercert(binary_form=True) or b"")
+
+
+def read_page(url: str, path: str, timeout_seconds: float, context: Callable[[], ssl.SSLContext]) -> str:
+    """Returns a page of an endpoint. `context` is called if it uses TLS. Raises OSError and ValueError."""
+    host = "localhost" if url.startswith("unix") else url.partition("://")[2]
+    try:
+        with closing(http.client.HTTPConnection(host)) as connection:
+            connection.sock = connect(url, timeout_seconds)
+            if uses_tls(url):
+                connection.sock = secure(connection.sock, url, context(), timeout_seconds)
+            connection.request("GET", path)
+            with connection.getresponse() as response:
+                if response.status != http.HTTPStatus.OK:
+                    raise ValueError(f"HTTP status {response.status}")
+                page = response.read(MAX_PAGE_BYTES + 1)
+    except http.client.HTTPException:
+        raise ValueError("no answer in HTTP/1") from None
+    if len(page) > MAX_PAGE_BYTES:
+        raise ValueError(f"the page has more than {MAX_PAGE_BYTES:,} bytes")
+    return page.decode(errors="replace")

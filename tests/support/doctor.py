@@ -1,0 +1,241 @@
+"""Clusters of etcd or miniraft that a test can harm, examine with `doctor`, and mend as it says."""
+
+import contextlib
+import json
+import queue
+import re
+import shlex
+import shutil
+import socket
+import subprocess
+import sys
+import threading
+import time
+
+from miniraft.client import Client, EtcdError
+from tests.support.etcdctl import run_ours
+from tests.support.free_ports import free_ports
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.processes import launch
+from tests.support.waiting import until
+
+NO_SYNC = "--unsafe-no-fsync"  # so that this machine's disk has no say
+
+
+class Link:
+    """Forwards connections to a port on loopback, as a network that can be slow or hold traffic back."""
+
+    def __init__(self, port, target_port):
+        self.delay_seconds = 0
+        self.holds = lambda _first_bytes: False
+        self._target = ("127.0.0.1", target_port)
+        self._sockets = [socket.create_server(("127.0.0.1", port))]
+        self._is_closed = False
+        _in_thread(self._accept)
+
+    def close(self):
+        self._is_closed = True
+        for one in self._sockets:
+            with contextlib.suppress(OSError):
+                one.shutdown(socket.SHUT_RDWR)
+            one.close()
+
+    def _accept(self):
+        with contextlib.suppress(OSError):
+            while True:
+                near, _ = self._sockets[0].accept()
+                try:
+                    far = socket.create_connection(self._target)
+                except OSError:
+                    near.close()
+                    continue
+                self._sockets += [near, far]
+                first = []
+                for source, sink in ((near, far), (far, near)):
+                    pieces = queue.SimpleQueue()
+                    _in_thread(self._read, source, pieces, first)
+                    _in_thread(self._write, sink, pieces, first)
+
+    def _read(self, source, pieces, first):
+        with contextlib.suppress(OSError):
+            while piece := source.recv(65536):
+                first[:] = first or [piece]
+                pieces.put((time.monotonic() + self.delay_seconds, piece))
+        pieces.put(None)
+
+    def _write(self, sink, pieces, first):
+        with contextlib.suppress(OSError):
+            for due, piece in iter(pieces.get, None):
+                time.sleep(max(due - time.monotonic(), 0))
+                while self.holds(first[0]) and not self._is_closed:
+                    time.sleep(0.05)
+                sink.sendall(piece)
+            sink.shutdown(socket.SHUT_RDWR)
+
+
+def _in_thread(work, *arguments):
+    threading.Thread(target=work, args=arguments, daemon=True).start()
+
+
+class Member:
+    """One member. A test may change its program and flags between two starts."""
+
+    def __init__(self, folder, name, program, flags, certificates, has_link):
+        self.name, self.program, self.flags = name, program, list(flags)
+        self.data, self.log_file = folder / name, folder / f"{name}.log"
+        client_port, peer_port, link_port, self.spare_port = free_ports(4)
+        scheme = "https" if certificates else "http"
+        self.url = f"{scheme}://127.0.0.1:{client_port}"
+        self.peer_url = f"{scheme}://127.0.0.1:{link_port if has_link else peer_port}"
+        self.link = Link(link_port, peer_port) if has_link else None
+        self.process = None
+        self._own_flags = [
+            *(f"--name={name}", f"--data-dir={self.data}", f"--listen-client-urls={self.url}"),
+            *(f"--advertise-client-urls={self.url}", f"--initial-advertise-peer-urls={self.peer_url}"),
+            f"--listen-peer-urls={scheme}://127.0.0.1:{peer_port}",
+        ]
+        for start, role, authority in (("", "server", "ca"), ("peer-", "peer", "peer-ca")) * bool(
+            certificates
+        ):
+            self._own_flags += [
+                f"--{start}cert-file={certificates}/{name}-{role}.crt",
+                f"--{start}key-file={certificates}/{name}-{role}.key",
+                f"--{start}trusted-ca-file={certificates}/{authority}.crt",
+                f"--{start}client-cert-auth",
+            ]
+
+    def start(self):
+        self.process = launch([*self.program, *self._own_flags, *self.flags], self.log_file)
+
+    def kill(self):
+        if self.process is not None:
+            self.process.kill()
+            self.process.wait()
+            self.process = None
+
+
+class Patient:
+    """A cluster. `flags` are for every member; `certificates` is a folder that miniraft-certs has filled."""
+
+    def __init__(self, folder, program, count, *flags, certificates=None, links=False, syncs=False):
+        self._member = lambda name: Member(
+            folder, name, program, (*flags, *[NO_SYNC] * (not syncs)), certificates, links
+        )
+        self.members = [self._member(f"n{number + 1}") for number in range(count)]
+        listed = ",".join(f"{one.name}={one.peer_url}" for one in self.members)
+        for one in self.members:
+            one.flags.append(f"--initial-cluster={listed}")
+        names = {"cacert": "ca.crt", "cert": "client.crt", "key": "client.key"} if certificates else {}
+        files = {flag: certificates / name for flag, name in names.items()}
+        self.flags = [f"--{flag}={path}" for flag, path in files.items()]
+        self.environment = {}
+        self.client = Client([one.url for one in self.members], timeout=PATIENCE_SECONDS, **files)
+
+    def __enter__(self):
+        try:
+            for one in self.members:
+                one.start()
+            self.wait_serving()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        self.client.close()
+        for one in self.members:
+            one.kill()
+            if one.link:
+                one.link.close()
+
+    def wait_serving(self, *members):
+        for one in members or self.members:
+            until(lambda one=one: self._serves(one), lambda one=one: one.log_file.read_text()[-2000:])
+
+    def _serves(self, member):
+        with contextlib.suppress(EtcdError):
+            return self.client.at(member.url).within(2).get_range("a") is not None
+        return False
+
+    def status(self, member):
+        return self.client.at(member.url).maintenance.status()
+
+    def by_role(self):
+        """Returns the members, the leader first."""
+        self.wait_serving()
+        ids = {one: self.status(one).member_id for one in self.members}
+        leader_id = until(lambda: self.status(self.members[0]).leader, "a leader")
+        return sorted(self.members, key=lambda one: ids[one] != leader_id)
+
+    def restart(self, *members):
+        for one in members:
+            one.kill()
+            one.start()
+            self.wait_serving(one)
+
+    def new_member(self, name):
+        self.members.append(self._member(name))
+        return self.members[-1]
+
+    def join(self, member, printed):
+        """Starts a member empty, with the settings that `member add` has printed."""
+        member.kill()
+        shutil.rmtree(member.data, ignore_errors=True)
+        for name, value in re.findall(r'^ETCD_(\w+)="(.*)"$', printed, re.MULTILINE):
+            member.flags.append(f"--{name.lower().replace('_', '-')}={value}")
+        member.start()
+
+    def run(self, *words, at=None):
+        """Runs etcdctl-py with the URLs `at`, or with those of all members."""
+        urls = ",".join(at or [one.url for one in self.members])
+        return run_ours(f"--endpoints={urls}", *self.flags, *words, environment=self.environment)
+
+    def examine(self, *flags, at=None, timeout_seconds=PATIENCE_SECONDS):
+        """Returns the report, with its findings by name."""
+        timeouts = (f"--command-timeout={timeout_seconds}s", f"--dial-timeout={timeout_seconds}s")
+        outcome = self.run("doctor", "-w=json", "--sample=0s", *timeouts, *flags, at=at)
+        assert outcome.out, outcome.error_text
+        report = json.loads(outcome.out)
+        assert (
+            outcome.code == report["needs_action"] == any(one["needs_action"] for one in report["findings"])
+        )
+        return report | {"findings": {one["name"]: one for one in report["findings"]}}
+
+    def wait_for(self, *names, flags=(), at=None, patience_seconds=PATIENCE_SECONDS):
+        """Waits until the cluster is in the state that has exactly these findings, and returns them."""
+        reports = []
+
+        def has_them():
+            reports.append(self.examine(*flags, at=at, timeout_seconds=1))
+            return set(reports[-1]["findings"]) == set(names)
+
+        until(has_them, lambda: json.dumps(reports[-1], indent=1), patience_seconds)
+        return reports[-1]["findings"]
+
+    def follow(self, finding):
+        """Runs the commands of a finding, and returns what the last one printed."""
+        assert finding["commands"]
+        return [self.run_line(line) for line in finding["commands"]][-1]
+
+    def run_line(self, line):
+        program, *words = shlex.split(line)
+        if program == "miniraft-certs":
+            return make_certificates(*words)
+        assert program == "etcdctl-py"
+        outcomes = []
+
+        def is_accepted():  # members must have been connected for five seconds before their list changes
+            outcomes.append(run_ours(*words, environment=self.environment))
+            return "unhealthy cluster" not in outcomes[-1].error_text
+
+        until(is_accepted, line)
+        assert outcomes[-1].code == 0, f"{line}: {outcomes[-1].error_text}"
+        return outcomes[-1].out.decode()
+
+
+def make_certificates(*words):
+    """Runs miniraft-certs."""
+    command = [sys.executable, "-m", "miniraft.certs", *words]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
