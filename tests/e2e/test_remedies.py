@@ -56,16 +56,18 @@ class Operator:
             member.kill()
 
     def etcdctl(self, contact, *words):
-        """Repeats a command until it works: a change of members is refused just after another."""
+        """Runs a command. Only the refusal of a change of members just after another is waited out."""
         command = [sys.executable, "-m", "etcdctl_py", f"--endpoints={contact.client}", *words]
-        done = []
+        command.append(f"--command-timeout={PATIENCE_SECONDS:g}s")
+        retry_until(contact.status, f"{contact.name} serves")
 
-        def works():
-            done.append(subprocess.run(command, capture_output=True, text=True, cwd=self.folder))
-            return done[-1].returncode == 0
+        def unless_too_early():
+            done = subprocess.run(command, capture_output=True, text=True, cwd=self.folder)
+            return None if "etcdserver: unhealthy cluster" in done.stderr else done
 
-        until(works, lambda: f"{words}: {done[-1].stderr}")
-        return done[-1].stdout
+        done = until(unless_too_early, "the members have been connected for long enough")
+        assert done.returncode == 0, f"{words}: {done.stderr}"
+        return done.stdout
 
     def restore(self, *members):
         for member in members:
