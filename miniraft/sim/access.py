@@ -4,10 +4,11 @@ A call that succeeds must be allowed by the model's users and roles after some e
 
 - for every call, no older than what the cluster had committed when the member's process started, or than what
   the member had applied when the call began;
-- for writes and linearizable reads, also no older than what any client had observed (`answers.py`).
+- for writes, linearizable reads, logins, compactions and changes of members, users and roles, also no older
+  than what any client had observed (for keys, `answers.py` checks that).
 
 So, as in etcd, a member that lags or is partitioned may judge serializable reads, new watches and
-administration by the rules that it knows, and a watch that is running is not judged again.
+maintenance by the rules that it knows, and a watch that is running is not judged again.
 """
 
 from __future__ import annotations
@@ -25,7 +26,9 @@ if TYPE_CHECKING:
     from miniraft.sim.users import Users
 
 _FOR_KEYS = (rpc.RangeRequest, rpc.PutRequest, rpc.DeleteRangeRequest, rpc.TxnRequest)
-_FOR_ROOT = ("Auth", "Compaction", "Defragment", "Member", "MoveLeader")  # by the start of the request's name
+# By the start of the request's name
+_NEVER_BY_OLD_RULES = ("Auth", "Compaction", "Member")
+_FOR_ROOT = (*_NEVER_BY_OLD_RULES, "Defragment", "MoveLeader")
 
 
 class AccessChecker(Observer):
@@ -39,9 +42,11 @@ class AccessChecker(Observer):
         """Records what the member has to know before it serves."""
         self._committed_at_start[server] = self._model.last_index
 
-    def oldest_rules(self, server: SimServer) -> int:
+    def oldest_rules(self, server: SimServer, request: object, observed_index: int) -> int:
         """Returns the oldest entry whose rules may judge a call that begins now."""
-        return max(self._committed_at_start.get(server, 0), server.applied_index)
+        oldest = max(self._committed_at_start.get(server, 0), server.applied_index)
+        is_strict = type(request).__name__.startswith(_NEVER_BY_OLD_RULES)
+        return max(oldest, observed_index) if is_strict else oldest
 
     def check_allowed(self, call: object, user: str, request: Any, oldest: int) -> None:
         """Checks a call that has succeeded. `user` is empty for an anonymous client."""

@@ -23,16 +23,16 @@ if TYPE_CHECKING:
 
 _PAUSE_US = (100_000, 1_000_000)
 _TIMEOUT_US = 1_000_000
-_CHANGE_PAUSE_US = (20_000, 500_000)
+_CHANGE_PAUSE_US = (20_000, 300_000)
 _RETRY_US = (50_000, 200_000)
-_DOWN_MS = (100, 700)
+_DOWN_MS = (300, 700)
 _RESTRICTIONS = (
     rpc.AuthEnableRequest,
     rpc.AuthUserDeleteRequest,
     rpc.AuthUserRevokeRoleRequest,
     rpc.AuthRoleRevokePermissionRequest,
 )
-_MISSED_SHARE = 0.5  # of restrictions: a follower is taken down just before
+_MISSED_SHARE = 0.8  # of restrictions: a follower is taken down just before
 _USERS = ("alice", "bob")
 _ROLES = ("staff", "guests")
 _RANGES = ((b"key", b"kez"), (b"key0", b""), (b"key0", b"key2"), (b"key1", b"key4"), (b"a", b"\0"))

@@ -33,8 +33,8 @@ if TYPE_CHECKING:
     from miniraft.sim.world import World
 
 _BRIEF_MS = (0, 30)
-_ISOLATION_MS = (400, 2_500)
-_DURING_CHANGE_MS = (700, 1_200)
+_ISOLATION_MS = (600, 1_500)
+_DURING_CHANGE_MS = (700, 1_000)
 
 
 class AimedFaults(Observer):
@@ -46,6 +46,7 @@ class AimedFaults(Observer):
         self._random = random
         self._faults = faults
         self._awaits_append = self._awaits_forwarding = False
+        self._quiet_until_us = 0  # so that the cluster makes progress between two faults
 
     def start(self) -> None:
         """Starts to watch the servers."""
@@ -67,15 +68,21 @@ class AimedFaults(Observer):
                     self._soon(partial(self._random.choice((self._faults.crash, self._depose)), server))
                 if chance() < options.echo_share and not self._faults.is_healed:
                     self._world.network.echo(server.member_id)
-        if self._awaits_append and server.leads and effects.persist is not None and effects.persist.entries:
-            self._awaits_append = False
-            self._soon(partial(self._depose, server))
-        if self._awaits_forwarding and any(isinstance(one, ForwardProposals) for one in effects.messages):
-            self._awaits_forwarding = False
-            self._soon(partial(self._deafen, server))
+        if self._world.scheduler.now_us >= self._quiet_until_us:
+            self._ambush(server, effects)
         has_changed = effects.membership_changed and member.cluster.members()
         if has_changed and chance() < options.after_change_share:
             self._soon(partial(self._disturb_change, server))
+
+    def _ambush(self, server: SimServer, effects: Effects) -> None:
+        if self._awaits_append and server.leads and effects.persist is not None and effects.persist.entries:
+            self._awaits_append, fault = False, self._depose
+        elif self._awaits_forwarding and any(isinstance(one, ForwardProposals) for one in effects.messages):
+            self._awaits_forwarding, fault = False, self._deafen
+        else:
+            return
+        self._quiet_until_us = self._world.scheduler.now_us + _ISOLATION_MS[1] * 1000
+        self._soon(partial(fault, server))
 
     def _soon(self, fault: Callable[[], None]) -> None:
         """Injects a fault before, between or just after the batch's sync and the delivery of its messages."""
@@ -87,22 +94,22 @@ class AimedFaults(Observer):
         latest_us = self._options.sync_us[1] + self._options.delay_us[1]
         self._world.scheduler.after(int(latest_us * self._random.random() ** 2), inject)
 
-    def _depose(self, leader: SimServer) -> None:
+    def _depose(self, server: SimServer) -> None:
         """The followers see their connections close, and elect another before the leader misses them."""
-        others = [server.member_id for server in self._world.servers if server is not leader]
+        others = [other.member_id for other in self._world.servers if other is not server]
         self._random.shuffle(others)
-        minority = {leader.member_id}
+        minority = {server.member_id}
         if len(others) >= 4 and self._random.random() < 0.7:  # it still gets replies, but too few
             minority.add(others.pop())
         for other in others:
-            self._world.network.close(leader.member_id, to=other)
+            self._world.network.close(server.member_id, to=other)
         if self._random.random() < 0.3:
-            self._faults.pause(leader, _ISOLATION_MS)
+            self._faults.pause(server, _ISOLATION_MS)
         else:
             self._faults.isolate(minority, _ISOLATION_MS)
 
-    def _deafen(self, follower: SimServer) -> None:
-        self._faults.isolate({follower.member_id}, _ISOLATION_MS, out_of=False)
+    def _deafen(self, server: SimServer) -> None:
+        self._faults.isolate({server.member_id}, _ISOLATION_MS, out_of=False)
         self._faults.transfer()
 
     def _disturb_change(self, server: SimServer) -> None:
@@ -115,9 +122,13 @@ class AimedFaults(Observer):
 
     def before_change(self, asked: SimServer, request: ChangeRequest) -> bool:
         """May isolate the member that a change is about, and a bystander. Returns whether it did."""
-        if self._faults.is_healed or self._random.random() >= self._options.before_change_share:
+        now_us, subject = self._world.scheduler.now_us, getattr(request, "ID", 0)
+        if self._faults.is_healed or now_us < self._quiet_until_us:
             return False
-        subject = getattr(request, "ID", 0)
+        if subject in self._world.all_servers and not self._world.all_servers[subject].is_serving:
+            return False  # a learner would never get in sync
+        if self._random.random() >= self._options.before_change_share:
+            return False
         others = [server.member_id for server in self._world.servers if server is not asked]
         bystanders = [other for other in others if other != subject]
         victims = {subject} if subject in others else set()
@@ -126,5 +137,6 @@ class AimedFaults(Observer):
         elif not isinstance(request, MemberRemoveRequest) and len(bystanders) > 1:
             victims.add(self._random.choice(bystanders))
         if victims:
+            self._quiet_until_us = now_us + _DURING_CHANGE_MS[1] * 1000
             self._faults.isolate(victims, _DURING_CHANGE_MS)
         return bool(victims)

@@ -114,7 +114,7 @@ class AnswerChecker:
             expected_error,
             self.observed_index,
             server.applied_index,
-            self._access.oldest_rules(server),
+            self._access.oldest_rules(server, request, self.observed_index),
             reported,
             floor,
         )

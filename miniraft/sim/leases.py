@@ -202,7 +202,7 @@ class LeaseClients:
         renewals = self._random.choice((0, 1, 3, 10))
         while renewals and await self._clients.pause(ttl_seconds * 100_000, ttl_seconds * 600_000):
             started_us = self._clients.world.scheduler.now_us
-            while (response := await self._renew(lease_id, server)) is None:
+            while (response := await self.renew(lease_id, server)) is None:
                 if not await self._clients.pause(*_RETRY_US):
                     return
                 server = self._random.choice(self._clients.world.servers)
@@ -215,7 +215,7 @@ class LeaseClients:
             if self._random.random() < 0.2:
                 await self._check_time_to_live(lease_id)
 
-    async def _renew(self, lease_id: int, server: SimServer) -> LeaseKeepAliveResponse | None:
+    async def renew(self, lease_id: int, server: SimServer) -> LeaseKeepAliveResponse | None:
         """Renews a lease once. Returns the response, or None after an error or a timeout."""
         deposed_term = self._checker.deposed_term(server)
         stream = self._clients.open(_KEEP_ALIVE, server)

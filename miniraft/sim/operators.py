@@ -79,7 +79,8 @@ class Operators:
             if request is not None:
                 self.pending_requests += 1
                 if self.before_change(server, request):
-                    await self._clients.pause(*self._world.options.probe_interval_us)
+                    noticed_us = self._world.options.probe_interval_us[1]
+                    await self._clients.pause(noticed_us, noticed_us)
                 timeout_us = self._random.randint(*_TIMEOUT_US)
                 answer = await self._clients.ask(request, server, timeout_us=timeout_us)
                 self.pending_requests -= 1

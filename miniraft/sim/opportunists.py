@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from miniraft.member.member import Member
     from miniraft.sim.access import AccessChecker
     from miniraft.sim.clients import Clients
+    from miniraft.sim.leases import LeaseClients
     from miniraft.sim.server import SimServer
 
 _TIMEOUT_US = 3_000_000
@@ -28,9 +29,10 @@ _PAUSE_US = (50_000, 500_000)
 
 
 class Opportunists(Observer):
-    """Reads at a leader that has been replaced, and tries every user at a member that has just returned."""
+    """Reads and renews at a leader that has been replaced, and tries every user at a member that is back."""
 
-    def __init__(self, clients: Clients, access: AccessChecker) -> None:
+    def __init__(self, clients: Clients, leases: LeaseClients, access: AccessChecker) -> None:
+        self._leases = leases
         self._clients = clients
         self._world = clients.world
         self._random = clients.random
@@ -51,13 +53,13 @@ class Opportunists(Observer):
             return
         later = self._world.scheduler.after
         if any(isinstance(seen, LeaderElected) for seen in effects.observations):
-            later(0, lambda: self._clients.start(self._read_at_old_leaders(server)))
+            later(0, lambda: self._clients.start(self._call_old_leaders(server)))
         if self._visitors and server.is_serving and self._visited.get(server) != server.incarnation:
             self._visited[server] = server.incarnation
-            for user in self._visitors:
+            for user in 2 * self._visitors:
                 later(0, partial(self._visit, server, user))
 
-    async def _read_at_old_leaders(self, leader: SimServer) -> None:
+    async def _call_old_leaders(self, leader: SimServer) -> None:
         clients = self._clients
         old = [server for server in self._world.servers if server.leads and server is not leader]
         if old:
@@ -65,6 +67,7 @@ class Opportunists(Observer):
             await clients.ask(put, leader, timeout_us=_TIMEOUT_US)
             for server in old:
                 clients.start(clients.ask(rpc.RangeRequest(key=b"key0"), server, timeout_us=_TIMEOUT_US))
+                clients.start(self._leases.renew(1, server))
 
     # Calls that a member authorizes by itself, outside the log ----------------------------------
     async def _visit_at_random(self) -> None:
@@ -87,7 +90,8 @@ class Opportunists(Observer):
         self._clients.start(call)
 
     async def _watch(self, server: SimServer, user: str, request: rpc.WatchCreateRequest) -> None:
-        known_as, oldest = self._clients.known_as(user), self._access.oldest_rules(server)
+        known_as = self._clients.known_as(user)
+        oldest = self._access.oldest_rules(server, request, self._clients.checker.observed_index)
         stream = self._clients.open(WATCH, server, user=user)
         stream.send(rpc.WatchRequest(create_request=request))
         self._world.scheduler.after(_TIMEOUT_US, stream.close)

@@ -103,7 +103,7 @@ class Simulation:
         self.watch_clients.start()
         self.operators.start()
         Administrators(self.clients, self.faults).start()
-        Opportunists(self.clients, self.access).start()
+        Opportunists(self.clients, lease_clients, self.access).start()
         self.faults.start()
         aimed = AimedFaults(self.world, self._random("aimed faults"), self.faults)
         self.operators.before_change = aimed.before_change

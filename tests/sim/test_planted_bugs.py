@@ -275,7 +275,8 @@ def test_store_that_loses_a_change_in_its_commit(monkeypatch):
 
 
 def test_applied_index_that_is_not_in_the_commit(monkeypatch):
-    store_position = committed.store_position
+    store_index, store_position = committed.store_index, committed.store_position
+    monkeypatch.setattr(committed, "store_index", lambda store, index: store_index(store, index - 1))
     monkeypatch.setattr(
         committed, "store_position", lambda store, index, term: store_position(store, max(index - 1, 1), term)
     )

@@ -45,14 +45,7 @@ def test_renewing_without_confirming_leadership(monkeypatch):
             self._log_renewals()
 
     monkeypatch.setattr(PrimaryLessor, "answer", answer)
-    cut_off = Options(
-        safety_ms=20_000,
-        check_quorum=False,
-        isolated_leader_rate=0.3,
-        crash_rate=0,
-        lease_clients=15,
-        clients=0,
-    )
+    cut_off = Options(check_quorum=False, after_append_rate=1, crash_rate=0, clients=1)
     expect_violation("as a deposed leader", cut_off)
 
 

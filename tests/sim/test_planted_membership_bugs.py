@@ -165,7 +165,8 @@ def test_promoting_a_member_at_the_cost_of_the_quorum(monkeypatch):
         safety_ms=15_000,
         strict_share=0.7,
         clients=1,
-        before_change_share=0.6,
+        operators=1,
+        before_change_share=0.7,
         operator_think_us=(100_000, 500_000),
     )
     expect_violation("accepts the change PROMOTE", cut_off)
