@@ -6,7 +6,8 @@ Just after
 - a leader is elected, it receives late duplicates of messages from earlier terms;
 - a leader appends entries, it is isolated or paused with them, and the others soon elect a successor;
 - a follower forwards proposals, it hears nothing more, while they are committed and the leader changes;
-- a member applies a membership change, it crashes, or it or another member is isolated.
+- a member applies a membership change, it crashes, or it or another member is isolated;
+- a member starts on an old copy, another is isolated, so that a majority would need the copy.
 
 And just before an operator requests a membership change, members that it depends on are isolated.
 """
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
 
 _BRIEF_MS = (0, 30)
 _ISOLATION_MS = (600, 1_500)
+_UNTIL_RECOGNISED_US = (0, 300_000)
 _DURING_CHANGE_MS = (700, 1_000)
 
 
@@ -73,6 +75,15 @@ class AimedFaults(Observer):
         has_changed = effects.membership_changed and member.cluster.members()
         if has_changed and chance() < options.after_change_share:
             self._soon(partial(self._disturb_change, server))
+
+    def started(self, server: SimServer, recovered: object) -> None:  # noqa: ARG002 (see Observer)
+        """Schedules the fault for an old copy."""
+        others = [other for other in self._world.servers if other is not server]
+        if server.is_behind and others and self._random.random() < self._options.after_rollback_share:
+            fault = partial(self._depose, self._random.choice(others))
+            self._world.scheduler.after(
+                self._random.randint(*_UNTIL_RECOGNISED_US), partial(self._soon, fault)
+            )
 
     def _ambush(self, server: SimServer, effects: Effects) -> None:
         if self._awaits_append and server.leads and effects.persist is not None and effects.persist.entries:
@@ -132,7 +143,7 @@ class AimedFaults(Observer):
         others = [server.member_id for server in self._world.servers if server is not asked]
         bystanders = [other for other in others if other != subject]
         victims = {subject} if subject in others else set()
-        if isinstance(request, MemberRemoveRequest) and bystanders and self._random.random() < 0.5:
+        if isinstance(request, MemberRemoveRequest) and bystanders and self._random.random() < 0.3:
             victims = {self._random.choice(bystanders)}
         elif not isinstance(request, MemberRemoveRequest) and len(bystanders) > 1:
             victims.add(self._random.choice(bystanders))

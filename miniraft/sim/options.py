@@ -46,6 +46,7 @@ class Options:
     clients: int = 6
     keys: int = 5
     think_us: tuple[int, int] = (1_000, 30_000)  # between two requests of one client
+    compaction_share: float = 0.02  # of requests; a compaction hides what a slow watch has missed
     timeout_us: int = 1_500_000  # the mean for one request
     patient_share: float = 0.1  # requests whose client waits long enough for any answer
     lease_clients: int = 3
@@ -81,6 +82,7 @@ class Options:
     after_vote_share: float = 0.0
     after_election_share: float = 0.0
     after_change_share: float = 0.0
+    after_rollback_share: float = 0.0
     before_change_share: float = 0.0
     echo_share: float = 0.0  # new leaders that receive duplicates of old messages
     after_append_rate: float = 0.0
@@ -134,6 +136,7 @@ _USUAL = {  # how frequent each fault is, on average, in a run that has it
     "after_election_share": 0.15,
     "after_change_share": 0.1,
     "before_change_share": 0.2,
+    "after_rollback_share": 0.5,
     "echo_share": 0.5,
     "after_append_rate": 0.2,
     "after_forwarding_rate": 0.2,
@@ -198,6 +201,7 @@ _THEMES: dict[str, dict[str, tuple[Any, ...]]] = {
         "keys": (3, 10),
         "watch_clients": (4,),
         "watch_pause_us": (50_000,),
+        "compaction_share": (0.0,),
         "think_us": ((500, 40_000),),
         "max_inflight_appends": (256,),
         "after_vote_share": (0.0, 0.3),
@@ -212,6 +216,9 @@ _THEMES: dict[str, dict[str, tuple[Any, ...]]] = {
         "strict_share": (0.7, 1.0),
         "operators": (1,),  # another would make the change before the isolation is noticed
         "before_change_share": (0.7,),
+        "clients": (1,),
+        "think_us": ((300_000, 1_500_000),),  # an isolated learner stays in sync
+        "users": ((),),
         "lease_clients": (0,),
     },
     "lagging followers": {
@@ -235,14 +242,17 @@ _THEMES: dict[str, dict[str, tuple[Any, ...]]] = {
         "safety_ms": (6_000,),
         "users": ((), USERS),
         "strict_share": (0.0,),
+        "operators": (1,),
         "before_change_share": (0.8,),
         "accept_removed_peers": (True,),
         "pre_vote": (True,),
     },
     "wrong directories, bad disks": {
         "nodes": _SEVERAL,
+        "delay_us": _FAST_NETWORK,
         "safety_ms": (12_000,),
         "mix_up_rate": (1.0, 2.0),
+        "after_rollback_share": (1.0,),
         "fault_ms": ((500, 1_500),),
         "bit_flip_rate": (0.0, 0.0, 0.1),
         "value_damage_rate": (0.0, 0.2),
@@ -292,6 +302,7 @@ def _draw_sizes_and_clients(random: Random) -> Options:
         clients=random.randrange(2, 7),
         keys=random.choice((1, 3, 3, 10, 10, 200)),
         think_us=(500, random.choice((40_000, 100_000, 200_000))),
+        compaction_share=random.choice((0.0, 0.02, 0.02)),
         timeout_us=random.choice((300_000, 1_500_000)),
         patient_share=random.choice((0.02, 0.1)),
         lease_clients=random.choice((0, 0, 3)),

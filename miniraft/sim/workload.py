@@ -49,8 +49,9 @@ class Workload:
     async def _use_keys(self) -> None:
         user = self._random.choice(self._options.users or ("root",))
         draws = (self._put, self._delete, self._txn, self._get, self._list, self._read_txn, self._compaction)
+        weights = (35, 8, 15, 20, 14, 3, 100 * self._options.compaction_share)
         while await self._clients.pause(*self._options.think_us):
-            request: Message = self._random.choices(draws, (35, 8, 15, 20, 14, 3, 2))[0]()
+            request: Message = self._random.choices(draws, weights)[0]()
             expected_error = ""
             if self._random.random() < _INVALID_SHARE:
                 request, expected_error = self._invalid_request()

@@ -1,6 +1,6 @@
 """Runs of the simulator in which a planted bug has to be found.
 
-A test in `test_planted_*.py` takes only `monkeypatch`, plants its bug, and ends with `expect_violation`.
+In `test_planted_*.py`, a test that takes `monkeypatch` plants one bug, and ends with `expect_violation`.
 `strength.py` relies on that: it plants the same bugs, and looks for them with the default options.
 """
 

@@ -9,6 +9,7 @@ import importlib
 import sys
 from concurrent.futures import ProcessPoolExecutor
 from functools import cache, partial
+from inspect import signature
 from itertools import islice
 from pathlib import Path
 from statistics import median_high
@@ -29,7 +30,7 @@ def planted_bugs():
         name.removeprefix("test_"): test
         for module in modules
         for name, test in vars(module).items()
-        if name.startswith("test_")
+        if name.startswith("test_") and "monkeypatch" in signature(test).parameters
     }
 
 

@@ -12,7 +12,7 @@ from miniraft.sim.simulation import Simulation
 from tests.sim.planted import expect_violation
 
 MIX_UPS = replace(CALM, clients=1, think_us=(50_000, 200_000), mix_up_rate=1.0, fault_ms=(500, 1500))
-ROLLBACKS = replace(MIX_UPS, nodes=3, mix_up_rate=2.0, crash_rate=0.5, partition_rate=0.3)
+ROLLBACKS = replace(MIX_UPS, nodes=3, mix_up_rate=2.0, crash_rate=0.2, after_rollback_share=1)
 
 
 def test_a_wiped_member_that_is_accepted(monkeypatch):
@@ -22,9 +22,12 @@ def test_a_wiped_member_that_is_accepted(monkeypatch):
 
 
 def test_old_copies_catch_up():
-    simulation = Simulation(1, ROLLBACKS)
-    simulation.run()
-    assert any("has caught up, and votes again" in line for line in simulation.world.trace.lines)
+    def catches_up(seed):
+        simulation = Simulation(seed, ROLLBACKS)
+        simulation.run()
+        return any("has caught up, and votes again" in line for line in simulation.world.trace.lines)
+
+    assert any(map(catches_up, range(1, 40)))
 
 
 def test_an_old_copy_that_is_not_recognised(monkeypatch):

@@ -166,6 +166,7 @@ def test_promoting_a_member_at_the_cost_of_the_quorum(monkeypatch):
         strict_share=0.7,
         clients=1,
         operators=1,
+        think_us=(300_000, 1_500_000),
         before_change_share=0.7,
         operator_think_us=(100_000, 500_000),
     )

@@ -12,7 +12,7 @@ from miniraft.storage.watch.stream import Notice, WatcherState, WatchStream
 from tests.sim.planted import expect_violation
 
 WATCHED = Options(safety_ms=6_000, watch_clients=6, keys=3, snapshot_count=40, catchup_entries=1)
-PAUSING = replace(WATCHED, watch_clients=12, watch_pause_us=50_000)
+PAUSING = replace(WATCHED, watch_clients=12, watch_pause_us=50_000, compaction_share=0)
 
 
 def test_skipping_a_revision_when_a_watch_resumes(monkeypatch):
