@@ -7,7 +7,7 @@ Just after
 - a leader appends entries, it is isolated or paused with them, and the others soon elect a successor;
 - a follower forwards proposals, it hears nothing more, while they are committed and the leader changes;
 - a member applies a membership change, it crashes, or it or another member is isolated;
-- a member starts on an old copy, another is isolated, so that a majority would need the copy.
+- a member is rolled back to an old copy, others are isolated, so that a majority would need the copy.
 
 And just before an operator requests a membership change, members that it depends on are isolated.
 """
@@ -17,7 +17,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from miniraft.pb.rpc_pb2 import MemberRemoveRequest
+from miniraft.pb.rpc_pb2 import MemberRemoveRequest, MemberUpdateRequest
 from miniraft.raft.message import ForwardProposals
 from miniraft.raft.observation import LeaderElected, VoteCast
 from miniraft.sim.world import Observer
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 _BRIEF_MS = (0, 30)
 _ISOLATION_MS = (600, 1_500)
-_UNTIL_RECOGNISED_US = (0, 300_000)
+_UNTIL_COPY_RUNS_MS = (900, 1_400)
 _DURING_CHANGE_MS = (700, 1_000)
 
 
@@ -76,14 +76,17 @@ class AimedFaults(Observer):
         if has_changed and chance() < options.after_change_share:
             self._soon(partial(self._disturb_change, server))
 
-    def started(self, server: SimServer, recovered: object) -> None:  # noqa: ARG002 (see Observer)
-        """Schedules the fault for an old copy."""
+    def rolled_back(self, server: SimServer) -> None:
+        """Makes the others need an old copy for their next commit, or for an election."""
+        if self._random.random() >= self._options.after_rollback_share:
+            return
         others = [other for other in self._world.servers if other is not server]
-        if server.is_behind and others and self._random.random() < self._options.after_rollback_share:
-            fault = partial(self._depose, self._random.choice(others))
-            self._world.scheduler.after(
-                self._random.randint(*_UNTIL_RECOGNISED_US), partial(self._soon, fault)
-            )
+        followers = [other.member_id for other in others if not other.leads]
+        self._faults.isolate(followers[: len(others) // 2], _UNTIL_COPY_RUNS_MS)
+        if self._random.random() < 0.5:
+            leader = max(others, key=lambda other: other.leads)
+            delay_us = self._random.randint(*_UNTIL_COPY_RUNS_MS) * 1000
+            self._world.scheduler.after(delay_us, partial(self._soon, partial(self._depose, leader)))
 
     def _ambush(self, server: SimServer, effects: Effects) -> None:
         if self._awaits_append and server.leads and effects.persist is not None and effects.persist.entries:
@@ -134,9 +137,14 @@ class AimedFaults(Observer):
     def before_change(self, asked: SimServer, request: ChangeRequest) -> bool:
         """May isolate the member that a change is about, and a bystander. Returns whether it did."""
         now_us, subject = self._world.scheduler.now_us, getattr(request, "ID", 0)
-        if self._faults.is_healed or now_us < self._quiet_until_us:
+        if (
+            self._faults.is_healed
+            or now_us < self._quiet_until_us
+            or isinstance(request, MemberUpdateRequest)
+        ):
             return False
-        if subject in self._world.all_servers and not self._world.all_servers[subject].is_serving:
+        about = self._world.all_servers.get(subject, asked)
+        if not about.is_serving or about.applied_index < asked.applied_index:
             return False  # a learner would never get in sync
         if self._random.random() >= self._options.before_change_share:
             return False

@@ -132,7 +132,8 @@ class Operators:
         return None
 
     def _addition(self) -> ChangeRequest:
-        return MemberAddRequest(peerURLs=[self._free_url()], isLearner=self._random.random() < 0.5)
+        is_learner = self._random.random() < self._world.options.learner_share
+        return MemberAddRequest(peerURLs=[self._free_url()], isLearner=is_learner)
 
     def _replacement(self, voters: Sequence[MemberInfo]) -> ChangeRequest:
         """Starts to replace a voter: adds the new one, or removes (and maybe destroys) the old one."""

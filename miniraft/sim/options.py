@@ -58,6 +58,7 @@ class Options:
     # Membership
     operators: int = 0  # clients that change the membership
     operator_think_us: tuple[int, int] = (20_000, 1_500_000)  # between two requests of one operator
+    learner_share: float = 0.5  # of added members
     strict_share: float = 0.5  # members that run with --strict-reconfig-check
     accept_removed_peers: bool = False  # messages from removed members reach Raft
     # Faults
@@ -211,14 +212,11 @@ _THEMES: dict[str, dict[str, tuple[Any, ...]]] = {
     },
     "membership with a fragile quorum": _BUSY_OPERATORS
     | {
-        "nodes": (1, 1, 3, 3),
+        "nodes": (3,),
         "safety_ms": (12_000,),  # a connection counts as healthy after five seconds
         "strict_share": (0.7, 1.0),
         "operators": (1,),  # another would make the change before the isolation is noticed
         "before_change_share": (0.7,),
-        "clients": (1,),
-        "think_us": ((300_000, 1_500_000),),  # an isolated learner stays in sync
-        "users": ((),),
         "lease_clients": (0,),
     },
     "lagging followers": {
@@ -259,6 +257,18 @@ _THEMES: dict[str, dict[str, tuple[Any, ...]]] = {
         "clients": (1, 2),
         "think_us": ((20_000, 200_000),),
         "operators": (0,),
+    },
+    "a lone member grows by learners": _BUSY_OPERATORS
+    | {
+        "nodes": (1,),
+        "safety_ms": (5_000,),
+        "operators": (1,),
+        "learner_share": (1.0,),
+        "strict_share": (1.0,),
+        "before_change_share": (1.0,),
+        "clients": (0,),  # so that an isolated learner stays in sync
+        "lease_clients": (0,),
+        "users": ((),),
     },
 }
 

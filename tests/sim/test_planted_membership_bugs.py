@@ -162,13 +162,12 @@ def test_promoting_a_member_at_the_cost_of_the_quorum(monkeypatch):
     cut_off = replace(
         CALM,
         nodes=1,
-        safety_ms=15_000,
-        strict_share=0.7,
-        clients=1,
+        safety_ms=5_000,
+        clients=0,
         operators=1,
-        think_us=(300_000, 1_500_000),
-        before_change_share=0.7,
-        operator_think_us=(100_000, 500_000),
+        learner_share=1,
+        strict_share=1,
+        before_change_share=1,
     )
     expect_violation("accepts the change PROMOTE", cut_off)
 
