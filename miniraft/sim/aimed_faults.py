@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 _BRIEF_MS = (0, 30)
 _ISOLATION_MS = (600, 1_500)
-_UNTIL_COPY_RUNS_MS = (900, 1_400)
+_UNTIL_COPY_VOTES_MS = (2_000, 2_500)
 _DURING_CHANGE_MS = (700, 1_000)
 
 
@@ -80,13 +80,8 @@ class AimedFaults(Observer):
         """Makes the others need an old copy for their next commit, or for an election."""
         if self._random.random() >= self._options.after_rollback_share:
             return
-        others = [other for other in self._world.servers if other is not server]
-        followers = [other.member_id for other in others if not other.leads]
-        self._faults.isolate(followers[: len(others) // 2], _UNTIL_COPY_RUNS_MS)
-        if self._random.random() < 0.5:
-            leader = max(others, key=lambda other: other.leads)
-            delay_us = self._random.randint(*_UNTIL_COPY_RUNS_MS) * 1000
-            self._world.scheduler.after(delay_us, partial(self._soon, partial(self._depose, leader)))
+        others = [other.member_id for other in self._world.servers if other is not server]
+        self._faults.isolate(self._random.sample(others, len(others) // 2), _UNTIL_COPY_VOTES_MS)
 
     def _ambush(self, server: SimServer, effects: Effects) -> None:
         if self._awaits_append and server.leads and effects.persist is not None and effects.persist.entries:

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 _TRACE_SOURCE = "faults"
 _ISOLATION_MS = (1_000, 6_000)  # how long a leader is isolated; the election timeout is 1 to 2 seconds
+_COPY_AGE_MS = (600, 1_000)
 _CLOCK_JUMP_SECONDS = 1_000.0
 
 
@@ -57,6 +58,7 @@ class Faults:
             (options.value_damage_rate, self._damage_value),
             (options.mix_up_rate, self._mix_up),
             (options.mix_up_rate / 2, self._back_up),
+            (options.rollback_rate, self._roll_back),
         ):
             self.repeat(rate, fault)
         self._world.scheduler.after(500_000, self._restart_failed)
@@ -224,26 +226,37 @@ class Faults:
         disk.fails_to_sync = True
         self._end_later(partial(setattr, disk, "fails_to_sync", False), (0, 500))
 
-    def _back_up(self) -> None:
-        server = self._random.choice(self._servers)
+    def _back_up(self, server: SimServer | None = None) -> None:
+        server = server or self._random.choice(self._servers)
         if server.process is not None:
             server.crash(power_loss=False, reason="for a copy of its directory")
             self.mix_ups.back_up(server)
             self._start(server)
 
     def _mix_up(self) -> None:
-        """Starts one or two members on wrong directories, and later on their own again."""
+        count = min(self._random.choice((1, 1, 2)), len(self._servers))
+        for server in self._random.sample(self._servers, count):
+            self._mix_up_one(server)
 
-        def end(server: SimServer) -> None:
+    def _mix_up_one(self, server: SimServer) -> None:
+        """Starts a member on a wrong directory, and later on its own again."""
+
+        def end() -> None:
             self.mix_ups.end(server)
             self._start(server)
 
-        count = min(self._random.choice((1, 1, 2)), len(self._servers))
-        for server in self._random.sample(self._servers, count):
-            if server.process is not None:
-                server.crash(power_loss=False, reason="fault")
-                self.mix_ups.begin(server)
-                self._end_later(partial(end, server))
+        if server.process is not None:
+            server.crash(power_loss=False, reason="fault")
+            self.mix_ups.begin(server)
+            self._end_later(end)
+
+    def _roll_back(self) -> None:
+        """Copies the directory of a follower in a healthy cluster, and soon puts the copy back."""
+        followers = [server for server in self._servers if not server.leads]
+        if followers and all(server.is_serving and not server.is_behind for server in self._servers):
+            server = self._random.choice(followers)
+            self._back_up(server)
+            self._end_later(partial(self._mix_up_one, server), _COPY_AGE_MS)
 
     def _flip_bit(self) -> None:
         """Flips a bit while a server is down. Its member must detect this, unless the data is unused."""

@@ -77,6 +77,7 @@ class Options:
     transfer_rate: float = 0.1
     disconnect_rate: float = 0.1
     mix_up_rate: float = 0.0  # a member is started on a wiped, restored or copied directory
+    rollback_rate: float = 0.0  # a directory is copied, and soon replaced with that copy
     crash_in_install_share: float = 0.3  # snapshot installations that crash between log and store
     fault_ms: tuple[int, int] = (50, 4_000)  # duration of a fault
     # Faults aimed at an event: see `aimed_faults.py`
@@ -257,6 +258,19 @@ _THEMES: dict[str, dict[str, tuple[Any, ...]]] = {
         "clients": (1, 2),
         "think_us": ((20_000, 200_000),),
         "operators": (0,),
+    },
+    "old copies": {
+        "nodes": (3,),
+        "delay_us": _FAST_NETWORK,
+        "drop_share": (0.0, 0.01),
+        "rollback_rate": (1.5,),
+        "after_rollback_share": (1.0,),
+        "mix_up_rate": (0.0,),
+        "clients": (2,),
+        "think_us": ((20_000, 200_000),),
+        "timeout_us": (300_000,),
+        "operators": (0,),
+        "safety_ms": (9_000,),
     },
     "a lone member grows by learners": _BUSY_OPERATORS
     | {
