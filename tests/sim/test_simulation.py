@@ -10,7 +10,7 @@ import pytest
 
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.sim.__main__ import main
-from miniraft.sim.options import Options, draw_options
+from miniraft.sim.options import Options, Overrides, draw_options
 from miniraft.sim.simulation import Simulation, replay_command
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.support.short_steps import shorten_steps
@@ -93,12 +93,13 @@ ANSWERED = [
 CHANGES = [ConfigChange.Kind.Name(kind) for kind in ConfigChange.Kind.values()]
 
 
-def run_and_count(seed, seen):
-    simulation = Simulation(seed)
+def run_and_count(seed, seen, **given):
+    overrides = Overrides(**given)
+    simulation = Simulation(seed, draw_options(seed, overrides))
     try:
         simulation.run()
     except Exception as error:
-        error.add_note(f"to replay: {replay_command(seed)}")
+        error.add_note(f"to replay: {replay_command(seed, overrides)}")
         raise
     seen.update(event for line in simulation.trace.lines for event in EVENTS if event in line)
     seen.update(simulation.answers.counts)
@@ -113,6 +114,11 @@ def run_and_count(seed, seen):
 @pytest.mark.parametrize("seed", SEEDS)
 def test_no_guarantee_is_violated(seed, seen):
     run_and_count(seed, seen)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_member_that_stays_alone(seed, seen):
+    run_and_count(seed, seen, nodes=1, operators=0)
 
 
 def test_the_runs_covered_every_kind_of_event(seen):
