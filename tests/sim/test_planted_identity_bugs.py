@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from miniraft.member import identity_rules, introduction, recognition
 from miniraft.member.identity_rules import Action
 from miniraft.raft import election, replication
@@ -41,6 +43,7 @@ def test_an_old_copy_that_votes_at_once(monkeypatch):
     expect_violation("by the vote of", ROLLBACKS)
 
 
+@pytest.mark.slow
 def test_an_old_copy_that_counts_at_once(monkeypatch):
     monkeypatch.setattr(replication, "_quorum_index", lambda _, matches: majority_index(matches))
     expect_violation("counts [", ROLLBACKS)
