@@ -3,6 +3,8 @@
 from contextlib import aclosing
 from dataclasses import replace
 
+import pytest
+
 from miniraft.api.key_queue import KeyQueue
 from miniraft.errors import TooManyRequests
 from miniraft.member.commands import RequestKind
@@ -11,6 +13,8 @@ from miniraft.member.writes import WriteRequests
 from miniraft.sim.options import CALM, Options
 from miniraft.storage.keyspace.keyspace import Keyspace
 from tests.sim.planted import expect_violation, plant_command
+
+pytestmark = pytest.mark.slow
 
 ISOLATED_LEADERS = Options(
     isolated_leader_rate=1, check_quorum=False, safety_ms=6_000, crash_rate=0, lease_clients=0

@@ -13,6 +13,8 @@ from miniraft.sim.options import CALM
 from miniraft.sim.simulation import Simulation
 from tests.sim.planted import expect_violation
 
+pytestmark = pytest.mark.slow
+
 MIX_UPS = replace(CALM, clients=1, think_us=(50_000, 200_000), mix_up_rate=1.0, fault_ms=(500, 1500))
 ROLLBACKS = replace(MIX_UPS, nodes=3, mix_up_rate=0, rollback_rate=0.8, after_rollback_share=1)
 

@@ -1,5 +1,7 @@
 """The checkers find bugs planted in leases within a few seeds."""
 
+import pytest
+
 from miniraft.errors import LeaseNotFound
 from miniraft.member.apply import StateMachine
 from miniraft.member.commands import RequestKind
@@ -9,6 +11,8 @@ from miniraft.pb.log_pb2 import ProposalHeader
 from miniraft.sim.options import Options
 from tests.sim.planted import expect_violation, plant_command
 from tests.storage.keyspace.helpers import delete_keys
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_new_leader_that_does_not_extend_leases(monkeypatch):

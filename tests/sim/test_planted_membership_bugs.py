@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from miniraft.member import committed, membership_changes
 from miniraft.member.apply import StateMachine
 from miniraft.member.membership import Cluster, RemovalGracePeriod
@@ -13,6 +15,8 @@ from miniraft.raft.raft import Raft
 from miniraft.raft.state import ConfigChangeKind, ConfigState
 from miniraft.sim.options import Options
 from tests.sim.planted import expect_violation
+
+pytestmark = pytest.mark.slow
 
 BUSY = Options(
     safety_ms=8_000,

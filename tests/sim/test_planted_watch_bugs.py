@@ -11,6 +11,8 @@ from miniraft.storage.watch.hub import WatchHub
 from miniraft.storage.watch.stream import Notice, WatcherState, WatchStream
 from tests.sim.planted import expect_violation
 
+pytestmark = pytest.mark.slow
+
 WATCHED = Options(safety_ms=6_000, watch_clients=6, keys=3, snapshot_count=40, catchup_entries=1)
 PAUSING = replace(WATCHED, watch_clients=12, watch_pause_us=50_000, compaction_share=0)
 
@@ -93,7 +95,6 @@ def test_a_revision_in_two_messages(monkeypatch):
     expect_violation(", receives", WATCHED)
 
 
-@pytest.mark.slow
 def test_progress_ahead_of_events(monkeypatch):
     monkeypatch.setattr(WatchStream, "_is_complete", lambda self, watcher: True)
     expect_violation("reports progress up to", WATCHED)
