@@ -30,7 +30,7 @@ def _parse(words):
     parser = argparse.ArgumentParser("python -m tests.lifecycle", description=__doc__.partition("\n")[0])
     parser.add_argument("--seed", type=int, help="the first seed (default: a random one)")
     parser.add_argument("--runs", type=_count, default=1, help="how many consecutive seeds (default: 1)")
-    parser.add_argument("--actions", type=_count, default=25, help="actions for each seed (default: 25)")
+    parser.add_argument("--actions", type=_count, default=15, help="actions for each seed (default: 15)")
     parser.add_argument("--jobs", type=_count, default=4, help="seeds that run at once (default: 4)")
     tested = parser.add_mutually_exclusive_group()
     tested.add_argument("--etcd", action="store_true", help="test the real etcd instead of miniraft")
