@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from etcdctl_py.command import command
 from etcdctl_py.command_lines import command_line
-from etcdctl_py.failure import ExitCode, SilentExit, bad_arguments
+from etcdctl_py.failure import CommandError, ExitCode, SilentExit, bad_arguments
 from etcdctl_py.flags import DURATION, LIST, Flag, switch
 from etcdctl_py.options import GLOBAL_FLAGS, Options
 from etcdctl_py.selection import counted, to_json, wants_json
@@ -39,12 +39,19 @@ def doctor(call: Invocation) -> None:
     if something needs action. A member that does not answer or catch up within --command-timeout is reported.
     """
     from etcdctl_py.doctor import examine
+    from miniraft.client import PermissionDeniedError
 
     call.take(0, "doctor takes no arguments")
     is_json, settings = wants_json(call), _settings(call)
     notice = call.console.notice_when_slow("Examining the members")
     with call.cluster.requesting() as client, notice:
-        report = examine(client, call.cluster.urls, settings, partial(line_of, call.console, call.options))
+        try:
+            report = examine(
+                client, call.cluster.urls, settings, partial(line_of, call.console, call.options)
+            )
+        except PermissionDeniedError as error:
+            advice = "This etcd shows its status only to root: give --user=root, or root's certificate."
+            raise CommandError(error.message, notes=(advice,)) from None
     if is_json:
         fields = asdict(report) | {"unchecked": [one._asdict() for one in report.unchecked]}
         call.console.line(to_json({"needs_action": report.needs_action} | fields))

@@ -57,6 +57,11 @@ class Answering:
         return self.last.metrics
 
     @property
+    def answered_twice(self) -> bool:
+        """Whether the latest status is of the second look."""
+        return self.status is not self.first.status
+
+    @property
     def quota_bytes(self) -> int:
         """The quota; 0 if it is unknown or off. Before 3.6, only the metrics have it."""
         return max(
@@ -71,6 +76,11 @@ class Failure(NamedTuple):
     cause: Cause
     metrics: Metrics  # a member without a leader lets no user log in, but still shows these
     member_id: int = 0  # 0: a given endpoint that the member list does not have
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether the address takes connections, and then says nothing."""
+        return "accepts connections" in self.cause.summary
 
 
 class Seen(NamedTuple):
@@ -88,6 +98,7 @@ class Facts:
     """All that was read."""
 
     now_unix_seconds: float = 0.0
+    sample_seconds: float = 0.0  # between the two looks
     clusters: dict[int, list[str]] = field(default_factory=dict)  # given URLs by id; the first is examined
     members: list[pb.Member] = field(default_factory=list)
     answering: list[Answering] = field(default_factory=list)

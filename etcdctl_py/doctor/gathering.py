@@ -66,7 +66,7 @@ class _Gatherer:
     def __init__(self, client: Client, settings: Settings) -> None:
         self._client = client.within(settings.timeout_seconds, wait_for_ready=False)
         self._settings = settings
-        self._facts = Facts()
+        self._facts = Facts(sample_seconds=settings.sample_seconds)
         self._context = cache(self._make_context)
         self._metrics_urls: dict[str, str] = {}  # by member id
         self._metrics_problems: dict[str, str] = {}  # by URL
@@ -171,7 +171,8 @@ class _Gatherer:
             return Failure(url, Cause("another member answers there", advice), Metrics(), member_id)
         cause = self._probe(url) if isinstance(answer, UnavailableError) else None
         cause = cause or Cause(answer.message, "Check the member's log.")
-        return Failure(url, cause, self._scrape(url), member_id)
+        failure = Failure(url, cause, Metrics(), member_id)
+        return failure if failure.is_silent else failure._replace(metrics=self._scrape(url))
 
     def _probe(self, url: str) -> Cause | None:
         from miniraft.client.diagnosis import HEALTHY, find_cause
@@ -272,17 +273,27 @@ class _Gatherer:
     def _hash(self, members: list[Answering]) -> None:
         """Asks one member after the other, so that a majority is never busy with it."""
         revision = min(one.status.header.revision for one in members)
-        timeout_seconds = self._settings.timeout_seconds
-        client = self._client.within(max(timeout_seconds, _HASH_TIMEOUT_SECONDS), wait_for_ready=False)
         for one in members:
             try:
-                answer = client.at(one.url).call(rpcs.HASH_KV, pb.HashKVRequest(revision=revision))
-                hashed = revision
+                one.hash = self._hash_of(one, revision)
             except CompactedError:
-                answer = client.at(one.url).call(rpcs.HASH_KV, pb.HashKVRequest())
-                hashed = answer.hash_revision or answer.header.revision
-            if answer.header.member_id == one.id:
-                one.hash = Hash(hashed, answer.compact_revision, answer.hash)
+                one.hash = self._hash_of(one, 0)
+        # At a compaction's revision, a member gives the hash from before it, unless it has restarted since.
+        compacted = max((one.hash.compact_revision for one in members if one.hash), default=0)
+        for one in members:
+            if one.hash and one.hash.compact_revision < compacted == revision:
+                one.hash = self._hash_of(one, 0)
+
+    def _hash_of(self, member: Answering, revision: int) -> Hash | None:
+        timeout_seconds = max(self._settings.timeout_seconds, _HASH_TIMEOUT_SECONDS)
+        client = self._client.at(member.url).within(timeout_seconds, wait_for_ready=False)
+        answer = client.call(rpcs.HASH_KV, pb.HashKVRequest(revision=revision))
+        hashed = revision or answer.hash_revision or answer.header.revision
+        return (
+            Hash(hashed, answer.compact_revision, answer.hash)
+            if answer.header.member_id == member.id
+            else None
+        )
 
     # Certificates ---------------------------------------------------------------------------
     def _read_certificates(self) -> None:

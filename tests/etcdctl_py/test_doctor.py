@@ -6,6 +6,7 @@ delay, so a loaded machine only adds to it.
 
 import datetime as dt
 import shutil
+import signal
 import sys
 import threading
 from contextlib import closing, contextmanager
@@ -104,6 +105,12 @@ def test_three_healthy_members(three):
     assert_clean_idle_and_busy(three)
 
 
+def test_a_large_database_is_hashed_only_on_request(three, monkeypatch):
+    monkeypatch.setattr("etcdctl_py.doctor.gathering.MAX_HASHED_BYTES", 1000)
+    assert "give --hashes" in three.examine()["unchecked"][0]["why"]
+    assert_clean(three, "--hashes")
+
+
 def test_five_healthy_members_and_then_an_even_count(program, tmp_path):
     with Patient(tmp_path, program, 5) as five:
         assert_clean_idle_and_busy(five)
@@ -147,12 +154,25 @@ def test_a_member_that_never_started_is_removed(three):
     assert_recovers(three)
 
 
+def test_a_member_that_hangs(three):
+    hanging = three.by_role()[-1]
+    hanging.process.send_signal(signal.SIGSTOP)
+    assert "does not answer" in three.wait_for("unreachable", "no-spare")["unreachable"]["evidence"][0]
+    hanging.process.send_signal(signal.SIGCONT)
+    three.restart(*three.members)  # its round trips were slow meanwhile
+    assert_recovers(three)
+
+
 def test_no_leader(three):
     for one in three.members[1:]:
         one.kill()
     found = three.wait_for("no-leader", "unreachable")
     assert found["no-leader"]["advice"].startswith("Start n2 and n3.")
     assert not found["unreachable"]["commands"], "without a majority they would fail"
+    three.members[0].kill()
+    three.members[0].start()
+    alone = [three.members[0].url]
+    until(lambda: "start the others too" in str(three.wait_for("bad-endpoint", at=alone)), "n1 to listen")
     for one in three.members[1:]:
         one.start()
     assert_recovers(three)
@@ -261,11 +281,16 @@ def small(program, tmp_path):
 def test_fragmentation_a_nearly_full_quota_and_its_alarm(small):
     fill(small, 0.3)
     small.client.compact(small.client.delete("large").revision, physical=True)
-    # The databases count pages as free only after further commits.
-    until(lambda: small.client.put("a", "b") and "fragmentation" in small.examine()["findings"], "free space")
-    while found := small.examine()["findings"].get("fragmentation"):
-        assert not found["needs_action"]
-        small.follow(found)
+
+    def all_have_free_space():  # the databases count pages as free only after further commits
+        small.client.put("a", "b")
+        return all(one.db_size_in_use < QUOTA_BYTES / 10 for one in map(small.status, small.members))
+
+    until(all_have_free_space, "free space")
+    found = small.wait_for("fragmentation")["fragmentation"]
+    assert not found["needs_action"]
+    small.follow(found)
+    assert_recovers(small)
 
     fill(small, 0.8)
     small.follow(small.wait_for("quota")["quota"])
@@ -385,15 +410,32 @@ def test_certificates_that_expire_or_do_not_match(secured):
     assert_recovers(patient)
 
 
+def test_a_member_with_another_authority(secured, tmp_path):
+    patient, folder = secured
+    make_certificates(f"--out={tmp_path}", "--member=n3")
+    names = ("n3-server.crt", "n3-server.key")
+    own = {name: (folder / name).read_bytes() for name in names}
+    for name in names:
+        (folder / name).write_bytes((tmp_path / name).read_bytes())
+    found = patient.wait_for("certificate-mismatch")["certificate-mismatch"]
+    assert found["evidence"][0].startswith(patient.members[2].url)
+    for name in names:
+        (folder / name).write_bytes(own[name])
+    assert_recovers(patient)
+
+
 def test_users(secured):
     patient, _ = secured
     flags = [f"--endpoints={patient.members[0].url}", *patient.flags[:-1], "doctor", "--sample=0s"]
     wrong = run_ours(*flags, "--user=root:guess")
-    assert (wrong.code, wrong.out) == (1, b"")
+    assert (wrong.code, wrong.out) == (2, b"")
     assert "authentication failed" in wrong.last_error
     plain = run_ours(*flags, "--user=ada:secret")
-    assert plain.code == 0, plain
-    assert b"Whether the members have the same data: etcdserver: permission denied" in plain.out
+    if patient.members[0].program == MINIRAFT:
+        assert plain.code == 0, plain
+        assert b"Whether the members have the same data: etcdserver: permission denied" in plain.out
+    else:
+        assert "give --user=root" in plain.error_text
 
     patient.client.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", memberID=1, alarm="NOSPACE"))
     found = patient.wait_for("alarm-nospace")["alarm-nospace"]

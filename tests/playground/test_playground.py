@@ -262,3 +262,13 @@ def test_the_archive_needs_nothing_but_python(tmp_path):
     assert "user name is empty" in done.stdout
     assert "invalid user ID or password" in done.stdout
     assert "\nOK\n" in done.stdout
+
+
+def test_doctor_examines_simulated_members(tab):
+    tab.leader()
+    assert tab.etcdctl("etcdctl-py doctor")[0] == 0
+    gone = tab.others(tab.leader())[0]
+    tab.do("kill", gone)
+    code, text = tab.etcdctl("etcdctl-py doctor")
+    assert code == 1
+    assert f"Member {gone} does not answer." in text

@@ -113,7 +113,7 @@ def compaction(facts: Facts) -> Results:
     history = _history_revisions(member) if member else None
     if member is None or history is None or history < _LONG_HISTORY_REVISIONS:
         return
-    evidence = "it has never been compacted"
+    evidence = "it has never been compacted" + ", or was opened with --log, which keeps all" * facts.is_backup
     if compacted := _compact_revision(member):
         last = member.metrics.value("etcd_debugging_mvcc_db_compaction_last")
         quiet_seconds = facts.now_unix_seconds - last if last else facts.uptime_seconds(member)
@@ -177,7 +177,7 @@ def hashes(facts: Facts) -> Results:
             yield _different_data(facts, values, evidence)
             return
     # Equal hashes at the lowest revision do not show that a member has missed the last writes.
-    idle = [one for one in facts.answering if _position(one.first.status) == _position(one.status)]
+    idle = list(filter(_is_idle, facts.answering))
     for one, other in combinations(idle if facts.leader_id else (), 2):
         index = one.status.raftAppliedIndex
         if index == other.status.raftAppliedIndex and _position(one.status) != _position(other.status):
@@ -188,6 +188,13 @@ def hashes(facts: Facts) -> Results:
             ]
             yield _different_data(facts, values, evidence)
             return
+
+
+def _is_idle(member: Answering) -> bool:
+    """Whether a member applies nothing: only then are the two numbers of its position read together."""
+    status = member.status
+    is_still = member.answered_twice and _position(member.first.status) == _position(status)
+    return is_still and status.raftAppliedIndex == status.raftIndex
 
 
 def _position(status: pb.StatusResponse) -> tuple[int, int]:
@@ -218,11 +225,12 @@ def corruption(facts: Facts) -> Results:
         return
     present = [member.ID for member in facts.members if member.ID in alarmed]
     agree = len({one.hash for one in facts.answering}) == 1 and facts.answering[0].hash is not None
-    advice, commands = "Compare the members with 'doctor --hashes'; disarm the alarm once they agree.", ()
+    advice = "Compare the members with 'doctor --hashes'; disarm the alarm once they agree."
+    commands: tuple[Command, ...] = ()
     if agree and len(facts.answering) == len(facts.members):
         advice = "All members have the same data now, so disarm the alarm."
         commands = facts.command("alarm", "disarm")
-    elif not present and 0 not in alarmed:
+    elif facts.members and not present and 0 not in alarmed:
         advice = "That member has been removed, so disarm the alarm."
         commands = facts.command("alarm", "disarm")
     elif len(facts.members) == 1:

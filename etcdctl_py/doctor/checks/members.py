@@ -20,8 +20,7 @@ def _failures(facts: Facts, member: pb.Member) -> list[Failure]:
 
 def _is_hidden(facts: Facts, member: pb.Member) -> bool:
     """Whether a member works for the others, and only we do not get through to it."""
-    failures = _failures(facts, member)
-    if any("accepts connections" in one.cause.summary for one in failures):
+    if any(one.is_silent for one in _failures(facts, member)):
         return False  # a process that hangs keeps its connections
     return bool(member.name) and facts.find(member.ID) is None and facts.is_connected(member.ID)
 
@@ -96,7 +95,10 @@ def unreachable_members(facts: Facts) -> Results:
         if commands:
             advice += f" Only if its data is lost for good, replace it; {AFTER_REPLACING}."
         sentence = f"Member {member.name} does not answer."
-        yield Finding("unreachable", True, sentence, _causes(failures), advice, commands)
+        evidence = _causes(failures)
+        if not any(one.metrics for one in facts.answering):
+            evidence += ("without metrics, it is not known whether its peers reach it",)
+        yield Finding("unreachable", True, sentence, evidence, advice, commands)
 
 
 @check
@@ -106,6 +108,10 @@ def unreachable_endpoints(facts: Facts) -> Results:
         if not one.member_id and (facts.leader_id or not _is_leaderless(one)):
             sentence = f"The endpoint {one.url} does not answer."
             advice = one.cause.advice + " If no member is there any more, leave it out." * bool(facts.members)
+            if one.is_silent and not facts.answering:
+                advice += (
+                    " A member that has started without a majority answers nobody: start the others too."
+                )
             commands = facts.command("doctor")
             yield Finding("bad-endpoint", True, sentence, (one.cause.summary,), advice, commands)
     if not facts.answering:
@@ -133,7 +139,7 @@ def no_spare(facts: Facts) -> Results:
     """So many voters are out that the next failure stops the cluster."""
     out = [facts.name_of(member.ID) for member in facts.voters if not _is_working(facts, member)]
     count, needed = len(facts.voters), len(facts.voters) // 2 + 1
-    if facts.leader_id and out and count - len(out) <= needed:
+    if facts.leader_id and out and count - len(out) == needed:
         yield Finding(
             "no-spare",
             True,
@@ -147,7 +153,7 @@ def no_spare(facts: Facts) -> Results:
 def lagging(facts: Facts) -> Results:
     """A member answers, but has not caught up in the time of the examination."""
     for one in facts.answering:
-        if not facts.leader_id or not facts.is_behind(one):
+        if not (facts.leader_id and one.answered_twice and facts.is_behind(one)):
             continue
         before, now = one.first.status.raftAppliedIndex, one.status.raftAppliedIndex
         state = "lags behind the others" if one.status.leader else "is cut off from the leader"

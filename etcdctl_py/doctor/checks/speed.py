@@ -28,6 +28,7 @@ _STALL_SHARE, _MIN_STALLS = 0.01, 10
 _ROUND_TRIP_SECONDS = 0.2048
 _MIN_SLOW_TIMINGS = 3  # few, because etcd times only two round trips in 30 s
 _SETTLED_SECONDS = 60  # before that, the totals are mostly of the start
+_LEADER_CHANGES = "etcd_server_leader_changes_seen_total"
 _MIN_ELECTIONS = 5  # more than a rolling restart shows to most members
 _ELECTIONS_PER_HOUR = 16  # the rate of etcd's own alert
 
@@ -114,25 +115,18 @@ def slow_peers(facts: Facts) -> Results:
 @check
 def frequent_elections(facts: Facts) -> Results:
     """Most members have seen many leaders for their time: one member alone counts its own absences too."""
-    rates, evidence = [], []
+    rates, evidence, just_now = [], [], []
     for one in facts.answering:
-        seen, uptime_seconds = (
-            one.metrics.value("etcd_server_leader_changes_seen_total"),
-            facts.uptime_seconds(one),
-        )
-        changes = int(seen or 0) - 1  # the first leader is counted too
+        before, seen = (look.metrics.value(_LEADER_CHANGES) or 0 for look in (one.first, one.last))
+        if before and seen - before >= max(2, _ELECTIONS_PER_HOUR * facts.sample_seconds / HOUR_SECONDS):
+            just_now.append(one.name)
+        changes, uptime_seconds = int(seen) - 1, facts.uptime_seconds(one)  # the first leader is counted too
         if uptime_seconds and changes >= _MIN_ELECTIONS and changes * HOUR_SECONDS > uptime_seconds:
             rates.append(changes * HOUR_SECONDS / uptime_seconds)
             evidence.append(
-                f"{one.name} has seen {changes} changes in the {duration(uptime_seconds)} since its start"
+                f"{one.name} has seen {changes} changes in its {duration(uptime_seconds)} of running"
             )
     is_usual = 2 * len(rates) > sum(bool(one.metrics) for one in facts.answering)
-    name = "etcd_server_leader_changes_seen_total"
-    just_now = [
-        one.name
-        for one in facts.answering
-        if (before := one.first.metrics.value(name)) and (one.metrics.value(name) or 0) > before + 1
-    ]
     if is_usual or just_now:
         recent = [f"{listed(just_now)} saw several changes during the examination"] if just_now else []
         yield Finding(

@@ -1,0 +1,221 @@
+"""The checks of `doctor` on given facts: their limits, and states that take a real cluster days to reach."""
+
+import shlex
+from pathlib import Path
+
+import pytest
+
+import etcdctl_py.doctor
+from etcdctl_py.doctor.checks import judge
+from etcdctl_py.doctor.facts import Answering, Facts, Failure, Hash, Look, Seen
+from etcdctl_py.doctor.metrics import Metrics, Timings
+from miniraft.client import messages as pb
+from miniraft.client import rpcs
+from miniraft.client.diagnosis import Cause
+from miniraft.client.inspection import Certificate
+from tests.support.etcdctl import run_ours
+from tests.support.free_ports import free_port
+from tests.test_architecture import IO_MODULES, read
+
+HOUR, DAY = 3600, 86_400
+NOW = 1000 * DAY
+SYNCS = "etcd_disk_wal_fsync_duration_seconds"
+ELECTIONS = "etcd_server_leader_changes_seen_total"
+
+
+def look(number, metrics="", uptime_seconds=30 * DAY, revision=100, **status):
+    usual = {"leader": 1, "raftIndex": 50, "raftAppliedIndex": 50, "version": "3.6.1", "dbSizeQuota": 2 << 30}
+    header = pb.ResponseHeader(member_id=number, revision=revision)
+    text = f"process_start_time_seconds {NOW - uptime_seconds:e}\n{metrics}"
+    return Look(pb.StatusResponse(header=header, **usual | status), Metrics(text))
+
+
+def member(number, before=None, now="", **more):
+    first = look(number, now if before is None else before, **more)
+    return Answering(f"http://n{number}:2379", f"n{number}", first, look(number, now, **more))
+
+
+def cluster(*answering, count=3, **more):
+    given = {one.id: one for one in answering}
+    listed = [pb.Member(ID=n, name=f"n{n}", peerURLs=[f"http://n{n}:2380"]) for n in range(1, count + 1)]
+    return Facts(
+        NOW, members=listed, answering=[given.get(one.ID) or member(one.ID) for one in listed], **more
+    )
+
+
+def found(facts):
+    """Returns whether each finding needs action."""
+    return {one.name: one.needs_action for one in judge(facts).findings}
+
+
+def syncs(quick, slow=0, stalled=0):
+    buckets = f'{SYNCS}_bucket{{le="0.128"}} {quick}\n{SYNCS}_bucket{{le="0.512"}} {quick + slow}\n'
+    return f"{buckets}{SYNCS}_count {quick + slow + stalled}\n"
+
+
+@pytest.mark.parametrize(
+    ("before", "now", "expected"),
+    [
+        (syncs(10**6), syncs(10**6 + 1, 5), {"slow-disk": True}),  # a month of quick ones does not hide it
+        (syncs(10**6), syncs(10**6, 0, 2), {}),  # a hiccup
+        (syncs(100, 5000), syncs(100, 5000), {"slow-disk": True}),  # idle, and slow whenever it was used
+        (syncs(100, 5000), syncs(105, 5000), {}),  # mended
+        (syncs(1000, 0, 20), syncs(1010, 0, 20), {"disk-stalls": False}),
+        (syncs(10**6, 0, 20), syncs(10**6, 0, 20), {}),  # one bad minute
+        (syncs(10**6), syncs(5, 1), {}),  # restarted in between
+    ],
+)
+def test_a_disk_is_judged_by_now_and_not_by_its_worst_day(before, now, expected):
+    assert found(cluster(member(2, before, now))) == expected
+
+
+def test_the_timings_of_a_start_are_no_rule():
+    assert found(cluster(member(2, now=syncs(2, 4), uptime_seconds=5))) == {}
+
+
+@pytest.mark.parametrize(
+    ("seen", "uptime_seconds", "expected"),
+    [
+        ((6, 5, 4, 3, 2), 600, {}),  # the worst rolling restart
+        ((50, 1, 1, 1, 1), 600, {}),  # one member was often cut off
+        ((100,) * 5, 300 * DAY, {}),
+        ((100,) * 5, DAY, {"frequent-elections": False}),
+        ((100,) * 5, HOUR, {"frequent-elections": True}),
+    ],
+)
+def test_elections_are_counted_for_their_time(seen, uptime_seconds, expected):
+    members = [
+        member(n, now=f"{ELECTIONS} {one}", uptime_seconds=uptime_seconds) for n, one in enumerate(seen, 1)
+    ]
+    assert found(cluster(*members, count=5)) == expected
+
+
+def test_elections_during_the_examination():
+    troubled = member(1, f"{ELECTIONS} 3", f"{ELECTIONS} 5")
+    assert found(cluster(troubled, sample_seconds=3)) == {"frequent-elections": True}
+    assert found(cluster(troubled, sample_seconds=HOUR)) == {}
+    assert found(cluster(member(1, f"{ELECTIONS} 3", f"{ELECTIONS} 4"))) == {}
+
+
+@pytest.mark.parametrize(
+    ("keys", "compacted", "ago_seconds", "in_use_bytes", "expected"),
+    [
+        (10, -1, None, 0, {"compaction-off": False}),
+        (10, -1, None, 1 << 30, {"compaction-off": True}),
+        (45_000, -1, None, 0, {}),  # written once each
+        (10, 5, HOUR, 0, {}),
+        (10, 5, 3 * DAY, 0, {"compaction-off": False}),  # once, by hand
+    ],
+)
+def test_compaction(keys, compacted, ago_seconds, in_use_bytes, expected):
+    values = {"keys_total": keys, "compact_revision": compacted}
+    values["db_compaction_last"] = NOW - ago_seconds if ago_seconds else 0
+    text = "".join(f"etcd_debugging_mvcc_{name} {value}\n" for name, value in values.items())
+    only = member(1, now=text, revision=50_000, dbSize=in_use_bytes, dbSizeInUse=in_use_bytes)
+    assert found(cluster(only, count=1)) == expected
+
+
+def test_a_member_with_a_leader_lags_only_behind_what_was_committed_before():
+    leader = member(1)
+    leader.last = look(1, raftIndex=9000, raftAppliedIndex=9000)
+    assert found(cluster(leader)) == {}
+    assert found(cluster(leader, member(2, raftAppliedIndex=49))) == {"lagging": True}
+
+
+def test_a_member_is_down_only_if_its_peers_miss_it_or_it_hangs():
+    def without_n3(summary, is_connected):
+        facts = cluster(member(1, now=f'etcd_network_active_peers{{Local="1",Remote="3"}} {is_connected}'))
+        facts.answering.pop()
+        facts.failures.append(Failure("http://n3:2379", Cause(summary, "Look."), Metrics(), 3))
+        return facts
+
+    down = {"unreachable": True, "no-spare": True}
+    assert found(without_n3("connection refused", 0)) == down
+    assert found(without_n3("it accepts connections but does not answer", 1)) == down
+    assert found(without_n3("connection refused", 1)) == {}
+    assert judge(without_n3("connection refused", 1)).unchecked[0].what == "Member n3"
+
+
+def test_hashes_are_compared_only_where_they_must_be_equal():
+    facts = cluster()
+    for one, own in zip(facts.answering, (Hash(9, 1, 7), Hash(9, 1, 7), Hash(9, 5, 8)), strict=True):
+        one.hash = own
+    assert found(facts) == {}
+    assert judge(facts).unchecked
+    facts.answering[1].hash = Hash(9, 1, 6)
+    (finding,) = judge(facts).findings
+    assert (finding.name, finding.commands) == ("hashes-differ", ()), "nobody knows which one is right"
+
+
+def test_a_member_that_has_missed_a_write_is_found_without_hashes():
+    (finding,) = judge(cluster(member(3, revision=99))).findings
+    assert finding.commands[0] == "etcdctl-py --endpoints=http://n2:2379,http://n1:2379 member remove 3"
+    applying = [member(number, revision=100 + number, raftIndex=51) for number in (1, 2, 3)]
+    assert "hashes-differ" not in found(cluster(*applying))
+
+
+def test_a_full_database_does_not_disarm_the_alarm_of_a_damaged_member():
+    errors = ["memberID:2 alarm:NOSPACE ", "memberID:3 alarm:CORRUPT "]
+    report = judge(cluster(member(1, errors=errors)))
+    assert [one.name for one in report.findings] == ["alarm-nospace", "alarm-corrupt"]
+    assert "disarm" not in str([one.commands for one in report.findings])
+
+
+def certificate(life_seconds, left_seconds, subject="CN=n1", issuer="CN=ca"):
+    return Certificate(NOW + left_seconds - life_seconds, NOW + left_seconds, subject, issuer, "", bool)
+
+
+def test_short_lived_certificates_and_unused_authorities_are_in_order():
+    server = Seen("server", "https://n1:2379", certificate(DAY, 10 * HOUR), "n1")
+    old, unused = (
+        Seen("authority", "ca.crt", certificate(DAY, -DAY, name)) for name in ("CN=ca", "CN=other")
+    )
+    renewed = Seen("authority", "ca.crt", certificate(900 * DAY, 800 * DAY, "CN=ca"))
+    assert found(cluster(certificates=[server, renewed, old, unused])) == {}
+    assert found(cluster(certificates=[server, old])) == {"certificate-expiry": True}
+
+
+def test_a_members_name_stays_text():
+    facts = cluster()
+    name = facts.members[2].name = "-n3; \x1b[2J $(reboot)"
+    facts.answering.pop()
+    finding = judge(facts).findings[0]
+    assert "\x1b" not in finding.sentence + finding.advice + "".join(finding.commands)
+    facts.members[2].name = name = name.replace("\x1b", "")
+    assert shlex.split(judge(facts).findings[0].commands[1])[-2:] == ["--", name]
+
+
+def test_what_is_no_metric_is_passed_over():
+    metrics = Metrics('<html>\netcd_a NaN\netcd_b x\n# etcd_c 1\netcd_d{a="1",b="2"} 1.5e+03 17\n')
+    assert [metrics.value(f"etcd_{name}") for name in "abcd"] == [None, None, None, 1500]
+    assert metrics.value("etcd_d", b="3") is None
+    assert metrics.timings("etcd_d", 0.128) == Timings()
+
+
+def test_checks_do_no_input_or_output():
+    folder = Path(etcdctl_py.doctor.__file__).parent
+    for path in set(folder.rglob("*.py")) - {folder / "gathering.py", folder / "__init__.py"}:
+        source = read(path)
+        assert not {module.partition(".")[0] for module, *_ in source.imports} & IO_MODULES, path
+        assert not source.io_calls, path
+
+
+# The command ----------------------------------------------------------------------------------
+@pytest.mark.parametrize("word", ["--sample=2h", "--sample=-1s", "--metrics-urls=ftp://a", "surplus"])
+def test_bad_arguments(word):
+    outcome = run_ours(f"--endpoints=127.0.0.1:{free_port()}", "doctor", word)
+    assert (outcome.code, outcome.out) == (128, b"")
+
+
+def test_nobody_answers():
+    outcome = run_ours(f"--endpoints=127.0.0.1:{free_port()}", "doctor")
+    assert outcome.code == 1
+    assert b"connection refused" in outcome.out
+    assert b"Not checked:" in outcome.out
+
+
+def test_commands_do_not_conflict_with_the_users_variables(etcd):
+    etcd.client.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", memberID=1, alarm="NOSPACE"))
+    variables = {"ETCDCTL_ENDPOINTS": etcd.endpoint, "ETCDCTL_COMMAND_TIMEOUT": "1m"}
+    text = run_ours("doctor", "--sample=0s", environment=variables).out.decode()
+    assert f"    ETCDCTL_ENDPOINTS={etcd.url} etcdctl-py defrag\n" in text
