@@ -8,6 +8,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from miniraft.local import layout as layouts
+from miniraft.local.membership import Owner
 from miniraft.local.state import ClusterError
 
 if TYPE_CHECKING:
@@ -22,8 +23,8 @@ if TYPE_CHECKING:
     from miniraft.local.state import ProcessState
 
 
-class ProcessOwner:
-    """See `Owner` in local/membership.py. `report` is called with what it does, as shell lines."""
+class ProcessOwner(Owner):
+    """`report` is called with what it does, as shell lines."""
 
     prefix = "miniraft cluster "
     etcdctl = "etcdctl-py"
@@ -35,15 +36,13 @@ class ProcessOwner:
         self._report = report
 
     def standing(self) -> Standing:
-        """See `Owner`."""
         return self._source.model.standing()
 
     def states(self) -> dict[str, ProcessState]:
-        """See `Owner`."""
         return {name: process.state for name, process in self._cluster.processes.items()}
 
     def place(self, text: str, joined: Collection[str], waiting: Sequence[MemberStanding]) -> tuple[str, str]:
-        """See `Owner`. The names are n1 to n7, and each has its ports."""
+        """The names are n1 to n7, and each has its ports."""
         layout = self._cluster.layout
         free = {one.name: one for one in layout.places() if one.name not in joined}
         for one in waiting:
@@ -64,7 +63,7 @@ class ProcessOwner:
         return member.name, layout.peer_url(member)
 
     def prepare(self, name: str, peer_url: str) -> None:
-        """See `Owner`. Checks its ports, and makes its certificates."""
+        """Checks its ports, and makes its certificates."""
         layout, member = self._cluster.layout, self._member(name, peer_url)
         process = self._cluster.processes.get(name)
         if not (process and process.state.is_alive):
@@ -73,7 +72,6 @@ class ProcessOwner:
             layouts.make_certificates(layout.with_member(member))
 
     async def start(self, name: str, peer_url: str, listed: MemberStanding) -> None:
-        """See `Owner`."""
         if name not in self._cluster.processes:
             peers = (
                 f"{name if one.id == listed.id else one.name}={url}"
@@ -86,11 +84,10 @@ class ProcessOwner:
             await self._supervisor.execute("restart", name)
 
     def why_exited(self, name: str) -> str:
-        """See `Owner`."""
         return f"{self._cluster.processes[name].state_text}: {self._supervisor.why_exited(name)}"
 
     async def retire(self, name: str, *, keeps_data: bool) -> None:
-        """See `Owner`. The data is kept in NAME.old."""
+        """The data is kept in NAME.old."""
         layout = self._cluster.layout
         member = next((one for one in layout.places() if one.name == name), None)
         if member is None:
@@ -102,13 +99,12 @@ class ProcessOwner:
             shutil.rmtree(layout.data_folder(member), ignore_errors=True)
 
     async def call(self, name: str, rpc: Rpc[Any], request: Message) -> None:
-        """See `Owner`."""
         await self._source.caller.call(self._source.view().member(name).client_url, rpc, request)
 
-    now = staticmethod(time.monotonic)
+    def now(self) -> float:
+        return time.monotonic()
 
     async def sleep(self, seconds: float) -> None:
-        """See `Owner`."""
         await asyncio.sleep(seconds)
 
     def _member(self, name: str, peer_url: str) -> MemberLayout:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Any
 
-from miniraft.local.membership import PATIENCE_SECONDS, RETRY_SECONDS
+from miniraft.local.membership import PATIENCE_SECONDS, RETRY_SECONDS, Owner
 from miniraft.local.state import ClusterError
 from miniraft.sim.server import peer_url as default_peer_url
 
@@ -23,8 +23,8 @@ _TIMEOUT_SECONDS = 2.0
 _NAME = re.compile(r"[a-z][a-z0-9-]{0,19}")  # it is also the host name
 
 
-class SimulatedOwner:
-    """See `Owner` in local/membership.py."""
+class SimulatedOwner(Owner):
+    """The members in a tab, on the cluster's own clock."""
 
     prefix = ""
     etcdctl = "etcdctl"
@@ -33,15 +33,13 @@ class SimulatedOwner:
         self._cluster = cluster
 
     def standing(self) -> Standing:
-        """See `Owner`."""
         return self._cluster.model.standing()
 
     def states(self) -> dict[str, ProcessState]:
-        """See `Owner`."""
         return self._cluster.states()
 
     def place(self, text: str, joined: Collection[str], waiting: Sequence[MemberStanding]) -> tuple[str, str]:
-        """See `Owner`. Any short host name will do."""
+        """Any short host name will do."""
         free = (name for number in range(len(joined) + 1) if (name := f"n{number + 1}") not in joined)
         name = text or (waiting[0].name if waiting else next(free))
         if not _NAME.fullmatch(name):
@@ -50,10 +48,9 @@ class SimulatedOwner:
         return name, next(urls, default_peer_url(name))
 
     def prepare(self, name: str, peer_url: str) -> None:
-        """See `Owner`. A simulated server needs nothing."""
+        """A simulated server needs nothing."""
 
     async def start(self, name: str, peer_url: str, listed: MemberStanding) -> None:
-        """See `Owner`."""
         cluster, until = self._cluster, self.now() + PATIENCE_SECONDS
         server = cluster.server(name)
         if server is None or server.member_id != listed.id:
@@ -70,24 +67,19 @@ class SimulatedOwner:
                 await self.sleep(RETRY_SECONDS)
 
     def why_exited(self, name: str) -> str:
-        """See `Owner`."""
         return self._cluster.source.view().member(name).state
 
     async def retire(self, name: str, *, keeps_data: bool) -> None:  # noqa: ARG002 (nobody could read it)
-        """See `Owner`."""
         if self._cluster.server(name):
             self._cluster.retire(name)
 
     async def call(self, name: str, rpc: Rpc[Any], request: Message) -> None:
-        """See `Owner`."""
         await self._cluster.client.call(
             f"http://{name}", rpc.path, request.SerializeToString(), (), _TIMEOUT_SECONDS
         )
 
     def now(self) -> float:
-        """See `Owner`. It does not depend on the browser's clock."""
         return self._cluster.world.scheduler.now_us / 1e6
 
     async def sleep(self, seconds: float) -> None:
-        """See `Owner`."""
         await self._cluster.sleep(round(seconds * 1e6))

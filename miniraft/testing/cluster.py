@@ -23,7 +23,6 @@ from miniraft.local.fork_server import MINIRAFT, ForkServer
 from miniraft.local.layout import make_certificates, plan
 from miniraft.local.logs import parse_line
 from miniraft.local.state import MAX_NODES, ClusterError, ProcessState
-from miniraft.pb.rpc_pb2 import StatusRequest
 from miniraft.testing.etcd import read_flags
 from miniraft.testing.resources import HeldPorts, ServerError
 
@@ -352,6 +351,8 @@ class EtcdCluster:
 
     def _opinion(self, name: str) -> _Opinion | None:
         """Returns None if the member does not respond or is still starting."""
+        from miniraft.pb.rpc_pb2 import StatusRequest
+
         opinion = None
         if self._program != MINIRAFT:
             if status := self._call(self._status_client.at(self.url(name)), rpcs.STATUS, StatusRequest()):
