@@ -291,8 +291,8 @@ class _Opening:
         """Raises PastError if the replay is wrong; otherwise says what is known and what is in doubt."""
         if self._is_own_log:
             if replay.keyspace.compact_revision > 1:
-                older = f"miniraft open [BACKUP] --log {shlex.quote(str(log.folder))}"
-                self._lines.append(("Note", f"the log may reach further back than the database: {older}"))
+                older = "for earlier revisions, name this directory after --log, with an older backup or none"
+                self._lines.append(("Note", older))
             checked = differing = 0
         else:
             checked, differing = self._compare(replay)

@@ -25,6 +25,7 @@ from tests.support.member_processes import Processes, Writer, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import MINIRAFT
 from tests.support.real_etcd import real_binary
+from tests.support.small_disks import mounted_disk
 from tests.support.waiting import until
 
 SYSTEMS = ["miniraft", pytest.param("3.5", marks=pytest.mark.programs)]
@@ -312,6 +313,15 @@ def test_read_only_media(own, tmp_path):
             process.terminate()
 
 
+@pytest.mark.programs
+@pytest.mark.parametrize("size_bytes", [8 << 10, 64 << 10])
+def test_too_little_scratch_space(own, tmp_path, size_bytes):
+    with mounted_disk(tmp_path / "small", size_bytes) as small:
+        line = Opened(own.backup, "--log", own.data, "--scratch-dir", small).refusal()
+        assert all(words in line for words in ("No space left", "--scratch-dir"))
+        assert not [*small.iterdir()]
+
+
 # What is refused ------------------------------------------------------------------------------
 def flip(data, offset):
     return data[:offset] + bytes([data[offset] ^ 1]) + data[offset + 1 :]
@@ -338,6 +348,7 @@ def test_a_bad_snapshot(own, tmp_path, change, cause):
     assert cause in line
 
 
+@pytest.mark.slow
 def test_wrong_paths_and_revisions(own, tmp_path):
     assert "No such file" in Opened(tmp_path / "none").refusal()
     assert "is not a data directory" in Opened(tmp_path).refusal()
@@ -347,6 +358,7 @@ def test_wrong_paths_and_revisions(own, tmp_path):
     assert "which have 8 to 8: use an older backup" in Opened(own.data, "--to-rev", 7).refusal()
 
 
+@pytest.mark.slow
 def test_damage_in_a_data_directory(accident, tmp_path):
     data = shutil.copytree(accident.data, tmp_path / "copy")
     database, (segment,) = data / "member" / "snap" / "db", (data / "member" / "wal").glob("*.wal")
