@@ -23,6 +23,7 @@ from miniraft.client.threads import clock
 from miniraft.client.transport import (
     CONNECT_TIMEOUT_SECONDS,
     DIAGNOSIS_INTERVAL_SECONDS,
+    RENEWAL_PATH,
     ConnectionFailure,
     RpcFailure,
     closed_failure,
@@ -77,8 +78,13 @@ class AsyncSocketGrpc:
                     raise TimeoutError  # noqa: TRY301 (as if the timer had been quicker)
                 call = _Call(http, path, metadata, deadline - clock())
                 call.send_message(request)
-                call.end_requests()
+                if path != RENEWAL_PATH:
+                    call.end_requests()
                 answer = await call.receive()
+                if answer is not None and path == RENEWAL_PATH:
+                    call.end_requests()
+                    call = None  # the server ends it; etcd would count a cancellation as a failure
+                    return answer
                 if answer is None or await call.receive() is not None:
                     raise RpcFailure(Code.INTERNAL, "a call was not answered by exactly one message")
         except TimeoutError:

@@ -28,6 +28,10 @@ if TYPE_CHECKING:
     from miniraft.client.transport import Stream
 
 _FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS = 0.02, 1.0  # of silence, before the member is asked again
+_SUSPECT_SECONDS: Final = 3.0  # of silence, before it finds out whether a proxy drops its questions
+_BEHIND_PROXY: Final = (
+    "etcd's gRPC proxy does not report where a history ends: use the address of a member as the endpoint"
+)
 _ALWAYS_COMPACTED: Final = -2  # etcd counts a keyspace that was never compacted as compacted at -1
 
 
@@ -194,6 +198,9 @@ class _Replay:
     3.4.31 and 3.5.13 the answer can overtake events. But every etcd serves the watches that are behind in
     rounds, and in a round refuses those whose revision is compacted before it sends events. So there, such a
     watch marks a round. If no event comes between two marks, a whole round has found none.
+
+    etcd's gRPC proxy drops progress requests. It is recognised by how it refuses a watch of an empty range:
+    unlike a member, without a cluster id.
     """
 
     def __init__(self, stream: Stream, endpoint: str, token: str, key: bytes, repeats: int) -> None:
@@ -205,6 +212,8 @@ class _Replay:
         self._last_mark = 0  # the id of that watch; the one for the events has 0
         self._quiet_since: int | None = None  # what `_last_mark` was at the first mark after the last event
         self._pause_seconds = _FIRST_PAUSE_SECONDS
+        self._probe_at: float | None = None  # when to send the empty range; infinite once it has been sent
+        self._is_probing = False
 
     async def receive(self, connection: Connection, wanted: int) -> pb.WatchResponse | None:
         """Returns events, progress or a cancellation, or None if none has come yet. Raises RpcFailure."""
@@ -214,17 +223,27 @@ class _Replay:
             self._pause_seconds = min(2 * self._pause_seconds, _LONGEST_PAUSE_SECONDS)
             if self._revision:
                 await self._ask()
+                await self._probe(connection.runtime.now())
             return None
         if message is None:
             raise RpcFailure(Code.UNAVAILABLE, "the server ended the stream")
         response = pb.WatchResponse.FromString(message)
+        if self._is_probing and response.created and response.canceled:
+            self._is_probing = False
+            if not response.header.cluster_id:
+                raise RpcFailure(Code.UNIMPLEMENTED, _BEHIND_PROXY)
+            return None
         if response.created and not response.canceled:
             if not response.watch_id:
-                await self._confirm(connection, response.header.revision, wanted)
+                # A proxy that shares another watch's stream makes up the header.
+                revision = response.header.revision if response.header.cluster_id else wanted
+                await self._confirm(connection, revision, wanted)
             return None
         if response.watch_id > 0 and response.compact_revision:
             return await self._mark(response.watch_id)
         self._quiet_since, self._pause_seconds = None, _FIRST_PAUSE_SECONDS
+        if self._probe_at != math.inf:
+            self._probe_at = None
         return response
 
     async def _confirm(self, connection: Connection, revision: int, wanted: int) -> None:
@@ -233,6 +252,14 @@ class _Replay:
         self._needs_marks = not await reports_progress(connection, self.endpoint)
         self._revision = revision
         await self._ask()
+
+    async def _probe(self, now: float) -> None:
+        if self._probe_at is None:
+            self._probe_at = now + _SUSPECT_SECONDS
+        elif now >= self._probe_at:
+            self._probe_at, self._is_probing = math.inf, True
+            empty = pb.WatchCreateRequest(key=self._key + b"\0", range_end=self._key + b"\0")
+            await self.stream.send(pb.WatchRequest(create_request=empty).SerializeToString())
 
     async def _mark(self, mark: int) -> pb.WatchResponse | None:
         if self._quiet_since is None:

@@ -26,6 +26,7 @@ from miniraft.client.transport import (
     DIAGNOSIS_INTERVAL_SECONDS,
     PING_INTERVAL_MS,
     PING_TIMEOUT_MS,
+    RENEWAL_PATH,
     ConnectionFailure,
     RpcFailure,
     closed_failure,
@@ -33,7 +34,7 @@ from miniraft.client.transport import (
 from miniraft.errors import Code
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import AsyncIterator, Callable, Coroutine
 
     from miniraft.client.certificates import File, Files
     from miniraft.client.diagnosis import Diagnosis
@@ -123,6 +124,8 @@ class Grpcio:
         method: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(path)
         try:
             limit = None if timeout == math.inf else deadline - clock()
+            if path == RENEWAL_PATH:
+                return await _renew(channel, request, limit, metadata)
             return await method(request, timeout=limit, metadata=metadata)
         except grpc.RpcError as error:
             raise _to_failure(error) from None
@@ -266,6 +269,28 @@ class _Stream:
     def cancel(self) -> None:
         with suppress(RuntimeError):  # the event loop is closed
             self._task.cancel()
+
+
+async def _renew(
+    channel: grpc.aio.Channel, request: bytes, timeout: float | None, metadata: Metadata
+) -> bytes:
+    """Ends its requests only after the answer. Raises grpc.RpcError, RpcFailure."""
+    is_over = asyncio.Event()
+
+    async def requests() -> AsyncIterator[bytes]:
+        yield request
+        await is_over.wait()
+
+    method: grpc.aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(RENEWAL_PATH)
+    call = method(requests(), timeout=timeout, metadata=metadata)
+    try:
+        answer = await call.read()
+    finally:
+        is_over.set()
+    if not isinstance(answer, bytes):
+        raise RpcFailure(Code.INTERNAL, "a call was not answered by exactly one message")
+    await call.code()  # a call that is dropped before its end is cancelled, which etcd counts as a failure
+    return answer
 
 
 def _to_failure(error: grpc.RpcError) -> RpcFailure:

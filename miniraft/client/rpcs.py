@@ -41,7 +41,7 @@ _LEASE = "/etcdserverpb.Lease/"
 # A repeated grant leaves an extra lease, which expires because it is not renewed.
 LEASE_GRANT = Rpc(_LEASE + "LeaseGrant", lambda: pb.LeaseGrantResponse, repeatable=True)
 LEASE_REVOKE = Rpc(_LEASE + "LeaseRevoke", lambda: pb.LeaseRevokeResponse, repeatable=True)
-# A stream in etcd's API. With one message in each direction, it is a unary call on the wire.
+# A stream in etcd's API, with one message in each direction here: see `RENEWAL_PATH`.
 LEASE_KEEP_ALIVE = Rpc(_LEASE + "LeaseKeepAlive", lambda: pb.LeaseKeepAliveResponse, repeatable=True)
 LEASE_TIME_TO_LIVE = Rpc(_LEASE + "LeaseTimeToLive", lambda: pb.LeaseTimeToLiveResponse, repeatable=True)
 LEASE_LEASES = Rpc(_LEASE + "LeaseLeases", lambda: pb.LeaseLeasesResponse, repeatable=True)

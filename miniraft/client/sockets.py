@@ -27,6 +27,7 @@ from miniraft.client.transport import (
     DIAGNOSIS_INTERVAL_SECONDS,
     PING_INTERVAL_MS,
     PING_TIMEOUT_MS,
+    RENEWAL_PATH,
     ConnectionFailure,
     RpcFailure,
     closed_failure,
@@ -52,6 +53,7 @@ Item = TypeVar("Item")
 SETTINGS = Http2Settings(ping_interval_ms=PING_INTERVAL_MS, ping_timeout_ms=PING_TIMEOUT_MS)
 _MAX_MESSAGE_BYTES: Final = MAX_WINDOW_BYTES - DEFAULT_WINDOW_BYTES - 1  # a range response may be large
 _FIRST_ATTEMPT_SHARE: Final = 0.25  # of the connect timeout
+_RENEWAL_END_SECONDS: Final = 0.5
 _READ_BYTES: Final = 256 * 1024
 _MIN_STEP_TIMEOUT_SECONDS: Final = 0.1  # for a step that starts when the connect timeout is nearly over
 
@@ -92,9 +94,13 @@ class SocketGrpc:
         deadline = clock() + timeout
         stream = _Stream(self, endpoint, path, metadata, deadline)
         try:
-            stream.unsent.extend((request, None))
+            stream.unsent.extend((request,) if path == RENEWAL_PATH else (request, None))
             answer = await stream.receive(deadline - clock())
-            if answer is None or await stream.receive(deadline - clock()) is not None:
+            if answer is not None and path == RENEWAL_PATH:
+                await stream.finish()
+                with suppress(RpcFailure, TimeoutError):  # the end only frees the connection for other calls
+                    await stream.receive(min(deadline - clock(), _RENEWAL_END_SECONDS))
+            elif answer is None or await stream.receive(deadline - clock()) is not None:
                 raise RpcFailure(Code.INTERNAL, "a call was not answered by exactly one message")
         except TimeoutError:
             text = f"no {'answer' if stream.has_begun else 'connection'} within {round(timeout, 3):g} s"

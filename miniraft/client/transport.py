@@ -26,6 +26,9 @@ DIAGNOSIS_INTERVAL_SECONDS = (
 # apart as abuse.
 PING_INTERVAL_MS = 6000
 PING_TIMEOUT_MS = 3000
+# A stream that is used as a call. Its request must stay open until the answer has come: etcd's gRPC proxy
+# drops a renewal whose stream has been closed.
+RENEWAL_PATH = "/etcdserverpb.Lease/LeaseKeepAlive"
 
 
 class RpcFailure(Exception):

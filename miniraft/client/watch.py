@@ -367,7 +367,8 @@ class Watch(ResumingFeed[Mode, Event]):
         if response.created:
             self._fragments.clear()  # of the previous stream
             self._is_in_doubt = self._is_in_doubt or continuity.is_doubted_by(response.header)
-            if continuity.cluster_id is None:
+            # etcd's gRPC proxy makes up a header, without an id, for a watch that shares another's stream.
+            if continuity.cluster_id is None and response.header.cluster_id:
                 continuity.cluster_id = response.header.cluster_id
                 continuity.revision = min(position - 1, response.header.revision)
         self._fragments.extend(response.events)
