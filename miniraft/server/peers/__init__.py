@@ -3,6 +3,7 @@
 transport.py        the connections to all peers, and which callers are accepted
 link.py             the connection to one peer, for Raft messages and requests
 server.py           the calls that this member serves
+pages.py            /members and /version, over plain HTTP
 handshake.py        the Hello that opens a call, and the reasons to refuse it
 codec.py            the wire format of batches of Raft messages
 commit_notices.py   delays messages that only carry the commit index

@@ -44,6 +44,7 @@ from miniraft.server.peers.handshake import (
     check_certificate,
     describe_member,
 )
+from miniraft.server.peers.pages import open_page
 from miniraft.server.peers.snapshots import receive_snapshot_file
 
 if TYPE_CHECKING:
@@ -61,7 +62,6 @@ _HELLO_SECONDS = 5.0  # for the first message of a call
 _OFFENCE, _OFFENCE_OF_CONFIRM = 50, 5
 _LOG_INTERVAL_SECONDS = 1.0  # between two log lines about refused calls
 _NO_KEY = "send the secret of --partition-key-file as the token, or call Observer.Cut on a client port"
-_NO_GRPC = b"This port is for the other members of the cluster: clients use --advertise-client-urls.\n"
 
 _Opening = TypeVar("_Opening", peer_pb2.Hello, peer_pb2.SnapshotChunk)
 
@@ -108,7 +108,7 @@ class PeerServer(Application):
         return ServedCall(connection, stream_id, head, serve)
 
     def open_exchange(self, exchange: Exchange) -> None:
-        exchange.respond(404, ((b"content-type", b"text/plain"),), _NO_GRPC)
+        open_page(exchange, self._describe, self._tls)
 
     def stop(self) -> None:
         """Ends all calls."""
