@@ -101,6 +101,7 @@ class Recognition:
         # Makes a change durable, and returns whether it could. Set by the driver.
         self.store_identity: Callable[[DirectoryIdentity], bool] = lambda _directory: True
         self.is_turned_away = False  # whether a verdict has stopped the member
+        self.is_removed = False  # whether that verdict was that the cluster has removed the member
         self._cluster_id, self._member_id = ids
         self._name = name
         self._cluster = cluster
@@ -170,7 +171,7 @@ class Recognition:
             reason = _LAST_WORDS[action](own, peer, self._own_urls())
         if not reason:
             return compare(own._replace(directory=self.directory), peer)
-        self.is_turned_away = True
+        self.is_turned_away, self.is_removed = True, action is Action.STOP_REMOVED
         if verdict is None or action is Action.STOP_REMOVED:
             return Verdict(Difference.REMOVED, reason, must_stop=True)
         return Verdict(verdict.difference, reason, must_stop=True)

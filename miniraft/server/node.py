@@ -80,6 +80,7 @@ class Node(Host, PeerEvents):
         self.random = SystemRandom()
         self.member = member
         self.service = Service(member, self, assembly.service_settings(config))
+        self.is_reported_removed = False  # whether it has stopped because a peer said so
         self.stopped: asyncio.Future[str] = self._loop.create_future()
         self._config = config
         self.storage_figures = figures
@@ -268,7 +269,9 @@ class Node(Host, PeerEvents):
         self.wake()
 
     def on_removed(self, member_id: int, text: str) -> None:
-        if not self.member.is_leaving:
+        if not self.member.is_leaving and not self._failed:
+            recognition = self.member.recognition  # it gives no verdict on the word of an earlier release
+            self.is_reported_removed = recognition.is_removed or not recognition.is_turned_away
             self.fail(f"member {self.service.name_of(member_id)} reports: {text}")
 
     def on_turned_away(self, text: str) -> None:

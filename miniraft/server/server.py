@@ -31,6 +31,8 @@ from miniraft.member.comparison import (
     check_periodically,
 )
 from miniraft.member.figures import MemberFigures
+from miniraft.member.member import REMOVED
+from miniraft.member.remedies import add_member
 from miniraft.member.restore import RestoreError, restore_member
 from miniraft.pb import peer_pb2
 from miniraft.raft.state import InvariantViolation
@@ -104,6 +106,10 @@ class RunningServer:
     def client_urls(self) -> list[str]:
         """The URLs for clients, with the actual ports."""
         return self._clients.urls
+
+    def how_to_add(self) -> str:
+        """Returns how to add this member to its cluster again."""
+        return add_member(self._config.name, self._config.initial_advertise_peer_urls)
 
     # Start ---------------------------------------------------------------------------------
     async def prepare(self) -> None:
@@ -395,9 +401,12 @@ async def _serve_until_stopped(server: RunningServer, stop_requested: asyncio.Ev
         raise server.node.damage
     notify_systemd("STOPPING=1")
     await server.stop(hand_over=not reason)
+    is_removed = reason == REMOVED or server.node.is_reported_removed
+    if reason == REMOVED:
+        reason += f": to use it again, run {server.how_to_add()}"
     if reason:
         log.event("fatal", "stopped", error=reason)
-        return 1
+        return 0 if is_removed else 1  # as etcd: it is no failure that another start could mend
     log.event("info", "stopped")
     return 0
 

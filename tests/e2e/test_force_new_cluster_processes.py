@@ -87,5 +87,5 @@ def test_recovery_after_losing_two_of_three_members(processes):
     shutil.rmtree(lost[0].data)
     shutil.copytree(old_data, lost[0].data)
     lost[0].start(initial_cluster(*members))
-    assert lost[0].process.wait(PATIENCE_SECONDS) == 1
+    assert lost[0].process.wait(PATIENCE_SECONDS) == 0
     assert "has been removed" in lost[0].log()

@@ -104,7 +104,7 @@ def test_one_member_grows_to_five_and_shrinks_back_under_load(processes):
             contact = leaving if len(running) == 2 else writer.members[0]
             remove(contact, leader_id)
             running.remove(leaving)
-            assert leaving.process.wait(PATIENCE_SECONDS) == 1
+            assert leaving.process.wait(PATIENCE_SECONDS) == 0
             assert "permanently removed" in leaving.log() or "has been removed" in leaving.log()
         before = len(writer.acknowledged)
         retry_until(lambda: len(writer.acknowledged) > before + 20, "the last member accepts writes alone")
@@ -143,7 +143,7 @@ def test_a_replaced_member_cannot_return_with_its_old_data(processes):
         shutil.rmtree(n3.data)
         shutil.copytree(saved, n3.data)
         n3.start(initial_cluster(*members))
-        assert n3.process.wait(PATIENCE_SECONDS) == 1
+        assert n3.process.wait(PATIENCE_SECONDS) == 0
         assert "has been removed" in n3.log()
     writer.assert_nothing_lost(n1)
     writer.assert_nothing_lost(n2, serializable=True)

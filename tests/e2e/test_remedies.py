@@ -104,9 +104,9 @@ class Operator:
         self._join(member, printed)
 
 
-def last_words(member):
+def last_words(member, exit_code=1):
     """Waits until a member has given up; returns its reason."""
-    assert member.process.wait(PATIENCE_SECONDS) == 1, member.log()[-2000:]
+    assert member.process.wait(PATIENCE_SECONDS) == exit_code, member.log()[-2000:]
     member.kill()
     return json.loads(member.log().splitlines()[-1])["error"]
 
@@ -316,7 +316,15 @@ def test_a_removed_member_is_added_again(running):
     running.stop(removed)
     running.etcdctl(first, "member", "remove", f"{member_id:x}")
     running.start(removed)
-    running.replace(removed, last_words(removed), first)
+    running.replace(removed, last_words(removed, exit_code=0), first)
+
+
+def test_a_member_that_is_removed_while_it_runs_exits_with_0_at_every_start(running):
+    first, _, removed = running.members
+    running.etcdctl(first, "member", "remove", f"{removed.status().header.member_id:x}")
+    assert "member add" in last_words(removed, exit_code=0)
+    running.start(removed)
+    running.replace(removed, last_words(removed, exit_code=0), first)
     running.check_health()
 
 
