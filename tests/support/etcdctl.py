@@ -187,6 +187,15 @@ def _without_address(address, outcome):
     return Outcome(outcome.code, out, err)
 
 
+def with_key_count(status, count):
+    """Puts `count` into the output of `snapshot status` of etcd 3.5, which counts all records as keys."""
+    if isinstance(status, bytes):
+        return with_key_count(status.decode(), count).encode()
+    status = re.sub(r'(?m)(^\w+, \d+, |"totalKey":|"Keys" : )\d+', rf"\g<1>{count}", status)
+    cell = r"(?m)^(\| +\w+ \| +\d+ \| )( *\d+)"
+    return re.sub(cell, lambda found: found[1] + str(count).rjust(len(found[2])), status)
+
+
 def assert_equal(real, ours, words, errors=True):
     """Compares stdout, the exit code and, after a failure, the last line of stderr."""
     shown = " ".join(map(str, words))

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from google.protobuf.message import DecodeError
 from google_crc32c import extend
 
-from miniraft.migrate.snapshot.contents import check_revisions, value_of
+from miniraft.migrate.snapshot.contents import SnapshotError, check_revisions, value_of
 from miniraft.progress import OnProgress, no_progress
 from miniraft.storage.keyspace.encoding import is_tombstone, keys_of, main_of
 from miniraft.storage.keyspace.keyspace import Keyspace
@@ -30,7 +31,7 @@ class SnapshotStatus(NamedTuple):
 
     hash: int  # CRC-32C over names, keys and values of all buckets
     revision: int
-    total_keys: int  # see `snapshot_status`
+    total_keys: int  # those that exist at `revision`
     total_size_bytes: int
     storage_version: str  # empty in files written by miniraft or by etcd before 3.6
 
@@ -38,12 +39,12 @@ class SnapshotStatus(NamedTuple):
 def snapshot_status(contents: Contents, progress: OnProgress = no_progress) -> SnapshotStatus:
     """Reads the whole file and checks its structure.
 
-    The key count matches that of the corresponding etcdutl: all pairs of all buckets up to 3.5, or only the
-    live keys in files with a storage version. Raises SnapshotError, BoltError, OSError.
+    It counts the live keys of any file, as etcdutl does since 3.6; up to 3.5 that counted all pairs of all
+    buckets. Raises SnapshotError, BoltError, OSError.
     """
     version = (value_of(contents, _META_BUCKET, _STORAGE_VERSION_KEY) or b"").decode(errors="replace")
     checksum = 0
-    revision = pair_count = done_bytes = 0
+    revision = done_bytes = 0
     live_keys: set[bytes] = set()
     total_bytes = contents.size_bytes()
     for bucket, runs in contents.walk():
@@ -51,15 +52,16 @@ def snapshot_status(contents: Contents, progress: OnProgress = no_progress) -> S
         for keys, values in runs:
             joined = b"".join([part for pair in zip(keys, values, strict=True) for part in pair])
             checksum = extend(checksum, joined)
-            pair_count += len(keys)
             if keys and bucket == _KEY_BUCKET:
                 check_revisions(contents.path, keys)
                 revision = main_of(keys[-1])
-                if version:
+                try:
                     _update_live_keys(live_keys, keys, values)
+                except (DecodeError, IndexError):
+                    raise SnapshotError(f"{contents.path}: a value in bucket key is damaged") from None
             done_bytes += len(joined)
             progress(min(done_bytes, total_bytes), total_bytes)
-    return SnapshotStatus(checksum, revision, len(live_keys) if version else pair_count, total_bytes, version)
+    return SnapshotStatus(checksum, revision, len(live_keys), total_bytes, version)
 
 
 def _update_live_keys(live_keys: set[bytes], stored_keys: list[bytes], pairs: list[bytes]) -> None:

@@ -54,7 +54,7 @@ def test_default_data_dir_is_named_after_the_member(tmp_path, monkeypatch):
     assert (tmp_path / "default.etcd" / "member" / "format").exists()
 
 
-def test_status_shows_a_storage_version_and_then_counts_live_keys(tmp_path):
+def test_status_shows_a_storage_version_and_counts_live_keys_of_any_file(tmp_path):
     """Like etcdutl 3.6 and later."""
     pairs = [
         (revision_key(2), KeyValue(key=b"a").SerializeToString()),
@@ -68,6 +68,16 @@ def test_status_shows_a_storage_version_and_then_counts_live_keys(tmp_path):
     status = json.loads(out)
     assert (status["revision"], status["totalKey"], status["version"]) == (5, 1, "3.6.0")
     assert run("snapshot", "status", tmp_path / "db")[1].endswith(", 5, 1, 25 kB, 3.6.0\n")
+    (tmp_path / "db").write_bytes(bolt_file({b"key": pairs}))
+    assert run("snapshot", "status", tmp_path / "db")[1].split(", ")[1:3] == ["5", "1"]
+
+
+@pytest.mark.parametrize("value", [b"\n", b"\xff\xff"])
+def test_status_reports_a_value_that_is_no_pair(tmp_path, value):
+    (tmp_path / "db").write_bytes(bolt_file({b"key": [(revision_key(2), value)]}))
+    code, _, err = run("snapshot", "status", tmp_path / "db")
+    assert code == 1
+    assert "a value in bucket key is damaged" in err
 
 
 def test_status_of_empty_databases(tmp_path, etcd):

@@ -13,7 +13,7 @@ from miniraft.member.membership import decode_member
 from miniraft.migrate.snapshot.contents import BoltContents, open_contents, value_of
 from miniraft.storage.store import Bucket
 from tests.migrate.snapshot.conftest import client_of, etcdutl, etcdutl_py, save, serving_miniraft
-from tests.support.etcdctl import last_error
+from tests.support.etcdctl import last_error, with_key_count
 from tests.support.server_under_test import MINIRAFT, running_etcd, running_server
 from tests.support.waiting import until
 
@@ -61,12 +61,13 @@ def test_the_reader_finds_the_data_that_etcd_serves(recorded):
 
 
 @pytest.mark.parametrize("form", FORMATS)
-def test_status_output_is_identical_to_etcdutls(recorded, exported, form):
+def test_status_output_is_etcdutls_but_for_the_count_of_keys(recorded, exported, form):
     for path in (recorded.path, exported):
         theirs = etcdutl("snapshot", "status", path, "-w", form)
         ours = etcdutl_py("snapshot", "status", path, "-w", form)
         assert theirs.returncode == 0, theirs.stderr
-        assert (ours.stdout, ours.returncode) == (_upstream_table(theirs.stdout), 0)
+        expected = with_key_count(_upstream_table(theirs.stdout), len(recorded.pairs))
+        assert (ours.stdout, ours.returncode) == (expected, 0)
 
 
 def _upstream_table(drawn):
