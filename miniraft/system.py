@@ -130,7 +130,8 @@ def wait_for_socket(connection: socket.socket, seconds: float, *, or_writable: b
     """Waits until a socket is readable, at most `seconds`."""
     import select
 
-    if IS_WINDOWS:  # it has no poll; elsewhere, select fails for descriptors above 1023
+    # Windows has no poll, and eventlet removes it. Other selects fail for descriptors above 1023.
+    if IS_WINDOWS or not hasattr(select, "poll"):
         select.select([connection], [connection] if or_writable else [], [], seconds)
         return
     ready = select.poll()

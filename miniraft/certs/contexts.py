@@ -12,6 +12,7 @@ by Go's rules, whoever has verified the chain.
 
 from __future__ import annotations
 
+import _ssl
 import os
 import ssl
 from contextlib import contextmanager, suppress
@@ -46,6 +47,10 @@ class _Handshake:
     def do_handshake(self, *arguments: Any) -> None:
         """Raises ssl.SSLCertVerificationError also if the certificate is for another or a barred host."""
         super().do_handshake(*arguments)  # type: ignore[misc]
+        self.finish_handshake()
+
+    def finish_handshake(self) -> None:
+        """Makes the checks that OpenSSL has left out."""
         context = self.context
         if self.first_context.verify_mode != ssl.CERT_NONE:
             _check_constraints(self._sslobj.get_verified_chain() or ())  # public from Python 3.13 on
@@ -97,7 +102,8 @@ class EtcdContext(ssl.SSLContext):
 
     def examine_chains(self) -> None:
         """Makes later handshakes accept the chains that only Go accepts. These import `cryptography`."""
-        self._msg_callback = _on_message
+        # Not through the property of ssl.SSLContext, which under eventlet calls itself without end.
+        vars(_ssl._SSLContext)["_msg_callback"].__set__(self, _on_message)
         self.examines_chains = True
 
     def wrap_bio(  # type: ignore[override]
@@ -122,6 +128,8 @@ class EtcdContext(ssl.SSLContext):
         connection.host, connection.first_context = server_hostname or "", self
         try:
             connection.do_handshake()
+            if not isinstance(connection, _Handshake):  # eventlet ignores `sslsocket_class`
+                _Handshake.finish_handshake(connection)
         except BaseException:
             connection.close()
             raise

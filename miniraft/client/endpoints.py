@@ -137,8 +137,10 @@ def _connect_directly(host: str, port: int, timeout: float) -> socket.socket:
     """
     # A str would be encoded as an internationalized name, with a codec that is slow to import.
     name: Any = host.encode() if host.isascii() else host
+    has_all_errors = "all_errors" in (getattr(socket.create_connection, "__kwdefaults__", None) or ())
+    options: dict[str, Any] = {"all_errors": True} if has_all_errors else {}  # eventlet's lacks it
     try:
-        connection = socket.create_connection((name, port), timeout, all_errors=True)
+        connection = socket.create_connection((name, port), timeout, **options)
     except ExceptionGroup as errors:
         refusals = errors.subgroup(ConnectionRefusedError)
         raise (refusals or errors).exceptions[-1] from None

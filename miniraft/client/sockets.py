@@ -9,13 +9,14 @@ A signal handler may close the transport between any two steps of the thread tha
 
 from __future__ import annotations
 
+import _socket
 import math
 import os
 import socket
 import threading
 from collections import deque
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 from weakref import WeakValueDictionary, finalize
 
 from miniraft.client.certificates import secure
@@ -520,9 +521,19 @@ class _Link:
             self.is_closed = True
             if self._users:  # wakes them; the last one closes the socket
                 with suppress(OSError):  # reset by the server: they notice that, too
-                    socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+                    _shut_down(self._socket)
             else:
                 self._socket.close()
+
+
+def _shut_down(connection: Any) -> None:
+    """Goes past TLS, whose own `shutdown` discards state that another thread is using."""
+    if isinstance(connection, _socket.socket):
+        _socket.socket.shutdown(connection, socket.SHUT_RDWR)
+    elif hasattr(socket.socket, "shutdown"):  # gevent's
+        socket.socket.shutdown(connection, socket.SHUT_RDWR)
+    else:  # eventlet's, without TLS
+        connection.shutdown(socket.SHUT_RDWR)
 
 
 def _to_bytes(value: str | bytes) -> bytes:

@@ -110,9 +110,12 @@ def test_every_error_can_be_pickled_and_copied():
 
 
 # Green threads ------------------------------------------------------------------------------
+PATCHES = {
+    "gevent": "import gevent as green, gevent.monkey; gevent.monkey.patch_all(); result = green.Greenlet.get",
+    "eventlet": "import eventlet as green; green.monkey_patch(); result = green.greenthread.GreenThread.wait",
+}
 GREEN = """
-from gevent import monkey; monkey.patch_all()
-import os, signal, gevent
+import os, signal
 from miniraft.client import Client, ClosedError, prefix
 
 client = Client.from_env(timeout=60)
@@ -124,23 +127,23 @@ def count():
             client.put("count", str(int(client.get("count").text) + 1))
 
 with client.mirror("count") as mirror, client.watch("count") as watch:
-    reading = gevent.spawn(lambda: [watch.next().text for _ in range(15)])
-    gevent.joinall([gevent.spawn(count) for _ in range(5)], raise_error=True)
-    assert reading.get() == [str(n + 1) for n in range(15)]
+    reading = green.spawn(lambda: [watch.next().text for _ in range(15)])
+    list(map(result, [green.spawn(count) for _ in range(5)]))
+    assert result(reading) == [str(n + 1) for n in range(15)]
     mirror.wait_for(watch.revision)
     assert mirror["count"].text == "15"
-    with gevent.Timeout(0.01, False):
+    with green.Timeout(0.01, False):
         watch.next()
     client.put("count", "after the timeout")
     assert watch.next().text == "after the timeout"
 
 with client.lock("green", ttl=600):
-    queued = gevent.spawn(client.lock("green", ttl=600).acquire)
+    queued = green.spawn(client.lock("green", ttl=600).acquire)
     while len(client.get_range(prefix("green/"))) < 2:
-        gevent.sleep(0.01)
+        green.sleep(0.01)
     queued.kill()
 while client.get_range(prefix("green/")):
-    gevent.sleep(0.01)
+    green.sleep(0.01)
 
 if os.fork() == 0:
     client.put("count", "child")
@@ -149,7 +152,7 @@ assert os.wait()[1] == 0 and client.get("count").text == "child"
 
 signal.signal(signal.SIGTERM, lambda *_: client.close())
 with client.watch("quiet") as watch:
-    gevent.spawn(os.kill, os.getpid(), signal.SIGTERM)
+    green.spawn(os.kill, os.getpid(), signal.SIGTERM)
     try:
         watch.next()
     except ClosedError:
@@ -159,11 +162,39 @@ with client.watch("quiet") as watch:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
-def test_gevent(tls, etcd, secure, set_variables):
+@pytest.mark.parametrize("library", PATCHES)
+def test_green_threads(library, tls, etcd, secure, set_variables):
     set_variables(**({"ENDPOINTS": secure[0], **secure[1]} if tls else {"ENDPOINTS": etcd.endpoint}))
-    command = [sys.executable, "-W", "ignore", "-c", GREEN]
+    command = [sys.executable, "-W", "ignore", "-c", PATCHES[library] + GREEN]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=3 * PATIENCE_SECONDS)
     assert (done.stdout, done.stderr) == ("closed\n", "")
+
+
+WRONG_NAME = """
+import socket, sys
+from miniraft.client.certificates import make_context, secure
+port, *files = sys.argv[1:]
+for name in ("good.test", "bad.test"):
+    try:
+        connection = socket.create_connection(("127.0.0.1", int(port)))
+        context = make_context(*files)
+        context.examine_chains()
+        secure(connection, f"https://{name}:{port}", context, 60).close()
+        print(name, "accepted")
+    except OSError as error:
+        print(error.verify_message)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("library", PATCHES)
+def test_host_names_are_verified_with_green_sockets(library, secure):
+    address, files = secure
+    command = [sys.executable, "-W", "ignore", "-c", PATCHES[library] + WRONG_NAME, address.partition(":")[2]]
+    command += map(str, files.values())
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=3 * PATIENCE_SECONDS)
+    expected = "good.test accepted\nHostname mismatch, certificate is not valid for 'bad.test'.\n"
+    assert done.stdout == expected, done.stderr
 
 
 # The environment ----------------------------------------------------------------------------
