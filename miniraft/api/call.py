@@ -85,8 +85,8 @@ class Call(Holder):
     route: Route
     timeout: bytes | None  # the grpc-timeout header, not parsed
 
-    raw: bytes  # the serialized request
-    began: float  # seconds; only with extensive metrics
+    raw = b""  # the serialized request
+    began: float | None = None  # seconds; only if the endpoint is timed
     # Only used by calls that wait
     task: Task | None = None
     end_reason: EtcdError | None = None  # set by `end`
@@ -232,7 +232,7 @@ class Call(Holder):
         route = self.route
         context, endpoint = route.context, route.endpoint
         endpoint.started += 1
-        if endpoint.handling_seconds is not None:
+        if endpoint.is_timed:
             self.began = context.seconds()
         if self.timeout is not None:
             parse_timeout_ms(self.timeout)
@@ -264,20 +264,20 @@ class Call(Holder):
         if self.end_reason is not None:  # `end` was called before the call had to wait
             task.cancel()
 
-    def _stopped_waiting(self) -> None:
+    def _stopped_waiting(self, code: Code = _OK, response_bytes: int = 0) -> None:
         self.task = None
-        self.route.context.stopped_waiting(self)
+        self.route.context.stopped_waiting(self, code, response_bytes)
         if self.deadline is not None:
             self.deadline.pop(self, None)
 
     def failed(self, error: BaseException) -> None:
         """Ends the call with the error that the operation raised, or with the reason passed to `end`."""
         endpoint = self.route.endpoint
-        if self.task is not None:
-            self._stopped_waiting()
         if isinstance(error, Cancelled) and self.end_reason is not None:
             error = self.end_reason
         reported = client_error(endpoint, error)
+        if self.task is not None:
+            self._stopped_waiting(reported.code)
         endpoint.ended(reported.code, self)
         if not isinstance(reported, ClientGone):
             self.refuse(reported)
@@ -300,11 +300,11 @@ class UnaryCall(Call):
         """Serves a serialized request. `request` is the same decoded, if the transport has it."""
         route = self.route
         context, endpoint = route.context, route.endpoint
+        self.raw = raw
         try:
             self.admit()
             endpoint.messages_received += 1
             context.received_bytes += len(raw)
-            self.raw = raw
             served = None if endpoint.quick is None else endpoint.quick(self, raw)
             if served is not None:
                 self._answer(served)
@@ -360,7 +360,7 @@ class UnaryCall(Call):
             if is_counted:
                 self.context.memory.admit_response(self, size_bytes)
             if self.task is not None:
-                self._stopped_waiting()
+                self._stopped_waiting(_OK, size_bytes)
             if isinstance(response, bytes):
                 self.respond(response)
             else:
@@ -375,7 +375,7 @@ class UnaryCall(Call):
             self.context.memory.written(self)
         endpoint.messages_sent += 1
         self.route.context.sent_bytes += size_bytes
-        endpoint.ended(_OK, self)
+        endpoint.ended(_OK, self, size_bytes)
 
 
 class StreamCall(Call):

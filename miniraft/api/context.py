@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from miniraft.api.memory import ResponseMemory
 from miniraft.api.renewals import SharedRenewals
+from miniraft.api.request_log import request_fields
 from miniraft.api.responses import HeaderWriter, WatchResponses
 from miniraft.errors import Code, DeadlineExceeded, KnownError, NoLeader, ServerStopped
 
@@ -43,6 +44,7 @@ class Endpoint:
     __slots__ = (
         "handled",
         "handling_seconds",
+        "is_timed",
         "is_unary",
         "messages_received",
         "messages_sent",
@@ -62,12 +64,20 @@ class Endpoint:
         self.messages_received = 0
         self.messages_sent = 0
         self.handling_seconds: Histogram | None = None  # only with extensive metrics
+        self.is_timed = False  # for those, or because every call is logged
 
-    def ended(self, code: Code, call: Call) -> None:
+    def ended(self, code: Code, call: Call, response_bytes: int = 0) -> None:
         """Counts a call that has ended."""
         self.handled[code] += 1
-        if self.handling_seconds is not None:
-            self.handling_seconds.observe(call.context.seconds() - call.began)
+        if self.is_timed:
+            context = call.context
+            # A call may have begun before the log level was changed.
+            seconds = 0.0 if call.began is None else context.seconds() - call.began
+            if self.handling_seconds is not None:
+                self.handling_seconds.observe(seconds)
+            if context.logs_calls:
+                fields = request_fields(call, seconds, code, response_bytes)
+                context.service.host.log("debug", "request stats", **fields)
 
     @property
     def grpc_type(self) -> str:
@@ -134,6 +144,7 @@ class Context:
         self.waiting: dict[Call, int] = {}  # the waiting calls, with the time (ms) since which they wait
         self._slow_call_ms = slow_call_ms
         self._slow_calls = 0
+        self.logs_calls = False  # see `log_calls`
         self._quiet_until_ms = 0  # no slow call is logged before this time
         self.is_ready = True  # until then, only operations that are served `before_ready`
         self.is_stopping = False
@@ -157,7 +168,13 @@ class Context:
         ):
             raise TooManyConnections
 
-    def stopped_waiting(self, call: Call) -> None:
+    def log_calls(self, *, is_on: bool) -> None:
+        """Sets whether every call is logged when it ends, at level debug."""
+        self.logs_calls = is_on
+        for endpoint in self.endpoints.values():
+            endpoint.is_timed = is_on or endpoint.handling_seconds is not None
+
+    def stopped_waiting(self, call: Call, code: Code, response_bytes: int) -> None:
         """Unregisters a call that was waiting. Logs it if it was slow, at most once per second."""
         host = self.service.host
         now_ms, began_ms = host.now_ms(), self.waiting.pop(call)
@@ -167,14 +184,8 @@ class Context:
         self._slow_calls += 1
         if now_ms >= self._quiet_until_ms:
             self._quiet_until_ms = now_ms + _SLOW_CALL_QUIET_MS
-            host.log(
-                "warn",
-                "slow request",
-                request=operation.path,
-                took_seconds=(now_ms - began_ms) / 1000,
-                request_bytes=len(call.raw),
-                since_start=self._slow_calls,
-            )
+            fields = request_fields(call, (now_ms - began_ms) / 1000, code, response_bytes)
+            host.log("warn", "slow request", **fields, since_start=self._slow_calls)
 
     def stop(self) -> None:
         """Ends long-running calls, such as streams, with ServerStopped, and refuses new ones."""

@@ -65,13 +65,23 @@ class ClientListeners:
             serves[self._http] = {"serve_grpc": False}
         memory = ResponseMemory(service.host, self._config.max_response_memory_bytes)
         for listener, what in serves.items():
-            options = replace(assembly.api_options(self._config, **what), may_stay=self._slots.may_stay)
+            options = replace(
+                assembly.api_options(self._config, **what),
+                may_stay=self._slots.may_stay,
+                set_log_level=self._set_log_level,
+            )
             api = listener.application = self._apis[listener] = ClientApi(
                 service, metrics, options, memory=memory
             )
+            api.context.log_calls(is_on=log.is_enabled("debug"))
             api.context.is_ready, listener.is_holding = False, True
             listener.on_blocking_request = on_blocking_request
             await listener.start()
+
+    def _set_log_level(self, level: str) -> None:
+        log.set_level(level)
+        for api in self._apis.values():
+            api.context.log_calls(is_on=log.is_enabled("debug"))
 
     def release(self) -> None:
         """Starts to serve all clients."""

@@ -61,6 +61,11 @@ def event(level: str, message: str, *, brief: str = "", **fields: Any) -> None:
         _logger.log(LEVELS[level], LogEvent(level, message, fields, brief), stacklevel=2)
 
 
+def is_enabled(level: str) -> bool:
+    """Whether events of this level are logged."""
+    return _logger.isEnabledFor(LEVELS[level])
+
+
 # Configuration ------------------------------------------------------------------------------
 def configure(format: str = "auto", level: str = "info", outputs: Iterable[str] = ("default",)) -> None:  # noqa: A002
     """Sets the format, level and outputs for the whole process.

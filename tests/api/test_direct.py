@@ -228,7 +228,15 @@ def test_a_slow_request_is_logged(client):
     client.host.pass_time(300)
     ((level, message, fields),) = logged
     assert (level, message) == ("warn", "slow request")
-    assert fields == {"request": PUT, "took_seconds": 0.3, "request_bytes": 6, "since_start": 1}
+    assert fields.pop("response size") > 0
+    assert fields == {
+        "time spent": "300ms",
+        "remote": "local",
+        "response type": PUT,
+        "request size": 6,
+        "request content": 'key:"slow"',
+        "since_start": 1,
+    }
 
 
 @pytest.mark.parametrize(("is_revoked", "expected"), [(False, (60, [b"a", b"b"])), (True, (-1, []))])

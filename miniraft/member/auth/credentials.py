@@ -82,6 +82,16 @@ class Credentials:
                 raise InvalidAuthToken
         return Caller(username, authorization.users.revision)
 
+    def user_of(self, token: bytes) -> str:
+        """Returns the user name of a token for the log, or "" if it is not valid. Changes nothing."""
+        text = token.decode("ascii", "replace")
+        if self._jwt is None:
+            return self._authorization.tokens.user_of(text)
+        try:
+            return self._jwt.verify(text, self._host.unix_seconds()).username
+        except InvalidAuthToken:
+            return ""
+
     async def _wait_for_index(self, token: str) -> None:
         """Waits until this member has applied the entry that created the token, or until a timeout."""
         index = index_of(token)

@@ -59,6 +59,10 @@ class SimpleTokens:
             self._tokens.move_to_end(token)
         return found[0]
 
+    def user_of(self, token: str) -> str:
+        """Returns the user name of a token, or "" if it is unknown. Does not extend its expiry."""
+        return self._tokens.get(token, ("",))[0]
+
     def drop_user(self, user_name: str) -> None:
         """Drops all tokens of a user."""
         for token in [token for token, (owner, _) in self._tokens.items() if owner == user_name]:
