@@ -36,7 +36,7 @@ from miniraft.member.remedies import add_member
 from miniraft.member.restore import RestoreError, restore_member
 from miniraft.pb import peer_pb2
 from miniraft.raft.state import InvariantViolation
-from miniraft.server import assembly, log
+from miniraft.server import assembly, log, upkeep
 from miniraft.server.bootstrap import bootstrap, store_identity
 from miniraft.server.bridge import run
 from miniraft.server.client_listeners import ClientListeners
@@ -358,6 +358,7 @@ async def run_server(config: ServerConfig) -> int:
         name=config.name,
         data_dir=config.data_folder,
     )
+    upkeep.warn_of_slow_checksums()
     damage: StoreDamaged | None = None
     while True:
         server = RunningServer(config, damage)
