@@ -160,7 +160,8 @@ class RunningServer:
         peer_server = await self._listen_to_peers(config)
         config = self._config = _with_real_ports(config, self.peer_urls, clients.urls)
         metrics = self._metrics
-        metrics.process = partial(process_metrics, time.time())
+        checks, started_at = upkeep.Upkeep(config), time.time()
+        metrics.process = lambda: (*process_metrics(started_at), *checks.metrics())
         started, member = await self._load_member(folder, peer_server)
         folder.keep()
         if not started.is_restart:
@@ -172,6 +173,7 @@ class RunningServer:
         metrics.peers = lambda: transport.statistics
         self.node, self._has_node = node, True
         node.start(transport)
+        self._run_in_background(checks.run(member))
         if config.corrupt_check_time_seconds:
             period_ms = int(config.corrupt_check_time_seconds * 1000)
             self._run_in_background(
