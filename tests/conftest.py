@@ -43,6 +43,7 @@ AVAILABLE_PROVIDERS["independent"] = AVAILABLE_PROVIDERS["hypothesis"]
 # together, they slow each other down and so use more; run last, they leave the processors idle at the end.
 _LONG_FILES = (
     "documentation/test_commands.py",
+    "etcdctl_py/test_doctor.py",
     "client/test_promises.py",
     "e2e/test_compose.py",
     "cluster/test_cluster_for_real.py",

@@ -38,7 +38,12 @@ _incoming_numbers = itertools.count(1)
 
 def keyspace_file(root: Path) -> Path:
     """Returns the keyspace file of a data directory, miniraft's or etcd's."""
-    return root / "member" / "snap" / "db"
+    return keyspace_file_in(root / "member")
+
+
+def keyspace_file_in(member: Path) -> Path:
+    """Returns the keyspace file in the folder `member`, or in a copy of it under another name."""
+    return member / "snap" / "db"
 
 
 def received_files(root: Path) -> list[Path]:

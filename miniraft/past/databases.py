@@ -98,13 +98,13 @@ def open_database(path: Path, scratch: Path) -> Iterator[Database]:
             yield database
         return
     member = member_folder(path)
-    if member is None or not (member / "snap" / "db").is_file():
+    if member is None or not layout.keyspace_file_in(member).is_file():
         raise PastError(
             f"{path} is not a data directory: it has no member/snap/db. Name a snapshot, a db file or a "
             "data directory; a folder with .wal files goes after --log"
         )
     with ExitStack() as opened:
-        newest = opened.enter_context(_open_file(member / "snap" / "db", scratch))
+        newest = opened.enter_context(_open_file(layout.keyspace_file_in(member), scratch))
         # A leader's keyspace that was not installed yet. etcd names it by its index, and keeps old ones.
         own_name = f"{newest.applied_index:016x}.snap.db"
         of_etcd = [file for file in (member / "snap").glob("*.snap.db") if file.name > own_name]

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from google.protobuf.message import DecodeError
 
+from miniraft.datadir.layout import keyspace_file_in
 from miniraft.datadir.room import require_disk
 from miniraft.member.apply import ApplyError
 from miniraft.member.bootstrap import FIRST_INDEX, FIRST_TERM
@@ -92,7 +93,7 @@ class _Opening:
         self._unchecked = "the member's database is not beside the log" if request.checks else "--skip-check"
         if (
             member is not None
-            and (member / "snap" / "db").exists()
+            and keyspace_file_in(member).exists()
             and request.checks
             and not self._is_own_log
         ):

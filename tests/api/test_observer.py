@@ -9,7 +9,8 @@ from miniraft.api.direct import DirectStreamCall, DirectUnaryCall
 from miniraft.api.observer import MAX_VIEWERS
 from miniraft.errors import Code
 from miniraft.member import report
-from miniraft.member.history import MAX_EVENTS
+from miniraft.member.effects import Effects
+from miniraft.member.history import MAX_EVENTS, History
 from miniraft.pb import observer_pb2 as pb
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.raft.observation import Observation
@@ -175,8 +176,13 @@ def test_a_membership_change_is_an_event_and_an_entry(cluster):
 def test_every_observation_has_a_message(cluster):
     values = {"role": "leader", "reason": "why"}
     service = cluster.leader.process.api.service
+    history = History(lambda: 0)
     for kind in Observation.__args__:
         what = kind(*(values.get(name, 1) for name in kind._fields))
+        if kind.__name__ in ("RecoveryStarted", "RecoveryFinished", "MajorityForgot"):  # only in the log
+            history.record(Effects(observations=[what]), 1)
+            assert history.count == 0
+            continue
         event = report._event(service, type("Recorded", (), {"at_ms": 10**6, "term": 1, "what": what}))
         message = getattr(event, event.WhichOneof("what"))
         assert message.DESCRIPTOR.name == kind.__name__

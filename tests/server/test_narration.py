@@ -164,7 +164,10 @@ def test_fields_contain_the_vote_counts():
     ids=lambda kind: kind.__name__,
 )
 def test_every_observation_has_a_message(kind):
-    values = ["x" if hint == "str" else 1 for hint in kind.__annotations__.values()]
+    values = [
+        {"str": "x", "tuple[int, ...]": (1, 2)}.get(getattr(hint, "__forward_arg__", hint), 1)
+        for hint in kind.__annotations__.values()
+    ]
     assert new_narrator().describe(kind(*values), 0).message
 
 

@@ -101,10 +101,12 @@ def test_passwords_are_hashed_as_etcd_does(member):
     assert error_message(member.credentials.hash_password("x" * 73)) == too_long
 
 
-def test_hashing_a_password_does_not_block_the_event_loop(monkeypatch):
-    member, loop_has_run = FakeMember(), threading.Event()
-    monkeypatch.setattr(
-        module, "_hash", lambda *_: b"hashed" if loop_has_run.wait(PATIENCE_SECONDS) else b"alone"
+def test_hashing_a_password_does_not_block_the_event_loop():
+    loop_has_run = threading.Event()
+    member = FakeMember(
+        CredentialSettings(
+            hash_password=lambda *_: b"hashed" if loop_has_run.wait(PATIENCE_SECONDS) else b"alone"
+        )
     )
 
     async def scenario():
