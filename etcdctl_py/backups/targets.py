@@ -99,6 +99,8 @@ class Folder(Target):
         except OSError as error:
             cause = "it is a file" if isinstance(error, FileExistsError) else error.strerror or error
             advice = "Give a folder that this user may write to, or a new name in such a folder."
+            if isinstance(error, FileNotFoundError):
+                advice = f"Create or mount {self._path.parent} first: only the last folder is made."
             raise CommandError(f"could not {action} {self._path}: {cause}", notes=(advice,)) from None
 
 

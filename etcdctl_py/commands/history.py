@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any
 
@@ -183,14 +184,20 @@ class _Findings:
         self._is_going_on = False
         self._terminating: dict[bytes, int] = {}  # since which revision; 0: since before the first change
         self._namespace = b""  # one that the accident has taken
+        self._leased: Counter[int] = Counter()  # deletions of keys with a lease, by revision
+        self._revisions: set[int] = set()  # in which the accident has deleted others
         self._has_secrets = False
 
     def add(self, event: Event) -> Event:
         self._count, self._newest = self._count + 1, max(self._newest, event.revision)
         pair = _subject(event)
         self._has_secrets = self._has_secrets or bool(pair and values.is_secret(event.key, pair.value))
-        if self._selection.namespace_key not in (None, event.key) or (pair and pair.lease):
-            return event  # keys with a lease come and go by design
+        if self._selection.namespace_key not in (None, event.key):
+            return event
+        if pair and pair.lease:  # such keys come and go by design, so they begin no accident
+            if event.deleted:
+                self._leased[event.revision] += 1
+            return event
         found = kubernetes.read_object(pair.value) if pair else None
         began = event.revision
         if found and found.is_terminating:
@@ -201,8 +208,10 @@ class _Findings:
         if event.deleted or (self._selection.namespace and event.key in self._terminating):
             if not self._is_going_on:
                 self._first, self._deleted, self._namespace = began, 0, b""
+                self._revisions.clear()
             self._first, self._last = min(self._first, began), event.revision
             self._deleted, self._is_going_on = self._deleted + 1, True
+            self._revisions.add(event.revision)
             self._namespace = found.name if found and found.kind == b"Namespace" else self._namespace
         elif event.revision > self._last and event.key not in self._terminating:
             self._is_going_on = False
@@ -235,6 +244,12 @@ class _Findings:
             words = selection.words("revert", "--to-rev", "REVISION", *source_words(call))
             yield f"To see the plan that goes back to a revision from {max(compact_revision, 1)} on:"
             yield f"  {command_line(call.console, call.options, words)}"
+        if (last := max(self._leased, default=0)) > compact_revision:
+            words = selection.words(
+                "revert", "--to-rev", str(last - 1), *source_words(call), "--only-deleted"
+            )
+            yield f"Keys with a lease were last deleted at revision {last}. If that was a mistake:"
+            yield f"  {command_line(call.console, call.options, words)}"
 
     def _way_back(self, call: Invocation) -> Iterator[str]:
         selection, first, last = self._selection, self._first, self._last
@@ -244,7 +259,8 @@ class _Findings:
         else:
             flags.append("--only-deleted")
             when = f"revisions {first} to {last}" if last > first else f"revision {last}"
-            keys = counted(self._deleted, "key")
+            leased = sum(self._leased[revision] for revision in self._revisions)
+            keys = counted(self._deleted + leased, "key")
             yield f"The last deletion took {keys}, at {when}. To see the plan that undoes it:"
         yield f"  {command_line(call.console, call.options, selection.words('revert', *flags))}"
         if self._namespace and not selection.namespace:

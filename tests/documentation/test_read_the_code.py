@@ -31,7 +31,8 @@ def test_the_example_prints_what_the_page_shows():
 
 
 def test_one_more_leader_is_elected_when_the_leaders_are_taken_down():
-    done = run(f"{EXAMPLE}down.add(leader.member_id)\ndown.add(elect().member_id)\nelect()")
+    line = re.search(r"append the line `([^`]+)`", PAGE)[1]
+    done = run(f"{EXAMPLE}{line}\n{line}")
     assert re.findall(r"leads in term (\d+)", done.stdout) == ["1", "2"]
     assert done.stderr == "no leader: a majority must be up\n"
 

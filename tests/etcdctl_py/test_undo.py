@@ -293,3 +293,19 @@ def test_the_page(tmp_path, program):
         assert [pair.text for pair in client.get_range(prefix("/app/"))] == ["safe", "stays", "e3b0"]
         assert "Reverted 2 keys." in reader.shell.run(f"{printed_command(shown)} --yes")[1]
         assert [pair.text for pair in client.get_range(prefix("/app/"))] == ["stays"]
+
+
+@pytest.mark.parametrize(
+    ("plain", "conclusion"),
+    [(1, "The last deletion took 2 keys"), (0, "Keys with a lease were last deleted")],
+)
+def test_history_counts_deleted_keys_with_a_lease_and_leads_back_to_them(operator, plain, conclusion):
+    client, folder = operator.client, f"leased{plain}/"
+    client.put(f"{folder}a", "v", lease=int(client.leases.grant(1000)))
+    if plain:
+        client.put(f"{folder}b", "v")
+    client.delete(prefix(folder))
+    _, err = operator.run("history", folder, "--prefix")
+    assert conclusion in err
+    operator.run(*printed_command(err).split()[2:], "--yes")
+    assert operator.values(folder) == [b"v"] * (1 + plain)
