@@ -219,3 +219,11 @@ def test_commands_do_not_conflict_with_the_users_variables(etcd):
     variables = {"ETCDCTL_ENDPOINTS": etcd.endpoint, "ETCDCTL_COMMAND_TIMEOUT": "1m"}
     text = run_ours("doctor", "--sample=0s", environment=variables).out.decode()
     assert f"    ETCDCTL_ENDPOINTS={etcd.url} etcdctl-py defrag\n" in text
+
+
+def test_a_killed_container_is_to_be_started_although_only_its_name_is_missed():
+    cause = Cause("the name 'n3' has no address", "Check the spelling.")
+    facts = cluster(failures=[Failure("http://n3:2379", cause, Metrics(""), 3)])
+    del facts.answering[2]
+    (finding,) = (one for one in judge(facts).findings if one.name == "unreachable")
+    assert finding.advice.startswith("Start the member if it is down. Check the spelling.")

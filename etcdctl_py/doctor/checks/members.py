@@ -93,6 +93,8 @@ def unreachable_members(facts: Facts) -> Results:
         is_running = any(one.cause.is_permanent or one.metrics for one in failures)
         commands = () if is_running else replacement(facts, member.ID)
         if commands:
+            if not advice.startswith("Start"):  # the name of a stopped container or pod has no address
+                advice = f"Start the member if it is down. {advice}"
             advice += f" Only if its data is lost for good, replace it; {AFTER_REPLACING}."
         sentence = f"Member {member.name} does not answer."
         evidence = _causes(failures)
