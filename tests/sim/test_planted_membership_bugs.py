@@ -72,6 +72,7 @@ def test_counting_votes_over_the_first_membership(monkeypatch):
         return tally(votes, first[0])
 
     monkeypatch.setattr(election, "tally", tally_of_first)
+    monkeypatch.setattr(election, "_has_quorum", lambda raft: True)  # it would count them again
     expect_violation("with the votes of", replace(BUSY, nodes=1))
 
 
