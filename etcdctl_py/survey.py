@@ -15,7 +15,8 @@ if TYPE_CHECKING:
     from miniraft.client import Client, KeyValue
 
 # For each 1,000 revisions that a watch replays, etcd reads all later ones of all keys, and writes wait.
-MAX_REPLAYED_REVISIONS = 10_000
+# It is also slow to send many small changes.
+MAX_REPLAYED_CHANGES = 10_000
 MAX_REPLAYED_FILE_BYTES = 100_000_000
 _KEYS_BETWEEN_REPORTS = 1000
 
@@ -39,12 +40,16 @@ def survey(
     with client.history(keys) as changes:  # reads none yet
         usage.revision, usage.compact_revision = changes.revision, changes.compact_revision
     count = client.get_range(keys, count_only=True, revision=usage.revision).total
+    created = 0
     for done, (old, new) in enumerate(_then_and_now(client, usage)):
         usage.add_key(old, new)
+        created += old is None
         if not done % _KEYS_BETWEEN_REPORTS:
             progress(min(done, count), count + 1)
     is_small = usage.file is not None and usage.file.in_use_bytes <= MAX_REPLAYED_FILE_BYTES
-    is_cheap = is_small and usage.revision - usage.compact_revision <= MAX_REPLAYED_REVISIONS
+    # A revision may have many changes, and some changes have left no trace in the keys.
+    change_count = max(created + usage.total().history_revisions, usage.revision - usage.compact_revision)
+    is_cheap = is_small and change_count <= MAX_REPLAYED_CHANGES
     if is_cheap if exact is None else exact:
         _count_history(client, usage, progress)
     progress(1, 1)

@@ -42,7 +42,7 @@ def du(call: Invocation) -> None:
       du
       du /registry/pods/ --depth 2
 
-    Replaying a long history delays etcd's writes, so beyond 10,000 revisions or 100 MB it is estimated from
+    Replaying a long history delays etcd's writes, so beyond 10,000 changes or 100 MB it is estimated from
     the keys' versions. To count it without a burden on the cluster, use --exact on a backup: miniraft open.
     """
     if len(call.arguments) > 1:

@@ -158,3 +158,9 @@ def test_its_memory_is_bounded_and_the_total_and_the_culprit_stay(monkeypatch):
     assert (len(found.groups), len(found._rewritten) <= 10) == (11, True)
     assert (found.total().keys, found.total().history_revisions) == (100, 200)
     assert found.most_rewritten()[0] == (100, 100, b"hot")
+
+
+def test_many_changes_in_few_revisions_are_replayed_only_on_request(client, monkeypatch):
+    monkeypatch.setattr("etcdctl_py.survey.MAX_REPLAYED_CHANGES", 10)
+    client.transaction(then=[put(f"/many/{number}", "") for number in range(11)])
+    assert [du(client, "-w=json", *words)["exact"] for words in ((), ("--exact",))] == [False, True]
