@@ -23,7 +23,7 @@ from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
     from random import Random
 
     from miniraft.member.bootstrap import FirstState
@@ -131,14 +131,14 @@ class Persistence:
         self.store = directory.store.copy(self.disk.check_space)
         self._received = dict(directory.received)
 
-    def replace_store(self, metadata: WalMetadata, copies: Iterable[MemoryStore]) -> None:
+    def replace_store(self, metadata: WalMetadata, copies: Callable[[int], Iterable[MemoryStore]]) -> None:
         """Replaces the damaged store with the first of `copies` that reaches the start of the log.
 
-        Raises BootstrapError if there is no such copy, and OSError.
+        `copies` takes the end of the log. Raises BootstrapError if there is no such copy, and OSError.
         """
         wal, recovered = open_log(self.disk, metadata, segment_bytes=self._options.segment_bytes)
         try:
-            for copy in copies:
+            for copy in copies(recovered.last_index):
                 position = load_position(copy)
                 if position.index >= recovered.snapshot.index:
                     self._received[position] = copy

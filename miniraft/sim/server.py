@@ -16,6 +16,7 @@ from miniraft.member.bootstrap import BootstrapError, find_own_member, new_clust
 from miniraft.member.config import Limits, MemberConfig
 from miniraft.member.identity import new_identity
 from miniraft.member.position import load_position
+from miniraft.member.recognition import Recognition
 from miniraft.member.restore import RestoreError, restore_member
 from miniraft.raft.state import InvariantViolation, RaftConfig, Role
 from miniraft.sim.network import Handshake
@@ -162,7 +163,7 @@ class SimServer:
         except StoreDamaged as damage:
             self.trace(f"takes a copy of another member's keyspace: {damage}")
         metadata = WalMetadata(self.setup.cluster_id, self.member_id)
-        self.persistence.replace_store(metadata, self._fetch_copies())
+        self.persistence.replace_store(metadata, self._fetch_copies)
         return self._restore(process)
 
     def _restore(self, process: Process) -> tuple[RecoveredLog, Member]:
@@ -207,13 +208,22 @@ class SimServer:
             and network.reach(self.member_id, server.member_id, [server.url])
         ]
 
-    def _fetch_copies(self) -> Iterator[MemoryStore]:
+    def _fetch_copies(self, last_index: int) -> Iterator[MemoryStore]:
         """Yields copies of the peers' intact stores. A peer with a damaged store detects that here."""
         for server in self._reachable_peers():
             store = server.persistence.store
             with suppress(StoreDamaged):
                 store.check()
+                if server.member is not None:
+                    self._meet_without_keyspace(server.member, last_index)
                 yield store.copy()
+
+    def _meet_without_keyspace(self, peer: Member, last_index: int) -> None:
+        """As `server/keyspace_replacement.py` does. After the copy, an old log would no longer look short."""
+        ids, identity = (self.setup.cluster_id, self.member_id), self.persistence.identity
+        recognition = Recognition(ids, self.name, identity, peer.cluster, lambda: (last_index, False))
+        recognition.store_identity = self.persistence.store_identity
+        recognition.meet(peer.recognition.introduce(self.member_id), is_listed=True)
 
     def _trace_start(self, recovered: RecoveredLog) -> None:
         for repair in recovered.repairs:

@@ -148,7 +148,8 @@ def test_a_wiped_member_is_replaced(running, state):
     running.check_health()
 
 
-def test_an_old_copy_elects_no_peer_that_lacks_a_write_and_then_catches_up(running):
+@pytest.mark.parametrize("has_keyspace", [True, False])
+def test_an_old_copy_elects_no_peer_that_lacks_a_write_and_then_catches_up(running, has_keyspace):
     witness, leaving, copied = running.members
     running.stop(copied)
     shutil.copytree(copied.data, running.folder / "copy")
@@ -161,6 +162,8 @@ def test_an_old_copy_elects_no_peer_that_lacks_a_write_and_then_catches_up(runni
     running.stop(leaving, copied)
     shutil.rmtree(copied.data)
     shutil.copytree(running.folder / "copy", copied.data)
+    if not has_keyspace:  # with the witness's, its log is as long as the witness expects
+        (copied.data / "member" / "snap" / "db").unlink()
     running.start(witness, copied)
     until(lambda: "counts only if all voters agree" in witness.log(), "an election that lacks a vote")
     assert "old copy" in copied.log()
