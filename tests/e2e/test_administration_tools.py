@@ -130,10 +130,11 @@ def test_move_leader_and_alarms_in_a_cluster(tmp_path):
 
 
 def test_administration_through_the_json_gateway(address):
-    added = post(address, "/v3/cluster/member/add", {"peerURLs": ["http://127.0.0.1:3"], "isLearner": True})
+    # Not a URL of test_member_commands: in the same second, it would give the id of a removed member.
+    added = post(address, "/v3/cluster/member/add", {"peerURLs": ["http://127.0.0.1:5"], "isLearner": True})
     assert "revision" not in added["header"]
     member_id = added["member"]["ID"]
-    assert added["member"] == {"ID": member_id, "peerURLs": ["http://127.0.0.1:3"], "isLearner": True}
+    assert added["member"] == {"ID": member_id, "peerURLs": ["http://127.0.0.1:5"], "isLearner": True}
     assert len(added["members"]) == 2
     updated = post(
         address, "/v3/cluster/member/update", {"ID": member_id, "peerURLs": ["http://127.0.0.1:4"]}
