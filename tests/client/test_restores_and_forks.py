@@ -75,6 +75,9 @@ def test_a_restore(member, flags):
             watch.next(PATIENCE_SECONDS)
         with client.election("chief").campaign("before", ttl=600) as before:
             until(lambda: mirror.revision == watch.revision)
+            # Its watch begins a moment later. Of a restore before that, only the next renewal would tell.
+            ticket = before._ticket
+            until(lambda: ticket._watch and ticket._watch._created, "the holder watches its key")
             seen = mirror.revision
             member.restore(*flags)
             assert before.wait_lost(PATIENCE_SECONDS)
