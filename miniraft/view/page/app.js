@@ -179,6 +179,7 @@ connect({
     connected = true;
     initialize(message);
     addRecords(message);
+    if (message.keys) import("./keys.js").then((keys) => keys.offer(message.keys));
   },
   news: addRecords,
   lost() {
