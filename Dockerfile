@@ -9,12 +9,17 @@ RUN groupadd --gid 10001 miniraft \
     && install -d -o miniraft -g miniraft -m 0700 /var/lib/miniraft \
     && install -d -o miniraft -g miniraft -m 0755 /certs \
     && touch /source/README.md /source/LICENSE \
-    && pip install /source
+    && pip install '/source[s3]'
+# etcd's names, so that manifests and `kubectl exec` lines written for etcd's image work with this one.
+RUN cd /usr/local/bin && ln -s miniraft etcd && ln -s etcdctl-py etcdctl && ln -s etcdutl-py etcdutl
 COPY . /source
 # Members cannot write bytecode, so it is compiled here. The import compiles the standard library modules in use,
 # which the base image ships without bytecode.
 RUN python -m compileall -q /source && python -c 'import miniraft.server.server'
-USER miniraft
+# A number, because Kubernetes cannot check `runAsNonRoot` against a name. kubeadm's static pod names no user, and only
+# root can read its keys and data: for it, build with `--build-arg USER_ID=0`.
+ARG USER_ID=10001
+USER $USER_ID
 EXPOSE 2379 2380
 # Checks /readyz on the metrics listener, which has no TLS; a member without a leader is not healthy. The start period
 # allows for five members starting at once on a small machine; a member that is ready earlier is healthy immediately.
