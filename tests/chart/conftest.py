@@ -1,0 +1,34 @@
+"""A namespace in a real Kubernetes, such as kind's, which two variables name:
+
+MINIRAFT_TEST_KUBECONFIG   the cluster's kubeconfig; the user's default one is never used
+MINIRAFT_TEST_IMAGE        this checkout's image, as REPOSITORY:TAG, which the nodes have or can pull
+"""
+
+import os
+import secrets
+from pathlib import Path
+
+import pytest
+
+from tests.chart.namespace import Namespace
+from tests.support.requirements import require, require_program
+
+
+@pytest.fixture(scope="module")
+def namespace(other_programs, tmp_path_factory):
+    """A new namespace for the tests of one file. It is deleted afterwards, with its volume claims."""
+    kubeconfig, image = (os.environ.get(f"MINIRAFT_TEST_{name}", "") for name in ("KUBECONFIG", "IMAGE"))
+    require(
+        bool(kubeconfig and image),
+        "a Kubernetes cluster for tests",
+        "set MINIRAFT_TEST_KUBECONFIG and MINIRAFT_TEST_IMAGE, as in docs/helm.md",
+    )
+    require_program("kubectl")
+    require_program("helm")
+    # Given a missing file, kubectl would try localhost:8080.
+    assert Path(kubeconfig).is_file(), f"MINIRAFT_TEST_KUBECONFIG: there is no file {kubeconfig}"
+    name = f"miniraft-test-{secrets.token_hex(4)}"
+    namespace = Namespace(name, Path(kubeconfig).absolute(), image, tmp_path_factory.mktemp("home"))
+    namespace.kubectl("create", "namespace", name)
+    yield namespace
+    namespace.kubectl("delete", "namespace", name, "--wait=false")
