@@ -1,13 +1,21 @@
 # Three members with TLS for clients and peers.
 #
-#   docker compose up -d --wait            start; the page is at http://127.0.0.1:2378
+# Start them and write a key; the page is at http://127.0.0.1:2378
+#
+#   docker compose up -d --wait
 #   docker compose exec n1 etcdctl-py put a b
-#   docker compose logs -f                 watch the elections
-#   docker compose kill n1                 or `docker kill`; if n1 led, another member takes over
-#   docker compose start n1                n1 catches up
+#
+# Kill n1, and another member takes over if it led; start it, and it catches up. The logs show the elections.
+#
+#   docker compose kill n1
+#   docker compose start n1
+#   docker compose logs
+#
+# Split the network, heal it, and stop. `down` keeps the data; `down -v` deletes it.
+#
 #   docker compose exec view miniraft view partition n1 n2,n3
 #   docker compose exec view miniraft view heal
-#   docker compose down                    keeps the data; `down -v` deletes it
+#   docker compose down
 #
 # Five members, with separate data; all other commands stay the same:
 #

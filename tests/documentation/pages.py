@@ -1,8 +1,10 @@
 """Parses the code blocks on a page of the documentation.
 
-sh       Commands, which are run in order. These comments are checked:
-             # prints OK            The output contains this. `a, b` are two texts; a colon ends the list.
-             # refused: no leader   The command fails, and its output contains this.
+sh       Commands, which are run in order. They have no `#` comments, which zsh takes for arguments. Lines
+         after the block say what to expect. Each is about the next command that contains the quoted words:
+             <!-- `get greeting` prints greeting, hello -->   The output contains these two texts.
+             <!-- `put` is refused: no leader -->             It fails, and its output contains this.
+             <!-- `miniraft` after Ctrl-C -->                 The latest program is stopped first.
 text     The output of the last command in the sh block before it; `…` matches anything.
 python   Saved as a file if the first line is a comment with a file name.
 
@@ -14,8 +16,10 @@ import re
 import subprocess
 from typing import NamedTuple
 
-_BLOCK = re.compile(r"^```(\w+)(?: +title=\"([^\"]*)\")?\n(.*?)^```$", re.DOTALL | re.MULTILINE)
-_COMMENT = re.compile(r"\s+# (?:(prints|refused:) (.*)|.*)$")
+_BLOCK = re.compile(
+    r"^```(\w+)(?: +title=\"([^\"]*)\")?\n(.*?)^```$((?:\s*<!--.*?-->)*)", re.DOTALL | re.MULTILINE
+)
+_NOTE = re.compile(r"<!-- `(.+?)` (prints |is refused: |after Ctrl-C)(.*) -->")
 
 
 class Block(NamedTuple):
@@ -26,6 +30,23 @@ class Block(NamedTuple):
     text: str
     section: str  # the preceding second-level heading
     line: int
+    notes: str  # the HTML comments after it
+
+    @property
+    def commands(self):
+        """The block's commands, with what its notes expect."""
+        found, start = commands(self.text), 0
+        for line in filter(None, self.notes.splitlines()):
+            note = _NOTE.fullmatch(line)
+            assert note, f"not understood: {line}"
+            words, verb, text = note.groups()
+            fitting = [n for n in range(start, len(found)) if words in found[n].text]
+            assert fitting, f"no command for {line}"
+            prints = tuple(filter(None, text.split(", ") if verb == "prints " else [text]))
+            start = fitting[0] + 1
+            command = found[fitting[0]].text
+            found[fitting[0]] = Command(command, prints, verb == "is refused: ", verb == "after Ctrl-C")
+        return found
 
 
 class Command(NamedTuple):
@@ -34,6 +55,7 @@ class Command(NamedTuple):
     text: str
     prints: tuple[str, ...] = ()
     is_refused: bool = False
+    is_after_interrupt: bool = False
 
 
 def blocks(page):
@@ -42,7 +64,8 @@ def blocks(page):
     for match in _BLOCK.finditer(page):
         headings = re.findall(r"^## (.*)$", page[: match.start()], re.MULTILINE)
         line = page.count("\n", 0, match.start()) + 1
-        found.append(Block(match[1], match[2] or "", match[3], headings[-1] if headings else "", line))
+        section = headings[-1] if headings else ""
+        found.append(Block(match[1], match[2] or "", match[3], section, line, match[4]))
     return found
 
 
@@ -54,13 +77,8 @@ def commands(text):
         if line.endswith("\\") or _is_unfinished(incomplete):
             continue
         command, incomplete = incomplete, ""
-        if not command.strip() or command.startswith("#"):
-            continue
-        comment = _COMMENT.search(command.rstrip("\n"))
-        expectation = (comment[2] or "") if comment else ""
-        is_refused = bool(comment) and comment[1] == "refused:"
-        words = (expectation,) if is_refused else tuple(re.split(r", ", expectation.partition(": ")[0]))
-        found.append(Command(command.rstrip("\n"), tuple(filter(None, words)), is_refused))
+        if command.strip():
+            found.append(Command(command.rstrip("\n")))
     assert not incomplete, f"incomplete command: {incomplete}"
     return found
 

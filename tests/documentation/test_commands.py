@@ -141,13 +141,13 @@ def check_flags(command):
 def test_a_wrong_page_is_detected(tmp_path):
     page = tmp_path / "page.md"
     for line, problem in (
-        ("echo a        # prints a", ""),
-        ("echo a        # prints b", "did not print ['b']"),
-        ("false", "ended with 1"),
-        ("echo a        # refused: a", "ended with 0"),
-        ("echo a\n```\n\n```text\nb", "actual output"),
+        ("echo a\n```\n<!-- `echo` prints a -->", ""),
+        ("echo a\n```\n<!-- `echo` prints b -->", "did not print ['b']"),
+        ("false\n```", "ended with 1"),
+        ("echo a\n```\n<!-- `echo` is refused: a -->", "ended with 0"),
+        ("echo a\n```\n\n```text\nb\n```", "actual output"),
     ):
-        page.write_text(f"```sh\n{line}\n```\n")
+        page.write_text(f"```sh\n{line}\n")
         done = run_typist(tmp_path, ENVIRONMENT, page)
         assert (problem in done.stdout) if problem else (done.returncode == 0), done.stdout
 

@@ -22,7 +22,7 @@ import threading
 import time
 from pathlib import Path
 
-from tests.documentation.pages import blocks, commands, matches
+from tests.documentation.pages import blocks, matches
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.terminal import IN_TERMINAL
 
@@ -148,7 +148,7 @@ class Typist:
     def run_block(self, block):
         """Runs or checks one code block."""
         if block.kind == "sh" and not block.title:
-            for command in commands(block.text):
+            for command in block.commands:
                 print(f"$ {command.text}", flush=True)
                 self.type(command)
         elif block.kind == "text" and not matches(block.text, self.printed):
@@ -158,9 +158,8 @@ class Typist:
 
     def type(self, command):
         """Runs one command and checks its result."""
-        words, _, comment = command.text.partition(" # ")
-        words = words.strip()
-        if "after Ctrl-C" in comment and (problem := self.occupied.pop().close()):
+        words = command.text.strip()
+        if command.is_after_interrupt and (problem := self.occupied.pop().close()):
             raise Broken(problem)
         if _CLUSTER.match(words):
             self._occupy(words, (" leads in term ",), b"q")

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from miniraft.lab.settings import PORT_OFFSET
-from tests.documentation.pages import blocks, commands, matches
+from tests.documentation.pages import blocks, matches
 from tests.documentation.typist import Shell
 from tests.support.browser import running_browser
 from tests.support.free_ports import free_ports
@@ -164,7 +164,7 @@ def test_the_commands_of_the_documentation(lab):
     printed, skipped = "", []
     for block in blocks((ROOT / "docs/kubernetes.md").read_text()):
         assert block.kind != "text" or matches(block.text, printed), printed
-        for command in commands(block.text) if block.kind == "sh" else ():
+        for command in block.commands if block.kind == "sh" else ():
             if command.text.startswith(("make ", "eval ")):
                 skipped.append(command.text)
                 continue
