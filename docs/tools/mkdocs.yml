@@ -45,6 +45,7 @@ nav:
       - Watch any cluster: view.md
       - The Python client: client.md
   - Reference:
+      - Glossary: glossary.md
       - Flags of miniraft: reference/flags.md
       - etcdctl-py: reference/etcdctl-py.md
       - etcdutl-py: reference/etcdutl-py.md
