@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from etcdctl_py import kubernetes, values
@@ -32,8 +32,6 @@ if TYPE_CHECKING:
 
     from etcdctl_py.cli import Invocation
     from miniraft.client import Client, Event, KeyValue
-
-_SILENCE_SECONDS = 15.0
 
 
 @command(
@@ -90,32 +88,22 @@ def _client(call: Invocation, selection: Selection) -> Iterator[Client]:
 
 
 class _Waiting(ExitStack):
-    """Shows progress, but not between lines on a terminal. Says once what a long silence may mean."""
+    """Shows progress, but not between lines on a terminal."""
 
     def __init__(self, call: Invocation) -> None:
         super().__init__()
         self._console = call.console
         self._progress = self.enter_context(progress_if_long(call, "Reading the history"))
-        self._is_shown, self._has_news = True, False
-        self._done, self._notice_at = 0, time.monotonic() + _SILENCE_SECONDS
+        self._is_shown = True
 
     def __call__(self, done: int, total: int) -> None:
         if self._is_shown:
             self._progress(done, total)
         else:
             self._console.flush()
-        if done != self._done or self._has_news:
-            self._done, self._has_news = done, False
-            self._notice_at = max(self._notice_at, time.monotonic() + _SILENCE_SECONDS)
-        elif time.monotonic() > self._notice_at:
-            self._notice_at = float("inf")
-            self._console.error_line(
-                "\nStill reading. If this endpoint is a gRPC proxy, name a member: a proxy reports no end."
-            )
 
     def passing(self, events: Iterable[Event]) -> Iterator[Event]:
         for event in events:
-            self._has_news = True
             if self._is_shown and self._console.stdout.isatty():
                 self._is_shown = False
                 self.close()
@@ -170,8 +158,20 @@ def _fields(call: Invocation, event: Event) -> dict[str, Any]:
 
 
 # Conclusions --------------------------------------------------------------------------------
+@dataclass
+class _Accident:
+    """Deletions that no put separates."""
+
+    first: int = 0  # the revision at which it began
+    last: int = 0
+    deleted: int = 0
+    revisions: set[int] = field(default_factory=set)  # of its deletions
+    namespace: bytes = b""  # one that it has taken
+    is_going_on: bool = False
+
+
 class _Findings:
-    """Finds the last accident among the changes: the last deletions that no put separates.
+    """Finds the last accident among the changes.
 
     The deletion of a Kubernetes object begins where it becomes Terminating. A later revision would bring back
     an object that Kubernetes deletes again. For a namespace, only the Namespace object counts.
@@ -180,12 +180,9 @@ class _Findings:
     def __init__(self, selection: Selection) -> None:
         self._selection = selection
         self._count = self._newest = 0
-        self._first = self._last = self._deleted = 0  # the revisions of the accident, and its deletions
-        self._is_going_on = False
+        self._accident = _Accident()
         self._terminating: dict[bytes, int] = {}  # since which revision; 0: since before the first change
-        self._namespace = b""  # one that the accident has taken
         self._leased: Counter[int] = Counter()  # deletions of keys with a lease, by revision
-        self._revisions: set[int] = set()  # in which the accident has deleted others
         self._has_secrets = False
 
     def add(self, event: Event) -> Event:
@@ -205,16 +202,16 @@ class _Findings:
             began = self._terminating.setdefault(event.key, 0 if before and before.is_terminating else began)
         if event.deleted or not (found and found.is_terminating):
             self._terminating.pop(event.key, None)
+        accident = self._accident
         if event.deleted or (self._selection.namespace and event.key in self._terminating):
-            if not self._is_going_on:
-                self._first, self._deleted, self._namespace = began, 0, b""
-                self._revisions.clear()
-            self._first, self._last = min(self._first, began), event.revision
-            self._deleted, self._is_going_on = self._deleted + 1, True
-            self._revisions.add(event.revision)
-            self._namespace = found.name if found and found.kind == b"Namespace" else self._namespace
-        elif event.revision > self._last and event.key not in self._terminating:
-            self._is_going_on = False
+            if not accident.is_going_on:
+                accident = self._accident = _Accident(began, is_going_on=True)
+            accident.first, accident.last = min(accident.first, began), event.revision
+            accident.deleted += 1
+            accident.revisions.add(event.revision)
+            accident.namespace = found.name if found and found.kind == b"Namespace" else accident.namespace
+        elif event.revision > accident.last and event.key not in self._terminating:
+            accident.is_going_on = False
         return event
 
     def lines(self, call: Invocation, compact_revision: int, revision: int) -> Iterator[str]:
@@ -231,16 +228,16 @@ class _Findings:
                 f"The history is compacted at revision {compact_revision}: "
                 "older values are gone, and a deletion up to then may have left no trace."
             )
-        if self._first > compact_revision:
+        if self._accident.first > compact_revision:
             if compact_revision:
                 yield 'If you need those, follow "I deleted something" (docs/undo.md) without delay.'
             yield from self._way_back(call)
             return
         if compact_revision:
             yield from where_to_look(call)
-        elif self._deleted:
+        elif self._accident.deleted:
             yield f"The last deletion began before revision {call.flags['rev']}: leave out --rev."
-        if self._newest > compact_revision and not self._deleted:
+        if self._newest > compact_revision and not self._accident.deleted:
             words = selection.words("revert", "--to-rev", "REVISION", *source_words(call))
             yield f"To see the plan that goes back to a revision from {max(compact_revision, 1)} on:"
             yield f"  {command_line(call.console, call.options, words)}"
@@ -252,17 +249,17 @@ class _Findings:
             yield f"  {command_line(call.console, call.options, words)}"
 
     def _way_back(self, call: Invocation) -> Iterator[str]:
-        selection, first, last = self._selection, self._first, self._last
+        selection, first, last = self._selection, self._accident.first, self._accident.last
         flags = ["--to-rev", str(first - 1), *source_words(call)]
         if selection.namespace:
             yield f"Its deletion began at revision {first}. To see the plan that brings it back:"
         else:
             flags.append("--only-deleted")
             when = f"revisions {first} to {last}" if last > first else f"revision {last}"
-            leased = sum(self._leased[revision] for revision in self._revisions)
-            keys = counted(self._deleted + leased, "key")
+            leased = sum(self._leased[revision] for revision in self._accident.revisions)
+            keys = counted(self._accident.deleted + leased, "key")
             yield f"The last deletion took {keys}, at {when}. To see the plan that undoes it:"
         yield f"  {command_line(call.console, call.options, selection.words('revert', *flags))}"
-        if self._namespace and not selection.namespace:
-            name = values.word(self._namespace)
+        if self._accident.namespace and not selection.namespace:
+            name = values.word(self._accident.namespace)
             yield f"For all that was in that namespace, run 'history' with --namespace {name} and no key."

@@ -25,6 +25,7 @@ from miniraft.client.transport import (
     DIAGNOSIS_INTERVAL_SECONDS,
     RENEWAL_PATH,
     ConnectionFailure,
+    LimitedStream,
     RpcFailure,
     closed_failure,
 )
@@ -362,7 +363,7 @@ class _Call(GrpcClientCall):
         super().closed(code, text)
 
 
-class _Stream:
+class _Stream(LimitedStream):
     """A stream. What is sent before there is a connection waits for it."""
 
     def __init__(self, transport: AsyncSocketGrpc, endpoint: str, path: str, metadata: Metadata) -> None:
@@ -379,6 +380,7 @@ class _Stream:
         except RpcFailure as failure:
             self._failure = failure
             return
+        self._call.max_message_bytes = self.max_message_bytes
         for message in self._early:
             self._put(message)
         self._early.clear()

@@ -14,9 +14,10 @@ from miniraft.client.listing import Scan
 from miniraft.client.past import LISTING_PAGE_KEYS, Reader, current_revision, oldest_revision
 from miniraft.client.rpcs import WATCH
 from miniraft.client.sync_or_async import Feed, Mode
-from miniraft.client.transport import RpcFailure
+from miniraft.client.transport import LimitedStream, RpcFailure
 from miniraft.client.watch import Event, cancellation, compacted, to_event
 from miniraft.errors import Code
+from miniraft.http.grpc import ABOVE_CALLS_LIMIT
 from miniraft.progress import OnProgress, no_progress
 
 if TYPE_CHECKING:
@@ -32,6 +33,7 @@ _SUSPECT_SECONDS: Final = 3.0  # of silence, before it finds out whether a proxy
 _BEHIND_PROXY: Final = (
     "etcd's gRPC proxy does not report where a history ends: use the address of a member as the endpoint"
 )
+_MAX_RESPONSE_BYTES: Final = 16 << 20
 _ALWAYS_COMPACTED: Final = -2  # etcd counts a keyspace that was never compacted as compacted at -1
 
 
@@ -70,6 +72,7 @@ class Changes(Feed[Mode, Event]):
         self._taken = 0  # events of that revision, which a new stream repeats
         self._replay: _Replay | None = None
         self._retry: Retry | None = None
+        self._max_response_bytes, self._wants_fragments = _MAX_RESPONSE_BYTES, False
         self._is_over = False
 
     def __del__(self) -> None:
@@ -133,17 +136,17 @@ class Changes(Feed[Mode, Event]):
                 self._listed.append(pair.key)
 
     async def _follow(self, connection: Connection) -> None:
-        replay = self._replay
-        if replay is None:
-            opened = await connection.open(WATCH, self._request())
-            replay = self._replay = _Replay(*opened, self._keys.start, self._taken)
+        replay = self._replay = self._replay or await self._open_replay(connection)
         try:
             response = None if self._is_over else await replay.receive(connection, self.revision)
             if response is not None and not self._is_over:
                 self._accept(replay, response)
         except RpcFailure as failure:
             self._drop_replay()
-            if not self._is_over:
+            if failure.message == ABOVE_CALLS_LIMIT:
+                self._max_response_bytes *= 2 if self._wants_fragments else 1
+                self._wants_fragments = True
+            elif not self._is_over:
                 self._retry = self._retry or connection.retry(connection.timeout, repeatable=True)
                 await connection.recover(self._retry, failure, replay.endpoint, replay.token)
         except BaseException:  # a response may have been received and not accepted
@@ -152,13 +155,27 @@ class Changes(Feed[Mode, Event]):
         if self._is_over:
             self._drop_replay()
 
+    async def _open_replay(self, connection: Connection) -> _Replay:
+        """A response has up to 1000 revisions, whatever their size, so large ones are refused.
+
+        Only then are fragments asked for, which etcd is slow to make of many small events. They do not
+        replace the limit: etcd sends events whole if they are ready before it has confirmed their watch.
+        """
+        stream, endpoint, token = await connection.open_silently(WATCH)
+        if isinstance(stream, LimitedStream):
+            stream.max_message_bytes = self._max_response_bytes
+        else:
+            self._wants_fragments = True
+        await stream.send(self._request().SerializeToString())
+        return _Replay(stream, endpoint, token, self._keys.start, self._taken)
+
     def _request(self) -> pb.WatchRequest:
         create = pb.WatchCreateRequest(
             key=self._keys.start,
             range_end=self._keys.end,
             start_revision=self._position,
             prev_kv=self._previous,
-            fragment=True,  # else a response has up to 1000 revisions, whatever their size
+            fragment=self._wants_fragments,
         )
         return pb.WatchRequest(create_request=create)
 

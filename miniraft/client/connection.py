@@ -163,12 +163,16 @@ class Connection(NamedTuple):
 
     async def open(self, rpc: Rpc[Answer], request: Message) -> tuple[Stream, str, str]:
         """Opens a stream and sends its first message. Returns the stream, its endpoint and its token."""
+        stream, endpoint, token = await self.open_silently(rpc)
+        await stream.send(request.SerializeToString())
+        return stream, endpoint, token
+
+    async def open_silently(self, rpc: Rpc[Answer]) -> tuple[Stream, str, str]:
+        """Like `open`, without a first message."""
         self.check_open()
         token = await self.token()
         endpoint = self.endpoints.current
-        stream = self.transport.open(endpoint, rpc.path, _metadata(token, rpc.needs_leader))
-        await stream.send(request.SerializeToString())
-        return stream, endpoint, token
+        return self.transport.open(endpoint, rpc.path, _metadata(token, rpc.needs_leader)), endpoint, token
 
     async def token(self) -> str:
         """Returns the user's token, or "" if the client or the cluster does not use authentication."""

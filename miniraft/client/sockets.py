@@ -30,6 +30,7 @@ from miniraft.client.transport import (
     PING_TIMEOUT_MS,
     RENEWAL_PATH,
     ConnectionFailure,
+    LimitedStream,
     RpcFailure,
     closed_failure,
 )
@@ -227,7 +228,7 @@ class _Attempt:
         self.woken.set()
 
 
-class _Stream:
+class _Stream(LimitedStream):
     """A call, which `receive` begins. Any thread may send or cancel; only one at a time may receive."""
 
     def __init__(
@@ -312,6 +313,7 @@ class _Stream:
             self._link = link
             timeout_ms = None if left == math.inf else max(int(left * 1000), 1)
             self._call = _Call(link.http, self._path, timeout_ms, self._headers)
+            self._call.max_message_bytes = self.max_message_bytes
             self._queue(self._call)
         if self._is_cancelled:  # before there was a connection to close
             link.close()

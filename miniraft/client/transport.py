@@ -74,6 +74,12 @@ class Stream(Protocol):
         """Ends the stream, also while another thread or task is waiting for a message."""
 
 
+class LimitedStream:
+    """A stream that can refuse a large message before it is in memory. Not every transport has such."""
+
+    max_message_bytes: int | None = None  # to be set before anything is awaited
+
+
 class Transport(Protocol):
     """Sends encoded requests to a member and receives its responses."""
 

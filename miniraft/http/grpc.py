@@ -49,6 +49,8 @@ _pack_start = struct.Struct(f">5sI {len(_START_BLOCK)}s HxxI xI").pack
 _END: Final = frame_head(len(_OK), HEADERS, END_HEADERS | END_STREAM, 0)[:5]
 _pack_end = struct.Struct(f">5sI {len(_OK)}s").pack
 
+ABOVE_CALLS_LIMIT: Final = "the response is larger than this call accepts"
+
 
 class GrpcStream(Http2Stream):
     """The part of a call that clients and servers share."""
@@ -289,6 +291,7 @@ class GrpcClientCall(GrpcStream):
     """The client side of a call. It is over once `status` is set."""
 
     has_sent_headers = True
+    max_message_bytes: int | None = None  # a limit below the connection's
 
     def __init__(
         self, connection: Http2Client, method: str, timeout_ms: int | None = None, metadata: Headers = ()
@@ -345,6 +348,11 @@ class GrpcClientCall(GrpcStream):
     def messages_ended(self) -> None:
         """See GrpcStream. The response ended without trailers."""
         self._end(_read_status(()))
+
+    def _check_prefix(self, flags: int, length: int) -> None:
+        if self.max_message_bytes is not None and length > self.max_message_bytes:
+            raise EtcdError(Code.RESOURCE_EXHAUSTED, ABOVE_CALLS_LIMIT)
+        super()._check_prefix(flags, length)
 
     def message_rejected(self, error: EtcdError) -> None:
         self._abort(GrpcStatus(error.code, error.message))

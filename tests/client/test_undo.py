@@ -18,6 +18,7 @@ from miniraft.client import (
     put,
     rpcs,
 )
+from miniraft.client.changes import Changes
 from miniraft.client.sockets import SocketGrpc
 from miniraft.client.transport import ConnectionFailure
 from miniraft.errors import Code
@@ -152,6 +153,32 @@ def test_a_compaction_that_overtakes_it_is_an_error(client, p):
         client.compact(client.put(p, "2").revision)
         with pytest.raises(CompactedError):
             list(changes)
+
+
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+def test_a_response_that_is_too_large_is_refused_even_if_fragments_were_asked_for(
+    address, client, p, kind, monkeypatch
+):
+    """etcd ignores `fragment` if it finds the events before it has confirmed the watch."""
+    monkeypatch.setattr("miniraft.client.changes._MAX_RESPONSE_BYTES", 100_000)
+    asked, request_of = [], Changes._request
+
+    def never_in_fragments(changes):
+        request = request_of(changes)
+        asked.append((request.create_request.fragment, changes._max_response_bytes))
+        request.create_request.fragment = False
+        return request
+
+    monkeypatch.setattr(Changes, "_request", never_in_fragments)
+    revision = client.put(p, b"x" * 300_000).revision
+
+    async def read():
+        async with AsyncClient(address, timeout=PATIENCE_SECONDS) as other:
+            return [event async for event in other.history(p)]
+
+    found = list(client.history(p)) if kind is Client else asyncio.run(read())
+    assert [(event.revision, len(event.value)) for event in found] == [(revision, 300_000)]
+    assert asked == [(False, 100_000), (True, 100_000), (True, 200_000), (True, 400_000)]
 
 
 @pytest.mark.slow
