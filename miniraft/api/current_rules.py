@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.api.call import client_error
-from miniraft.errors import Code, EtcdError, KnownError
+from miniraft.errors import Code, EtcdError, KnownError, NoLeader
 from miniraft.tasks import Cancelled, Task
 
 if TYPE_CHECKING:
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from miniraft.api.call import Call, StreamCall
 
 _RETRY_MS = 100
+_MAX_UNCONFIRMED_BYTES = 16 << 20  # of one stream; cancelled watches count too
+_BYTES_PER_WATCH = 128  # besides its keys
 
 
 class _RulesChanged(KnownError):
@@ -45,6 +47,7 @@ class NewWatches:
         self._authorization = call.service.authorization
         self._on_confirmed = on_confirmed
         self._ranges: list[tuple[bytes, bytes]] = []  # keys and range ends, oldest first
+        self._held_bytes = 0
         self._admitted_by: object = None  # the version of the rules that allow all of them
         self._task: Task | None = None
 
@@ -54,7 +57,10 @@ class NewWatches:
         return bool(self._ranges) and self._admitted_by != self._authorization.version
 
     def add(self, key: bytes, range_end: bytes) -> None:
-        """Reports a watch that the member's rules have just admitted."""
+        """Reports a watch that the member's rules have just admitted. Raises NoLeader after too many."""
+        self._held_bytes += _size_bytes(key, range_end)
+        if self._held_bytes > _MAX_UNCONFIRMED_BYTES:
+            raise NoLeader
         self._ranges.append((key, range_end))
         if len(self._ranges) == 1:
             self._admitted_by = self._authorization.version
@@ -76,6 +82,7 @@ class NewWatches:
                 continue
             if self.are_in_doubt:
                 await self._check_again()
+            self._held_bytes -= sum(_size_bytes(*one) for one in self._ranges[:count])
             del self._ranges[:count]
             self._on_confirmed()
 
@@ -91,3 +98,7 @@ class NewWatches:
     def _ended(self, _result: None, error: BaseException | None) -> None:
         if error is not None and not isinstance(error, Cancelled):
             self._call.end(client_error(self._call.route.endpoint, error))
+
+
+def _size_bytes(key: bytes, range_end: bytes) -> int:
+    return _BYTES_PER_WATCH + len(key) + len(range_end)

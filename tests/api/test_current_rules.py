@@ -73,7 +73,7 @@ class Watch:
     def __init__(self, server, metadata):
         self.responses, self.error = [], None
         path = "/etcdserverpb.Watch/Watch"
-        call = DirectStreamCall(server.process.api, path, self._add, self._end, metadata)
+        self.call = call = DirectStreamCall(server.process.api, path, self._add, self._end, metadata)
         call.add_request(rpc.WatchRequest(create_request={"key": KEY}).SerializeToString())
 
     def _add(self, response):
@@ -147,6 +147,24 @@ def test_a_watch_that_is_still_allowed_misses_nothing(cluster):
     cluster.heal()
     cluster.write(b"3")
     assert (watch.values, watch.error) == ([b"1", b"2", b"3"], None)
+
+
+def test_a_member_remembers_only_so_many_watches_that_it_cannot_confirm(cluster):
+    def create_and_cancel(number):
+        key = {"key": b"k" * 1_000_000, "watch_id": number}
+        for request in ({"create_request": key}, {"cancel_request": {"watch_id": number}}):
+            watch.call.add_request(rpc.WatchRequest(**request).SerializeToString())
+        cluster.run(0.2)
+
+    watch = Watch(cluster.late, None)
+    for number in range(1, 21):
+        create_and_cancel(number)
+    cluster.partition()
+    for number in range(21, 37):
+        create_and_cancel(number)
+    assert watch.error is None
+    create_and_cancel(37)
+    assert watch.error.message == "etcdserver: no leader"
 
 
 def test_running_watches_outlive_their_permission_as_in_etcd(cluster):
