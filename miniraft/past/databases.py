@@ -7,6 +7,7 @@ copy is therefore consistent if the start is the same before and after it.
 
 from __future__ import annotations
 
+import shlex
 import shutil
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
@@ -99,6 +100,9 @@ def open_database(path: Path, scratch: Path) -> Iterator[Database]:
         return
     member = member_folder(path)
     if member is None or not layout.keyspace_file_in(member).is_file():
+        if files := sorted(filter(Path.is_file, path.glob("*.db")), key=lambda file: file.stat().st_mtime):
+            newest_file = shlex.quote(str(files[-1]))
+            raise PastError(f"{path} is a folder of backups: name one of them; the newest is {newest_file}")
         raise PastError(
             f"{path} is not a data directory: it has no member/snap/db. Name a snapshot, a db file or a "
             "data directory; a folder with .wal files goes after --log"

@@ -352,7 +352,8 @@ def test_a_bad_snapshot(own, tmp_path, change, cause):
 def test_wrong_paths_and_revisions(own, tmp_path):
     assert "No such file" in Opened(tmp_path / "none").refusal()
     assert "is not a data directory" in Opened(tmp_path).refusal()
-    assert "goes after --log" in Opened(own.folder).refusal()
+    assert "goes after --log" in Opened(tmp_path).refusal()
+    assert f"name one of them; the newest is {own.backup}" in Opened(own.backup.parent).refusal()
     assert "has no .wal files" in Opened(own.backup, "--log", tmp_path).refusal()
     assert "which have 1 to 3" in Opened(own.backup, "--to-rev", 4).refusal()
     assert "which have 8 to 8: use an older backup" in Opened(own.data, "--to-rev", 7).refusal()
