@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from miniraft.client.listing import FolderListing, Scan
     from miniraft.client.lock import Election, Lock
     from miniraft.client.mirror import Mirror
-    from miniraft.client.revert import RevertPlan, RevertResult
+    from miniraft.client.revert import Planner, RevertPlan, RevertResult
     from miniraft.client.rpcs import Rpc
     from miniraft.client.transport import Runtime, Transport
     from miniraft.client.watch import Watch, WatchResponses
@@ -213,15 +213,7 @@ class AnyClient(Handle[Mode]):
         `only_deleted` leaves the keys alone that exist. A key whose lease has ended is left out, or with
         `drop_leases` put without one. `where` and `progress` are as in `history`.
         """
-        from miniraft.client.revert import Planner
-
-        planner = Planner(
-            self._connection,
-            source._connection if source else None,
-            to_keys(keys),
-            allow_other_history=allow_other_history,
-            progress=progress,
-        )
+        planner = self._planner(keys, source, progress, allow_other_history=allow_other_history)
         return await planner.plan(to_revision, where, only_deleted=only_deleted, drop_leases=drop_leases)
 
     @sync_or_async
@@ -241,17 +233,24 @@ class AnyClient(Handle[Mode]):
 
         `progress` counts the writes.
         """
-        from miniraft.client.revert import Planner
-
-        planner = Planner(
-            self._connection,
-            source._connection if source else None,
-            to_keys(keys),
-            allow_other_history=allow_other_history,
-            progress=None,
-        )
+        planner = self._planner(keys, source, None, allow_other_history=allow_other_history)
         plan = await planner.plan(to_revision, where, only_deleted=only_deleted, drop_leases=drop_leases)
         return await plan._apply(progress)
+
+    def _planner(
+        self,
+        keys: Keys | Text,
+        source: AnyClient[Any] | None,
+        progress: OnProgress | None,
+        *,
+        allow_other_history: bool,
+    ) -> Planner:
+        from miniraft.client.revert import Planner
+
+        other = source._connection if source else None
+        return Planner(
+            self._connection, other, to_keys(keys), allow_other_history=allow_other_history, progress=progress
+        )
 
     # Watches, leases, locks --------------------------------------------------------------------
     def watch(
