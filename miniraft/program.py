@@ -45,6 +45,21 @@ def report_output_error(name: str, error: OSError) -> int:
     return 1
 
 
+def install_command(*arguments: str) -> str:
+    """Returns the shell command that installs packages for this Python, which may lack pip."""
+    import shlex
+    import shutil
+    from importlib.util import find_spec
+
+    if find_spec("pip") is not None:
+        words = [sys.executable, "-m", "pip", "install"]
+    elif shutil.which("uv"):
+        words = ["uv", "pip", "install", "--python", sys.executable]
+    else:
+        words = ["pip", "--python", sys.executable, "install"]
+    return shlex.join([*words, *arguments])
+
+
 def module_command(module: str, *arguments: str) -> list[str]:
     """Returns the command that runs one of our modules as a program. See `python_command`."""
     return python_command(f"import runpy; runpy.run_module({module!r}, None, '__main__', True)", *arguments)

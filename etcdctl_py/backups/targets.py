@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import shlex
-import sys
 import tempfile
 import time
 from contextlib import contextmanager, suppress
@@ -14,6 +12,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from etcdctl_py.failure import CommandError, bad_arguments
 from miniraft import system
+from miniraft.program import install_command
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -111,7 +110,7 @@ class Bucket(Target):
         try:
             import boto3
         except ImportError:
-            install = shlex.join([sys.executable, "-m", "pip", "install", "boto3"])
+            install = install_command("boto3")
             raise CommandError("s3:// needs the library boto3", notes=(f"Install it: {install}",)) from None
         self.scratch = Path(tempfile.gettempdir())
         self._console = console

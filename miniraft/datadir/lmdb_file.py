@@ -18,6 +18,7 @@ from google_crc32c import value as crc32c
 
 from miniraft.datadir.disk import FILE_MODE, make_folder, sync_folder
 from miniraft.datadir.room import NoRoomError, is_address_space_limited, is_disk_full, no_address_space
+from miniraft.program import install_command
 from miniraft.storage.store import BUCKET_NAMES, MAX_KEY_BYTES, Bucket, StoreDamaged
 
 if TYPE_CHECKING:
@@ -75,10 +76,10 @@ def check_library() -> None:
         found = "built without its own, patched LMDB"
     else:
         return
-    raise OSError(
-        f"the installed Python package lmdb is {found}, which miniraft cannot use: run "
-        f"pip install --force-reinstall --only-binary lmdb 'lmdb=={_LIBRARY_MAJOR_VERSION}.*'"
+    remedy = install_command(
+        "--force-reinstall", "--only-binary", "lmdb", f"lmdb=={_LIBRARY_MAJOR_VERSION}.*"
     )
+    raise OSError(f"the installed Python package lmdb is {found}, which miniraft cannot use: run {remedy}")
 
 
 def create_file(path: Path) -> None:
