@@ -71,6 +71,7 @@ _ADVICE = {
         "  1. etcdctl-py compaction <revision>   (the revision from 'endpoint status -w fields')",
         "  2. etcdctl-py defrag --cluster        (returns the freed space)",
         "  3. etcdctl-py alarm disarm            (allows writes again)",
+        "Members of miniraft that run with --auto-defragment do steps 2 and 3 by themselves.",
     ),
     errors.NoLeader.message: (
         "The member is up but has no leader: most members are down or cannot reach each other.",

@@ -38,6 +38,7 @@ nav:
       - Opening a backup: open.md
       - What is wrong: doctor.md
       - What fills the database: du.md
+      - Automatic defragmentation: defragment.md
       - Members by hand: members.md
       - In etcd's place: in-etcds-place.md
       - Certificates: certificates.md

@@ -81,6 +81,7 @@ class Host(Protocol):
 
 # RPCs between members, by their names in proto/miniraft/pb/peer.proto.
 ASK_LEASES = "AskLeases"
+ASK_SPACE = "AskSpace"
 CHECK_LEARNER = "CheckLearner"
 HASH_KEYSPACE = "HashKeyspace"
 SEND_KEYSPACE = "SendKeyspace"

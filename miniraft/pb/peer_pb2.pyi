@@ -280,3 +280,23 @@ class KeyspaceAnswer(_message.Message):
     ERROR_FIELD_NUMBER: _ClassVar[int]
     error: str
     def __init__(self, error: _Optional[str] = ...) -> None: ...
+
+class SpaceQuestion(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class SpaceAnswer(_message.Message):
+    __slots__ = ("leader", "applied_index", "trouble", "is_due", "is_busy", "has_room")
+    LEADER_FIELD_NUMBER: _ClassVar[int]
+    APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
+    TROUBLE_FIELD_NUMBER: _ClassVar[int]
+    IS_DUE_FIELD_NUMBER: _ClassVar[int]
+    IS_BUSY_FIELD_NUMBER: _ClassVar[int]
+    HAS_ROOM_FIELD_NUMBER: _ClassVar[int]
+    leader: int
+    applied_index: int
+    trouble: str
+    is_due: bool
+    is_busy: bool
+    has_room: bool
+    def __init__(self, leader: _Optional[int] = ..., applied_index: _Optional[int] = ..., trouble: _Optional[str] = ..., is_due: _Optional[bool] = ..., is_busy: _Optional[bool] = ..., has_room: _Optional[bool] = ...) -> None: ...

@@ -191,7 +191,8 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int) -> LogEvent:
             f"alarm NOSPACE: the keyspace of {member} has reached its quota, so all members reject puts and "
             f"new leases. To recover: 1. etcdctl compact {revision} (drops old revisions)  "
             f"2. etcdctl defrag --cluster (frees their space)  3. etcdctl alarm disarm. If that is not "
-            f"enough, delete keys first, or restart the members with a larger --quota-backend-bytes"
+            f"enough, delete keys first, or restart the members with a larger --quota-backend-bytes. "
+            f"Members with --auto-defragment do steps 2 and 3 by themselves"
         )
     elif note.alarm.type == CORRUPT:
         message = (

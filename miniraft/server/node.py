@@ -21,7 +21,8 @@ from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.datadir.log_writer import LogWriter
 from miniraft.datadir.store_committer import StoreCommitter
 from miniraft.errors import ServerStopped
-from miniraft.member.host import SEND_KEYSPACE, Host
+from miniraft.member.defragmentation import Defragmenter
+from miniraft.member.host import ASK_SPACE, SEND_KEYSPACE, Host
 from miniraft.member.service import Service
 from miniraft.raft.message import InstallSnapshot
 from miniraft.server import assembly, log, narration
@@ -119,6 +120,7 @@ class Node(Host, PeerEvents):
             member, wal, folder.wal, self._committer, is_preallocated=not config.unsafe_no_fsync
         )
         self._maintenance = Maintenance(member, self._committer, folder, self.storage_figures)
+        self.defragmenter = Defragmenter(self.service, figures)
         self._questions = Background()  # pending requests to other members
         self._threads = ThreadPoolExecutor(_WORKER_THREADS, thread_name_prefix="passwords")
         self._replayer = WatchReplayer(self._loop, member.watches)
@@ -242,6 +244,8 @@ class Node(Host, PeerEvents):
     def answer_peer(self, question: str, encoded: bytes) -> Awaitable[bytes]:
         if question == SEND_KEYSPACE:
             return self._snapshots.answer(encoded)
+        if question == ASK_SPACE:
+            return self.defragmenter.answer()
         return run(self.service.answer_peer(question, encoded))
 
     def on_messages(self, messages: Sequence[Message]) -> None:

@@ -174,6 +174,8 @@ class RunningServer:
         self.node, self._has_node = node, True
         node.start(transport)
         self._run_in_background(checks.run(member))
+        if config.auto_defragment:
+            self._run_in_background(run(node.defragmenter.run()))
         if config.corrupt_check_time_seconds:
             period_ms = int(config.corrupt_check_time_seconds * 1000)
             self._run_in_background(

@@ -112,7 +112,10 @@ class Upkeep:
                 )
 
     def metrics(self) -> Iterable[Metric]:
-        """Yields when the certificates expire, if there are any."""
+        """Yields whether the member defragments by itself, and when the certificates expire."""
+        yield gauge(
+            "miniraft_auto_defragment", "Whether --auto-defragment is on.", self._config.auto_defragment
+        )
         if self._expiries:
             ends = [({"file": file}, end) for file, end in self._expiries.items()]
             yield gauge("miniraft_certificate_expiry_time_seconds", "Unix time of the expiry.", ends)

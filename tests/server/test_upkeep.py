@@ -52,7 +52,7 @@ def test_a_certificate_is_warned_of_daily_until_it_is_replaced(logged, tmp_path)
     file = str(authority.issue("member").cert_file)
     checks = Upkeep(ServerConfig(cert_file=file))
     checks.read_certificates()
-    ((sample,),) = (metric.samples for metric in checks.metrics())
+    ((sample,),) = (metric.samples for metric in checks.metrics() if "certificate" in metric.name)
     for days_left in (31, 29, 28.5, 27.9, -1):
         checks.check_certificates(sample.value - days_left * DAY)
     assert [message for _, message, _ in logged] == ["certificate expires soon"] * 2 + [

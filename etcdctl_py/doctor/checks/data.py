@@ -70,6 +70,18 @@ def _freeing(facts: Facts) -> tuple[Command, ...]:
     return (*facts.command("compaction", "--physical", str(revision), _LONG_TIMEOUT), *defrag)
 
 
+def _by_themselves(members: list[Answering]) -> str:
+    """Returns a sentence on --auto-defragment, for members of a release that has it."""
+    flags = {one.name: one.metrics.value("miniraft_auto_defragment") for one in members}
+    if off := [name for name, is_on in flags.items() if is_on == 0]:
+        return f" With --auto-defragment, {listed(off)} would defragment without an operator."
+    if flags and all(flags.values()):
+        return (
+            " --auto-defragment is on: it frees only what is compacted, and only while all members are well."
+        )
+    return ""
+
+
 def _nearly_full(facts: Facts) -> list[Answering]:
     return [one for one in facts.answering if 0 < _NEARLY_FULL * one.quota_bytes <= one.status.dbSize]
 
@@ -87,6 +99,7 @@ def room(facts: Facts) -> Results:
     )
     if learners := [one.name for one in _nearly_full(facts) if one.status.isLearner]:
         advice += f" A learner refuses to defragment: promote {listed(learners)} first."
+    advice += _by_themselves(facts.answering)
     if alarmed := _alarms(facts, "NOSPACE"):
         # `alarm disarm` clears all alarms, and a damaged member must not serve again.
         disarm = () if _alarms(facts, "CORRUPT") else facts.command("alarm", "disarm")
@@ -150,7 +163,8 @@ def fragmentation(facts: Facts) -> Results:
             False,
             f"Most of the database file of {listed(one.name for one in members)} is free space.",
             tuple(map(_sizes, members)),
-            f"New writes use it. To return it to the disk, defragment. {_DEFRAG_COST}",
+            f"New writes use it. To return it to the disk, defragment. {_DEFRAG_COST}"
+            + _by_themselves(members),
             tuple(
                 command._replace(endpoints=own)
                 for command in facts.command("defrag", _LONG_TIMEOUT)

@@ -315,6 +315,9 @@ class ServerConfig:
         "Interval of the downgrade check.",
         ignored="there is no older storage format",
     )
+    auto_defragment: bool = flag(
+        BOOLEAN, False, "Defragment when it is worth it, one member at a time, and disarm NOSPACE."
+    )
     bootstrap_defrag_threshold_megabytes: int = flag(COUNT, 0, "Defragment at boot when it frees this much.")
 
     force_new_cluster: bool = flag(

@@ -20,7 +20,7 @@ from google.protobuf.message import DecodeError
 from miniraft.errors import Code, EtcdError
 from miniraft.http.grpc import UnknownMethodCall, is_grpc
 from miniraft.http.http2 import Http2Exchange
-from miniraft.member.host import ASK_LEASES, CHECK_LEARNER, HASH_KEYSPACE, SEND_KEYSPACE
+from miniraft.member.host import ASK_LEASES, ASK_SPACE, CHECK_LEARNER, HASH_KEYSPACE, SEND_KEYSPACE
 from miniraft.pb import observer_pb2, peer_pb2
 from miniraft.raft.message import InstallSnapshot
 from miniraft.server import log
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from miniraft.server.peers.transport import PeerTransport
     from miniraft.server.tls.context import TlsOptions
 
-_QUESTIONS = (ASK_LEASES, CHECK_LEARNER, HASH_KEYSPACE, SEND_KEYSPACE)
+_QUESTIONS = (ASK_LEASES, ASK_SPACE, CHECK_LEARNER, HASH_KEYSPACE, SEND_KEYSPACE)
 _HELLO_SECONDS = 5.0  # for the first message of a call
 # The cost of a call on a connection without an identified member, which may spend 1000 a second: 20 calls.
 # Confirm costs less: while callers impersonate a member, its peers ask that member often.

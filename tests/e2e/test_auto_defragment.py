@@ -1,0 +1,113 @@
+"""--auto-defragment on real processes. `python -m tests.e2e.rewriting` is the long run."""
+
+import json
+import sys
+from contextlib import suppress
+
+import pytest
+
+from miniraft.client import NoSpaceError
+from tests.promises.releases import export, launcher
+from tests.promises.test_rolling_upgrade import PREVIOUS_RELEASE
+from tests.support.doctor import Patient, make_certificates
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.slow
+
+MINIRAFT = (sys.executable, "-m", "miniraft")
+QUOTA_BYTES = 4 << 20
+# Without elections, so that "the leader" is one member.
+FLAGS = (f"--quota-backend-bytes={QUOTA_BYTES}", "--log-format=json", "--election-timeout=5000")
+AUTO, WAITS, DONE = "--auto-defragment", "--auto-defragment waits", "finished defragmenting"
+
+
+def events(member, message):
+    lines = member.log_file.read_text().split("\n")[:-1]
+    return [event for line in lines if line.startswith("{") and (event := json.loads(line))["msg"] == message]
+
+
+def wait_for_reason(member, words):
+    until(lambda: any(words in event["reason"] for event in events(member, WAITS)), member.log_file.read_text)
+
+
+def fill(client):
+    """Rewrites a key until NOSPACE; returns the last revision."""
+    with suppress(NoSpaceError):
+        for _ in range(1000):
+            client.put("key", bytes(100_000))
+    return client.get_range("none").revision
+
+
+def test_one_member_waits_for_room_and_then_ends_the_alarm(tmp_path):
+    with Patient(tmp_path, MINIRAFT, 1, *FLAGS, AUTO) as cluster:
+        client, (member,) = cluster.client, cluster.members
+        fill(client)
+        wait_for_reason(member, "n1 is still at its quota")
+        assert client.maintenance.alarms()
+        assert not events(member, DONE)
+        assert "--auto-defragment is on" in cluster.examine()["findings"]["alarm-nospace"]["advice"]
+
+        client.compact(client.get("key").mod_revision)
+        until(lambda: not client.maintenance.alarms(), "the end of the alarm")
+        assert cluster.status(member).db_size < QUOTA_BYTES / 2
+        client.put("key", "again")
+
+
+def test_turns_with_tls_users_and_a_learner_only_once_the_cluster_is_whole(tmp_path):
+    folder = tmp_path / "certificates"
+    make_certificates(f"--out={folder}", *(f"--member=n{number}" for number in range(1, 5)))
+    flags = (*FLAGS, AUTO, "--bcrypt-cost=4", "--strict-reconfig-check=false", "--max-learners=2")
+    with Patient(tmp_path, MINIRAFT, 2, *flags, certificates=folder) as cluster:
+        client, (leader, follower) = cluster.client, cluster.by_role()
+        learner = cluster.new_member("n3")
+        added = cluster.run("member", "add", "n3", "--learner", f"--peer-urls={learner.peer_url}")
+        cluster.join(learner, added.out.decode())
+        until(lambda: all(one.client_urls for one in client.cluster.members()), "the learner to start")
+        absent = client.cluster.add([f"https://127.0.0.1:{learner.spare_port}"], learner=True)
+        client.compact(fill(client))
+        client.auth.add_user("root", "secret")
+        client.auth.grant_role("root", "root")
+        client.auth.enable()
+        cluster.flags.append("--user=root:secret")
+
+        def as_root(*words):
+            outcome = cluster.run(*words, at=[leader.url])
+            assert outcome.code == 0, outcome.error_text
+            return outcome.out
+
+        for member in cluster.members:
+            wait_for_reason(member, f"{absent.id:x} does not answer")
+            assert not events(member, "defragmenting")
+        assert b"NOSPACE" in as_root("alarm", "list")
+
+        as_root("member", "remove", f"{absent.id:x}")
+        until(lambda: not as_root("alarm", "list"), "the end of the alarm")
+        as_root("put", "key", "again")
+        *earlier, last = [
+            (events(member, "defragmenting")[0]["ts"], events(member, DONE)[0]["ts"])
+            for member in (follower, learner, leader)
+        ]
+        times = [time for turn in (*sorted(earlier), last) for time in turn]
+        assert times == sorted(times)
+
+
+@pytest.mark.parametrize("other", ["without the flag", pytest.param("old", marks=pytest.mark.programs)])
+def test_beside_a_leader_that_does_not_take_part(tmp_path, other):
+    cluster = Patient(tmp_path, MINIRAFT, 2, *FLAGS)
+    plain, automatic = cluster.members
+    automatic.flags.append(AUTO)
+    if other == "old":
+        plain.program = (*launcher(export(PREVIOUS_RELEASE, tmp_path / "release")), "-m", "miniraft")
+    with cluster:
+        client = cluster.client
+        client.at(cluster.by_role()[0].url).cluster.move_leader(cluster.status(plain).member_id)
+        client.compact(fill(client.at(plain.url)))
+        until(lambda: events(automatic, DONE), automatic.log_file.read_text)
+        wait_for_reason(automatic, "n1 is of an earlier release" if other == "old" else "n1 is still at its")
+        assert not events(plain, DONE)
+        assert client.maintenance.alarms()
+        if other == "old":
+            return
+        assert "With --auto-defragment, n1 would" in cluster.examine()["findings"]["alarm-nospace"]["advice"]
+        client.at(plain.url).maintenance.defragment()
+        until(lambda: not client.maintenance.alarms(), "the end of the alarm")
