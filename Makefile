@@ -79,7 +79,7 @@ $(LOWEST)/installed: pyproject.toml
 	touch $@
 
 test-lowest: $(LOWEST)/installed
-	$(LOWEST)/bin/pytest tests/test_dependencies.py 'tests/documentation/test_commands.py::test_a_whole_page[README.md]'
+	$(LOWEST)/bin/pytest tests/test_dependencies.py 'tests/documentation/test_commands.py::test_the_readme[bash]'
 
 lint: lint-python
 	$(BIN)/python -m tests.check_javascript

@@ -18,6 +18,19 @@ if TYPE_CHECKING:
 
     from miniraft.server.config.load import Loaded
 
+# What a word after `miniraft` may have been meant to be
+_COMMANDS = {
+    "miniraft": "cluster playground view open gateway drill",
+    "miniraft cluster": "status env kill stop pause resume restart partition heal logs restore",
+    "etcdctl-py": "put get del watch txn lease lock member endpoint snapshot backup doctor du history revert",
+}
+_ALIASES = {
+    "help": "miniraft --help",
+    "version": "miniraft --version",
+    "certs": "miniraft-certs",
+    **dict.fromkeys(("start", "run", "up"), "miniraft cluster"),
+}
+
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Runs the command and returns its exit code.
@@ -65,7 +78,20 @@ def _run(words: list[str]) -> int:
             "give clients several endpoints, or run 'miniraft gateway' instead\n"
         )
         return 1
+    if words and not words[0].startswith("-"):
+        sys.stderr.write(_one_line(f'miniraft: there is no command "{words[0]}"', _near_miss(words[0])))
+        return 1
     return _run_member(words)
+
+
+def _near_miss(word: str) -> str:
+    from difflib import get_close_matches
+
+    meant = {
+        name: f"{start} {name}" for start, names in _COMMANDS.items() for name in names.split()
+    } | _ALIASES
+    close = get_close_matches(word.lower(), meant, n=1, cutoff=0.75)
+    return f"did you mean '{meant[close[0]]}'?" if close else "miniraft --help lists the commands and flags"
 
 
 def _run_member(words: list[str]) -> int:

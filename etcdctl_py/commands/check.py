@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from etcdctl_py.cluster import in_parallel
 from etcdctl_py.command import Group
+from etcdctl_py.command_lines import shell_word
 from etcdctl_py.console import to_bytes, to_text
 from etcdctl_py.failure import CommandError, ExitCode, SilentExit
 from etcdctl_py.flags import string, switch
@@ -76,8 +77,9 @@ def _load_name(call: Invocation) -> str:
 def _must_be_unused(call: Invocation, start: bytes) -> None:
     keys = prefix(start)
     if call.send(rpcs.RANGE, pb.RangeRequest(key=keys.start, range_end=keys.end, limit=1)).kvs:
+        word = shell_word(to_text(start))
         raise CommandError(
-            f"prefix {quote(start)} has keys. Delete with 'etcdctl del --prefix {to_text(start)}' first",
+            f"prefix {quote(start)} has keys. Delete with 'etcdctl del --prefix {word}' first",
             ExitCode.INVALID_INPUT,
         )
 

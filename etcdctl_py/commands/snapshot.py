@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from etcdctl_py.command import Group
+from etcdctl_py.command_lines import shell_word
 from etcdctl_py.failure import CommandError, ExitCode, SilentExit
 from etcdctl_py.flags import string, switch, unsigned
 from miniraft import system
@@ -64,7 +65,7 @@ def save(call: Invocation) -> None:
         raise _failed(
             f"snapshot must be requested to one selected node, not multiple [{' '.join(endpoints)}]",
             "Each member has its own store: give only the one to copy in --endpoints,"
-            f" as in --endpoints={endpoints[0]}",
+            f" as in --endpoints={shell_word(endpoints[0])}",
         )
     if name == "-":
         _save_to_output(call)

@@ -118,7 +118,8 @@ def _layout(folder: Path) -> ClusterLayout:
     layout = layouts.load(folder)
     if layout is None:
         raise ClusterError(
-            f"there is no cluster in {folder}; start one with: miniraft cluster --data-dir {folder}"
+            f"there is no cluster in {folder}; "
+            f"start one with: miniraft cluster --data-dir {shlex.quote(str(folder))}"
         )
     return layout
 

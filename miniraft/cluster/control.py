@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -119,5 +120,5 @@ def ask(
         raise ClusterError(f"the cluster in {name} belongs to another user; run this as that user") from None
     except OSError:
         raise ClusterError(
-            f"no cluster runs in {name}; start one with: miniraft cluster --data-dir {name}"
+            f"no cluster runs in {name}; start one with: miniraft cluster --data-dir {shlex.quote(name)}"
         ) from None

@@ -129,7 +129,8 @@ def locked(folder: Path, *, fresh: bool = False, extensions: Sequence[Extension]
             fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
             raise ClusterError(
-                f"a cluster is already running in {folder}; see: miniraft cluster status --data-dir {folder}"
+                f"a cluster is already running in {folder}; "
+                f"see: miniraft cluster status --data-dir {shlex.quote(str(folder))}"
             ) from None
         if fresh:
             _wipe(folder, extensions)

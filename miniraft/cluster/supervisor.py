@@ -180,7 +180,7 @@ class Supervisor:
             name = await self._find(text)
         result = await Change(ProcessOwner(self, report), report).execute(command, name)
         if command != "replace":
-            report('# the endpoints have changed: eval "$(miniraft cluster env)"')
+            report('the endpoints have changed: eval "$(miniraft cluster env)"')
         return result
 
     async def execute(self, command: str, name: str) -> str:

@@ -260,9 +260,10 @@ def check_ports(layout: ClusterLayout) -> None:
     """Raises ClusterError if a port of the cluster is in use."""
     elsewhere = "--base-port 12379"
     if (layout.folder / LAYOUT_FILE).exists():  # its ports cannot be changed: suggest a second cluster
-        elsewhere += f" --data-dir {as_typed(layout.folder)}-2"
+        elsewhere += f" --data-dir {shlex.quote(f'{as_typed(layout.folder)}-2')}"
+    remedy = f"stop what uses it, or use other ports: make cluster ARGS={shlex.quote(elsewhere)}"
     for member in layout.members:
-        check_member_ports(member, f"stop what uses it, or use other ports: make cluster ARGS='{elsewhere}'")
+        check_member_ports(member, remedy)
 
 
 def check_member_ports(member: MemberLayout, advice: str) -> None:

@@ -335,7 +335,7 @@ class Change:
                     why = failure.message
                     if why == errors.UnhealthyCluster.message and not is_told:
                         is_told = True
-                        self._report("# waiting until all members have been connected for 5 s")
+                        self._report("waiting until all members have been connected for 5 s")
                 else:
                     await self._until(is_done, "the change does not show in the member list; see the events")
                     return

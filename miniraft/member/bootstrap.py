@@ -152,7 +152,7 @@ def find_own_member(
     known = "; ".join(f"{format_id(m.id)} {','.join(m.peer_urls)}" for m in listed) or "no members"
     raise BootstrapError(
         f"the running cluster has no member with peer URLs {','.join(sorted(wanted))} (it has {known});"
-        f" add it first with `etcdctl member add {name} --peer-urls={','.join(sorted(wanted))}`,"
+        f" add it first with `etcdctl member add {name} --peer-urls={remedies.quote_urls(sorted(wanted))}`,"
         " or correct --initial-advertise-peer-urls"
     )
 

@@ -21,12 +21,18 @@ RESTORE_ALIKE = (
 )
 
 
+def quote_urls(urls: Sequence[str]) -> str:
+    """Returns URLs as one word of a command: zsh would take the brackets of IPv6 for a pattern."""
+    text = ",".join(urls)
+    return f'"{text}"' if "[" in text else text
+
+
 def add_member(name: str, peer_urls: Sequence[str]) -> str:
     """Returns how to add a member that is not in the member list."""
     return (
-        f"'etcdctl member add {quote(name)} --peer-urls={','.join(peer_urls)}', then start it with an empty "
-        "data directory, --initial-cluster-state=existing and the --initial-cluster that this prints (under "
-        "'miniraft cluster' or Compose, an empty data directory is enough)"
+        f"'etcdctl member add {quote(name)} --peer-urls={quote_urls(peer_urls)}', then start it with an "
+        "empty data directory, --initial-cluster-state=existing and the --initial-cluster that this prints "
+        "(under 'miniraft cluster' or Compose, an empty data directory is enough)"
     )
 
 
@@ -43,4 +49,4 @@ def replace_member(member_id: int, name: str, peer_urls: Sequence[str], *, has_l
 
 def update_member(member_id: int, peer_urls: Sequence[str]) -> str:
     """Returns the command that records a member's new address."""
-    return f"etcdctl member update {format_id(member_id)} --peer-urls={','.join(peer_urls)}"
+    return f"etcdctl member update {format_id(member_id)} --peer-urls={quote_urls(peer_urls)}"

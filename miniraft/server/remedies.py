@@ -26,9 +26,9 @@ _REMEDIES = {
 
 def remedy(number: int | None, *folders: str) -> str:
     """Returns what to do about an errno in the member's folders; empty if nothing general can be said."""
-    folder = shlex.join(filter(None, folders))
-    create = "" if all(map(os.path.exists, filter(None, folders))) else f"mkdir -p {folder}; "
-    return _REMEDIES.get(number or 0, "").format(user=os.geteuid(), folder=folder, create=create)
+    quoted = shlex.join(filter(None, folders))
+    create = "" if all(map(os.path.exists, filter(None, folders))) else f"mkdir -p {quoted}; "
+    return _REMEDIES.get(number or 0, "").format(user=os.geteuid(), folder=quoted, create=create)
 
 
 def with_remedy(error: BaseException, *folders: str) -> str:

@@ -5,6 +5,9 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.documentation.typist import chosen_shell
+from tests.support.requirements import require_program
+
 ROOT = Path(__file__).parents[2]
 _OURS = ("ETCD", "MINIRAFT", "PYTHON", "VIRTUAL_ENV", "MAKE", "COMPOSE", "PYTEST")
 ENVIRONMENT = {key: value for key, value in os.environ.items() if not key.startswith(_OURS)}
@@ -18,12 +21,12 @@ def make_clone(folder):
         subprocess.run(["git", "apply", "--whitespace=nowarn"], cwd=folder, input=changed.stdout, check=True)
 
 
-def run_typist(clone, environment, *arguments, wrapper=()):
+def run_typist(clone, environment, *arguments, wrapper=(), shell="bash"):
     program = [*wrapper, sys.executable, "-m", "tests.documentation.typist"]
     page, *section = arguments
     return subprocess.run(
         [*program, ROOT / page, clone, *section],
-        env=environment | {"PYTHONPATH": str(ROOT)},
+        env=environment | {"PYTHONPATH": str(ROOT), "MINIRAFT_SHELL": shell},
         capture_output=True,
         text=True,
         timeout=1700,
@@ -31,10 +34,12 @@ def run_typist(clone, environment, *arguments, wrapper=()):
     )
 
 
-def type_in(clone, environment, *arguments, wrapper=()):
-    """Runs a page or one section of it, and restores the clone."""
+def type_in(clone, environment, *arguments, wrapper=(), shell=""):
+    """Runs a page or one section of it, by default in zsh, and restores the clone."""
+    shell = shell or chosen_shell("zsh")
+    require_program(shell)
     try:
-        done = run_typist(clone, environment, *arguments, wrapper=wrapper)
+        done = run_typist(clone, environment, *arguments, wrapper=wrapper, shell=shell)
     finally:
         subprocess.run(
             ["git", "clean", "-xdfq", "--exclude=.venv", "--exclude=__pycache__"], cwd=clone, check=True

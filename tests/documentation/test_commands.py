@@ -1,6 +1,8 @@
 """Runs all commands of the documentation, in order.
 
 They run in a fresh clone and in a separate network namespace, so that the ports on the page are always free.
+The clone's path has a space. The README is typed into bash and zsh, and each other page into zsh, or into the
+shell that MINIRAFT_SHELL names.
 """
 
 import functools
@@ -16,7 +18,7 @@ import pytest
 from tests.documentation.clones import ENVIRONMENT, ROOT, make_clone, run_typist, type_in
 from tests.documentation.pages import blocks, commands
 from tests.support.real_etcd import real_binary
-from tests.support.requirements import require
+from tests.support.requirements import require, require_program
 
 PAGES = ["README.md", *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "docs").glob("*.md"))]
 pytestmark = pytest.mark.timeout(1800)
@@ -28,6 +30,8 @@ with socket.socket() as any_socket:
     fcntl.ioctl(any_socket, 0x8914, struct.pack("16sH14x", b"lo", 1))  # SIOCSIFFLAGS, IFF_UP
 os.execvp(sys.argv[1], sys.argv[1:])
 """
+# As pip begins a script if the path of its Python has a space
+_START = """#!/bin/sh\n'''exec' "{}" "$0" "$@"\n' '''"""
 
 
 def prepare_environment(folder):
@@ -40,7 +44,7 @@ def prepare_environment(folder):
         if program.name in ("pip", "pytest", "miniraft", "miniraft-certs", "etcdctl-py", "etcdutl-py"):
             first, _, rest = program.read_text().partition("\n")
             assert first.startswith("#!")
-            (programs / program.name).write_text(f"#!{programs / 'python'}\n{rest}")
+            (programs / program.name).write_text(f"{_START.format(programs / 'python')}\n{rest}")
             (programs / program.name).chmod(0o755)
     (folder / ".venv" / "installed").touch()
     # Without this, the first three members on each page would all compile the code.
@@ -54,18 +58,19 @@ def clone(tmp_path_factory, other_programs):
     """A clone in which `make cluster` needs no installation, because the namespace has no network access."""
     wrapper = subprocess.run([*_IN_NAMESPACE, "true"], capture_output=True, timeout=300)
     require(wrapper.returncode == 0, "a network namespace", "run as root or allow user namespaces, on Linux")
-    folder = tmp_path_factory.mktemp("fresh") / "miniraft"
+    folder = tmp_path_factory.mktemp("fresh") / "my projects" / "miniraft"
     make_clone(folder)
     prepare_environment(folder)
     return folder
 
 
-def run_page(clone, *arguments):
+def run_page(clone, *arguments, shell=""):
     """Runs a page or section in a network namespace of its own."""
     environment = ENVIRONMENT
     if {"Moving from etcd, and back", "Backup and restore"} & set(arguments):
         environment = environment | {"PATH": f"{real_binary('etcd').parent}:{environment['PATH']}"}
-    type_in(clone, environment, *arguments, wrapper=(*_IN_NAMESPACE, sys.executable, "-c", _WITH_LOOPBACK))
+    wrapper = (*_IN_NAMESPACE, sys.executable, "-c", _WITH_LOOPBACK)
+    type_in(clone, environment, *arguments, wrapper=wrapper, shell=shell)
 
 
 def sections(page):
@@ -76,10 +81,14 @@ def sections(page):
     return [(page, section) for section in dict.fromkeys(found) if section]
 
 
+@pytest.mark.parametrize("shell", ["bash", "zsh"])
+def test_the_readme(clone, shell):
+    run_page(clone, "README.md", shell=shell)
+
+
 @pytest.mark.parametrize(
     "page",
     [
-        "README.md",
         "docs/first-cluster.md",
         "docs/guide.md",
         "docs/backups.md",
@@ -150,6 +159,15 @@ def test_a_wrong_page_is_detected(tmp_path):
         page.write_text(f"```sh\n{line}\n")
         done = run_typist(tmp_path, ENVIRONMENT, page)
         assert (problem in done.stdout) if problem else (done.returncode == 0), done.stdout
+
+
+@pytest.mark.programs
+def test_zsh_reads_a_comment_as_at_its_prompt(tmp_path):
+    require_program("zsh")
+    page = tmp_path / "page.md"
+    page.write_text("```sh\necho a # b\n```\n<!-- `echo` prints a # b -->\n")
+    done = run_typist(tmp_path, ENVIRONMENT, page, shell="zsh")
+    assert done.returncode == 0, done.stdout
 
 
 @pytest.mark.programs

@@ -2,8 +2,10 @@
 
     python -m tests.documentation.typist PAGE FOLDER [SECTION]
 
-FOLDER is a clone of the repository. With a SECTION, only that section and the text before the first section
-are run. Programs that occupy their terminal (a cluster, a member) run in a separate one until the end, and
+The variable MINIRAFT_SHELL names the shell, bash or zsh. FOLDER is a clone of the repository. With a SECTION,
+only that section and the text before the first section are run.
+
+Programs that occupy their terminal (a cluster, a member) run in a separate one until the end, and
 are stopped by the same key as by a user. Exits with 1 and a report if a result differs from the page.
 """
 
@@ -16,7 +18,6 @@ import signal
 import struct
 import subprocess
 import sys
-import tempfile
 import termios
 import threading
 import time
@@ -35,6 +36,16 @@ _NORMAL_EXITS = (
     "github.com/docker/compose/pkg/compose.(*monitor).Start(",  # its `logs -f` may crash when containers end
 )
 _READY = ("ready to serve client requests", "ready to proxy client requests")
+_WITHOUT_SETTINGS = {"bash": ("bash", "--noprofile", "--norc", "--noediting"), "zsh": ("zsh", "--no-rcs")}
+_WITHOUT_PROMPT = {
+    "bash": "PS1= PS2=; unset HISTFILE PROMPT_COMMAND",
+    "zsh": "PS1= PS2=; unsetopt zle prompt_cr prompt_sp",
+}
+
+
+def chosen_shell(default):
+    """Returns the shell to type into; MINIRAFT_SHELL chooses one for all pages."""
+    return os.environ.get("MINIRAFT_SHELL", default)
 
 
 class Broken(Exception):
@@ -42,24 +53,28 @@ class Broken(Exception):
 
 
 class Shell:
-    """The shell of one terminal, which keeps its variables. Its commands are not interactive."""
+    """The shell of one terminal, which keeps its variables.
 
-    def __init__(self, folder, environment):
-        self._script = Path(tempfile.mkdtemp(prefix="typist-")) / "command"
+    It is interactive, because a prompt reads `#` and `!` otherwise than a script does. Commands get no input.
+    """
+
+    def __init__(self, folder, environment, default="bash"):
+        self.name = chosen_shell(default)
         self._mark = f"--- {os.getpid()} ended with"
         self._process = subprocess.Popen(
-            ["bash", "--noprofile", "--norc"],
+            [*_WITHOUT_SETTINGS[self.name], "-i", "-s"],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             cwd=folder,
             env=environment,
+            start_new_session=True,  # or it would take over the terminal of the tests
         )
+        self.run(_WITHOUT_PROMPT[self.name])
 
     def run(self, command, timeout_seconds=TIMEOUT_SECONDS):
         """Runs a command; returns its exit code and output."""
-        self._script.write_text(command + "\n")
-        line = f". {self._script} </dev/null; code=$?; echo; echo '{self._mark}' $code\n"
+        line = f"{{ {command}\n}} </dev/null\ncode=$?; echo; echo '{self._mark}' $code\n"
         self._process.stdin.write(line.encode())
         self._process.stdin.flush()
         output, deadline = b"", time.monotonic() + timeout_seconds
@@ -68,7 +83,9 @@ class Shell:
             left = deadline - time.monotonic()
             if left <= 0 or not select.select([self._process.stdout], [], [], left)[0]:
                 raise Broken(f"not finished within {timeout_seconds} s:\n{output.decode(errors='replace')}")
-            output += os.read(self._process.stdout.fileno(), 65536)
+            if not (more := os.read(self._process.stdout.fileno(), 65536)):
+                raise Broken(f"the shell has exited:\n{output.decode(errors='replace')}")
+            output += more
         return int(found[1]), output[: found.start()].decode(errors="replace")
 
     def close(self):
@@ -76,20 +93,18 @@ class Shell:
         self._process.stdin.close()
         self._process.wait(TIMEOUT_SECONDS)
         self._process.stdout.close()
-        self._script.unlink(missing_ok=True)
-        self._script.parent.rmdir()
 
 
 class OccupiedTerminal:
     """A terminal that is occupied by a program. Its output is read continuously."""
 
-    def __init__(self, words, environment, folder, leave):
+    def __init__(self, shell, words, environment, folder, leave):
         self.words = words
         self._leave = leave  # the key that stops the program
         self._master, slave = os.openpty()
         fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
         self._process = subprocess.Popen(
-            [sys.executable, "-c", IN_TERMINAL, "bash", "--noprofile", "--norc", "-c", words],
+            [sys.executable, "-c", IN_TERMINAL, *_WITHOUT_SETTINGS[shell], "-c", words],
             stdin=slave,
             stdout=slave,
             stderr=slave,
@@ -188,8 +203,8 @@ class Typist:
         _, variables = self.shell.run("env | grep ^ETCDCTL_ || true")
         environment = self.environment | {"PATH": path, "TERM": "xterm"}
         if words.startswith("etcdctl"):
-            environment |= dict(line.split("=", 1) for line in variables.split() if "=" in line)
-        self.occupied.append(OccupiedTerminal(words, environment, self.folder, leave))
+            environment |= dict(line.split("=", 1) for line in variables.splitlines() if "=" in line)
+        self.occupied.append(OccupiedTerminal(self.shell.name, words, environment, self.folder, leave))
         self.occupied[-1].wait_until(ready)
 
     def leave(self):

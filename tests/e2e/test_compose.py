@@ -72,7 +72,7 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
     port = free_ports(6)[0]
     environment = ENVIRONMENT | {f"PORT_N{number}": str(port + number - 1) for number in range(1, 6)}
     environment["PORT_VIEW"] = str(port + 5)
-    clone = tmp_path / "miniraft-documentation"
+    clone = tmp_path / "my projects" / "miniraft-documentation"
     make_clone(clone)
 
     def compose(*arguments):

@@ -14,6 +14,7 @@ from tests.support.etcdctl import Running
 from tests.support.free_ports import free_port
 from tests.support.local_cluster import ENVIRONMENT, ROOT
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import require_program
 from tests.support.server_under_test import PROGRAMS, Tls, running_server
 
 
@@ -38,7 +39,9 @@ class Reader:
         files = {"cacert": tls.authority, "cert": tls.cert_file, "key": tls.key_file}
         self.client = stack.enter_context(Client(url, **files, timeout=PATIENCE_SECONDS))
         path = f"{Path(sys.executable).parent}:{ENVIRONMENT['PATH']}"
-        self.shell = stack.enter_context(contextlib.closing(Shell(folder, ENVIRONMENT | {"PATH": path})))
+        require_program("zsh")
+        shell = Shell(folder, ENVIRONMENT | {"PATH": path}, default="zsh")
+        self.shell = stack.enter_context(contextlib.closing(shell))
         self._past, self._revision = f"127.0.0.1:{free_port()}", ""
         self._places = {
             "/var/lib/etcd": folder / "data",

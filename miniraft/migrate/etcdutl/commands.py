@@ -194,8 +194,8 @@ def export(call: Invocation) -> None:
             "they are missing from the snapshot: start the member and stop it, then export again."
         )
     call.console.error_line(
-        f"Wrote {target} ({size_bytes} bytes). Restore it with `etcdutl-py snapshot restore {target}`, or "
-        "with etcdutl for an etcd member."
+        f"Wrote {target} ({size_bytes} bytes). Restore it with "
+        f"`etcdutl-py snapshot restore {shlex.quote(str(target))}`, or with etcdutl for an etcd member."
     )
     _warn_of_etcds_log(call, source)
 
@@ -283,7 +283,7 @@ def _report(request: RestoreRequest, restored: Restored) -> list[str]:
     urls = request.initial_advertise_peer_urls
     if "https:" in urls:
         # A complete command would need the member's certificates, which are unknown here.
-        start = f"--name={request.name} --data-dir={request.data_dir}"
+        start = shlex.join([f"--name={request.name}", f"--data-dir={request.data_dir}"])
         return [*lines, f"Start the member with its previous flags, including those for TLS, and {start}"]
     command = [
         "miniraft",
@@ -386,5 +386,6 @@ def migrate(call: Invocation) -> None:
         )
     call.console.error_line(
         f"Nothing to do: the store of {root} has the same format for every version of etcd's API. "
-        f"For etcd {target}: `etcdutl-py snapshot export {root} FILE`, then `etcdutl snapshot restore`."
+        f"For etcd {target}: `etcdutl-py snapshot export {shlex.quote(str(root))} FILE`, then "
+        "`etcdutl snapshot restore`."
     )

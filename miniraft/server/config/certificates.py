@@ -7,6 +7,7 @@ messages name the file.
 
 from __future__ import annotations
 
+import shlex
 import ssl
 import stat
 from dataclasses import replace
@@ -300,5 +301,6 @@ def _warn_of_exposed_keys(config: ServerConfig, warnings: Warnings) -> None:
             continue  # reported by the other checks if the file is needed
         if mode & stat.S_IROTH:
             warnings.add(
-                f"{flag} {name} can be read by every user (mode {mode:o}); make it 600: chmod 600 {name}"
+                f"{flag} {name} can be read by every user (mode {mode:o}); make it 600: "
+                f"chmod 600 {shlex.quote(name)}"
             )

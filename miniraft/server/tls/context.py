@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import ssl
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -155,7 +156,7 @@ def load_pair(context: ssl.SSLContext, prefix: str, cert_file: str, key_file: st
     if b"BEGIN ENCRYPTED" in key or b",ENCRYPTED" in key:
         raise TlsError(
             f"{key_file} is encrypted, and a server cannot ask for the passphrase",
-            f"decrypt it with 'openssl pkey -in {key_file} -out plain.key', and use plain.key",
+            f"decrypt it with `openssl pkey -in {shlex.quote(key_file)} -out plain.key`, and use plain.key",
         )
     if b"PRIVATE KEY" not in key:
         raise TlsError(

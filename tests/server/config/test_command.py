@@ -107,6 +107,21 @@ def test_a_flag_set_together_with_its_environment_variable_exits_with_1():
     assert "shadowed by corresponding command-line flag" in last_event(result)["error"]
 
 
+@pytest.mark.parametrize(
+    ("word", "advice"),
+    [
+        ("drills", "did you mean 'miniraft drill'?"),
+        ("stauts", "did you mean 'miniraft cluster status'?"),
+        ("put", "did you mean 'etcdctl-py put'?"),
+        ("help", "did you mean 'miniraft --help'?"),
+        ("xyz", "miniraft --help lists the commands and flags"),
+    ],
+)
+def test_an_unknown_command_is_answered_in_plain_text(word, advice):
+    result = run(word, "more")
+    assert (result.returncode, result.stderr) == (1, f'miniraft: there is no command "{word}" ({advice})\n')
+
+
 def test_grpc_proxy_exits_with_1_and_names_the_gateway():
     result = run("grpc-proxy", "start")
     assert result.returncode == 1
