@@ -87,9 +87,8 @@ def _run(words: list[str]) -> int:
 def _near_miss(word: str) -> str:
     from difflib import get_close_matches
 
-    meant = {
-        name: f"{start} {name}" for start, names in _COMMANDS.items() for name in names.split()
-    } | _ALIASES
+    meant = {name: f"{start} {name}" for start, names in _COMMANDS.items() for name in names.split()}
+    meant |= _ALIASES
     close = get_close_matches(word.lower(), meant, n=1, cutoff=0.75)
     return f"did you mean '{meant[close[0]]}'?" if close else "miniraft --help lists the commands and flags"
 

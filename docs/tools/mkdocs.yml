@@ -25,38 +25,49 @@ markdown_extensions:
   - pymdownx.superfences
 nav:
   - Start: index.md
-  - Tutorials:
+  - Install and connect: install.md
+  - Learn:
       - Your first cluster: first-cluster.md
       - The playground: playground.md
+      - Why a majority: majority.md
+      - Everyday commands: guide.md
+      - A Kubernetes control plane in HA: kubernetes.md
       - Drills for the CKA exam: drills.md
-      - An etcd in your tests: testing.md
       - Read the code: read-the-code.md
-  - How to:
+  - Tasks on any etcd:
       - I deleted something: undo.md
-      - Guide: guide.md
-      - Backups: backups.md
-      - Opening a backup: open.md
       - What is wrong: doctor.md
       - What fills the database: du.md
-      - Automatic defragmentation: defragment.md
-      - Members by hand: members.md
-      - In etcd's place: in-etcds-place.md
-      - Certificates: certificates.md
-      - Docker: docker.md
+      - Backups: backups.md
+      - Opening a backup: open.md
       - Watch any cluster: view.md
       - The Python client: client.md
+      - An etcd in your tests: testing.md
+  - Running miniraft:
+      - Docker: docker.md
+      - Members by hand: members.md
+      - In etcd's place: in-etcds-place.md
+      - Moving from etcd, and back: from-etcd.md
+      - Certificates: certificates.md
+      - Monitoring: monitoring.md
+      - Automatic defragmentation: defragment.md
+      - Upgrade: upgrade.md
   - Reference:
       - Glossary: glossary.md
+      - Error messages: errors.md
+      - The JSON API: json-api.md
+      - Limits: limits.md
+      - What differs from etcd: differences.md
+      - Failures and guarantees: reliability.md
+      - What the client guarantees: client-guarantees.md
+      - Measurements: measurements.md
       - Flags of miniraft: reference/flags.md
       - etcdctl-py: reference/etcdctl-py.md
       - etcdutl-py: reference/etcdutl-py.md
       - Local clusters, gateway, certificates: reference/cluster.md
       - Metrics: reference/metrics.md
       - Environment variables: reference/environment.md
-  - Explanation:
-      - Why a majority: majority.md
-      - A Kubernetes control plane in HA: kubernetes.md
-      - Failures and guarantees: reliability.md
-      - Measurements: measurements.md
+  - The project:
       - How miniraft is built: architecture.md
+      - How it is tested: how-it-is-tested.md
       - Working on miniraft: contributing.md

@@ -69,6 +69,12 @@ def blocks(page):
     return found
 
 
+def headings(text):
+    """Returns the anchors that code hosts generate for a page's headings."""
+    found = re.findall(r"^#+ (.*)$", text, re.MULTILINE)
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in found}
+
+
 def commands(text):
     """Splits an sh block into commands; loops and continued lines stay together."""
     found, incomplete = [], ""

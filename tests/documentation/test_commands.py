@@ -67,7 +67,7 @@ def clone(tmp_path_factory, other_programs):
 def run_page(clone, *arguments, shell=""):
     """Runs a page or section in a network namespace of its own."""
     environment = ENVIRONMENT
-    if {"Moving from etcd, and back", "Backup and restore"} & set(arguments):
+    if {"docs/from-etcd.md", "Backup and restore"} & set(arguments):
         environment = environment | {"PATH": f"{real_binary('etcd').parent}:{environment['PATH']}"}
     wrapper = (*_IN_NAMESPACE, sys.executable, "-c", _WITH_LOOPBACK)
     type_in(clone, environment, *arguments, wrapper=wrapper, shell=shell)
@@ -91,6 +91,10 @@ def test_the_readme(clone, shell):
     [
         "docs/first-cluster.md",
         "docs/guide.md",
+        "docs/json-api.md",
+        "docs/limits.md",
+        "docs/monitoring.md",
+        "docs/from-etcd.md",
         "docs/backups.md",
         "docs/doctor.md",
         "docs/du.md",
@@ -177,4 +181,5 @@ def test_examples_for_other_machines():
         for block in blocks((ROOT / page).read_text()):
             if block.kind == "sh" and block.title:
                 for command in commands(block.text):
-                    check_flags(command.text)
+                    if not command.text.startswith("export "):
+                        check_flags(command.text)

@@ -152,6 +152,6 @@ def test_the_pod_answers_its_probes_and_serves(machines):
     assert machines.stop() == [0]
 
 
-def test_the_guide_names_the_version_that_members_report():
-    differences = (ROOT / "docs/guide.md").read_text().partition("## What differs from etcd")[2]
+def test_the_manual_names_the_version_that_members_report():
+    differences = (ROOT / "docs/differences.md").read_text()
     assert f"version {SERVER_VERSION}" in differences

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from docs.tools import build, reference
+from tests.documentation.pages import headings
 from tests.support.requirements import require
 
 ROOT = Path(__file__).parents[2]
@@ -45,12 +46,6 @@ def test_a_missing_description_fails_the_build(monkeypatch):
     monkeypatch.delitem(reference.VARIABLES, "NO_COLOR")
     with pytest.raises(reference.Undescribed, match="the variable NO_COLOR is not described"):
         list(reference.environment())
-
-
-def headings(text):
-    """Returns the anchors that code hosts generate for a page's headings."""
-    found = re.findall(r"^#+ (.*)$", text, re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in found}
 
 
 @pytest.mark.parametrize(

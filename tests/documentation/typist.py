@@ -3,7 +3,8 @@
     python -m tests.documentation.typist PAGE FOLDER [SECTION]
 
 The variable MINIRAFT_SHELL names the shell, bash or zsh. FOLDER is a clone of the repository. With a SECTION,
-only that section and the text before the first section are run.
+only that section and the text before the first section are run. A page that links to "A local cluster" in
+install.md begins with the commands of that section.
 
 Programs that occupy their terminal (a cluster, a member) run in a separate one until the end, and
 are stopped by the same key as by a user. Exits with 1 and a report if a result differs from the page.
@@ -28,9 +29,10 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.terminal import IN_TERMINAL
 
 TIMEOUT_SECONDS = 500  # an image may have to be built
+_INSTALL = Path(__file__).parents[2] / "docs" / "install.md"
 _CLUSTER = re.compile(r"make cluster\b|miniraft cluster( -.*)?$")
 _MEMBER = re.compile(r"(.*; )?(miniraft|etcd)( -.*| gateway .*)?$", re.DOTALL)
-_WATCHER = re.compile(r"etcdctl(-py)? (watch|elect|lock \S+$)|docker compose logs -f")
+_WATCHER = re.compile(r"etcdctl(-py)? (watch|elect|lock \S+$)|docker compose logs -f|curl -sSN ")
 _NORMAL_EXITS = (
     "has been removed from cluster",
     "github.com/docker/compose/pkg/compose.(*monitor).Start(",  # its `logs -f` may crash when containers end
@@ -70,7 +72,7 @@ class Shell:
             env=environment,
             start_new_session=True,  # or it would take over the terminal of the tests
         )
-        self.run(_WITHOUT_PROMPT[self.name])
+        self.run(f"{_WITHOUT_PROMPT[self.name]}; VIRTUAL_ENV_DISABLE_PROMPT=1")
 
     def run(self, command, timeout_seconds=TIMEOUT_SECONDS):
         """Runs a command; returns its exit code and output."""
@@ -219,6 +221,10 @@ def run_page(page, folder, environment, section=""):
     """Runs a whole page or one section."""
     typist = Typist(folder, environment)
     try:
+        if f"]({_INSTALL.name}#a-local-cluster)" in page.read_text():
+            for block in blocks(_INSTALL.read_text()):
+                if block.section == "A local cluster":
+                    typist.run_block(block)
         for block in blocks(page.read_text()):
             if block.section in (section or block.section, ""):
                 print(f"--- {page.name}:{block.line} {block.section}", flush=True)

@@ -1,7 +1,7 @@
 """Members go back to copies of their data directories, as when virtual machines or volumes are restored.
 
 The copies are made one after the other, and each member runs on after its copy, so that the later copies and
-the current directories recognise it. For copies that nobody recognises, docs/members.md promises nothing.
+the current directories recognise it. For copies that nobody recognises, nothing is promised.
 """
 
 import shutil
