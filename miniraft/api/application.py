@@ -35,6 +35,7 @@ _log = logging.getLogger("miniraft.api")
 
 _MAX_PAGE_BODY_BYTES = 4096
 _WEBSOCKET = (b"ws", b"wss")
+_NO_MEMBER = Response(503, (PLAIN_TEXT,), b"this member is still finding its cluster: see its log\n")
 _UNEXPECTED = b"unexpected error in the server: its log has the details\n"
 _NOT_GRPC = b"invalid gRPC request content-type: send application/grpc\n"
 _NO_GRPC = b"this address does not serve gRPC: use another one of the member's client URLs\n"
@@ -125,8 +126,14 @@ class MonitoringApi:
 
     max_message_bytes = _MAX_PAGE_BODY_BYTES
 
-    def __init__(self, service: Service, metrics: Metrics) -> None:
-        self._monitoring = Monitoring(service, metrics)
+    def __init__(self, service: Service | None, metrics: Metrics) -> None:
+        """`service`: None until `attach`, while the process looks for its place in a cluster."""
+        self._metrics = metrics
+        self._monitoring = None if service is None else Monitoring(service, metrics)
+
+    def attach(self, service: Service) -> None:
+        """Answers for this member from now on."""
+        self._monitoring = Monitoring(service, self._metrics)
 
     def stop(self) -> None:
         """See ClientApi. There are no long-running calls here."""
@@ -142,6 +149,9 @@ class MonitoringApi:
         _PageCall(exchange, (), self._answer)
 
     async def _answer(self, head: RequestHead, _body: bytes) -> Response:
+        if self._monitoring is None:
+            is_probe = head.path.split("/")[1:2] == ["livez"]
+            return Response(200, (PLAIN_TEXT,), b"ok\n") if is_probe else _NO_MEMBER
         return await self._monitoring.answer(head) or NOT_FOUND
 
 

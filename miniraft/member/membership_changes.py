@@ -60,6 +60,7 @@ class MembershipChanges:
         self._member = service.member
         self._host = service.host
         self._is_strict = is_strict
+        self._planned: tuple[int, int] | None = None  # kind and member id, during `make_planned`
         self._member.requests.writes.check_change = self.check
 
     async def add(
@@ -102,6 +103,17 @@ class MembershipChanges:
                 self._member.figures.count_failed_promotion(error.message)
             raise
 
+    async def make_planned(self, change: ConfigChange) -> None:
+        """Makes a change for --self-heal. It is always checked, but connections need not have lasted.
+
+        The leader has seen the members keep up with its log, which says more than the age of a connection.
+        """
+        self._planned = (change.kind, change.member_id)
+        try:
+            await self._propose(change)
+        finally:
+            self._planned = None
+
     async def _propose(self, change: ConfigChange) -> Sequence[MemberInfo]:
         return await self._service.propose_config_change(change.SerializeToString())
 
@@ -110,10 +122,13 @@ class MembershipChanges:
         """Raises EtcdError if a change would endanger the quorum now."""
         if change.kind == ConfigChange.PROMOTE and self._service.leads:
             self._check_learner(change.member_id)
-        if not self._is_strict:
+        is_planned = self._planned == (change.kind, change.member_id)
+        if not (self._is_strict or is_planned):
             return
         members = self._member.cluster.members()
         links = Links(self._member.member_id, self._host.connected_since_ms)
+        if is_planned:
+            links = links._replace(healthy_after_ms=0)
         try:
             if change.kind == ConfigChange.REMOVE:
                 check_removal(members, change.member_id, links)
@@ -193,6 +208,7 @@ class Links(NamedTuple):
 
     own_id: int
     connected_since_ms: Callable[[int], int | None]  # see `Host.connected_since_ms`
+    healthy_after_ms: int | None = None  # None: HEALTHY_AFTER_MS
 
     def connected_count(self, member_ids: Iterable[int]) -> int:
         """Returns the number of these members that this one is connected to, including itself."""
@@ -203,10 +219,9 @@ class Links(NamedTuple):
 
     def healthy_count(self, members: Iterable[MemberInfo]) -> int:
         """Returns the number of these members with a healthy connection to this one, including itself."""
-        return sum(
-            member.id == self.own_id or (self.connected_since_ms(member.id) or 0) >= HEALTHY_AFTER_MS
-            for member in members
-        )
+        needed_ms = HEALTHY_AFTER_MS if self.healthy_after_ms is None else self.healthy_after_ms
+        ages_ms = (needed_ms if one.id == self.own_id else self.connected_since_ms(one.id) for one in members)
+        return sum(age_ms is not None and age_ms >= needed_ms for age_ms in ages_ms)
 
 
 def check_addition(members: Iterable[MemberInfo], is_learner: bool, links: Links) -> None:

@@ -13,6 +13,7 @@
 | empty          | existing                | asks the others for this member's id, starts empty     |
 |                |                         | and waits for the leader                               |
 
+With --self-heal, `member/healing.py` decides about an empty directory instead, and may set a full one aside.
 Peers that are down now can object later, by the same rule: `member/recognition.py`.
 """
 
@@ -37,6 +38,7 @@ from miniraft.member.bootstrap import (
     seed_store,
     was_added_again,
 )
+from miniraft.member.healing import Holding, Sighting
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity import DirectoryIdentity, forced_identity, format_id, new_identity
 from miniraft.member.position import load_position
@@ -47,6 +49,7 @@ from miniraft.server.discovery import DiscoveryError
 from miniraft.server.names import await_match, describe_unresolved, find_match
 from miniraft.server.peers import introductions
 from miniraft.server.peers.questions import describe_peer
+from miniraft.server.self_heal import DisownedError
 from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
 
@@ -56,10 +59,12 @@ if TYPE_CHECKING:
     from miniraft.datadir.directory import DataDirectory
     from miniraft.datadir.lmdb_store import LmdbStore
     from miniraft.member.bootstrap import FirstState, NewCluster
+    from miniraft.member.healing import Place
     from miniraft.member.introduction import Introduction
     from miniraft.member.membership import MemberInfo
     from miniraft.pb import peer_pb2
     from miniraft.server.config.settings import ServerConfig
+    from miniraft.server.self_heal import SelfHeal
     from miniraft.server.tls.context import TlsOptions
     from miniraft.storage.log.write_ahead_log import WriteAheadLog
 
@@ -84,13 +89,15 @@ class BootstrapResult:
     is_restart: bool = False
 
 
-async def bootstrap(config: ServerConfig, folder: DataDirectory, tls: TlsOptions) -> BootstrapResult:
+async def bootstrap(
+    config: ServerConfig, folder: DataDirectory, tls: TlsOptions, self_heal: SelfHeal | None = None
+) -> BootstrapResult:
     """Opens or creates the log and the store, and determines the member's identity.
 
-    Raises BootstrapError, WalError, OSError; their messages say what to do.
+    Raises BootstrapError, WalError, OSError; their messages say what to do. Raises DisownedError.
     """
     if folder.has_log():
-        return await _restart(config, folder, tls)
+        return await _restart(config, folder, tls, self_heal)
     if config.force_new_cluster:
         raise BootstrapError(
             f"--force-new-cluster creates a cluster from the data of one member, but there is no log in "
@@ -101,23 +108,31 @@ async def bootstrap(config: ServerConfig, folder: DataDirectory, tls: TlsOptions
         store = await asyncio.to_thread(folder.open_keyspace)
         opened.callback(store.close)
         _check_store_has_log(folder, store)
+        if self_heal is not None and load_position(store).index:
+            raise DisownedError(has_data=False)  # an interrupted founding, whose ids are not drawn again
         opened.callback(folder.discard)
-        config = await _with_discovered_members(config)
-        make = _join_cluster if config.initial_cluster_state == "existing" else _form_cluster
-        started = await make(config, folder, store, tls)
+        if self_heal is not None:
+            started = await _take_place(config, folder, store, await self_heal.find_place(None))
+        else:
+            config = await _with_discovered_members(config)
+            make = _join_cluster if config.initial_cluster_state == "existing" else _form_cluster
+            started = await make(config, folder, store, tls)
         opened.pop_all()
     return started
 
 
 # Restart ------------------------------------------------------------------------------------
-async def _restart(config: ServerConfig, folder: DataDirectory, tls: TlsOptions) -> BootstrapResult:
+async def _restart(
+    config: ServerConfig, folder: DataDirectory, tls: TlsOptions, self_heal: SelfHeal | None
+) -> BootstrapResult:
     wal, recovered = await asyncio.to_thread(folder.open_log)
     cluster_id, member_id = recovered.metadata
+    ignored = ": --initial-cluster, --initial-cluster-state and --initial-cluster-token are ignored"
+    briefly = "; the --initial-cluster flags are ignored"
     log.event(
         "info",
-        "restarting from the data directory: --initial-cluster, --initial-cluster-state and "
-        "--initial-cluster-token are ignored",
-        brief=f"restarting from the data in {folder.root}; the --initial-cluster flags are ignored",
+        f"restarting from the data directory{'' if self_heal else ignored}",
+        brief=f"restarting from the data in {folder.root}{'' if self_heal else briefly}",
         data_dir=str(folder.root),
         cluster_id=format_id(cluster_id),
         member_id=format_id(member_id),
@@ -135,6 +150,9 @@ async def _restart(config: ServerConfig, folder: DataDirectory, tls: TlsOptions)
         started = BootstrapResult(cluster_id, member_id, wal, recovered, store, identity, is_restart=True)
         if config.force_new_cluster:
             await _force(config, folder, started, tls)
+        elif self_heal is not None:
+            place = await self_heal.find_place(Holding.on_disk(recovered, store, identity))
+            started.assumed_members = place.cluster.members
         elif not load_position(store).index:
             # It was stopped before it received anything from the leader, so it does not know its peers yet.
             started.assumed_members = await fetch_members(config, tls, cluster_id)
@@ -163,6 +181,24 @@ async def _form_cluster(
         return await _join_cluster(config, folder, store, tls)
     identity = new_identity(SystemRandom())
     check_objections(first, config.name, identity, peers)
+    return await _found(folder, store, first, identity)
+
+
+async def _take_place(
+    config: ServerConfig, folder: DataDirectory, store: LmdbStore, place: Place
+) -> BootstrapResult:
+    if place.member is not None:
+        return await _join_as(folder, store, place.member, place.cluster)
+    random = SystemRandom()
+    # New ids, so that no volume left over from an earlier cluster at these addresses passes for a member's.
+    token = f"{config.initial_cluster_token} {random.getrandbits(64)}"
+    first = new_cluster({config.name: config.initial_members[config.name]}, config.name, token)
+    return await _found(folder, store, first, new_identity(random))
+
+
+async def _found(
+    folder: DataDirectory, store: LmdbStore, first: FirstState, identity: DirectoryIdentity
+) -> BootstrapResult:
     seed_store(store, first)
     await asyncio.to_thread(store.commit_now)
     metadata = WalMetadata(first.cluster_id, first.member_id)
@@ -202,18 +238,25 @@ async def _join_cluster(
     if match.position is not None:
         urls = members[match.position].peer_urls
     own = find_own_member(members, config.name, urls, has_leader=peer.has_leader)
-    identity = new_identity(SystemRandom(), peer.directory.lineage)
-    metadata = WalMetadata(description.cluster_id, own.id)
+    cluster = Sighting(cluster_id=description.cluster_id, lineage=peer.directory.lineage, members=members)
+    return await _join_as(folder, store, own, cluster)
+
+
+async def _join_as(
+    folder: DataDirectory, store: LmdbStore, own: MemberInfo, cluster: Sighting
+) -> BootstrapResult:
+    identity = new_identity(SystemRandom(), cluster.lineage)
+    metadata = WalMetadata(cluster.cluster_id, own.id)
     wal = await asyncio.to_thread(folder.create_log, metadata, NOTHING, identity)
     log.event(
         "info",
         "joining an existing cluster",
-        cluster_id=format_id(description.cluster_id),
+        cluster_id=format_id(cluster.cluster_id),
         member_id=format_id(own.id),
         learner=own.is_learner,
     )
     recovered = RecoveredLog(metadata, HardState(0, NO_MEMBER, 0), NOTHING, [])
-    return BootstrapResult(description.cluster_id, own.id, wal, recovered, store, identity, members)
+    return BootstrapResult(cluster.cluster_id, own.id, wal, recovered, store, identity, cluster.members)
 
 
 # Queries to peers ---------------------------------------------------------------------------

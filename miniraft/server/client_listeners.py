@@ -48,8 +48,14 @@ class ClientListeners:
         """The URLs for clients, with the actual ports."""
         return self._grpc.urls
 
-    async def start_monitoring(self, service: Service, metrics: Metrics) -> None:
-        """Starts to serve metrics and health checks, which must work before the member is ready."""
+    async def start_monitoring(self, service: Service | None, metrics: Metrics) -> None:
+        """Starts to serve metrics and health checks, which must work before the member is ready.
+
+        Without a `service`, only /livez succeeds, until the next call brings one.
+        """
+        if isinstance(self._monitoring.application, MonitoringApi) and service is not None:
+            self._monitoring.application.attach(service)
+            return
         self._monitoring.application = MonitoringApi(service, metrics)
         await self._monitoring.start()
         for url in self._monitoring.urls:

@@ -29,6 +29,7 @@ _PATIENCE_SECONDS = 30.0  # until the console shows what to do about a lost majo
 # A member alone with a new directory waits this long for the call of a cluster that misses it.
 _ALONE_SECONDS = 2 * MAX_PAUSE_WHILE_DOWN_SECONDS
 _WAIT_FOR_PEERS_SECONDS = 5.0
+_PROMOTION_SECONDS = 10.0  # one that was added by hand may stay a learner
 
 
 def is_ready(node: Node, config: ServerConfig) -> bool:
@@ -67,6 +68,14 @@ async def wait_until_ready(node: Node, config: ServerConfig, *, has_known_addres
                 log.event(line.level, line.message, brief=line.brief, **line.fields)
         await asyncio.sleep(_POLL_SECONDS)
     return False
+
+
+async def wait_for_promotion(node: Node) -> bool:
+    """Lets the clients of a learner wait a while, instead of refusing them. Returns False if it stops."""
+    until = time.monotonic() + _PROMOTION_SECONDS
+    while node.member.is_learner and time.monotonic() < until and not node.stopped.done():  # noqa: ASYNC110
+        await asyncio.sleep(_POLL_SECONDS)
+    return not node.stopped.done()
 
 
 def find_own_move(member: Member, config: ServerConfig) -> Move | None:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
-import signal
 import time
 from dataclasses import replace
 from functools import partial
@@ -21,6 +20,7 @@ from urllib.parse import urlsplit
 
 from miniraft.api.metrics.figures import Metrics
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
+from miniraft.datadir.set_aside import set_aside
 from miniraft.errors import EtcdError
 from miniraft.member.bootstrap import BootstrapError
 from miniraft.member.comparison import (
@@ -50,8 +50,16 @@ from miniraft.server.peers.link import MAX_PAUSE_WHILE_DOWN_SECONDS
 from miniraft.server.peers.server import PeerServer
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.process import notify_systemd, process_metrics
-from miniraft.server.readiness import find_own_move, shorten_first_election, wait_until_ready, warn_of_move
+from miniraft.server.readiness import (
+    find_own_move,
+    shorten_first_election,
+    wait_for_promotion,
+    wait_until_ready,
+    warn_of_move,
+)
 from miniraft.server.remedies import with_remedy
+from miniraft.server.self_heal import DisownedError, SelfHeal
+from miniraft.server.signals import StopSignals
 from miniraft.server.sockets import ListenError
 from miniraft.storage.log.records import WalError
 from miniraft.storage.store import StoreDamaged
@@ -91,12 +99,15 @@ class RunningServer:
     node: Node  # the member's driver; set by `prepare`
     peer_urls: tuple[str, ...] = ()  # the URLs of the peer API, with the actual ports
 
-    def __init__(self, config: ServerConfig, damage: StoreDamaged | None = None) -> None:
+    def __init__(
+        self, config: ServerConfig, damage: StoreDamaged | None = None, self_heal: SelfHeal | None = None
+    ) -> None:
         """`damage`: found in the keyspace by an earlier run; the keyspace is replaced first."""
         self._config = config
         self._damage = damage
         self._tls: TlsOptions
         self._resources = contextlib.AsyncExitStack()
+        self.self_heal = self_heal or _self_heal_for(config)
         self._clients: ClientListeners
         self._metrics = Metrics(extensive=config.metrics == "extensive")
         self._has_node = self._has_served = False
@@ -115,7 +126,7 @@ class RunningServer:
     async def prepare(self) -> None:
         """Starts everything, but serves only viewers. Raises StartError after stopping what was started."""
         try:
-            await self._prepare()
+            await self._prepare_healing()
         except _START_ERRORS as error:
             await self._resources.aclose()
             raise StartError(with_remedy(error, self._config.data_folder, self._config.wal_dir)) from error
@@ -127,6 +138,8 @@ class RunningServer:
         """Waits until the member is ready, then serves clients; returns False if it stopped before that."""
         node = self.node
         if not await wait_until_ready(node, self._config, has_known_address=self._has_known_address):
+            return False
+        if self.self_heal is not None and not await wait_for_promotion(node):
             return False
         if self._config.feature("InitialCorruptCheck"):
             try:
@@ -141,6 +154,18 @@ class RunningServer:
         log.event("info", "ready to serve client requests")
         self._clients.release()
         return True
+
+    async def _prepare_healing(self) -> None:
+        config = self._config
+        try:
+            await self._prepare()
+        except DisownedError as error:
+            await self._resources.aclose()
+            wal = Path(config.wal_dir) if config.wal_dir else None
+            if kept := await asyncio.to_thread(set_aside, Path(config.data_folder), wal, keep=error.has_data):
+                log.event("info", "self-heal: the former data is set aside", folder=str(kept))
+            self._config, self._damage = config, None
+            await self._prepare()
 
     async def _prepare(self) -> None:
         config = self._config
@@ -162,6 +187,9 @@ class RunningServer:
         metrics = self._metrics
         checks, started_at = upkeep.Upkeep(config), time.time()
         metrics.process = lambda: (*process_metrics(started_at), *checks.metrics())
+        if self.self_heal is not None:
+            config = self._config = self.self_heal.configure(config, self._tls)
+            await clients.start_monitoring(None, metrics)
         started, member = await self._load_member(folder, peer_server)
         folder.keep()
         if not started.is_restart:
@@ -176,6 +204,8 @@ class RunningServer:
         self._run_in_background(checks.run(member))
         if config.auto_defragment:
             self._run_in_background(run(node.defragmenter.run()))
+        if self.self_heal is not None:
+            self._run_in_background(self.self_heal.watch_over(node))
         if config.corrupt_check_time_seconds:
             period_ms = int(config.corrupt_check_time_seconds * 1000)
             self._run_in_background(
@@ -218,7 +248,10 @@ class RunningServer:
     def _describe(self) -> peer_pb2.DescribeReply:
         """Returns the answer to the peer API's Describe."""
         if not self._has_node:
-            return peer_pb2.DescribeReply(member_name=self._config.name, server_version=SERVER_VERSION)
+            is_empty = self.self_heal is not None and self.self_heal.healer.is_empty
+            return peer_pb2.DescribeReply(
+                member_name=self._config.name, server_version=SERVER_VERSION, is_empty=is_empty
+            )
         member = self.node.member
         own = member.cluster.member(member.member_id)
         reply = peer_pb2.DescribeReply(
@@ -230,6 +263,7 @@ class RunningServer:
             cluster_version=member.cluster.version,
             leader_id=member.raft.leader,
             term=member.raft.term,
+            applied_index=member.applied_snapshot.index,
             introduction=self.node.transport.local.introduction(0),
         )
         for known in member.cluster.members():
@@ -257,7 +291,7 @@ class RunningServer:
                 await replace_keyspace(config, folder, self._tls, peer_server, damage)
             try:
                 with folder.reading_store():
-                    started = await bootstrap(config, folder, self._tls)
+                    started = await bootstrap(config, folder, self._tls, self.self_heal)
                     return started, self._restore(config, started)
             except StoreDamaged as error:
                 damage = error
@@ -351,9 +385,9 @@ async def run_server(config: ServerConfig) -> int:
     """
     raise_descriptor_limit()
     loop = asyncio.get_running_loop()
-    stop_requested = asyncio.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, _on_signal, number, stop_requested)
+    self_heal = _self_heal_for(config)
+    stop = StopSignals(self_heal.leave if self_heal is not None and config.statefulset else None)
+    stop_requested = stop.requested
     log.event(
         "info",
         "starting",
@@ -365,7 +399,7 @@ async def run_server(config: ServerConfig) -> int:
     upkeep.warn_of_slow_checksums()
     damage: StoreDamaged | None = None
     while True:
-        server = RunningServer(config, damage)
+        server = RunningServer(config, damage, self_heal)
         prepared = loop.create_task(server.prepare())
         if not await _done_before(prepared, stop_requested):
             prepared.cancel()
@@ -377,14 +411,23 @@ async def run_server(config: ServerConfig) -> int:
             log.event("fatal", "cannot start", error=str(error))
             return 1
         try:
-            return await _serve_until_stopped(server, stop_requested)
+            if (code := await _serve_until_stopped(server, stop_requested)) is not None:
+                return code
+            damage, config = None, replace(config, force_new_cluster=False)
         except StoreDamaged as error:
             damage = error
-            gc.unfreeze()  # the objects of the run that ended
+        gc.unfreeze()  # the objects of the run that ended
 
 
-async def _serve_until_stopped(server: RunningServer, stop_requested: asyncio.Event) -> int:
-    """Serves clients, then stops the server; returns the exit code. Raises StoreDamaged after stopping it."""
+def _self_heal_for(config: ServerConfig) -> SelfHeal | None:
+    return SelfHeal(config) if config.self_heal or config.statefulset else None
+
+
+async def _serve_until_stopped(server: RunningServer, stop_requested: asyncio.Event) -> int | None:
+    """Serves clients, then stops the server; returns the exit code. Raises StoreDamaged after stopping it.
+
+    Returns None if the member is to look for a new place in its cluster.
+    """
     serving = asyncio.get_running_loop().create_task(server.serve())
     failed = server.node.stopped
     if await _done_before(serving, stop_requested):
@@ -404,6 +447,9 @@ async def _serve_until_stopped(server: RunningServer, stop_requested: asyncio.Ev
     if reason and server.node.damage is not None:
         await server.stop()
         raise server.node.damage
+    if reason and server.self_heal is not None and server.self_heal.goes_on_after(server.node, reason):
+        await server.stop()
+        return None
     notify_systemd("STOPPING=1")
     await server.stop(hand_over=not reason)
     is_removed = reason == REMOVED or server.node.is_reported_removed
@@ -422,12 +468,6 @@ async def _done_before(work: asyncio.Future[Any], stop_requested: asyncio.Event)
     await asyncio.wait([work, stop], return_when=asyncio.FIRST_COMPLETED)
     stop.cancel()
     return work.done()
-
-
-def _on_signal(number: signal.Signals, stop_requested: asyncio.Event) -> None:
-    if not stop_requested.is_set():
-        log.event("info", "received signal; shutting down", signal=number.name)
-        stop_requested.set()
 
 
 def _with_real_ports(

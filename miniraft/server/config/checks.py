@@ -100,6 +100,7 @@ def check(
     _check_bindings(config)
     _check_overlaps(config)
     _check_advertised_given(config, given, warnings, is_from_file=is_from_file)
+    _check_self_heal(config)
     if already_bootstrapped(config):
         return  # as in etcd, a member with data ignores --initial-cluster and the related flags
     _check_discovery(config)
@@ -342,6 +343,35 @@ def _check_advertised_given(
         )
 
 
+def _check_self_heal(config: ServerConfig) -> None:
+    """The wanted members count at every start, not only at the first."""
+    if not (config.self_heal or config.statefulset):
+        return
+    if config.discovery_srv or config.discovery_endpoints:
+        raise ConfigError(
+            "--self-heal and --statefulset do not work with discovery",
+            "omit --discovery-...; for --self-heal, list the members in --initial-cluster",
+        )
+    if not config.statefulset:
+        _check_listed(config)
+        return
+    if config.initial_cluster:
+        raise ConfigError("--statefulset says who the members are", "omit --initial-cluster")
+    from miniraft.member.healing import ordinal_of  # slow to import
+
+    if ordinal_of(config.name, config.statefulset) is None:
+        raise ConfigError(
+            f"--name={config.name} is no pod of --statefulset={config.statefulset}",
+            f"write the pod's name, as in --name={config.statefulset}-0",
+        )
+    for url in config.initial_advertise_peer_urls:
+        if config.name not in url:
+            raise ConfigError(
+                f"--initial-advertise-peer-urls={url} lacks the pod's name, so the other pods have no URL",
+                f"write --initial-advertise-peer-urls={_with_host(url, f'{config.name}.HEADLESS-SERVICE')}",
+            )
+
+
 def _check_discovery(config: ServerConfig) -> None:
     ways = (bool(config.discovery_srv), bool(config.discovery_endpoints), bool(config.initial_cluster))
     if sum(ways) > 1:
@@ -373,8 +403,7 @@ def _check_discovery(config: ServerConfig) -> None:
         )
 
 
-def check_own_entry(config: ServerConfig) -> dict[str, tuple[str, ...]]:
-    """Returns the members of a new cluster. Raises ConfigError if this one is missing or has other URLs."""
+def _check_listed(config: ServerConfig) -> dict[str, tuple[str, ...]]:
     try:
         members = config.initial_members
     except ValueError as error:
@@ -388,6 +417,12 @@ def check_own_entry(config: ServerConfig) -> dict[str, tuple[str, ...]]:
             f"write --name as one of {', '.join(members)}, "
             f"or add {config.name}=PEER-URL to --initial-cluster",
         )
+    return members
+
+
+def check_own_entry(config: ServerConfig) -> dict[str, tuple[str, ...]]:
+    """Returns the members of a new cluster. Raises ConfigError if this one is missing or has other URLs."""
+    members = _check_listed(config)
     written, advertised = set(members[config.name]), set(config.initial_advertise_peer_urls)
     if config.initial_cluster_state == "existing":
         return members  # as in etcd: the running cluster has the URLs already

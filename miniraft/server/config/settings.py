@@ -174,6 +174,19 @@ class ServerConfig:
         URLS, DEFAULT_CLIENT_URLS, "Client URLs shown in the member list."
     )
     strict_reconfig_check: bool = flag(BOOLEAN, True, "Reject membership changes that endanger the quorum.")
+    self_heal: bool = flag(
+        BOOLEAN,
+        False,
+        "Add and replace the members of --initial-cluster whose data directory is empty. Not in etcd.",
+    )
+    statefulset: str = flag(
+        TEXT, "", "Like --self-heal, for the pods of this StatefulSet; also removes members. Not in etcd."
+    )
+    service_account_dir: str = flag(
+        TEXT,
+        "/var/run/secrets/kubernetes.io/serviceaccount",
+        "Folder with token, namespace and ca.crt, for --statefulset. Not in etcd.",
+    )
     allow_partitions: bool = flag(
         BOOLEAN,
         False,

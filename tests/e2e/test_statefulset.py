@@ -1,0 +1,116 @@
+"""--statefulset on real processes, with TLS and users, under writes. Kubernetes is played by the test."""
+
+import subprocess
+import sys
+
+import pytest
+
+from miniraft.member.healing import FORCE_FILE
+from tests.support.statefulset import StatefulSet, Writer
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def pods(tmp_path):
+    with StatefulSet(tmp_path) as statefulset:
+        yield statefulset
+
+
+def install(pods):
+    pods.scale(3)
+    ids = pods.settle()
+    pods.enable_users()
+    return ids
+
+
+def test_members_follow_the_pods(pods):
+    first = install(pods)
+    with Writer(pods) as writer:
+        pods.api.rotate_token()
+        pods.stop(0)  # a restart is no removal
+        pods.start(0)
+        assert pods.settle() == first
+        pods.scale(5)
+        five = pods.settle()
+        writer.check()
+        pods.lose_volumes(0)
+        pods.start(0)
+        healed = pods.settle()
+        assert [name for name in five if five[name] != healed[name]] == ["db-0"]
+        writer.check()
+        pods.scale(1)
+        assert pods.settle() == {"db-0": healed["db-0"]}
+        writer.check()
+        pods.scale(3)  # on the old volumes
+        assert pods.settle()["db-2"] != first["db-2"]
+        writer.check()
+    assert (pods.data(2) / "member.removed-1" / "snap" / "db").exists()
+    assert not any("without having been removed" in pods.log(ordinal) for ordinal in range(5))
+
+
+def test_nothing_is_guessed_without_a_majority(pods):
+    first = install(pods)
+    with Writer(pods) as writer:
+        writer.check()
+        pods.scale(0)
+        pods.scale(1)
+        pods.wait_for_line(0, "there is no leader, and db-1, db-2 are still voters")
+        assert pods.probe(0, "/livez") == 200
+        pods.scale(3)
+        assert pods.settle() == first
+    writer.acknowledged.add(b"key/last")
+    with pods.client(2) as client:
+        client.put("key/last", "and so db-2 has all")
+    pods.lose_volumes(0, 1)
+    pods.start(0, 1)
+    for ordinal in (0, 1):
+        pods.wait_for_line(ordinal, "this directory is empty, and cluster")
+        assert (pods.probe(ordinal, "/livez"), pods.probe(ordinal, "/readyz")) == (200, 503)
+    pods.wait_for_line(0, f"create the file {FORCE_FILE}")
+    (pods.data(2) / FORCE_FILE).touch()
+    pods.stop(2)
+    pods.start(2)
+    assert pods.settle()["db-2"] == first["db-2"]
+    assert not (pods.data(2) / FORCE_FILE).exists()
+    with Writer(pods) as later:
+        later.acknowledged |= writer.acknowledged
+        later.check()
+
+
+def test_a_backup_founds_a_cluster_once(pods):
+    def restore():
+        flags = ["--name=db-0", f"--data-dir={pods.data(0)}", f"--initial-cluster=db-0={pods.peer_url(0)}"]
+        flags.append(f"--initial-advertise-peer-urls={pods.peer_url(0)}")
+        command = [sys.executable, "-m", "miniraft.migrate.etcdutl", "snapshot", "restore", backup, *flags]
+        subprocess.run(command, check=True, capture_output=True)
+
+    backup = pods.folder / "backup.db"
+    pods.api.status = 500
+    pods.start(0)
+    pods.wait_for_line(0, "the size of the StatefulSet is not known")
+    assert pods.probe(0, "/livez") == 200
+    pods.scale(1)
+    pods.settle()
+    pods.enable_users()
+    with pods.client(0) as client:
+        client.put("key/saved", "value")
+        backup.write_bytes(b"".join(client.maintenance.snapshot()))
+    pods.lose_volumes(0)
+    restore()
+    pods.scale(3)
+    pods.settle()
+    with Writer(pods) as writer:
+        writer.acknowledged.add(b"key/saved")
+        writer.check()
+        pods.lose_volumes(0)
+        pods.kill(1, 2)
+        restore()  # the init container still does
+        pods.start(0)
+        until(lambda: "no answer from db-1, db-2" in pods.log(0).rpartition("restarting")[2], pods.logs)
+        assert pods.probe(0, "/readyz") == 503
+        pods.start(1, 2)
+        pods.settle()
+        writer.check()
+    assert (pods.data(0) / "member.removed-1").exists()

@@ -1,0 +1,25 @@
+"""Runs miniraft with the DNS of a pod: `db-N.db.test` is 127.0.0.(N + 10), and there are no other names."""
+
+import re
+import socket
+import sys
+
+from miniraft.__main__ import main
+from miniraft.certs.hosts import is_address
+
+
+def address_of(ordinal):
+    return f"127.0.0.{ordinal + 10}"
+
+
+def _resolve(host, *more, _parse=socket.getaddrinfo, **named):
+    if pod := re.fullmatch(r"db-(\d)\.db\.test", host):
+        host = address_of(int(pod[1]))
+    if not is_address(host):
+        raise socket.gaierror(socket.EAI_NONAME, "no such name")
+    return _parse(host, *more, **named)
+
+
+if __name__ == "__main__":
+    socket.getaddrinfo = _resolve
+    sys.exit(main())

@@ -1,0 +1,221 @@
+"""A StatefulSet of processes with TLS, and an API server on loopback that knows only its size."""
+
+import json
+import shutil
+import ssl
+import sys
+import threading
+from contextlib import closing, suppress
+from http.client import HTTPConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from miniraft.client import Client, EtcdError, prefix
+from tests.support.certificates import Authority
+from tests.support.free_ports import free_ports
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.pod import address_of
+from tests.support.processes import launch
+from tests.support.waiting import until
+
+PATH = "/apis/apps/v1/namespaces/shop/statefulsets/db"
+
+
+class ApiServer:
+    """Answers `status` with `body`, to the token in the folder `account`."""
+
+    def __init__(self, folder):
+        authority, self.account = Authority(folder / "kubernetes"), folder / "account"
+        self.account.mkdir()
+        shutil.copy(authority.cert_file, self.account / "ca.crt")
+        (self.account / "namespace").write_text("shop")
+        self.status, self.body, self._tokens = 200, b"", []
+        self.rotate_token()
+        api = self
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_GET(self):
+                is_known = self.headers["Authorization"].removeprefix("Bearer ") == api._tokens[-1]
+                body = api.body
+                self.send_response(401 if not is_known else api.status if self.path == PATH else 403)
+                self.send_header("Content-Length", str(len(body)))
+                self.end_headers()
+                self.wfile.write(body)
+
+            def log_message(self, *_):
+                pass
+
+        self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self._server.handle_error = lambda *_: None  # callers are killed
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        issued = authority.issue("kubernetes")
+        context.load_cert_chain(issued.cert_file, issued.key_file)
+        self._server.socket = context.wrap_socket(
+            self._server.socket, server_side=True, do_handshake_on_connect=False
+        )
+        port = str(self._server.server_port)
+        self.variables = {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": port}
+        threading.Thread(target=self._server.serve_forever, args=(0.02,), daemon=True).start()
+
+    def rotate_token(self):
+        self._tokens.append(f"token-{len(self._tokens)}")
+        (self.account / "token").write_text(self._tokens[-1])
+
+    def set_size(self, replicas, running=0, **metadata):
+        found = {"metadata": metadata, "spec": {"replicas": replicas}, "status": {"replicas": running}}
+        self.status, self.body = 200, json.dumps(found).encode()
+
+    def close(self):
+        self._server.shutdown()
+        self._server.server_close()
+
+
+class StatefulSet:
+    """Plays controller and kubelet. Clients log in as root once `enable_users` was called."""
+
+    def __init__(self, folder):
+        self.folder, self.api = folder, ApiServer(folder)
+        self.pods = {}  # by ordinal
+        self._login = {}
+        self._client_port, self._peer_port, self._probe_port = free_ports(3)
+        authority = Authority(folder / "pki")
+        self._ca = authority.cert_file
+        self._own = authority.issue("member", ("*.db.test", "127.0.0.1", *map(address_of, range(5))), 365)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.kill(*self.pods)
+        self.api.close()
+
+    def data(self, ordinal):
+        return self.folder / f"db-{ordinal}" / "data"
+
+    def peer_url(self, ordinal):
+        return f"https://db-{ordinal}.db.test:{self._peer_port}"
+
+    def log(self, ordinal):
+        return (self.folder / f"db-{ordinal}.log").read_text()
+
+    def logs(self):
+        return "".join(f"\n--- db-{ordinal}\n{self.log(ordinal)[-2500:]}" for ordinal in self.pods)
+
+    def start(self, *ordinals):
+        for ordinal in ordinals:
+            host = address_of(ordinal)
+            flags = {
+                "name": f"db-{ordinal}",
+                "statefulset": "db",
+                "service-account-dir": self.api.account,
+                "data-dir": self.data(ordinal),
+                "listen-client-urls": f"https://{host}:{self._client_port}",
+                "advertise-client-urls": f"https://{host}:{self._client_port}",
+                "listen-peer-urls": f"https://{host}:{self._peer_port}",
+                "initial-advertise-peer-urls": self.peer_url(ordinal),
+                "listen-metrics-urls": f"http://{host}:{self._probe_port}",
+                "cert-file": self._own.cert_file,
+                "key-file": self._own.key_file,
+                "peer-cert-file": self._own.cert_file,
+                "peer-key-file": self._own.key_file,
+                "peer-trusted-ca-file": self._ca,
+                "bcrypt-cost": 4,
+                "log-format": "console",
+            }
+            command = [sys.executable, "-m", "tests.support.pod", *(f"--{k}={v}" for k, v in flags.items())]
+            self.pods[ordinal] = launch(command, self.folder / f"db-{ordinal}.log", **self.api.variables)
+
+    def stop(self, *ordinals):
+        """Signals all at once, as with `podManagementPolicy: Parallel`."""
+        for ordinal in ordinals:
+            self.pods[ordinal].terminate()
+        for ordinal in ordinals:
+            assert self.pods[ordinal].wait(PATIENCE_SECONDS) == 0, self.logs()
+            del self.pods[ordinal]
+
+    def kill(self, *ordinals):
+        for ordinal in ordinals:
+            self.pods[ordinal].kill()
+            self.pods.pop(ordinal).wait()
+
+    def lose_volumes(self, *ordinals):
+        self.kill(*ordinals)
+        for ordinal in ordinals:
+            shutil.rmtree(self.data(ordinal))
+
+    def scale(self, replicas):
+        self.api.set_size(replicas, len(self.pods))
+        self.start(*(ordinal for ordinal in range(replicas) if ordinal not in self.pods))
+        self.stop(*(ordinal for ordinal in self.pods if ordinal >= replicas))
+        self.api.set_size(replicas, replicas)
+
+    def probe(self, ordinal, path):
+        """Returns the HTTP status; 0 if nothing listens."""
+        assert self.pods[ordinal].poll() is None, self.logs()
+        connection = HTTPConnection(address_of(ordinal), self._probe_port, timeout=PATIENCE_SECONDS)
+        with suppress(OSError), closing(connection):
+            connection.request("GET", path)
+            return connection.getresponse().status
+        return 0
+
+    def wait_for_line(self, ordinal, text):
+        until(lambda: text in self.log(ordinal), lambda: f"db-{ordinal} logs {text!r}{self.logs()}")
+
+    def client(self, *ordinals, timeout=PATIENCE_SECONDS):
+        endpoints = [f"https://{address_of(ordinal)}:{self._client_port}" for ordinal in ordinals]
+        return Client(endpoints, cacert=self._ca, timeout=timeout, **self._login)
+
+    def enable_users(self):
+        with self.client(0) as client:
+            client.auth.add_user("root", "secret")
+            client.auth.grant_role("root", "root")
+            client.auth.enable()
+        self._login = {"user": "root", "password": "secret"}
+
+    def settle(self):
+        """Waits until the pods are ready and are the voters; returns their ids by name."""
+        for ordinal in self.pods:
+            until(lambda: self.probe(ordinal, "/readyz") == 200, self.logs)  # noqa: B023 (called at once)
+        expected = sorted((f"db-{ordinal}", False) for ordinal in self.pods)
+        with self.client(min(self.pods)) as client:
+
+            def members():
+                listed = client.cluster.members()
+                return sorted((one.name, one.is_learner) for one in listed) == expected and listed
+
+            return {one.name: one.id for one in until(members, self.logs)}
+
+
+class Writer:
+    """Puts new keys through any pod that answers, and remembers those that were acknowledged."""
+
+    def __init__(self, pods):
+        self.acknowledged = set()
+        self._pods, self._stop = pods, threading.Event()
+        self._thread = threading.Thread(target=self._run, daemon=True)
+
+    def __enter__(self):
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_):
+        self._stop.set()
+        self._thread.join(PATIENCE_SECONDS)
+
+    def _run(self):
+        with self._pods.client(*range(5), timeout=3) as client:
+            number = 0
+            while not self._stop.wait(0.03):
+                number += 1
+                with suppress(EtcdError):
+                    client.put(f"key/{number}", "value")
+                    self.acknowledged.add(b"key/%d" % number)
+
+    def check(self):
+        """Waits for one more write, and reads all from each pod."""
+        count = len(self.acknowledged)
+        until(lambda: len(self.acknowledged) > count, self._pods.logs)
+        expected = self.acknowledged.copy()
+        for ordinal in self._pods.pods:
+            with self._pods.client(ordinal) as client:
+                assert expected <= {pair.key for pair in client.get_range(prefix("key/"))}
+            assert "Traceback" not in self._pods.log(ordinal)
