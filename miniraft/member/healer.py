@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from miniraft.errors import EtcdError
 from miniraft.member import healing
-from miniraft.member.healing import Change, Holding, Place, Situation, Start, Wanted
+from miniraft.member.healing import Change, Holding, Place, Sighting, Situation, Start, Wanted
 from miniraft.member.identity import added_member_id, format_id
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.tasks import gather
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Mapping, Sequence
     from typing import Any
 
-    from miniraft.member.healing import Sighting, Step
+    from miniraft.member.healing import Step
     from miniraft.member.service import Service
 
 MAX_LEAVE_MS = 45_000  # a pod has 60 s to stop
@@ -146,6 +146,7 @@ class Healer:
         sightings = await self._survey({n: urls for n, urls in wanted.members.items() if n not in present})
         if not service.leads or members != member.cluster.members():
             return True
+        sightings |= dict.fromkeys(present, Sighting())  # they answer, however far behind they are
         active = {
             view.member_id
             for view in member.raft.progress()
