@@ -157,12 +157,14 @@ class AnyClient(Handle[Mode]):
         return Scan(self._connection, to_keys(keys), revision, page_size, keys_only=keys_only)
 
     def list_folder(
-        self, folder: Text = "", *, separator: Text = "/", revision: int = 0
+        self, folder: Text = "", *, separator: Text = "/", revision: int = 0, start: Text = ""
     ) -> FolderListing[Mode]:
-        """Yields the keys and folders one level below `folder`. See `FolderListing`."""
+        """Yields the keys and folders one level below `folder`, from `start` on. See `FolderListing`."""
         from miniraft.client.listing import FolderListing
 
-        return FolderListing(self._connection, to_bytes(folder), to_bytes(separator), revision)
+        return FolderListing(
+            self._connection, to_bytes(folder), to_bytes(separator), revision, to_bytes(start)
+        )
 
     @sync_or_async
     async def compact(self, revision: int, *, physical: bool = False) -> None:

@@ -18,6 +18,7 @@ _FIRST_PAGE_KEYS = 16  # few, because the size of the values is not known yet
 _PAGE_BYTES = 4 << 20
 _FOLDER_PAGE_KEYS = 1000
 _WIDE_RANGE_KEYS = 20_000
+_LAST_BYTE = 0xFF
 
 
 class _Pages(Feed[Mode, Item]):
@@ -33,6 +34,9 @@ class _Pages(Feed[Mode, Item]):
         # etcd walks the whole range for each page, to count it, and writes wait meanwhile. So in a wide
         # range, requests ask only for the keys that begin with this.
         self._stem = b""
+        # If even those are known to be too many, only for this many values of the byte that follows.
+        self._wide_stem: bytes | None = None
+        self._step = 1
 
     def _take(self, page: RangeResult) -> bytes | None:
         """Adds the items of a page and sets the size of the next. Returns the key at which that begins."""
@@ -53,8 +57,7 @@ class _Pages(Feed[Mode, Item]):
 
     async def _read(self, timeout: float | None) -> None:
         while (rest := self._rest) is not None and not self._items:
-            self._stem = _common_start(self._stem, rest.start)
-            end = prefix(self._stem).end
+            end = self._end_of_part(rest.start)
             is_part = end != b"\0" and (rest.end == b"\0" or end < rest.end)
             page = await self._request(Keys(rest.start, end) if is_part else rest, timeout)
             if self._rest is not rest:
@@ -64,10 +67,22 @@ class _Pages(Feed[Mode, Item]):
             has_more = page.more or is_part
             if is_part and not page.more:
                 start = max(start or end, end)
+                self._step *= 2 if page.total < _FOLDER_PAGE_KEYS else 1
             elif page.total > _WIDE_RANGE_KEYS and len(page) >= _FIRST_PAGE_KEYS:
-                self._stem = _common_start(page[0].key, page[-1].key)
+                self._wide_stem = _common_start(page[0].key, end[:-1] + bytes([max(end[-1] - 1, 0)]))
+                self._stem, self._step = _common_start(page[0].key, page[-1].key), 1
             is_over = start is None or not has_more or (rest.end != b"\0" and start >= rest.end)
             self._rest = None if start is None or is_over else Keys(start, rest.end)
+
+    def _end_of_part(self, start: bytes) -> bytes:
+        if not start.startswith(self._stem):
+            self._stem, self._step = _common_start(self._stem, start), 1
+        stem = self._stem
+        if self._wide_stem is not None and self._wide_stem.startswith(stem) and start != stem:
+            following = start[len(stem)] + self._step
+            if following <= _LAST_BYTE:
+                return stem + bytes([following])
+        return prefix(stem).end
 
     async def _request(self, keys: Keys, timeout: float | None) -> RangeResult:
         connection = self._connection if timeout is None else self._connection._replace(timeout=timeout)
@@ -134,11 +149,14 @@ class FolderListing(_Pages[Mode, FolderEntry]):
     A folder exists while a key begins with its name. The listing skips what is in it, and reads no values.
     """
 
-    def __init__(self, connection: Connection, folder: bytes, separator: bytes, revision: int) -> None:
+    def __init__(
+        self, connection: Connection, folder: bytes, separator: bytes, revision: int, start: bytes = b""
+    ) -> None:
         if not separator:
             raise ValueError('the separator must not be empty; to read all keys, use scan(prefix("..."))')
         folder = folder_prefix(folder, separator)
-        super().__init__(connection, prefix(folder), revision, keys_only=True)
+        keys = prefix(folder)
+        super().__init__(connection, Keys(max(keys.start, start), keys.end), revision, keys_only=True)
         self._folder = folder
         self._separator = separator
 

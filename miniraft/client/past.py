@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from miniraft.client.connection import Connection
+    from miniraft.client.sync_or_async import Part, Sync
 
 LISTING_PAGE_KEYS: Final = 1000  # for keys without their values
 _PAGE_BYTES: Final = 4 << 20
@@ -36,6 +37,14 @@ async def oldest_revision(connection: Connection, keys: Keys, first: int, last: 
             last = tried
         tried = (first + last) // 2
     return first
+
+
+def kept_revisions(client: Part[Sync], keys: Keys) -> tuple[int, int]:
+    """Returns the compacted revision, 0 if nothing is compacted, and the current one. Blocks."""
+    connection = client._connection
+    revision = connection.runtime.run(current_revision(connection, keys))
+    oldest = connection.runtime.run(oldest_revision(connection, keys, 1, revision))
+    return oldest if oldest > 1 else 0, revision
 
 
 class Reader:

@@ -115,6 +115,8 @@ def test_a_listing_does_not_read_what_is_in_the_folders(client, pages):
     read = [pair for page in pages for pair in page.kvs]
     assert len(read) < 50
     assert not any(pair.value for pair in read)
+    assert [entry.key for entry in client.list_folder("/r", start="/r/i")] == [b"/r/pods", b"/r/pods/"]
+    assert list(client.list_folder("/r", start="/s")) == []
 
 
 def test_with_asyncio(client, address):
@@ -163,3 +165,13 @@ def test_pages_of_a_wide_range_make_the_server_count_few_keys(client, pages, mon
     assert [pair.key for pair in client.scan(key_range(b"/a", b"ba"), page_size=20)] == inner
     folders = dict.fromkeys(b"".join(name.partition(b"/")[:2]) for name in names)
     assert [entry.key for entry in client.list_folder()] == list(folders)
+
+
+def test_the_step_from_one_folder_to_the_next_does_not_count_all_later_ones(client, pages, monkeypatch):
+    monkeypatch.setattr("miniraft.client.listing._WIDE_RANGE_KEYS", 100)
+    folders = [b"/%c/" % letter for letter in b"abcdefghijklmnopqrst"]
+    names = [b"%s%02d" % (folder, number) for folder in folders for number in range(50)]
+    fill(client, names)
+    assert [pair.key for pair in client.scan(prefix(""), page_size=20)] == names
+    assert [entry.key for entry in client.list_folder("/")] == folders
+    assert sum(page.count > 300 for page in pages) <= 4
