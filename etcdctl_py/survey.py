@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from etcdctl_py.usage import File, Usage
 from miniraft.client import PermissionDeniedError, prefix
+from miniraft.client.past import kept_revisions
 from miniraft.progress import OnProgress, no_progress
 
 if TYPE_CHECKING:
@@ -37,21 +38,20 @@ def survey(
     with suppress(PermissionDeniedError):
         status = client.maintenance.status()
         usage.file = File(status.db_size, status.db_size_in_use)
-    with client.history(keys) as changes:  # reads none yet
-        usage.revision, usage.compact_revision = changes.revision, changes.compact_revision
+    usage.compact_revision, usage.revision = kept_revisions(client, keys)
+    is_small = usage.file is not None and usage.file.in_use_bytes <= MAX_REPLAYED_FILE_BYTES
+    is_short = usage.revision - usage.compact_revision <= MAX_REPLAYED_CHANGES
+    may_replay = is_small and is_short if exact is None else exact
     count = client.get_range(keys, count_only=True, revision=usage.revision).total
     created = 0
     for done, (old, new) in enumerate(_then_and_now(client, usage)):
         usage.add_key(old, new)
         created += old is None
         if not done % _KEYS_BETWEEN_REPORTS:
-            progress(min(done, count), count + 1)
-    is_small = usage.file is not None and usage.file.in_use_bytes <= MAX_REPLAYED_FILE_BYTES
-    # A revision may have many changes, and some changes have left no trace in the keys.
-    change_count = max(created + usage.total().history_revisions, usage.revision - usage.compact_revision)
-    is_cheap = is_small and change_count <= MAX_REPLAYED_CHANGES
-    if is_cheap if exact is None else exact:
-        _count_history(client, usage, progress)
+            progress(min(done, count), (1 + may_replay) * (count + 1))
+    # A revision may have many changes.
+    if may_replay and (exact or created + usage.total().history_revisions <= MAX_REPLAYED_CHANGES):
+        _count_history(client, usage, lambda done, total: progress(total + done, 2 * total))
     progress(1, 1)
     return usage
 
