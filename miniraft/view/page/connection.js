@@ -36,7 +36,8 @@ export function connect({ hello, news, lost }) {
 // key keeps the server from carrying out a request twice.
 export async function post(path, body) {
   const headers = {
-    "Content-Type": "application/json", "X-Miniraft-Token": token, "Idempotency-Key": crypto.randomUUID(),
+    "Content-Type": "application/json", "X-Miniraft-Token": token,
+    "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-"), // randomUUID needs loopback or TLS
   };
   for (const delayMs of POST_DELAYS_MS) {
     if (delayMs) await new Promise((done) => setTimeout(done, delayMs));
