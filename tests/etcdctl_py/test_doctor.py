@@ -9,7 +9,9 @@ import shutil
 import signal
 import sys
 import threading
+import time
 from contextlib import closing, contextmanager
+from types import SimpleNamespace
 
 import pytest
 from cryptography import x509
@@ -201,16 +203,36 @@ def test_a_member_that_lags_and_slow_peers(program, tmp_path):
         patient.restart(*patient.members)
         assert_recovers(patient)
 
-        leader, _, behind = patient.by_role()
-        caller = b"X-Server-From: %x" % patient.status(behind).member_id  # etcd fetches its messages
-        for one in patient.members:
-            one.link.holds = lambda first, one=one: one is behind or caller in first
-        patient.client.at(leader.url).put("missed", "it")
-        assert behind.name in patient.wait_for("lagging", "no-spare")["lagging"]["sentence"]
-        for one in patient.members:
-            one.link.holds = lambda _: False
-        patient.restart(*patient.members)  # the held round trips were slow
-        assert_recovers(patient)
+        behind = patient.by_role()[-1]
+        with held_back(patient, behind):
+            found = patient.wait_for("lagging", "no-spare")["lagging"]
+            assert f"{behind.name} is cut off from the leader" in found["sentence"]
+
+
+def test_a_member_that_lags_although_it_has_a_leader(program, tmp_path):
+    patient = Patient(tmp_path, program, 3, "--pre-vote", links=True)
+    first, _, behind = patient.members
+    behind.flags.append("--election-timeout=50000")  # the longest: it goes on following a silent leader
+    with patient:
+        patient.client.cluster.move_leader(patient.status(first).member_id)
+        patient.wait_serving()
+        with held_back(patient, behind):
+            assert "n3 lags behind the others" in patient.wait_for("lagging")["lagging"]["sentence"]
+
+
+@contextmanager
+def held_back(patient, behind):
+    """A follower misses a write. Afterwards the network is mended, and the report must become clean."""
+    other = next(one for one in patient.members if one is not behind)
+    caller = b"X-Server-From: %x" % patient.status(behind).member_id  # etcd fetches its messages
+    for one in patient.members:
+        one.link.holds = lambda first, one=one: one is behind or caller in first
+    patient.client.at(other.url).idempotent().put("missed", "it")
+    yield
+    for one in patient.members:
+        one.link.holds = lambda _: False
+    patient.restart(*patient.members)  # the held round trips were slow
+    assert_recovers(patient)
 
 
 def test_frequent_elections(three):
@@ -223,16 +245,39 @@ def test_frequent_elections(three):
     assert_recovers(three)
 
 
+def with_slow_syncs(program, delay_ms):
+    require(shutil.which("strace") is not None, "strace", "install the package strace")
+    return (
+        *("strace", "-D", "-f", "--seccomp-bpf", "-o", "/dev/null", "-e", "trace=fdatasync,io_setup"),
+        *("-e", f"inject=fdatasync:delay_enter={1000 * delay_ms}", "-e", "inject=io_setup:error=ENOSYS"),
+        *program,
+    )
+
+
+@pytest.mark.programs
+def test_a_disk_that_has_stalled(program, tmp_path, monkeypatch):
+    # However long this takes, the member counts as new: otherwise its disk has always been slow.
+    monkeypatch.setattr("etcdctl_py.doctor.checks.speed._SETTLED_SECONDS", float("inf"))
+    flags = ("--backend-batch-interval=1h",)  # only the log is synced
+    with Patient(tmp_path, with_slow_syncs(program, 520), 1, *flags, syncs=True) as patient:
+        for _ in range(10):
+            patient.client.put("k", "")
+        found = patient.wait_for("disk-stalls")["disk-stalls"]
+        assert not found["needs_action"]
+        assert "an SSD" in found["advice"]
+        (member,) = patient.members
+        member.program = program
+        member.flags.append(NO_SYNC)
+        patient.restart(member)
+        assert_recovers(patient)
+
+
 @pytest.mark.programs
 def test_a_slow_disk(program, tmp_path):
-    require(shutil.which("strace") is not None, "strace", "install the package strace")
-    delayed = (
-        *("strace", "-D", "-f", "--seccomp-bpf", "-o", "/dev/null", "-e", "trace=fdatasync,io_setup"),
-        *("-e", "inject=fdatasync:delay_enter=150000", "-e", "inject=io_setup:error=ENOSYS"),
-    )
+    delayed = with_slow_syncs(program, 150)
     with Patient(tmp_path, program, 3) as patient:
         slow = patient.members[0]
-        slow.program = (*delayed, *program)
+        slow.program = delayed
         slow.flags.remove(NO_SYNC)
         patient.restart(slow)
         patient.client.cluster.move_leader(patient.status(slow).member_id)
@@ -311,6 +356,16 @@ def test_compaction_off(single, monkeypatch):
     assert list(found) == ["compaction-off"]
     assert not found["compaction-off"]["needs_action"], "the quota is far away"
     single.follow(found["compaction-off"])
+    assert_clean(single)
+
+    for _ in range(60):
+        single.client.put("k", "")
+    assert_clean(single)  # as between two compactions
+    tomorrow = SimpleNamespace(time=lambda: time.time() + 25 * 3600)
+    monkeypatch.setattr("etcdctl_py.doctor.gathering.time", tomorrow)
+    found = single.examine()["findings"]["compaction-off"]
+    assert found["evidence"][1].startswith("the last compaction was at revision ")
+    single.follow(found)
     assert_clean(single)
 
 
