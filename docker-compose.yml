@@ -78,7 +78,7 @@ services:
   view:
     <<: *member
     # Its lines would repeat those of the members; its errors still reach the log.
-    command: sh -c "exec miniraft view --plain --listen 0.0.0.0:2378 --compose >/dev/null"
+    command: sh -c "exec miniraft view --plain --listen 0.0.0.0:2378 --keys --compose >/dev/null"
     environment:
       <<: *client
       ETCDCTL_ENDPOINTS: https://n1:2379,https://n2:2379,https://n3:2379

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from miniraft.client.diagnosis import Cause
     from miniraft.client.inspection import Certificate
 
-_OPENED_PEER_URL = "http://miniraft-open.invalid:2380"  # of the one member that `miniraft open` lists
+OPENED_PEER_URL = "http://miniraft-open.invalid:2380"  # of the one member that `miniraft open` lists
 
 
 class Look(NamedTuple):
@@ -109,7 +109,7 @@ class Facts:
     @property
     def is_backup(self) -> bool:
         """Whether `miniraft open` serves this from files."""
-        return any(_OPENED_PEER_URL in member.peerURLs for member in self.members)
+        return any(OPENED_PEER_URL in member.peerURLs for member in self.members)
 
     @property
     def voters(self) -> list[pb.Member]:

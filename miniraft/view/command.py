@@ -51,6 +51,11 @@ def _etcdctl_options(function: Function) -> Function:
     help="Address of the page for the browser. Whoever can reach it acts with the viewer's permissions.  "
     f"[default: {DEFAULT_LISTEN}, or a free port if that is in use]",
 )
+@click.option(
+    "--keys/--no-keys",
+    default=None,
+    help="Let the page list all keys, and show their values and history.  [default: only on loopback]",
+)
 @click.option("--no-web", is_flag=True, help="Do not serve the page.")
 @click.option(
     "--compose", is_flag=True, help="Docker Compose runs the members: show its commands on the page."
@@ -63,6 +68,7 @@ def command(
     /,
     plain: bool,
     listen: str | None,
+    keys: bool | None,
     no_web: bool,
     compose: bool,
     compose_file: str | None,
@@ -77,13 +83,14 @@ def command(
         return
     if no_web and listen:
         raise click.UsageError("--no-web serves no page; leave out --listen")
-    address = _address(listen or DEFAULT_LISTEN)
+    host, port = _address(listen or DEFAULT_LISTEN)
+    has_keys = ipaddress.ip_address(host).is_loopback if keys is None else keys
     from miniraft.view.run import Page, show
 
     words = ["docker", "compose", *(["-f", compose_file] if compose_file else [])]
     show(
         *_connection(context),
-        None if no_web else Page(*address, is_chosen=bool(listen)),
+        None if no_web else Page(host, port, is_chosen=bool(listen), has_keys=has_keys),
         words if compose or compose_file else (),
         interactive=sys.stdin.isatty() and sys.stdout.isatty() and not plain,
     )
@@ -147,7 +154,7 @@ def _connection(context: click.Context) -> tuple[list[str], Access]:
         user, password = (
             credentials(options, console, "Password: ") if options["user"] and not token else ("", "")
         )
-        return urls, Access(tls_files(options), user if password else "", password, token)
+        return urls, Access(tls_files(options), user if password else "", password, token, options)
     except FlagError as error:
         raise click.UsageError(str(error)) from None
     except CommandError as error:

@@ -27,11 +27,12 @@ if TYPE_CHECKING:
 
 
 class Page(NamedTuple):
-    """Where to serve the page. `is_chosen`: whether the user set it."""
+    """Where to serve the page. `is_chosen`: whether the user set it. `has_keys`: with the view "Keys"."""
 
     host: str
     port: int
     is_chosen: bool
+    has_keys: bool
 
 
 def show(
@@ -67,7 +68,7 @@ async def _show(source: Remote, page: Page | None, *, interactive: bool) -> None
         if page:
             from miniraft.view.web.server import serving
 
-            await stack.enter_async_context(serving(source, _listen(page)))
+            await stack.enter_async_context(serving(source, _listen(page), has_keys=page.has_keys))
             warning = _warning(page, is_compose=source.offer.kind == "compose")
         if warning:
             sys.stderr.write(f"miniraft view: {warning}\n")
@@ -105,7 +106,8 @@ def _warning(page: Page, *, is_compose: bool) -> str:
         return ""
     advice = "publish the port on 127.0.0.1 only" if is_compose else "prefer 127.0.0.1 and an SSH tunnel"
     danger = f"the page has no login, so all who reach port {page.port} have the viewer's permissions"
-    return f"warning: {danger}; {advice}"
+    keys = "They can list every key" if page.has_keys else 'The view "Keys" is off; --keys turns it on'
+    return f"warning: {danger}; {advice}. {keys}"
 
 
 async def _cut(source: Remote, groups: Sequence[str]) -> str:

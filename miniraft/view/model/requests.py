@@ -6,6 +6,7 @@ import base64
 import json
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from etcdctl_py import values
 from miniraft.view.model.state import MemberView
 
 if TYPE_CHECKING:
@@ -67,12 +68,12 @@ class LinkChange(NamedTuple):
 
 def read_partition(body: bytes) -> list[list[str]] | LinkChange:
     """Parses {"groups": [[names]]} or {"link": [a, b], "cut"}. Raises BadRequest."""
-    document = _object(body)
+    document = read_object(body)
     if "link" in document:
         names = _names(document["link"], '"link"')
         if len(names) != 2:
             raise BadRequest('"link" is not a pair; send the names of two members')
-        return LinkChange((names[0], names[1]), _flag(document, "cut"))
+        return LinkChange((names[0], names[1]), read_flag(document, "cut"))
     groups = document.get("groups")
     if not isinstance(groups, list):
         raise BadRequest('"groups" is missing or not a list; send lists of names, or "link" and "cut"')
@@ -87,13 +88,13 @@ def _names(value: object, what: str) -> list[str]:
 
 def read_action(body: bytes) -> MemberAction:
     """Parses {"command", "member"}. Raises BadRequest."""
-    document = _object(body)
+    document = read_object(body)
     return MemberAction(_text(document, "command", 20), _text(document, "member", MAX_NAME_BYTES))
 
 
 def read_key_request(body: bytes) -> KeyRequest:
     """Parses {"operation", "key", "value", "member", "serializable"}. Raises BadRequest."""
-    document = _object(body)
+    document = read_object(body)
     operation = _text(document, "operation", 20)
     if operation not in ("put", "get"):
         raise BadRequest(f"unknown operation {operation!r}; send put or get")
@@ -101,20 +102,20 @@ def read_key_request(body: bytes) -> KeyRequest:
     if not key:
         raise BadRequest("the key is empty; enter one")
     value = _text(document, "value", MAX_VALUE_BYTES) if operation == "put" else ""
-    serializable = _flag(document, "serializable") if operation == "get" else False
+    serializable = read_flag(document, "serializable") if operation == "get" else False
     return KeyRequest(operation, key, value, _text(document, "member", MAX_NAME_BYTES), serializable)
 
 
 def read_writer_switch(body: bytes) -> WriterSwitch:
     """Parses {"on", "member"}. Raises BadRequest."""
-    document = _object(body)
-    return WriterSwitch(_flag(document, "on"), _text(document, "member", MAX_NAME_BYTES))
+    document = read_object(body)
+    return WriterSwitch(read_flag(document, "on"), _text(document, "member", MAX_NAME_BYTES))
 
 
 def read_sequence(body: bytes) -> list[tuple[str, bytes]]:
     """Parses {"requests": [{"path", "body"}]}, and each of the bodies. Raises BadRequest."""
     readers = {"/member": read_action, "/partition": read_partition, "/key": read_key_request}
-    listed = _object(body).get("requests")
+    listed = read_object(body).get("requests")
     if not isinstance(listed, list) or not 0 < len(listed) <= MAX_SEQUENCE:
         raise BadRequest(f'"requests" is missing or not a list of 1 to {MAX_SEQUENCE}; send one')
     sequence = []
@@ -128,7 +129,8 @@ def read_sequence(body: bytes) -> list[tuple[str, bytes]]:
     return sequence
 
 
-def _object(body: bytes) -> dict[str, Any]:
+def read_object(body: bytes) -> dict[str, Any]:
+    """Parses a JSON object. Raises BadRequest."""
     try:
         document = json.loads(body)
     except (ValueError, RecursionError):
@@ -151,7 +153,8 @@ def _text(document: dict[str, Any], name: str, max_bytes: int) -> str:
     return value
 
 
-def _flag(document: dict[str, Any], name: str) -> bool:
+def read_flag(document: dict[str, Any], name: str) -> bool:
+    """Returns a field that must be true or false. Raises BadRequest."""
     value = document.get(name)
     if not isinstance(value, bool):
         raise BadRequest(f'"{name}" is missing or not a boolean; send true or false')
@@ -173,7 +176,8 @@ def get_answer(member: str, revision: int, found: KeyValue | None) -> KeyAnswer:
     if found is None:
         return KeyAnswer(True, "(no such key)", member, 0, f"read at revision {revision}")
     detail = f"written at revision {found.mod_revision}, read at revision {revision}"
-    return KeyAnswer(True, _readable(found.value), member, 0, detail)
+    text = "(a Secret, hidden)" if values.is_secret(found.key, found.value) else _readable(found.value)
+    return KeyAnswer(True, text, member, 0, detail)
 
 
 def _readable(value: bytes) -> str:

@@ -179,7 +179,7 @@ connect({
     connected = true;
     initialize(message);
     addRecords(message);
-    if (message.keys) import("./keys.js").then((keys) => keys.offer(message.keys));
+    if (message.keys) import("./keys.js").then((keys) => keys.offer());
   },
   news: addRecords,
   lost() {

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
+    from etcdctl_py.options import Options
     from miniraft.client.certificates import TlsFiles
     from miniraft.client.transport import Metadata, Stream
 
@@ -36,6 +37,7 @@ class Access(NamedTuple):
     user: str = ""
     password: str = ""
     token: str = ""
+    options: Options | None = None  # the flags and variables that it came from, if any
 
 
 class Caller:

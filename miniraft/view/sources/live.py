@@ -30,6 +30,7 @@ class LiveSource(Source):
         super().__init__(Model(), lambda: round(time.time() * 1000, 3), self._exchange, offer)
         self.caller = Caller(access)
         self.tracker = Tracker(self, self.caller)
+        self.container = ""  # the command that runs a program in the viewer's container, if it is in one
         self._client = MemberClient(access.tls)
         self._advancing: asyncio.Task[None] | None = None
 

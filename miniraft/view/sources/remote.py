@@ -30,11 +30,12 @@ class Remote(LiveSource):
         self._compose = shlex.join(compose)
         view = "miniraft view"
         if compose:
-            self.offer.kind, view = "compose", f"{self._compose} exec view miniraft view"
+            self.container = f"{self._compose} exec view"
+            self.offer.kind, view = "compose", f"{self.container} miniraft view"
             self.offer.commands = {
                 name: f"{self._compose} {word} {{name}}" for name, word in _COMPOSE_WORDS.items()
             }
-            self.offer.facts = {"etcdctl": f"{self._compose} exec view etcdctl-py"}
+            self.offer.facts = {"etcdctl": f"{self.container} etcdctl-py"}
         self._process_commands = self.offer.commands
         self._network_commands = {"partition": f"{view} partition {{groups}}", "heal": f"{view} heal"}
 

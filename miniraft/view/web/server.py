@@ -2,9 +2,10 @@
 
 GET  /        the page; GET /NAME its scripts, styles and icon
 GET  /stream  WebSocket: first {"type": "hello"} with the whole state, then each change
-POST /NAME    a request of the page
+POST /NAME    a request of the page; POST /keys/NAME one of its view "Keys", see `key_routes.py`
 
 A POST that repeats the Idempotency-Key of a recent one gets the same response, and is not carried out again.
+Those for keys only read, and are not remembered.
 """
 
 from __future__ import annotations
@@ -24,8 +25,10 @@ from aiohttp import WSCloseCode, web
 from miniraft.local.state import ClusterError
 from miniraft.view.model.requests import BadRequest
 from miniraft.view.sources.counted_writes import PERIOD_SECONDS
+from miniraft.view.sources.live import LiveSource
 from miniraft.view.sources.member_client import MAX_WAITING_REQUESTS
 from miniraft.view.web.guard import protecting_headers, refusal, valid_names
+from miniraft.view.web.key_routes import PATHS, KeyRoutes
 from miniraft.view.web.session import Session
 
 if TYPE_CHECKING:
@@ -54,8 +57,11 @@ _TYPES = {
 class PageServer:
     """The page's server. `changed` is an observer of the source. `is_anywhere`: see `guard.py`."""
 
-    def __init__(self, source: Source, port: int, *, is_anywhere: bool = False) -> None:
+    def __init__(
+        self, source: Source, port: int, *, is_anywhere: bool = False, has_keys: bool = True
+    ) -> None:
         self._session = Session(source)
+        self._keys = KeyRoutes(source) if has_keys and isinstance(source, LiveSource) else None
         self._history = source.model.history
         self._port = port
         self._is_anywhere = is_anywhere
@@ -82,6 +88,9 @@ class PageServer:
         application.router.add_get("/stream", self._stream)
         for path in self._session.posts:
             application.router.add_post(path, self._once(partial(self._post, path)))
+        if self._keys:
+            for path in PATHS:
+                application.router.add_post(path, partial(_read_keys, self._keys, path))
         return application
 
     def changed(self, _events: list[ViewEvent]) -> None:
@@ -142,9 +151,8 @@ class PageServer:
                 news.clear()
                 records = self._history.after(sent) if abilities == session.abilities() else None
                 sent, abilities = self._history.end, session.abilities()
-                message = (
-                    session.hello() | {"token": self._token} if records is None else session.news(records)
-                )
+                own = {"token": self._token, "keys": self._keys is not None}
+                message = session.hello() | own if records is None else session.news(records)
                 await stream.send_str(json.dumps(message))
                 await news.wait()
                 await asyncio.sleep(SEND_SECONDS)
@@ -159,6 +167,8 @@ class PageServer:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+        if self._keys:
+            self._keys.close()
         for stream in list(self._pages):
             await stream.close(code=WSCloseCode.GOING_AWAY, message=b"the cluster is stopping")
 
@@ -199,15 +209,19 @@ class PageServer:
             await asyncio.sleep(PERIOD_SECONDS)
 
 
+async def _read_keys(keys: KeyRoutes, path: str, request: web.Request) -> web.StreamResponse:
+    return web.json_response(await keys.post(path, await request.read()))
+
+
 def _reply(status: int, *, ok: bool, message: str) -> web.Response:
     return web.json_response({"ok": ok, "message": message}, status=status)
 
 
 @contextlib.asynccontextmanager
-async def serving(source: Source, listener: socket.socket) -> AsyncIterator[None]:
+async def serving(source: Source, listener: socket.socket, *, has_keys: bool = True) -> AsyncIterator[None]:
     """Serves the page on a socket from `listen` while the body runs, and sets the source's `page_url`."""
     host, port = listener.getsockname()[:2]
-    server = PageServer(source, port, is_anywhere=host != LOOPBACK)
+    server = PageServer(source, port, is_anywhere=host != LOOPBACK, has_keys=has_keys)
     runner = web.AppRunner(
         server.application(),
         access_log=None,

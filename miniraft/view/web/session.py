@@ -9,6 +9,7 @@ commands  {command: a shell line with {name}}: what to type, also for commands t
 detail    full, or status if the members tell only that: then there are no raft, pulse or log records
 modules   the URLs of further ES modules
 members   [{number, name, url, start}] so far; membership records are the truth from then on
+keys      whether the server answers the requests of the view "Keys" (key_routes.py); not in the playground
 nowMs     the viewer's clock; `sinceMs`: the records are complete from then on, 0 for all
 
 From the page:

@@ -1,0 +1,189 @@
+"""Reads what the page asks for. Each call blocks, and does a bounded piece of the work.
+
+An answer with `next` has more to come: the page sends that back as the place to go on from.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from typing import TYPE_CHECKING
+
+from etcdctl_py.selection import Selection
+from etcdctl_py.survey import MAX_REPLAYED_CHANGES, MAX_REPLAYED_FILE_BYTES, survey
+from miniraft.client import CompactedError, Keys, PermissionDeniedError, prefix
+from miniraft.client.past import kept_revisions
+from miniraft.view.keys import shown
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdctl_py.options import Options
+    from miniraft.client import Client, KeyValue
+    from miniraft.progress import OnProgress
+    from miniraft.view.keys.lines import Lines
+    from miniraft.view.keys.shown import Fields
+
+PAGE_KEYS = 200
+PAGE_REVISIONS = 20
+SLICE_SECONDS = 0.5  # after which a listing or a search answers with what it has
+_NAMED_KEYS = 3  # of a revision
+# How far back changes are looked for, in revisions; `survey.py` says what that costs etcd.
+_FIRST_SPAN, _SPAN_IF_LARGE = 100, 1000
+
+
+@dataclass
+class _Revision:
+    revision: int
+    puts: int = 0
+    deletions: int = 0
+    keys: list[tuple[bytes, bool]] = field(default_factory=list)  # the first few, and whether deleted
+
+
+class Reader:
+    """Its methods raise what the client raises."""
+
+    def __init__(self, client: Client, lines: Lines) -> None:
+        self._client, self._lines = client, lines
+
+    def folder(self, folder: bytes, start: bytes) -> Fields:
+        """Returns a page of one level of the tree. It skips what is in the folders."""
+        until, entries = time.monotonic() + SLICE_SECONDS, []
+        for entry in self._client.list_folder(folder, start=start):
+            entries.append(shown.named(entry.key, folder) | {"isFolder": entry.is_folder})
+            if len(entries) == PAGE_KEYS or time.monotonic() > until:
+                return {"entries": entries, "next": _after(entry.key, is_folder=entry.is_folder)}
+        return {"entries": entries, "next": None}
+
+    def search(self, text: bytes, start: bytes, *, is_anywhere: bool) -> Fields:
+        """Returns a page of the keys that begin with a text, or else of those that have it further on."""
+        whole = prefix(b"" if is_anywhere else text)
+        until, entries, read, last = time.monotonic() + SLICE_SECONDS, [], 0, None
+        for pair in self._client.scan(Keys(max(whole.start, start), whole.end), keys_only=True):
+            read += 1
+            if not is_anywhere or pair.key.find(text) > 0:
+                entries.append(shown.named(pair.key))
+            if len(entries) == PAGE_KEYS or time.monotonic() > until:
+                last = pair.key
+                break
+        return {"entries": entries, "read": read, "next": last and _after(last, is_folder=False)}
+
+    def about(self, folder: bytes) -> Fields:
+        """Returns the number of keys in a folder."""
+        count = self._client.get_range(prefix(folder), count_only=True).total
+        return {"path": shown.path(folder), "keys": count}
+
+    def versions(self, key: bytes, revision: int) -> Fields:
+        """Returns a page of the puts of a key, from a revision (0: now) back to its creation.
+
+        The revision before a put has the previous one, so this needs no replay of the history.
+        """
+        found: list[KeyValue] = []
+        answer: Fields = {"path": shown.path(key), "next": None, "isCompacted": False}
+        try:
+            while pair := next(iter(self._client.get_range(key, revision=revision, keys_only=True)), None):
+                if len(found) == PAGE_REVISIONS:
+                    answer["next"] = revision
+                    break
+                found.append(pair)
+                if pair.version == 1:
+                    break
+                revision = pair.mod_revision - 1
+        except CompactedError:
+            answer["isCompacted"] = True
+        return answer | {"versions": list(map(shown.version, found))}
+
+    def value(self, key: bytes, revision: int) -> Fields:
+        """Returns the value that a put has written, its difference, and the commands for it."""
+        selection, lines = Selection(key, is_prefix=False), self._lines
+        try:
+            pair = self._client.get(key, revision=revision)
+        except CompactedError:  # which keeps the last put of each key
+            wanted, revision = revision, kept_revisions(self._client, selection.keys)[0]
+            pair = self._client.get(key, revision=revision)
+            if pair is None or pair.mod_revision > wanted:
+                raise
+        if pair is None:
+            return {"ok": False, "message": f"the key did not exist at revision {revision}"}
+        before = None
+        with suppress(CompactedError):
+            before = self._client.get(key, revision=pair.mod_revision - 1) if pair.version > 1 else None
+        return shown.value(pair, before) | {
+            "revert": lines.revert(selection, revision),
+            "get": lines.command(selection, "get", "--rev", str(revision), "--print-value-only"),
+        }
+
+    def changes(self, selection: Selection, before: int, progress: OnProgress, *, with_puts: bool) -> Fields:
+        """Returns a page of the revisions before one (0: the latest) that changed some keys, newest first."""
+        compacted, newest = kept_revisions(self._client, selection.keys)
+        longest = MAX_REPLAYED_CHANGES if self._is_small() else _SPAN_IF_LARGE
+        oldest, last = max(compacted + 1, newest - longest + 1), min(before - 1, newest) if before else newest
+        found: list[_Revision] = []
+        span = _FIRST_SPAN
+        while last >= oldest and len(found) <= PAGE_REVISIONS:
+            first = max(oldest, last - span + 1)
+            found += reversed(self._replay(selection.keys, range(first, last + 1), with_puts, progress))
+            last, span = first - 1, 10 * span
+        rows = [self._row(selection, one) for one in found[:PAGE_REVISIONS]]
+        return {
+            "changes": rows,
+            "next": rows[-1]["revision"] if len(found) > PAGE_REVISIONS else None,
+            "oldest": oldest,
+            "compacted": compacted,
+            "history": self._lines.command(selection, "history"),
+        }
+
+    def _is_small(self) -> bool:
+        with suppress(PermissionDeniedError):
+            return self._client.maintenance.status().db_size_in_use <= MAX_REPLAYED_FILE_BYTES
+        return False
+
+    def _replay(self, keys: Keys, revisions: range, with_puts: bool, progress: OnProgress) -> list[_Revision]:
+        found: dict[int, _Revision] = {}
+        with self._client.history(keys, start=revisions.start, progress=progress) as changes:
+            for change in changes:
+                if change.revision not in revisions:
+                    break
+                if not (with_puts or change.deleted):
+                    continue
+                one = found.setdefault(change.revision, _Revision(change.revision))
+                one.deletions += change.deleted
+                one.puts += not change.deleted
+                if len(one.keys) < _NAMED_KEYS:
+                    one.keys.append((change.key, change.deleted))
+        return list(found.values())
+
+    def _row(self, selection: Selection, one: _Revision) -> Fields:
+        """An accident may take many revisions, so the command is for the folder, except after one put."""
+        if (one.puts, one.deletions) == (1, 0):
+            selection = Selection(one.keys[0][0], is_prefix=False)
+        return asdict(one) | {
+            "keys": [shown.named(key) | {"isDeleted": is_deleted} for key, is_deleted in one.keys],
+            "revert": self._lines.revert(selection, one.revision - 1, *["--only-deleted"] * (not one.puts)),
+            "isOfFolder": selection.is_prefix,
+        }
+
+    def room(self, folder: bytes, progress: OnProgress) -> Fields:
+        """Returns what takes the room in a folder. It reads every key there."""
+        return shown.room(survey(self._client, folder, progress=progress))
+
+    def findings(self, urls: Sequence[str], options: Options) -> Fields:
+        """Returns doctor's report. Hashes are left to the command, because members read all data for them."""
+        from etcdctl_py.doctor import Settings, Tls, examine
+
+        cacert, cert, key = (options[name] or None for name in ("cacert", "cert", "key"))
+        tls = Tls(cacert, cert, key, not options["insecure-skip-tls-verify"], options.server_name)
+        report = examine(self._client, urls, Settings(tls, hashes=False), self._lines.remedy)
+        return asdict(report) | {
+            "unchecked": list(map(str, report.unchecked)),
+            "doctor": self._lines.doctor(),
+        }
+
+
+def _after(key: bytes, *, is_folder: bool) -> str | None:
+    """Returns where a listing goes on. It skips keys that differ only beyond the longest id."""
+    if not is_folder and len(key) < shown.MAX_KEY_BYTES:
+        return (key + b"\0").hex()
+    end = prefix(key[: shown.MAX_KEY_BYTES]).end
+    return None if end == b"\0" else end.hex()

@@ -1,0 +1,94 @@
+"""Keys, values and sizes as the page gets them: as text, and bounded. Does no I/O.
+
+A key is `{id, name}`. The id is the key in hexadecimal, which the page sends back; null if it is too long.
+"""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any
+
+from etcdctl_py import kubernetes, values
+from etcdctl_py.usage import DIRECT, FURTHER, MAX_GROUPS, sum_of
+
+if TYPE_CHECKING:
+    from etcdctl_py.usage import Usage
+    from miniraft.client import KeyValue
+
+Fields = dict[str, Any]
+
+MAX_KEY_BYTES = 8192
+MAX_NAME_BYTES = 512
+MAX_CHARACTERS = 64 << 10  # of a value or a difference
+MAX_LINES = 2000
+MAX_SHOWN_GROUPS = 40
+
+
+def named(key: bytes, folder: bytes = b"") -> Fields:
+    """Returns a key or prefix, with its name relative to a folder."""
+    rest = key[len(folder) :]
+    name = values.word(rest[:MAX_NAME_BYTES]) + "…" * (len(rest) > MAX_NAME_BYTES)
+    return {"id": key.hex() if len(key) <= MAX_KEY_BYTES else None, "name": name}
+
+
+def path(key: bytes) -> list[Fields]:
+    """Returns the folders that lead to a key or prefix."""
+    ends = [place + 1 for place, byte in enumerate(key[:MAX_NAME_BYTES]) if byte == ord("/")]
+    starts = [0, *ends]
+    parts = [named(key[:end], key[:start]) for start, end in zip(starts, ends, strict=False)]
+    return parts + [named(key, key[: starts[-1]])] * (len(key) > starts[-1])
+
+
+def version(pair: KeyValue) -> Fields:
+    """Returns what is known of a put, without its value."""
+    lease = f"{pair.lease:016x}" if pair.lease else ""
+    return {"revision": pair.mod_revision, "version": pair.version, "lease": lease}
+
+
+def value(pair: KeyValue, before: KeyValue | None) -> Fields:
+    """Returns a value, and how it differs from the one before, if that is known. Secrets stay hidden."""
+    key, data = pair.key, pair.value
+    is_secret = values.is_secret(key, data)
+    is_described = is_secret or kubernetes.read_encrypted(data) or kubernetes.read_object(data)
+    if is_described or not kubernetes.is_text(data):
+        lines = [line.removeprefix("+ ") for line in values.difference(key, None, data)]
+    else:
+        lines = data.decode().split("\n")
+    return version(pair) | {
+        "bytes": len(data),
+        "summary": values.summary(key, data) if is_described else "",
+        "isSecret": is_secret,
+        "isProtobuf": data.startswith(kubernetes.MAGIC),
+        "value": _bounded(lines),
+        "difference": before and _bounded(values.difference(key, before.value, data)),
+    }
+
+
+def _bounded(lines: list[str]) -> Fields:
+    text = "\n".join(lines[:MAX_LINES])
+    return {"text": text[:MAX_CHARACTERS], "isCut": len(lines) > MAX_LINES or len(text) > MAX_CHARACTERS}
+
+
+def room(usage: Usage) -> Fields:
+    """Returns what takes the room. A group has an id if it is a folder that can be looked into."""
+    groups = usage.by_size()
+    rows = [_group(name, usage.base) | asdict(group) for name, group in groups[:MAX_SHOWN_GROUPS]]
+    if rest := [group for _, group in groups[MAX_SHOWN_GROUPS:]]:
+        rows.append({"id": None, "name": f"{len(rest):,} more"} | asdict(sum_of(rest)))
+    return {
+        "revision": usage.revision,
+        "isExact": usage.is_exact,
+        "total": asdict(usage.total()),
+        "groups": rows,
+        "largest": [named(key) | {"bytes": size_bytes} for size_bytes, key in usage.largest()],
+        "rewritten": [named(one.key) | {"revisions": one.revisions} for one in usage.most_rewritten()],
+        "file": usage.file_parts(),
+    }
+
+
+def _group(name: bytes, base: bytes) -> Fields:
+    if name == FURTHER:
+        return {"id": None, "name": f"all after the first {MAX_GROUPS:,}"}
+    if name == base + DIRECT:
+        return {"id": None, "name": "keys directly here"}
+    return named(name, base) | ({"id": None} if name.endswith(DIRECT) else {})

@@ -1,0 +1,200 @@
+"""The requests of the page's view "Keys". All are POSTs, so each needs the page's token; none writes.
+
+Keys and prefixes are hexadecimal. `keys/reader.py` has the answers; each has `ok`, and if false a `message`.
+
+/keys/folder    {id, start}              one level of the tree
+/keys/search    {id, start, isAnywhere}  `id` is the text to find
+/keys/about     {id}                     of a folder
+/keys/versions  {id, revision}           of a key, without values
+/keys/value     {id, revision}           the only one with a value
+/keys/changes   {id, isFolder, withPuts, revision}
+/keys/room      {id}
+/keys/doctor    {}
+/keys/stop      {}                       gives up the work of a ticket
+
+Each also has a `ticket`, a number that the page chooses. Work that takes long is answered with `percent`, and
+the page repeats the request until it has the result. Work that nobody asks for any more is given up.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import threading
+import time
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, Any
+
+from etcdctl_py.selection import Selection
+from miniraft.client import Client, CompactedError, EtcdError, PermissionDeniedError
+from miniraft.client.sockets import SocketGrpc
+from miniraft.local.state import ClusterError
+from miniraft.progress import percent
+from miniraft.view.keys.lines import Lines, options_of
+from miniraft.view.keys.reader import Reader
+from miniraft.view.keys.shown import MAX_KEY_BYTES
+from miniraft.view.model.requests import BadRequest, read_flag, read_object
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from miniraft.progress import OnProgress
+    from miniraft.view.keys.shown import Fields
+    from miniraft.view.sources.live import LiveSource
+
+    Work = Callable[[OnProgress], Fields]
+
+_NAMES = ("folder", "search", "about", "versions", "value", "changes", "room", "doctor", "stop")
+PATHS = tuple(f"/keys/{name}" for name in _NAMES)
+MAX_JOBS = 16  # of all pages
+POLL_SECONDS = 0.7
+ABANDONED_SECONDS = 20.0
+TIMEOUT_SECONDS = 10.0  # of each request to the cluster
+
+
+class _Abandoned(Exception):
+    """Nobody waits for the result."""
+
+
+class _Job:
+    """Work in a thread of its own, which does not hold up the end of the program."""
+
+    def __init__(self, work: Work) -> None:
+        self.percent = 0
+        self.asked_at = time.monotonic()
+        result: Future[Fields] = Future()
+        result.set_running_or_notify_cancel()
+        self.result = asyncio.wrap_future(result)
+        threading.Thread(target=self._run, args=(work, result), daemon=True).start()
+
+    @property
+    def is_abandoned(self) -> bool:
+        return time.monotonic() > self.asked_at + ABANDONED_SECONDS
+
+    def _progress(self, done: int, total: int) -> None:
+        if self.is_abandoned:
+            raise _Abandoned
+        self.percent = percent(done, total)
+
+    def _run(self, work: Work, result: Future[Fields]) -> None:
+        try:
+            result.set_result({"ok": True} | work(self._progress))
+        except _Abandoned:
+            result.set_result(_failed("the page stopped asking, so the work was given up; try again"))
+        except EtcdError as error:
+            result.set_result(_failed(_explained(error)))
+        except Exception as error:  # noqa: BLE001 (the request raises it)
+            result.set_exception(error)
+
+
+class KeyRoutes:
+    """Reads with the viewer's certificates and user, from the members that have a leader."""
+
+    def __init__(self, source: LiveSource) -> None:
+        self._source = source
+        self._transport = SocketGrpc(source.caller.access.tls, with_diagnosis=True)
+        self._client: tuple[list[str], Client] | None = None
+        self._jobs: dict[int, _Job] = {}  # by ticket
+
+    async def post(self, path: str, body: bytes) -> Fields:
+        """Returns the answer to a request, or how far it is. Raises BadRequest, ClusterError."""
+        jobs, name, request = self._jobs, path.removeprefix("/keys/"), read_object(body)
+        ticket = _number(request, "ticket")
+        if name == "stop":
+            if ticket in jobs:
+                jobs[ticket].asked_at = -math.inf
+            return {"ok": True}
+        for other in [other for other, job in jobs.items() if job.result.done() and job.is_abandoned]:
+            del jobs[other]
+        if ticket not in jobs:
+            work = self._work(name, request)
+            if len(jobs) >= MAX_JOBS:
+                return _failed(f"{MAX_JOBS} requests for keys are already pending; try again in a moment")
+            jobs[ticket] = _Job(work)
+        job = jobs[ticket]
+        job.asked_at = time.monotonic()
+        await asyncio.wait({job.result}, timeout=POLL_SECONDS)
+        if not job.result.done() or job.result.cancelled():
+            return {"ok": True, "percent": job.percent}
+        jobs.pop(ticket, None)
+        return job.result.result() | {"isBackup": self._is_backup()}
+
+    def close(self) -> None:
+        """Closes the connections, which ends all work."""
+        for job in self._jobs.values():
+            job.result.cancel()
+        if self._client:
+            self._client[1].close()
+
+    def _work(self, name: str, request: dict[str, Any]) -> Work:
+        source = self._source
+        urls = [target.url for target in source.tracker.targets.values() if not target.member_id]
+        if not urls:
+            raise ClusterError("the cluster is not running; try again when it is")
+        options = options_of(source.caller.access, urls)
+        reader = Reader(self._connect(urls), Lines(options, source.container, is_backup=self._is_backup()))
+        if name == "doctor":
+            return lambda _: reader.findings(urls, options)
+        key = _bytes(request, "id")
+        start, revision = _bytes(request, "start"), _number(request, "revision")
+        is_folder = name == "changes" and read_flag(request, "isFolder")
+        with_puts = name == "changes" and read_flag(request, "withPuts")
+        is_anywhere = name == "search" and read_flag(request, "isAnywhere")
+        if not key and not is_folder and name not in ("folder", "about", "room"):
+            raise BadRequest('"id" is empty; send a key in hexadecimal')
+        works: dict[str, Work] = {
+            "folder": lambda _: reader.folder(key, start),
+            "search": lambda _: reader.search(key, start, is_anywhere=is_anywhere),
+            "about": lambda _: reader.about(key),
+            "versions": lambda _: reader.versions(key, revision),
+            "value": lambda _: reader.value(key, revision),
+            "changes": lambda progress: reader.changes(
+                Selection(key, is_folder), revision, progress, with_puts=with_puts
+            ),
+            "room": lambda progress: reader.room(key, progress),
+        }
+        return works[name]
+
+    def _connect(self, given: list[str]) -> Client:
+        source, access = self._source, self._source.caller.access
+        led = {one.name for one in source.view().members if one.role in ("leader", "follower")}
+        urls = [
+            one.url for one in source.tracker.targets.values() if one.is_live and one.name in led
+        ] or given
+        if self._client is None or self._client[0] != urls:
+            login: dict[str, Any] = {"user": access.user, "password": access.password, "token": access.token}
+            self._client = urls, Client(urls, **login, transport=self._transport)
+        return self._client[1].within(TIMEOUT_SECONDS, wait_for_ready=False)
+
+    def _is_backup(self) -> bool:
+        from etcdctl_py.doctor.facts import OPENED_PEER_URL  # slow to import, so not at the start
+
+        return any(OPENED_PEER_URL in member.peer_urls for member in self._source.model.members)
+
+
+def _bytes(request: dict[str, Any], name: str) -> bytes:
+    text = request.get(name, "")
+    with contextlib.suppress(ValueError):
+        if isinstance(text, str) and len(text) <= 2 * MAX_KEY_BYTES:
+            return bytes.fromhex(text)
+    raise BadRequest(f'"{name}" is not valid; send up to {MAX_KEY_BYTES} bytes in hexadecimal')
+
+
+def _number(request: dict[str, Any], name: str) -> int:
+    number = request.get(name, 0)
+    if type(number) is not int or not 0 <= number < 1 << 63:
+        raise BadRequest(f'"{name}" is not valid; send a whole number that is not negative')
+    return number
+
+
+def _failed(message: str) -> Fields:
+    return {"ok": False, "message": message}
+
+
+def _explained(error: EtcdError) -> str:
+    if isinstance(error, PermissionDeniedError):
+        return "the viewer's user may not read this; search for a prefix that it may read, or view as root"
+    if isinstance(error, CompactedError):
+        return "that revision has been compacted meanwhile; try again"
+    return str(error)
