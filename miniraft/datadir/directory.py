@@ -63,6 +63,7 @@ if TYPE_CHECKING:
 _RECEIVED = "received-*.db"
 _LEFTOVERS = (
     "../identity.tmp",
+    "../peers.tmp",
     f"*{TRANSFER_SUFFIX}",
     "db.tmp",
     "*.defragmented.tmp",
@@ -165,6 +166,7 @@ class DataDirectory:
             rmtree(self._certificates, ignore_errors=True)
         self.store_file.unlink(missing_ok=True)
         layout.identity_file(self.root).unlink(missing_ok=True)
+        layout.peers_file(self.root).unlink(missing_ok=True)
         for folder in (layout.default_log_folder(self.root), self.snapshots):
             if folder.exists():
                 folder.rmdir()

@@ -3,6 +3,7 @@
 lock                                      locked by the process that uses the directory
 member/format                             the program and version of the layout: `FORMAT`
 member/identity                           the directory's id and lineage: `member/recognition.py`
+member/peers                              last addresses, and keys: `server/peers/address_book.py`
 member/wal/                               the Raft log (or --wal-dir)
 member/snap/db                            the keyspace
 member/snap/db.reading                    exists while a start reads the keyspace
@@ -64,6 +65,11 @@ def format_file(root: Path) -> Path:
 def identity_file(root: Path) -> Path:
     """Returns the file that tells a directory from others with the same member id."""
     return root / "member" / "identity"
+
+
+def peers_file(root: Path) -> Path:
+    """Returns the file with the addresses at which the peers were last reached. It may be missing."""
+    return root / "member" / "peers"
 
 
 def next_incoming_file(folder: Path, sender_id: int) -> Path:

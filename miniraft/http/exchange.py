@@ -27,6 +27,7 @@ class Caller(NamedTuple):
     port: int
     is_secure: bool  # TLS
     certificate: bytes | None = None  # DER; verified by the TLS library
+    local_host: str = ""  # the IP address of this end
 
 
 class RequestHead:

@@ -160,9 +160,11 @@ async def connect(
     settings: Http2Settings,
     max_message_bytes: int,
     socket_path: str = "",
+    ip_address: str = "",
 ) -> ClientConnection:
     """Connects to a server, with TLS if `tls` is given, over a Unix socket if `socket_path` is not empty.
 
+    With an `ip_address`, the host is not looked up; the certificate must still be the host's.
     Raises OSError, for instance for a refused connection, an unknown host or an invalid certificate.
     """
     authority = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
@@ -172,7 +174,7 @@ async def connect(
         if socket_path:
             await loop.create_unix_connection(lambda: connection, socket_path, ssl=tls, server_hostname=name)
         else:
-            opened = await open_socket(await look_up(host), port)
+            opened = await open_socket(await look_up(ip_address or host), port)
             await loop.create_connection(lambda: connection, sock=opened, ssl=tls, server_hostname=name)
     transport = connection.transport
     if tls is not None and transport.get_extra_info("ssl_object").selected_alpn_protocol() != "h2":

@@ -62,7 +62,9 @@ class SocketConnection(asyncio.Protocol):
         address = transport.get_extra_info("peername")
         host, port = (address[0], address[1]) if isinstance(address, tuple) else ("", 0)
         certificate = tls.getpeercert(binary_form=True) if tls is not None else None
-        self.remote = Caller(str(host).removeprefix("::ffff:"), port, tls is not None, certificate)
+        own = transport.get_extra_info("sockname")
+        own_host = str(own[0]).removeprefix("::ffff:") if isinstance(own, tuple) else ""
+        self.remote = Caller(str(host).removeprefix("::ffff:"), port, tls is not None, certificate, own_host)
         self.check_timeouts_in(_CHECK_INTERVAL_SECONDS)
 
     def data_received(self, data: bytes) -> None:

@@ -18,6 +18,7 @@ from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING
 
+from miniraft.datadir.layout import peers_file
 from miniraft.member.bootstrap import BootstrapError
 from miniraft.member.host import SEND_KEYSPACE, PeerUnreachableError
 from miniraft.member.membership import Cluster
@@ -25,6 +26,7 @@ from miniraft.member.recognition import Recognition
 from miniraft.pb import peer_pb2
 from miniraft.server import log
 from miniraft.server.bootstrap import fetch_members, other_urls, store_identity
+from miniraft.server.peers.address_book import AddressBook
 from miniraft.server.peers.handshake import LocalMember, RefusalKind, Refused
 from miniraft.server.peers.transport import PeerEvents, PeerTransport
 from miniraft.storage.memory_store import MemoryStore
@@ -70,6 +72,7 @@ async def replace_keyspace(
             raise damage
         log.event("warn", "the keyspace is damaged: replacing it with another member's", error=str(damage))
         local = LocalMember(cluster_id, member_id, config.name, tuple(config.initial_advertise_peer_urls))
+        local.address_book = AddressBook(peers_file(folder.root))
         known = Cluster(MemoryStore())
         known.assume(members)
         local.recognition = Recognition(

@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 
 from miniraft.api.metrics.figures import Metrics
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
+from miniraft.datadir.layout import peers_file
 from miniraft.datadir.set_aside import set_aside
 from miniraft.errors import EtcdError
 from miniraft.member.bootstrap import BootstrapError
@@ -44,6 +45,7 @@ from miniraft.server.descriptors import Shares, descriptor_limit, raise_descript
 from miniraft.server.keyspace_replacement import replace_keyspace
 from miniraft.server.listener import Listener, ListenerOptions
 from miniraft.server.node import Node
+from miniraft.server.peers.address_book import AddressBook
 from miniraft.server.peers.dialing import PEER_HTTP2
 from miniraft.server.peers.handshake import LocalMember
 from miniraft.server.peers.link import MAX_PAUSE_WHILE_DOWN_SECONDS
@@ -325,6 +327,7 @@ class RunningServer:
             member.cluster_id, member.member_id, self._config.name, urls, member.cluster.is_removed
         )
         local.recognition = member.recognition
+        local.address_book = AddressBook(peers_file(folder.root))
         if (move := find_own_move(member, self._config)) is not None:
             local.other_urls = move.other_urls
             self._run_in_background(warn_of_move(member, self._config))

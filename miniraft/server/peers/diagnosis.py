@@ -7,6 +7,7 @@ whether it covers the host: the failed handshake does not provide that informati
 from __future__ import annotations
 
 import asyncio
+import errno
 import socket
 import ssl
 from dataclasses import replace
@@ -19,6 +20,7 @@ from miniraft.server.tls.handshake import HandshakeRefused, describe_tls_error
 from miniraft.urls import parse_url
 
 _PROBE_TIMEOUT_SECONDS = 2.0
+_NO_ROUTE = (errno.EHOSTUNREACH, errno.ENETUNREACH)
 
 
 async def explain_failure(url: str, failure: Exception, tls: TlsOptions, *, has_worked: bool = False) -> str:
@@ -42,7 +44,8 @@ async def explain_failure(url: str, failure: Exception, tls: TlsOptions, *, has_
         return f"the certificate of {url} is not allowed for a member: {failure}"
     if isinstance(failure, ConnectionRefusedError | FileNotFoundError | socket.gaierror):
         return _explain_absence(url, host, failure, has_worked=has_worked)
-    if url.startswith("https:") and not isinstance(failure, TimeoutError):
+    is_silent = isinstance(failure, TimeoutError) or getattr(failure, "errno", None) in _NO_ROUTE
+    if url.startswith("https:") and not is_silent:
         explained = await asyncio.to_thread(_explain_tls, url, host, port, tls)
         if explained:
             return explained

@@ -23,6 +23,7 @@ MESSAGES = "Messages"
 INSTALL_SNAPSHOT = "InstallSnapshot"
 DESCRIBE = "Describe"
 CONFIRM = "Confirm"
+PROVE = "Prove"
 CUT = "Cut"
 
 # For both ends. A peer that does not respond for five seconds counts as dead: connections are checked once
@@ -39,23 +40,22 @@ UNIDENTIFIED_MESSAGE_BYTES = 16 * 1024
 MEMBER_MESSAGE_BYTES = 255 * 1024 * 1024
 
 
-async def prepare(url: str) -> None:
+async def prepare(url: str) -> set[str]:
     """Looks up the host of a peer URL, so that a timeout around `dial` need not allow for a slow lookup.
 
-    Raises OSError, and ValueError for an invalid URL.
+    Returns its IP addresses. Raises OSError, and ValueError for an invalid URL.
     """
     address = parse_url(url.rstrip("/"))
-    if not address.path:
-        await look_up(address.host)
+    return set() if address.path else {found[0] for *_, found in await look_up(address.host)}
 
 
-async def dial(url: str, tls: TlsOptions) -> ClientConnection:
-    """Connects to a peer URL.
+async def dial(url: str, tls: TlsOptions, ip_address: str = "") -> ClientConnection:
+    """Connects to a peer URL; at `ip_address`, if given, in place of those of its host.
 
     Raises OSError if the connection fails or a certificate file is unusable, ValueError for an invalid URL.
     """
     address = parse_url(url.rstrip("/"))
     context = client_context(tls) if address.is_secure else None
     return await connect(
-        address.host, address.port, context, PEER_HTTP2, UNIDENTIFIED_MESSAGE_BYTES, address.path
+        address.host, address.port, context, PEER_HTTP2, UNIDENTIFIED_MESSAGE_BYTES, address.path, ip_address
     )

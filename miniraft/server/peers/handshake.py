@@ -22,6 +22,7 @@ from miniraft.pb import peer_pb2
 from miniraft.server.calls import CallError
 from miniraft.server.names import addresses_of, name_of
 from miniraft.server.peers import introductions
+from miniraft.server.peers.address_book import AddressBook
 from miniraft.version import SERVER_VERSION
 
 if TYPE_CHECKING:
@@ -112,6 +113,7 @@ class LocalMember:
     on_turned_away: Callable[[int, Verdict], None] = _carry_on  # by this peer; set by the transport
     met: dict[int, int] = field(default_factory=dict)  # the directory ids of the peers that it has accepted
     other_urls: dict[int, tuple[str, ...]] = field(default_factory=dict)  # of peers: `member/moving.py`
+    address_book: AddressBook = field(default_factory=AddressBook)
 
     def introduction(self, receiver_id: int, peer_urls: Iterable[str] = ()) -> peer_pb2.Introduction | None:
         """Returns this member's introduction for another, which advertises these URLs."""
@@ -147,6 +149,7 @@ class LocalMember:
             peer_urls=self.peer_urls,
             call_key=call_key,
             introduction=self.introduction(receiver_id),
+            public_key=self.address_book.public_key(self.peer_urls),
         )
 
     @contextmanager
@@ -219,8 +222,11 @@ def describe_member(member_id: int, name: str) -> str:
 
 
 # Certificates ---------------------------------------------------------------------------------
-async def check_certificate(tls: TlsOptions, caller: Caller) -> None:
-    """Raises Refused if the caller's certificate lacks an allowed name, or does not cover its address."""
+async def check_certificate(tls: TlsOptions, caller: Caller, hosts: Iterable[str] = ()) -> None:
+    """Raises Refused if the caller's certificate lacks an allowed name, or does not cover its address.
+
+    `hosts`: names that are known to belong to the caller's address, whatever DNS says now.
+    """
     if caller.certificate is None:
         return  # no TLS, or no certificate was requested
     from cryptography import x509
@@ -228,7 +234,7 @@ async def check_certificate(tls: TlsOptions, caller: Caller) -> None:
     names = CertificateNames(x509.load_der_x509_certificate(caller.certificate))
     if wrong_name := tls.name_rules.name_refusal(names):
         raise Refused(RefusalKind.CERTIFICATE, wrong_name)
-    if tls.checks_source and not await _covers_source(names, caller.host):
+    if tls.checks_source and not (any(map(names.covers, hosts)) or await _covers_source(names, caller.host)):
         if unknown := await _unresolved(names):
             raise Refused(
                 RefusalKind.CERTIFICATE,

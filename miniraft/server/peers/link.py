@@ -27,6 +27,7 @@ from miniraft.pb import peer_pb2
 from miniraft.server import log
 from miniraft.server.calls import Call, CallError
 from miniraft.server.peers import introductions
+from miniraft.server.peers.address_book import Contact
 from miniraft.server.peers.codec import encode_echo_request
 from miniraft.server.peers.diagnosis import explain_failure
 from miniraft.server.peers.dialing import (
@@ -38,21 +39,26 @@ from miniraft.server.peers.dialing import (
     dial,
     prepare,
 )
+from miniraft.server.peers.finder import Finder
 from miniraft.server.peers.handshake import TRANSIENT, RefusalKind, Refused, describe_member
 from miniraft.server.peers.questions import ask
+from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
+    from collections.abc import Container
+
     from miniraft.api.metrics.figures import PeerStatistics
     from miniraft.member.introduction import Introduction, Verdict
     from miniraft.member.membership import MemberInfo
     from miniraft.raft.message import Message
     from miniraft.server.calls import ClientConnection
     from miniraft.server.peers.codec import MessageEncoder
+    from miniraft.server.peers.finder import Route
     from miniraft.server.peers.handshake import LocalMember
     from miniraft.server.peers.transport import PeerEvents
     from miniraft.server.tls.context import TlsOptions
 
-# The timeout for TCP, TLS and Hello together, including the Confirm call that the peer makes meanwhile.
+# The timeout for TCP and TLS, and again for Hello, including the Confirm call that the peer makes meanwhile.
 # Doubled after each timeout: on a busy machine, healthy members could otherwise never connect.
 CONNECT_TIMEOUT_SECONDS = 2.0
 MAX_CONNECT_TIMEOUT_SECONDS = 10.0
@@ -64,6 +70,9 @@ _MAX_BACKOFF_SECONDS = 1.0
 MAX_PAUSE_WHILE_DOWN_SECONDS = 0.2
 _MAX_EARLY_BYTES = 4 * 1024 * 1024  # buffered while connecting
 _MAX_BUFFERED_BYTES = 64 * 1024 * 1024  # buffered while the peer does not read
+# How long a peer's address counts after it has refused a call. Two members that cannot check each other's
+# certificates by DNS would otherwise have to call at the same instant.
+_REFUSED_SECONDS = 10.0
 _ECHO_SECONDS = 1.0  # between two measurements of the round trip
 _DIAGNOSE_AGAIN_SECONDS = 30.0  # the diagnosis is expensive
 _LOG_AGAIN_SECONDS = 600.0  # the same failure
@@ -88,7 +97,11 @@ class PeerLink:
         self._local = local
         self._events = events
         self._tls = tls
-        self._connection: ClientConnection | None = None
+        self._finder = Finder(peer.id, local, tls, self.retry_now)
+        self._route: Route | None = None
+        self._connection: ClientConnection | None = None  # of the route
+        self._refused_route: Route | None = None
+        self._refused_until = 0.0
         self._stream: Call | None = None  # set while messages can be sent
         self._is_connecting = True
         self._pieces: list[bytes] = []  # of the next batch
@@ -106,6 +119,7 @@ class PeerLink:
     def close(self) -> asyncio.Task[None]:
         """Closes the connection and drops buffered messages. Returns the task that ends when this is done."""
         self._task.cancel()
+        self._finder.stop()
         self.statistics.is_connected = False
         return self._task
 
@@ -133,6 +147,35 @@ class PeerLink:
     @property
     def _short_name(self) -> str:
         return self.peer.name or self.name
+
+    # Addresses ------------------------------------------------------------------------------
+    def look_at(self, address: str, advertised_urls: Container[str]) -> None:
+        """Called for a call in the peer's name from `address`."""
+        contact = self._contact
+        if self._stream is None and address and contact is not None and contact.url in advertised_urls:
+            self._finder.search(contact, address)
+
+    def host_at(self, address: str) -> str:
+        """Returns the host of the peer's listed URL if that leads to `address`, or ""."""
+        route = self._route or (self._refused_route if time.monotonic() < self._refused_until else None)
+        if route is None or route.connection.remote.host != address or route.url not in self._listed_urls:
+            return ""
+        return parse_url(route.url.rstrip("/")).host if address else ""
+
+    async def dial_another(self, url: str) -> ClientConnection:
+        """Opens a second connection to the peer. Raises EtcdError, OSError and ValueError."""
+        route, contact = self._route, self._contact
+        if route is not None and not route.is_by_name and contact is not None and contact.url == url:
+            return await self._finder.dial_proven(contact, route.connection.remote.host)
+        await prepare(url)
+        async with asyncio.timeout(MAX_CONNECT_TIMEOUT_SECONDS):
+            return await dial(url, self._tls)
+
+    @property
+    def _contact(self) -> Contact | None:
+        """What is known of the peer from an earlier connection, unless its URL has changed since."""
+        contact = self._local.address_book.contacts.get(self.peer.id)
+        return contact if contact is not None and contact.url in self._listed_urls else None
 
     # Messages -------------------------------------------------------------------------------
     def add(self, message: Message, encoder: MessageEncoder) -> None:
@@ -202,7 +245,8 @@ class PeerLink:
             try:
                 failure = await self._attempt(url)
             finally:
-                connection, self._connection = self._connection, None
+                url = url if self._route is None else self._route.url
+                connection, self._connection, self._route = self._connection, None, None
                 was_connected, self._stream = self._stream is not None, None
                 self._dialled.clear()
                 if connection is not None:
@@ -220,12 +264,15 @@ class PeerLink:
 
     async def _attempt(self, url: str) -> Exception:
         """Connects, and sends until the stream breaks; returns what broke it."""
+        if (contact := self._contact) is not None:
+            self._finder.search(contact, contact.address)
         try:
-            await prepare(url)
+            self._route = route = await self._finder.connect(url, self._connect_timeout_seconds)
+            url, connection = route.url, route.connection
+            self._connection = connection
+            self._dialled.set()
             with self._local.calling(self.peer.id) as hello:
                 async with asyncio.timeout(self._connect_timeout_seconds):
-                    self._connection = connection = await dial(url, self._tls)
-                    self._dialled.set()
                     stream = Call(connection.http, SERVICE + MESSAGES)
                     stream.send_message(hello.SerializeToString())
                     reply = await stream.read()
@@ -234,13 +281,18 @@ class PeerLink:
                 answer = peer_pb2.MessageStreamReply.FromString(reply)
                 await self._recognise(answer.hello, connection, url)
                 self.statistics.server_version = answer.hello.server_version
-                await self._run_stream(stream, url)
+                if url in self._listed_urls:
+                    contact = Contact(url, connection.remote.host, answer.hello.public_key)
+                    self._local.address_book.note(self.peer.id, contact, self._local.peers)
+                await self._run_stream(stream, route)
                 stream.check()
         except TimeoutError as error:
             failure = TimeoutError(str(error) or f"no answer within {self._connect_timeout_seconds:g} s")
             self._extend_connect_timeout()
             return failure
         except CallError as error:
+            if self._stream is None:
+                self._refused_route, self._refused_until = self._route, time.monotonic() + _REFUSED_SECONDS
             return Refused.read(error)
         except (OSError, ValueError, DecodeError) as error:
             return error
@@ -261,15 +313,17 @@ class PeerLink:
     def _meet(self, peer: Introduction, url: str) -> Verdict | None:
         return self._local.meet(peer, is_listed=url in self._listed_urls, listed_id=self.peer.id)
 
-    async def _run_stream(self, stream: Call, url: str) -> None:
+    async def _run_stream(self, stream: Call, route: Route) -> None:
         """Uses the stream for messages until it ends."""
+        self._finder.stop()
         stream.connection.allow_messages(MEMBER_MESSAGE_BYTES)
         self._stream, self.refusal = stream, None
         self.connected_at = time.monotonic()
         self.statistics.is_connected = True
         self._backoff_seconds = _INITIAL_BACKOFF_SECONDS
-        self._logged_at, self._working_url = -math.inf, url
-        self._log("info", "connected to peer", url)
+        self._logged_at, self._working_url = -math.inf, route.url
+        found = {} if route.is_by_name else {"found_at": route.connection.remote.host}
+        self._log("info", "connected to peer", route.url, **found)
         self.flush()
         measuring = asyncio.get_running_loop().create_task(self._measure(stream))
         try:

@@ -26,6 +26,7 @@ from miniraft.raft.message import InstallSnapshot
 from miniraft.server import log
 from miniraft.server.calls import CallError, ServedCall
 from miniraft.server.listener import Application
+from miniraft.server.peers.address_book import Claim
 from miniraft.server.peers.codec import decode_batch, snapshot_from_pb
 from miniraft.server.peers.dialing import (
     CONFIRM,
@@ -34,6 +35,7 @@ from miniraft.server.peers.dialing import (
     INSTALL_SNAPSHOT,
     MEMBER_MESSAGE_BYTES,
     MESSAGES,
+    PROVE,
     SERVICE,
     UNIDENTIFIED_MESSAGE_BYTES,
 )
@@ -90,6 +92,7 @@ class PeerServer(Application):
             SERVICE + INSTALL_SNAPSHOT: self._receive_snapshot,
             SERVICE + DESCRIBE: self._answer_describe,
             SERVICE + CONFIRM: self._answer_confirm,
+            SERVICE + PROVE: self._answer_prove,
             SERVICE + CUT: self._answer_cut,
         } | {SERVICE + question: self._answer_question for question in _QUESTIONS}
 
@@ -138,8 +141,9 @@ class PeerServer(Application):
         transport, member_id = self.transport, hello.member_id
         if transport is None:
             raise Refused(RefusalKind.NOT_READY, "this member is still finding its cluster; try again")
+        transport.note_call(hello, call.connection.caller.host)
         try:
-            await check_certificate(self._tls, call.connection.caller)
+            await self._check_certificate(call)
             await transport.admit(hello)
         except Refused as refusal:
             if member_id in transport.local.peers:
@@ -149,6 +153,11 @@ class PeerServer(Application):
         call.connection.session = member_id
         call.connection.allow_messages(MEMBER_MESSAGE_BYTES)
         return transport, opening
+
+    async def _check_certificate(self, call: ServedCall) -> None:
+        caller = call.connection.caller
+        hosts = () if self.transport is None else self.transport.hosts_at(caller.host)
+        await check_certificate(self._tls, caller, hosts)
 
     def _log_refusal(self, refusal: Refused, host: str) -> None:
         """Logs a refusal, rate-limited so that callers cannot flood the log."""
@@ -254,19 +263,31 @@ class PeerServer(Application):
 
     # Calls for anyone -----------------------------------------------------------------------
     async def _answer_describe(self, call: ServedCall) -> None:
-        await check_certificate(self._tls, call.connection.caller)
+        await self._check_certificate(call)
         await call.read()
         call.send_message(self._describe().SerializeToString())
 
     async def _answer_confirm(self, call: ServedCall) -> None:
-        await check_certificate(self._tls, call.connection.caller)
+        await self._check_certificate(call)
         question = peer_pb2.ConfirmRequest.FromString(await call.read() or b"")
         is_own = self.transport is not None and question.call_key in self.transport.local.call_keys
         call.send_message(peer_pb2.ConfirmReply(is_own=is_own).SerializeToString())
 
+    async def _answer_prove(self, call: ServedCall) -> None:
+        """The caller may have moved too, so its address is not checked; the answer gives nothing away."""
+        try:
+            challenge = peer_pb2.ProveRequest.FromString(await call.read() or b"").challenge
+        except DecodeError as error:
+            raise EtcdError(Code.INVALID_ARGUMENT, f"invalid request: {error}") from None
+        if self.transport is None:
+            raise Refused(RefusalKind.NOT_READY, "this member is still finding its cluster; try again")
+        local = self.transport.local
+        claim = Claim(local.cluster_id, local.member_id, call.connection.caller.local_host, challenge)
+        call.send_message(peer_pb2.ProveReply(signature=local.address_book.sign(claim)).SerializeToString())
+
     # For the program that has started the member --------------------------------------------
     async def _answer_cut(self, call: ServedCall) -> None:
-        await check_certificate(self._tls, call.connection.caller)
+        await self._check_certificate(call)
         token = call.head.header(b"token")
         if not (token and hmac.compare_digest(token, self._partition_key)):
             raise EtcdError(Code.PERMISSION_DENIED, _NO_KEY)

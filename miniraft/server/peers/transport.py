@@ -16,9 +16,8 @@ from miniraft.server.peers import introductions
 from miniraft.server.peers.codec import MessageEncoder
 from miniraft.server.peers.commit_notices import CommitNotices
 from miniraft.server.peers.diagnosis import explain_failure
-from miniraft.server.peers.dialing import dial, prepare
 from miniraft.server.peers.handshake import RefusalKind, Refused, check_caller, describe_member
-from miniraft.server.peers.link import MAX_CONNECT_TIMEOUT_SECONDS, PeerLink
+from miniraft.server.peers.link import PeerLink
 from miniraft.server.peers.snapshots import send_snapshot_file
 
 if TYPE_CHECKING:
@@ -120,6 +119,7 @@ class PeerTransport:
         links = [link.close() for link in self._links.values()]
         self._links.clear()
         await asyncio.gather(*links, *transfers, return_exceptions=True)
+        await self.local.address_book.close()
 
     # Peers ----------------------------------------------------------------------------------
     def set_members(self, members: Iterable[MemberInfo]) -> None:
@@ -226,6 +226,15 @@ class PeerTransport:
         return await self._links[member_id].ask(question, encoded, timeout_ms)
 
     # Callers --------------------------------------------------------------------------------
+    def note_call(self, hello: peer_pb2.Hello, address: str) -> None:
+        """Called for a Hello that is not checked yet: the peer that it names may be at this address now."""
+        if hello.cluster_id == self.local.cluster_id and (link := self._links.get(hello.member_id)):
+            link.look_at(address, hello.peer_urls)
+
+    def hosts_at(self, address: str) -> list[str]:
+        """Returns the host names of the peers to which this member is connected at an IP address."""
+        return [host for link in self._links.values() if (host := link.host_at(address))]
+
     async def admit(self, hello: peer_pb2.Hello) -> None:
         """Returns if the caller is the member it claims to be; raises Refused otherwise.
 
@@ -324,9 +333,7 @@ class PeerTransport:
             log.event("info", "sending snapshot to peer", **fields)
             connection = None
             try:
-                await prepare(url)
-                async with asyncio.timeout(MAX_CONNECT_TIMEOUT_SECONDS):
-                    connection = await dial(url, self._tls)
+                connection = await link.dial_another(url)
                 with self.local.calling(message.receiver) as hello:
                     await send_snapshot_file(connection, hello, message, path)
             except (EtcdError, OSError, ValueError) as error:

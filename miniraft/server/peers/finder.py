@@ -1,0 +1,153 @@
+"""Opens the connection to a peer whose name may not lead to it yet.
+
+A restarted pod has a new address, and DNS gives out the old one, or none, for half a minute more. So when the
+name brings no quick answer, two more addresses are tried: where the peer was last reached, and where a call
+in its name comes from. Whoever answers there must prove that it has the peer's key (`address_book.py`) before
+it is told anything. These attempts run beside the one by name, so a stranger cannot delay that one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from contextlib import suppress
+from typing import TYPE_CHECKING, NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from miniraft.errors import EtcdError
+from miniraft.pb import peer_pb2
+from miniraft.server import log
+from miniraft.server.names import addresses_of
+from miniraft.server.peers.address_book import Claim, can_move
+from miniraft.server.peers.dialing import PROVE, SERVICE, dial, prepare
+from miniraft.urls import parse_url
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from miniraft.server.calls import ClientConnection
+    from miniraft.server.peers.address_book import Contact
+    from miniraft.server.peers.handshake import LocalMember
+    from miniraft.server.tls.context import TlsOptions
+
+_HEAD_START_SECONDS = 0.3  # of the name over other addresses
+_LOOK_AGAIN_SECONDS = 1.0  # while the addresses of a name are silent
+_PROOF_TIMEOUT_SECONDS = 10.0
+_MAX_SEARCHES = 4  # at a time: anyone can call in a peer's name
+_CHALLENGE_BYTES = 16
+
+
+class Route(NamedTuple):
+    """A connection that was opened for a peer URL."""
+
+    url: str
+    connection: ClientConnection
+    is_by_name: bool
+
+
+class Finder:
+    """Opens connections to one peer."""
+
+    def __init__(
+        self, member_id: int, local: LocalMember, tls: TlsOptions, on_found: Callable[[], None]
+    ) -> None:
+        self._member_id = member_id
+        self._local = local
+        self._tls = tls
+        self._on_found = on_found
+        self._resolved: set[str] = set()  # the result of the last lookup
+        self._searches: dict[str, asyncio.Task[None]] = {}  # by address
+        self._found: Route | None = None
+        self._interruption: asyncio.Timeout | None = None  # of the attempt by name
+
+    async def connect(self, url: str, timeout_seconds: float) -> Route:
+        """Connects by name, unless the peer is found elsewhere first. Raises the errors of `dial`."""
+        if self._found is None:
+            try:
+                async with asyncio.timeout(None) as self._interruption:
+                    return Route(url, await self._dial_by_name(url, timeout_seconds), is_by_name=True)
+            except TimeoutError:
+                if self._found is None:
+                    raise
+            finally:
+                self._interruption = None
+        found, self._found = self._found, None
+        return found
+
+    def search(self, contact: Contact, address: str) -> None:
+        """Tries an address in the background. If the peer is there, `connect` returns that connection."""
+        searches = self._searches = {known: task for known, task in self._searches.items() if not task.done()}
+        if self._found is None and address not in searches and len(searches) < _MAX_SEARCHES:
+            searches[address] = asyncio.get_running_loop().create_task(self._search(contact, address))
+
+    def stop(self) -> None:
+        """Ends all searches."""
+        for task in self._searches.values():
+            task.cancel()
+        if self._found is not None:
+            self._found.connection.close()
+            self._found = None
+
+    async def dial_proven(self, contact: Contact, address: str) -> ClientConnection:
+        """Connects to the peer at `address`. Raises EtcdError, OSError and ValueError if it is not there."""
+        claim = Claim(self._local.cluster_id, self._member_id, address, secrets.token_bytes(_CHALLENGE_BYTES))
+        question = peer_pb2.ProveRequest(challenge=claim.challenge).SerializeToString()
+        async with asyncio.timeout(_PROOF_TIMEOUT_SECONDS):
+            connection = await dial(contact.url, self._tls, address)
+        try:
+            answer = await connection.ask(SERVICE + PROVE, question, int(_PROOF_TIMEOUT_SECONDS * 1000))
+            _check_proof(answer, claim, contact)
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+    async def _search(self, contact: Contact, address: str) -> None:
+        await asyncio.sleep(_HEAD_START_SECONDS)
+        if address in self._resolved:
+            return
+        try:
+            connection = await self.dial_proven(contact, address)
+        except (EtcdError, OSError, ValueError) as error:
+            fields = {"url": contact.url, "address": address, "error": repr(error)}
+            log.event("debug", "peer is not at this address", logger="peer", **fields)
+            return
+        if self._found is not None:
+            connection.close()
+            return
+        self._found = Route(contact.url, connection, is_by_name=False)
+        self._on_found()
+        if self._interruption is not None:
+            _expire(self._interruption)
+
+    async def _dial_by_name(self, url: str, timeout_seconds: float) -> ClientConnection:
+        self._resolved = set()  # if the lookup is slow or fails
+        self._resolved = await prepare(url)
+        async with asyncio.timeout(timeout_seconds) as limit:
+            watching = asyncio.get_running_loop().create_task(self._expire_if_moved(url, limit))
+            try:
+                return await dial(url, self._tls)
+            finally:
+                watching.cancel()
+
+    async def _expire_if_moved(self, url: str, limit: asyncio.Timeout) -> None:
+        """Nothing answers at an address that was given up, not even with a refusal."""
+        while can_move(url):
+            await asyncio.sleep(_LOOK_AGAIN_SECONDS)
+            addresses = dict(await addresses_of(parse_url(url.rstrip("/")).host))
+            if addresses and self._resolved.isdisjoint(addresses):
+                _expire(limit)
+                return
+
+
+def _check_proof(answer: bytes, claim: Claim, contact: Contact) -> None:
+    with suppress(DecodeError):
+        if claim.is_signed(peer_pb2.ProveReply.FromString(answer).signature, contact.public_key):
+            return
+    raise ConnectionAbortedError(f"the program at {claim.address} is not the member of {contact.url}")
+
+
+def _expire(limit: asyncio.Timeout) -> None:
+    if not limit.expired():
+        limit.reschedule(0)
