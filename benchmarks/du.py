@@ -79,6 +79,7 @@ def run_once(client: Client, address: str, members: list[int]) -> Round:
     quiet_until = time.monotonic() + _QUIET_SECONDS
     before_ms = p99_ms(client, lambda: time.monotonic() > quiet_until)
     command = [sys.executable, "-m", "etcdctl_py", f"--endpoints={address}", "du", "/app", "-w=json"]
+    command.append("--command-timeout=2m")  # as the writer's: a busy machine must not end the run
     du = spawn(command, stdout=subprocess.PIPE)
     own = [*members, du.pid, os.getpid()]
     began = machine.read(own)

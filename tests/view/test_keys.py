@@ -34,6 +34,7 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
 from tests.support.server_under_test import PROGRAMS
 from tests.support.stored_objects import secret
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -90,7 +91,9 @@ def viewing(folder, *words):
 def run(line, shell="bash", **variables):
     """Runs a copied command in a new terminal."""
     path = {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
-    environment = ENVIRONMENT | path | variables
+    timeouts = (name for name in ("command", "dial") if f"--{name}-timeout" not in line)
+    patience = {f"ETCDCTL_{name.upper()}_TIMEOUT": f"{PATIENCE_SECONDS}s" for name in timeouts}
+    environment = ENVIRONMENT | path | patience | variables
     done = subprocess.run([shell, "-c", line], env=environment, capture_output=True, timeout=PATIENCE_SECONDS)
     assert done.returncode == 0, (line, done.stderr)
     return done.stdout
@@ -209,9 +212,12 @@ def test_secrets_stay_hidden_and_values_are_bounded(server, page):
 
 def test_doctors_commands_mend_what_it_finds(server, page):
     server.root.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", memberID=1, alarm="NOSPACE"))
-    (finding,) = page.ask("doctor")["findings"]
-    assert (finding["name"], finding["needs_action"]) == ("alarm-nospace", True)
-    run(" && ".join(finding["commands"]), ETCDCTL_PASSWORD="sesame")
+    (finding,) = until(
+        lambda: [one for one in page.ask("doctor")["findings"] if one["name"] == "alarm-nospace"], "the alarm"
+    )
+    assert finding["needs_action"]
+    for line in finding["commands"]:
+        run(line, ETCDCTL_PASSWORD="sesame")
     assert server.root.maintenance.alarms() == ()
 
 

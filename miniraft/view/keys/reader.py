@@ -8,7 +8,7 @@ from __future__ import annotations
 import time
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from etcdctl_py.selection import Selection
 from etcdctl_py.survey import MAX_REPLAYED_CHANGES, MAX_REPLAYED_FILE_BYTES, survey
@@ -17,7 +17,7 @@ from miniraft.client.past import kept_revisions
 from miniraft.view.keys import shown
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
     from etcdctl_py.options import Options
     from miniraft.client import Client, KeyValue
@@ -25,9 +25,12 @@ if TYPE_CHECKING:
     from miniraft.view.keys.lines import Lines
     from miniraft.view.keys.shown import Fields
 
+Item = TypeVar("Item")
+
 PAGE_KEYS = 200
 PAGE_REVISIONS = 20
 SLICE_SECONDS = 0.5  # after which a listing or a search answers with what it has
+_SLICE_PER_FIRST_PAGE = 10
 _NAMED_KEYS = 3  # of a revision
 # How far back changes are looked for, in revisions; `survey.py` says what that costs etcd.
 _FIRST_SPAN, _SPAN_IF_LARGE = 100, 1000
@@ -47,24 +50,25 @@ class Reader:
     def __init__(self, client: Client, lines: Lines) -> None:
         self._client, self._lines = client, lines
 
-    def folder(self, folder: bytes, start: bytes) -> Fields:
+    def folder(self, folder: bytes, start: bytes, progress: OnProgress) -> Fields:
         """Returns a page of one level of the tree. It skips what is in the folders."""
-        until, entries = time.monotonic() + SLICE_SECONDS, []
-        for entry in self._client.list_folder(folder, start=start):
+        entries = []
+        for entry, is_late in _timed(self._client.list_folder(folder, start=start), progress):
             entries.append(shown.named(entry.key, folder) | {"isFolder": entry.is_folder})
-            if len(entries) == PAGE_KEYS or time.monotonic() > until:
+            if len(entries) == PAGE_KEYS or is_late:
                 return {"entries": entries, "next": _after(entry.key, is_folder=entry.is_folder)}
         return {"entries": entries, "next": None}
 
-    def search(self, text: bytes, start: bytes, *, is_anywhere: bool) -> Fields:
+    def search(self, text: bytes, start: bytes, progress: OnProgress, *, is_anywhere: bool) -> Fields:
         """Returns a page of the keys that begin with a text, or else of those that have it further on."""
         whole = prefix(b"" if is_anywhere else text)
-        until, entries, read, last = time.monotonic() + SLICE_SECONDS, [], 0, None
-        for pair in self._client.scan(Keys(max(whole.start, start), whole.end), keys_only=True):
+        entries, read, last = [], 0, None
+        pairs = self._client.scan(Keys(max(whole.start, start), whole.end), keys_only=True)
+        for pair, is_late in _timed(pairs, progress):
             read += 1
             if not is_anywhere or pair.key.find(text) > 0:
                 entries.append(shown.named(pair.key))
-            if len(entries) == PAGE_KEYS or time.monotonic() > until:
+            if len(entries) == PAGE_KEYS or is_late:
                 last = pair.key
                 break
         return {"entries": entries, "read": read, "next": last and _after(last, is_folder=False)}
@@ -179,6 +183,19 @@ class Reader:
             "unchecked": list(map(str, report.unchecked)),
             "doctor": self._lines.doctor(),
         }
+
+
+def _timed(items: Iterable[Item], progress: OnProgress) -> Iterator[tuple[Item, bool]]:
+    """Yields each item, and whether it is time to answer.
+
+    For a first page etcd counts all later keys. If that is slow, slices get longer, so that there are fewer.
+    """
+    began, until = time.monotonic(), 0.0
+    for item in items:
+        now = time.monotonic()
+        until = until or now + max(SLICE_SECONDS, _SLICE_PER_FIRST_PAGE * (now - began))
+        progress(0, 1)  # raises if the work is stopped
+        yield item, now > until
 
 
 def _after(key: bytes, *, is_folder: bool) -> str | None:

@@ -50,7 +50,7 @@ PATHS = tuple(f"/keys/{name}" for name in _NAMES)
 MAX_JOBS = 16  # of all pages
 POLL_SECONDS = 0.7
 ABANDONED_SECONDS = 20.0
-TIMEOUT_SECONDS = 10.0  # of each request to the cluster
+TIMEOUT_SECONDS = 30.0  # of each request to the cluster
 
 
 class _Abandoned(Exception):
@@ -144,8 +144,8 @@ class KeyRoutes:
         if not key and not is_folder and name not in ("folder", "about", "room"):
             raise BadRequest('"id" is empty; send a key in hexadecimal')
         works: dict[str, Work] = {
-            "folder": lambda _: reader.folder(key, start),
-            "search": lambda _: reader.search(key, start, is_anywhere=is_anywhere),
+            "folder": lambda progress: reader.folder(key, start, progress),
+            "search": lambda progress: reader.search(key, start, progress, is_anywhere=is_anywhere),
             "about": lambda _: reader.about(key),
             "versions": lambda _: reader.versions(key, revision),
             "value": lambda _: reader.value(key, revision),
