@@ -331,7 +331,9 @@ class Supervisor:
     def _read_logs(self) -> None:
         for name, log in self._logs.items():
             for remark in log.read():
-                self._model.note(ViewEvent(moment(remark.time), name, remark.text, remark.kind))
+                # A change of members expects refusals: it tries too early, and a member calls once removed.
+                if not (self._changing.locked() and "refused" in remark.text):
+                    self._model.note(ViewEvent(moment(remark.time), name, remark.text, remark.kind))
                 if remark.kind == "problem" and remark.time >= self._processes[name].started_at:
                     self._problems[name] = remark.text
 

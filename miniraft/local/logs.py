@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import time
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -17,6 +18,7 @@ MAX_TEXT = 1000  # characters of one, enough for why a member cannot start and w
 
 _SERIOUS = ("error", "dpanic", "panic", "fatal")
 _FIXED_KEYS = frozenset({"level", "ts", "logger", "caller", "msg", "stacktrace"})
+_DETAILS = re.compile(r": |; | \(")  # what follows the message in a remark
 
 
 class Tail:
@@ -73,7 +75,7 @@ class MemberLog:
         ]
 
     def _is_new(self, warning: Remark) -> bool:
-        now, kind = warning.time, warning.text.partition("=")[0]
+        now, kind = warning.time, _DETAILS.split(warning.text)[0]
         self._quiet_until = {other: until for other, until in self._quiet_until.items() if until > now}
         if kind in self._quiet_until:
             return False
@@ -97,8 +99,16 @@ def parse_line(line: str) -> Remark | None:
 
 
 def _text(message: str, entry: dict[str, Any]) -> str:
-    fields = (f"{key}={_value(value)}" for key, value in entry.items() if key not in _FIXED_KEYS)
-    return " ".join((message, *fields))[:MAX_TEXT]
+    """Makes a sentence of an entry: what happened, its details in brackets, its cause and its remedy."""
+    fields = {key: _value(value) for key, value in entry.items() if key not in _FIXED_KEYS}
+    text = str(message)
+    if entry.get("logger") == "peer" and "peer" in fields and re.search(r"\bpeer\b(?!')", text):
+        text = text.replace("peer", fields.pop("peer").partition(" (")[0], 1)
+        fields.pop("url", None)
+    error, fix = fields.pop("error", ""), fields.pop("fix", "")
+    details = ", ".join(f"{key.replace('_', ' ')} {value}" for key, value in fields.items())
+    parts = (text, details and f" ({details})", error and f": {error}", fix and f"; {fix}")
+    return "".join(parts)[:MAX_TEXT]
 
 
 def _value(value: Any) -> str:

@@ -32,7 +32,10 @@ def test_a_long_file_is_read_whole_in_bounded_portions(tmp_path):
 
 def test_which_lines_are_remarks():
     assert parse_line(line("elected leader", logger="raft", term=2))[1:] == ("elected leader", "election")
-    assert parse_line(line("slow disk", "warn", took="2s")).text == "slow disk took=2s"
+    assert parse_line(line("slow disk", "warn", took="2s")).text == "slow disk (took 2s)"
+    fields = {"logger": "peer", "peer": "member n1 (1f)", "url": "u", "error": "reset", "fix": "start it"}
+    lost = parse_line(line("lost connection to peer", "warn", **fields))
+    assert lost.text == "lost connection to member n1: reset; start it"
     assert parse_line(line("cannot", "fatal", error="x")).kind == "problem"
     for quiet in (line("ready to serve client requests"), line("vote", "debug", logger="raft"), "   ", ""):
         assert parse_line(quiet) is None
@@ -55,5 +58,5 @@ def test_a_warning_that_repeats_is_shown_twice_a_minute_but_every_error(tmp_path
     ]
     (tmp_path / "n1.log").write_text("\n".join(entries) + "\n")
     texts = [remark.text for remark in log.read()]
-    assert [text for text in texts if text.startswith("slow")] == ["slow took=0", "slow took=30"]
+    assert [text for text in texts if text.startswith("slow")] == ["slow (took 0)", "slow (took 30)"]
     assert len(texts) == 2 + 6
