@@ -88,7 +88,9 @@ async def test_one_member_grows_to_three_which_survive_a_stop_and_a_restore(tmp_
             ["etcdctl-py", "member", "promote"],
         ]
         await supervisor.execute("add", "n4")
-        await told(supervisor, "membership", "n4 was promoted to a voter: 3 voters, quorum 2")
+        await told(
+            supervisor, "membership", "n4 has caught up and was promoted to a voter: 3 voters, quorum 2"
+        )
         await supervisor.execute("remove", "n1")
         assert (folder / "n1.old" / "member").exists()
     async with cluster(folder) as supervisor:

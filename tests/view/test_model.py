@@ -173,7 +173,7 @@ def test_the_numbers_are_the_clusters_own(viewer):
     assert viewer.said("membership") == [
         "n4 was added: 4 voters, quorum 3",
         "n1 was removed: 3 voters, quorum 2",
-        "n5 was added as a learner: 3 voters, quorum 2",
+        "n5 was added as a learner, to copy the data before it may vote: 3 voters, quorum 2",
     ]
 
 

@@ -81,9 +81,11 @@ def changes(before: Sequence[Listed], after: Sequence[Listed]) -> Iterator[tuple
             yield member.name, f"was removed: {sums}"
     for member in after:
         was = earlier.get(member.id)
-        if was is None:
-            yield member.name, f"was added{' as a learner' * member.is_learner}: {sums}"
+        if was is None and member.is_learner:
+            yield member.name, f"was added as a learner, to copy the data before it may vote: {sums}"
+        elif was is None:
+            yield member.name, f"was added: {sums}"
         elif was.is_learner and not member.is_learner:
-            yield member.name, f"was promoted to a voter: {sums}"
+            yield member.name, f"has caught up and was promoted to a voter: {sums}"
         elif was.peer_urls != member.peer_urls:
             yield member.name, f"has moved to {','.join(member.peer_urls)}"
