@@ -17,9 +17,6 @@ FILE = ROOT / "docs" / "cluster-page.png"
 def take(page, url):
     page.set_default_timeout(120_000)
     page.goto(url)
-    page.get_by_text("Filter", exact=True).click()
-    page.get_by_label("other events").uncheck()  # such as warnings about a busy machine
-    page.get_by_text("Filter", exact=True).click()
     prepare_scenario(page, "A leader is cut off")
     for index in range(4):  # all but the healing
         run_step(page, index)

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from tests.support.browser import running_browser, wait_for_text
+from tests.support.browser import open_panels, running_browser, wait_for_text
 from tests.support.free_ports import free_ports
 from tests.support.local_cluster import running
 
@@ -52,6 +52,8 @@ def page(cluster, tab):
     for event, listener in listeners.items():
         tab.on(event, listener)
     tab.goto(cluster.url)
+    open_panels(tab)
+    tab.locator("#scenario").select_option(label="Kill the leader")
     wait_for_text(tab, "#quorum-words", "alive 3/3, quorum 2, can lose 1")
     wait_for_text(tab, "#leads", LEADS)
     yield tab
@@ -105,6 +107,7 @@ def test_a_leader_kill_and_a_quorum_loss_are_shown_and_can_be_replayed(page):
     second, later = leader(page)
     assert later > term
     wait_for_text(page, "#quorum-words", "alive 2/3, quorum 2, can lose 0")
+    assert page.locator("#quorum").get_attribute("class") == "warn"
     for words in (
         f"killed: kill -9 {pid}",
         "requesting pre-votes",
@@ -113,6 +116,7 @@ def test_a_leader_kill_and_a_quorum_loss_are_shown_and_can_be_replayed(page):
         f"elected leader of term {later}",
     ):
         wait_for_text(page, "#events li", words)
+    assert "=" not in wait_for_text(page, "#events li", f"lost connection to member {first}")
     assert page.locator("#picture .node.down .role").text_content() == "✕ killed"
     (voter,) = set(others) - {second}
     wait_for_text(
@@ -245,6 +249,67 @@ def test_a_scenario_counts_its_own_writes_and_names_the_leader(page):
     wait_for_text(page, "#writer", "write once a second")
 
 
+@pytest.mark.parametrize("leaves", ["another scenario", "restart", "reload"])
+def test_a_scenarios_writer_ends_with_it(page, leaves):
+    page.locator(".steps li.next").get_by_role("button", name="do it").click()
+    wait_for_text(page, "#writer", "stop writing")
+    if leaves == "another scenario":
+        page.locator("#scenario").select_option(label="Lose the quorum")
+    elif leaves == "restart":
+        page.get_by_role("button", name="restart scenario").click()
+    else:
+        page.reload()
+        open_panels(page)
+    wait_for_text(page, "#writer", "write once a second")
+
+
+def test_the_first_visit_is_calm_and_later_ones_remember_the_users_choices(cluster, browser):
+    with contextlib.closing(browser.new_page(viewport={"width": 1400, "height": 900})) as page:
+        page.set_default_timeout(PATIENCE_MS)
+        page.goto(cluster.url)
+        wait_for_text(page, "#introduction", "Start the introduction")
+        controls = page.locator(":is(main, aside) :is(button, select, input):visible")
+        assert controls.count() == 7, "the scenarios, start, no thanks, key, value, put and get"
+        assert page.evaluate("() => document.documentElement.scrollHeight") <= 900
+        page.get_by_role("button", name="no, thanks").click()
+        page.get_by_text("Logs compared").click()
+        page.reload()
+        wait_for_text(page, ".steps li.next", "Write once a second")
+        page.locator("[data-log=n1]").wait_for()
+        assert page.locator("#introduction").is_hidden()
+        assert page.locator("#lanes").is_hidden()
+
+
+def test_a_word_explains_itself_to_the_mouse_and_the_keyboard(page):
+    page.locator("#quorum-words .word", has_text="quorum").hover()
+    wait_for_text(page, "#definition", "The number of voters that make a majority")
+    page.locator("#picture .leader .role").hover()
+    wait_for_text(page, "#definition", "The one member that puts all writes in order")
+    page.locator("#leads .word", has_text="term").focus()
+    wait_for_text(page, "#definition", "A numbered period")
+    page.keyboard.press("Escape")
+    page.locator("#definition").wait_for(state="hidden")
+
+
+BROKEN_WORDS = """(code) => {
+    const walker = document.createTreeWalker(code, NodeFilter.SHOW_TEXT);
+    const broken = [];
+    while (walker.nextNode()) for (const { 0: word, index } of walker.currentNode.data.matchAll(/\\S+/g)) {
+        const range = new Range();
+        range.setStart(walker.currentNode, index);
+        range.setEnd(walker.currentNode, index + word.length);
+        if (range.getClientRects().length > 1) broken.push(word);
+    }
+    return broken;
+}"""
+
+
+def test_a_command_breaks_between_words(page):
+    page.locator("#value").fill("well-known-words " * 12)
+    assert page.locator("#ask-put").bounding_box()["height"] > 50
+    assert page.locator("#ask-put").evaluate(BROKEN_WORDS) == []
+
+
 NO_FRAMES = "window.requestAnimationFrame = () => 0"
 NO_FIRST_CONNECTION = """
 const Real = window.WebSocket;
@@ -285,6 +350,7 @@ def test_a_put_that_the_browser_aborts_is_applied_once(cluster, browser):
         page.route("**/key", abort, times=1)
         page.goto(cluster.url)
         leader(page)
+        open_panels(page)
         page.locator("#key").fill("aborted")
         assert ask(page, "put") == ("ok", "✓ OK")
         ask(page, "get")
@@ -341,7 +407,8 @@ MISPLACED = """async (sizes) => {
 
 def test_members_and_sums_do_not_cover_each_other_in_any_split(page):
     """Of up to seven members, or five on a phone."""
-    assert page.evaluate(MISPLACED, [[348, 330, 5], [500, 360, 7], [680, 500, 7], [1000, 720, 7]]) == []
+    sizes = [[348, 300, 5], [500, 340, 7], [870, 340, 7], [680, 500, 7], [1000, 720, 7]]
+    assert page.evaluate(MISPLACED, sizes) == []
 
 
 def test_a_phone_shows_the_quorum_on_one_line(page):
@@ -366,7 +433,7 @@ def test_a_stopped_cluster_shows_no_leader(browser, tmp_path):
 def test_everything_can_be_reached_with_the_keyboard(page):
     page.locator("body").focus()
     reached = set()
-    for _ in range(120):
+    for _ in range(200):
         page.keyboard.press("Tab")
         reached.add(page.evaluate("() => document.activeElement.id || document.activeElement.ariaLabel"))
         if "events" in reached:

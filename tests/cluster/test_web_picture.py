@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from tests.support.browser import running_browser, wait_for_text
+from tests.support.browser import open_panels, running_browser, wait_for_text
 from tests.support.free_ports import free_ports
 from tests.support.local_cluster import miniraft, running
 from tests.support.scenarios import prepare_scenario, press_step, run_step, titles
@@ -41,6 +41,7 @@ def opened(cluster, browser, **options):
         errors = []
         page.on("pageerror", lambda error: errors.append(str(error)))
         page.goto(cluster.url)
+        open_panels(page)
         prepare_scenario(page, "Kill the leader")
         yield page
         assert errors == []
@@ -57,6 +58,7 @@ def leader(page):
 
 
 def centre(page, name):
+    page.locator("#stage").scroll_into_view_if_needed()
     script = """(name) => {
         const body = document.querySelector(`[data-node=${name}] .body`);
         const { x, y, width, height } = body.getBoundingClientRect();
@@ -143,8 +145,30 @@ def test_a_write_is_followed_from_a_follower_into_every_log(page):
     index = re.search(r"entry (\d+)", page.locator("#way li").nth(1).inner_text())[1]
     for name in ("n1", "n2", "n3"):
         cell = page.locator(f"[data-log={name}] td.applied[title*='index {index}:']")
-        assert re.fullmatch(r"T\d+followed", cell.text_content())
+        assert re.fullmatch(r"followedterm \d+", cell.text_content())
     page.locator("#lanes .written").first.wait_for(state="attached")
+
+
+def test_bookkeeping_shares_columns_and_the_legend_has_the_cells_colours(page):
+    put(page, "mine")
+    wait_for_text(page, "[data-log=n1] td.applied", "mine")
+    shown = page.evaluate(LOGS_AND_LEGEND)
+    assert any(re.fullmatch(r"\d+\W\d+", header) for header in shown["narrow"]), "a range of indexes"
+    assert "publish" not in shown["text"]
+    assert shown["legend"]
+    assert set(shown["legend"]) <= set(shown["cells"])
+
+
+LOGS_AND_LEGEND = """() => {
+    const all = (selector, read) => [...document.querySelectorAll(selector)].map(read);
+    const look = (one) => `${getComputedStyle(one).backgroundColor} ${getComputedStyle(one).borderTop}`;
+    return {
+        narrow: all("#logs th.narrow", (one) => one.textContent),
+        text: document.getElementById("logs").textContent,
+        cells: all("#logs td.cell", look).map((words) => words.replace(/[\\d.]+px/, "")),
+        legend: all("#logs-legend .cell", look).map((words) => words.replace(/[\\d.]+px/, "")),
+    };
+}"""
 
 
 SEEN_FLYING = """() => {
@@ -241,6 +265,7 @@ def test_a_scenario_waits_for_a_command_that_has_to_be_typed(cluster, browser):
     with opened(cluster, browser) as page:
         page.add_init_script(ONLY_COMMANDS)
         page.reload()
+        open_panels(page)
         prepare_scenario(page, "Kill the leader")
         assert "A paused leader" not in titles(page)
         assert page.locator("[data-member=n1] button").all_inner_texts() == ["kill -9", "start"]
@@ -255,6 +280,19 @@ def test_a_scenario_waits_for_a_command_that_has_to_be_typed(cluster, browser):
         assert page.locator("#result").is_hidden()
         page.locator("#writer").click()
         wait_for_text(page, "#writer", "write once a second")
+
+
+def test_the_introduction_waits_for_a_command_that_has_to_be_typed(cluster, browser):
+    with opened(cluster, browser) as page:
+        page.add_init_script(ONLY_COMMANDS.replace('"writer"', '"partition"'))
+        page.reload()
+        page.locator("#scenario").select_option("introduction")
+        wait_for_text(page, "#introduction", "See in 9 short steps")  # none with a fourth member
+        for label in ("Start the introduction", "skip", "skip", "Kill the leader"):
+            page.locator("#introduction").get_by_role("button", name=label).click()
+        name = wait_for_text(page, "#introduction .line", "kill it ").split()[-1]
+        miniraft(cluster.folder, "kill", name)
+        wait_for_text(page, "#introduction .result", "won the election")
 
 
 def test_members_come_and_go_without_a_reload(page):

@@ -4,10 +4,10 @@ import re
 
 import pytest
 
-from tests.support.browser import running_browser
+from tests.support.browser import running_browser, wait_for_text
 from tests.support.free_ports import free_ports
 from tests.support.local_cluster import running
-from tests.support.scenarios import run_scenario, titles
+from tests.support.scenarios import run_introduction, run_scenario, titles
 
 pytestmark = pytest.mark.programs
 
@@ -56,3 +56,17 @@ def test_every_scenario_is_tested(page):
 def test_a_scenario_has_its_expected_results(page, title):
     seen = "\n".join(run_scenario(page, title))
     assert re.search(".*".join(SCENARIOS[title]), seen, re.DOTALL), seen
+
+
+@pytest.mark.timeout(600)
+def test_the_introduction_shows_that_four_members_are_no_safer_than_three(page):
+    """It comes last, so it first has to bring the cluster to three members."""
+    page.locator("#scenario").select_option("introduction")
+    said = run_introduction(page)
+    assert len(said) == 11
+    assert "n1, n2 and n3 each have it" in said["Why three copies?"]
+    assert "3 of 4" in said["Would four be safer?"]
+    assert "can lose 1" in said["Would four be safer?"]
+    assert "only half" in said["Two of four fail"]
+    wait_for_text(page, "#quorum-words", "alive 3/3")
+    wait_for_text(page, ".steps > li.next", "Write once a second")

@@ -14,7 +14,7 @@ import pytest
 
 from tests.documentation.clones import ENVIRONMENT, make_clone, type_in
 from tests.documentation.pages import blocks
-from tests.support.browser import running_browser, wait_for_text
+from tests.support.browser import open_panels, running_browser, wait_for_text
 from tests.support.compose import ComposeCluster, NotAcknowledged, require_docker
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
@@ -125,6 +125,7 @@ def test_the_page_shows_a_killed_leader_and_a_split_of_five(healthy):
         page.set_default_timeout(2000 * PATIENCE_SECONDS)
         until(lambda: _opens(page, healthy.page_url), "the page")
         wait_for_text(page, "#quorum", "alive 5/5, quorum 3, can lose 2")
+        open_panels(page)
 
         old = healthy.wait_leader()
         healthy.compose("kill", old)
@@ -132,7 +133,7 @@ def test_the_page_shows_a_killed_leader_and_a_split_of_five(healthy):
 
         def shows_new_leader():
             new, words = healthy.leader(others), page.inner_text("body")
-            return new and f"{new} leads in term" in words and f"{new} stood because" in words
+            return new and f"{new} leads in term" in words and f"{new} stood for election" in words
 
         until(shows_new_leader, lambda: page.inner_text("body"))
         wait_for_text(page, "#quorum", "alive 4/5, quorum 3, can lose 1")

@@ -12,8 +12,8 @@ import pytest
 
 from miniraft.playground.build import build
 from miniraft.playground.command import Files
-from tests.support.browser import running_browser, wait_for_text
-from tests.support.scenarios import run_scenario, titles
+from tests.support.browser import open_panels, running_browser, wait_for_text
+from tests.support.scenarios import press_step, run_introduction, run_scenario, titles
 
 TIMEOUT_MS = 300_000  # the browser compiles Python, possibly on a busy machine
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.programs]
@@ -133,7 +133,18 @@ def test_the_page_opened_as_a_file_says_how_to_serve_it(folder, browser):
 
 
 # These come last, because the cluster in their shared page keeps running.
+def test_the_first_visit_has_the_command_line_in_view_and_offers_the_introduction(page):
+    from playwright.sync_api import expect
+
+    for selector in ("#line", "#put", "#stop-time", "#introduction .do"):
+        expect(page.locator(selector)).to_be_in_viewport(ratio=1, timeout=TIMEOUT_MS)
+    said = run_introduction(page)
+    assert len(said) == 11
+    assert "only half" in said["Two of four fail"]
+
+
 def test_the_leader_is_killed_and_another_one_takes_writes(page):
+    open_panels(page)
     first = leader(page)
     assert ask(page, "put") == "✓ OK"
     page.locator(f"[data-member={first}] [data-command=kill]").click()
@@ -164,7 +175,25 @@ def test_a_watch_runs_in_the_background_until_it_is_stopped(page):
     page.locator(".prompt button[type=submit]:enabled").wait_for()
 
 
+def test_there_is_one_set_of_time_controls_and_an_event_moves_it(page):
+    first = new_run(page, 3)
+    assert page.locator("input[type=range]:visible").count() == 1
+    assert page.locator("#play").is_hidden()
+    page.locator("#scenario").select_option(label="Kill the leader")
+    press_step(page, 0)  # its writer must not be stopped by going back: that would drop the later actions
+    wait_for_text(page, "#writer", "stop writing")
+    page.locator(f"[data-member={first}] [data-command=kill]").click()
+    leader(page, other_than=first)
+    page.locator("#events li.write button").first.wait_for()
+    page.locator("#events li.election button").first.click()
+    wait_for_text(page, "#actions-done", "Your actions: 0, 2 to come")
+    assert page.locator("#mode").text_content() == "● live", "the run itself has gone back"
+    page.locator("#stop-time").click()
+    wait_for_text(page, "#actions-done", re.compile("Your actions: 2$"))
+
+
 def new_run(page, members):
+    open_panels(page)
     page.locator("#size").select_option(str(members))
     with_seed = page.locator("#run-time").get_attribute("title")
     page.locator("#new-run").click()
@@ -206,9 +235,9 @@ def test_a_message_is_dropped_in_hindsight_and_a_link_replays_that(page):
     wait_for_text(page, "#notice", "the replay was exact")
     assert leader(page, other_than=first) == second
     assert page.locator("#printed").text_content().endswith("OK\n")
-    page.locator("#source-controls summary").click()
+    open_panels(page)
     page.locator("#actions li", has_text=f"kill {first}").get_by_role("button").click()
-    wait_for_text(page, "#source-controls summary", "Your actions: 2, 1 to come")
+    wait_for_text(page, "#actions-done", "Your actions: 2, 1 to come")
     wait_for_text(page, "#leads", f"{first} leads")
 
 

@@ -27,6 +27,12 @@ def running_browser():
         yield browser
 
 
+def open_panels(page):
+    """Opens all that the page keeps closed at first."""
+    page.locator("#scenario option").first.wait_for(state="attached")
+    page.locator("details.panel, details.options").evaluate_all("all => all.forEach(one => one.open = true)")
+
+
 def wait_for_text(page, selector, words):
     """Waits until a visible element contains the words; returns its text."""
     element = page.locator(selector).filter(has_text=words).first

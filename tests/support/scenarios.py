@@ -2,6 +2,8 @@
 
 import pytest
 
+from tests.support.browser import open_panels
+
 _PREPARED = """() => {
     const shown = (selector) => [...document.querySelectorAll(selector)].find((one) => one.checkVisibility());
     const button = shown("#guide .repair button:enabled");
@@ -17,7 +19,7 @@ _PRESSED = """(index) => {
 def titles(page):
     """The scenarios that the page offers."""
     page.locator("#scenario option").first.wait_for(state="attached")
-    return page.locator("#scenario option").all_text_contents()
+    return page.locator("#scenario option:not([value=introduction])").all_text_contents()
 
 
 def prepare_scenario(page, title):
@@ -43,6 +45,8 @@ def run_step(page, index):
             page.locator(".steps > li").nth(index).and_(page.locator(".seen")).locator("p.seen").inner_text()
         )
     except TimedOut:
+        open_panels(page)
+        page.wait_for_timeout(2000)  # until they are drawn
         parts = [
             page.locator(part).inner_text()[-3000:] for part in ("header", "#guide", "#members", "#events")
         ]
@@ -53,3 +57,29 @@ def run_scenario(page, title):
     """Returns what the page has observed after each step. Fails if one does not have its expected result."""
     prepare_scenario(page, title)
     return [run_step(page, index) for index in range(page.locator(".steps > li").count())]
+
+
+def run_introduction(page):
+    """Goes from the offer to the end. Returns what each screen, by its title, says after its action."""
+    button, result = page.locator("#introduction .do"), page.locator("#introduction .result")
+    said, label = {}, ""
+    button.filter(has_text="Start the introduction").click()
+    while label != "Finish":
+        title = page.locator("#introduction h3").inner_text()
+        _press_until_seen(page)
+        said[title], label = result.inner_text(), button.inner_text()
+        button.click()
+    return said
+
+
+# Also presses what the page offers to prepare a screen.
+_SEEN_OR_PRESSED = """() => {
+    const text = (selector) => document.querySelector(`#introduction ${selector}`).textContent;
+    if (!text(".result") && !text(".bad")) document.querySelector("#introduction .do").click();
+    return text(".result") || text(".bad");
+}"""
+
+
+def _press_until_seen(page):
+    page.wait_for_function(_SEEN_OR_PRESSED, polling=100)
+    assert page.locator("#introduction .bad").text_content() == ""

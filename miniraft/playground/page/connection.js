@@ -36,6 +36,9 @@ listen("time", ({ startMs, nowUs, goalUs, stopped, slowness }) => {
   if (stopped) clock.shownMs = clock.toldMs;
 });
 
+// Whether time is slow enough to follow single messages.
+export const isSlowed = () => clock.speed < 1;
+
 export function now() {
   const aheadMs = Math.min(performance.now() - clock.toldAt, MAX_AHEAD_MS) * clock.speed;
   clock.shownMs = Math.max(clock.shownMs, clock.toldMs + aheadMs);

@@ -1,7 +1,7 @@
 // The controls under the picture: time, going back, a new run, and the link. ../page.py describes the messages.
 
 import { linkedRun, listen, post } from "./connection.js";
-import { html, setText } from "./dom.js";
+import { html, setAttributes, setText } from "./dom.js";
 import { inspector } from "./inspector.js";
 
 /** @import { Flight } from "./inspector.js" */
@@ -23,6 +23,8 @@ import { inspector } from "./inspector.js";
  */
 
 const SLOWNESS = [1, 5, 20, 100];
+const AFTER_US = 1000; // an event has just happened at the moment that is shown for it
+const DRAG_RESTS_MS = 200;
 const SIZES = [1, 2, 3, 4, 5, 6, 7];
 
 /** @type {Time | undefined} */
@@ -77,19 +79,21 @@ const size = html(
   { id: "size", "aria-label": "Members of the new run" },
   ...SIZES.map((value) => html("option", { value }, `${value} member${value > 1 ? "s" : ""}`)),
 );
+const shared = html("p", { class: "note", role: "status" });
 const address = html("input", { id: "run-link", readonly: true, hidden: true, "aria-label": "Link to this run" });
 const hold = html("input", {
   type: "checkbox",
   id: "hold-votes",
   onchange: () => ask("/hold", { on: hold.checked }),
 });
-const summary = html("summary");
+const summary = html("span", { id: "actions-done" });
 const actions = html("ol", { id: "actions" });
 
 function startAnew() {
   const [seed] = crypto.getRandomValues(new Uint32Array(1));
   history.replaceState(null, "", location.pathname + location.search);
   address.hidden = true;
+  setText(shared, "");
   ask("/new", { members: Number(size.value), seed });
 }
 
@@ -102,9 +106,9 @@ async function share() {
   const what = "replays this run up to now, and holds all that you typed.";
   try {
     await navigator.clipboard.writeText(address.value);
-    setText(notice, `Copied. The link ${what}`);
+    setText(shared, `Copied. The link ${what}`);
   } catch {
-    setText(notice, `Copy this link. It ${what}`);
+    setText(shared, `Copy this link. It ${what}`);
   }
 }
 
@@ -130,17 +134,20 @@ function show(next) {
   const before = time;
   time = next;
   setText(stop, next.stopped ? "▶ run" : "❚❚ stop time");
-  stop.setAttribute("aria-pressed", String(next.stopped));
+  setAttributes(stop, { "aria-pressed": next.stopped });
   if (next.seed !== before?.seed) {
     size.value = next.members;
     clock.title = `Time of the run with seed ${next.seed}`;
   }
   if (next.holdsVotes !== before?.holdsVotes) hold.checked = next.holdsVotes;
   if (!isDragging) {
-    slider.max = next.reachedUs;
-    slider.value = next.nowUs;
+    // In real time nobody can read thousandths, and drawing them would keep the processor busy.
+    const isFast = !next.stopped && next.slowness === 1;
     const percent = next.goalUs ? Math.floor((100 * next.nowUs) / next.goalUs) : null;
-    setText(clock, percent === null ? seconds(next.nowUs) : `replaying: ${percent} %`);
+    const shown = isFast ? `${Math.floor(next.nowUs / 1e6)} s` : seconds(next.nowUs);
+    const words = percent === null ? shown : `replaying: ${percent} %`;
+    if (words !== clock.textContent || !isFast) Object.assign(slider, { max: next.reachedUs, value: next.nowUs });
+    setText(clock, words);
   }
   if (next.done !== before?.done) markActions();
 }
@@ -149,10 +156,21 @@ listen("time", show);
 listen("actions", listActions);
 listen("notice", (/** @type {{text: string}} */ { text }) => setText(notice, text));
 // A scenario's steps speak of a past that is gone. Wait until the page has taken the new records.
-listen(
-  "hello",
-  () => time && setTimeout(() => document.getElementById("scenario")?.dispatchEvent(new Event("change"))),
-);
+listen("hello", () => {
+  const restart = new CustomEvent("change", { detail: "gone back" });
+  if (time) setTimeout(() => document.getElementById("scenario")?.dispatchEvent(restart));
+});
+// A click on an event or in the timeline moves the slider. A drag does so when it rests.
+let seeking = 0;
+document.addEventListener("miniraft:moment", (event) => {
+  event.preventDefault();
+  if (!time) return;
+  const { detail: timeMs } = /** @type {CustomEvent<number>} */ (event);
+  const wantedUs = Math.round((timeMs - time.startMs) * 1000) + AFTER_US;
+  const timeUs = Math.max(0, Math.min(wantedUs, time.reachedUs));
+  clearTimeout(seeking);
+  seeking = setTimeout(() => ask("/seek", { timeUs }), DRAG_RESTS_MS);
+});
 addEventListener("hashchange", () => linkedRun() && ask("/open", { link: linkedRun() }));
 
 document
@@ -160,14 +178,30 @@ document
   ?.append(
     html("div", { class: "bar", role: "group", "aria-label": "Time" }, stop, step, speed, slider, clock),
     inspector(ask),
-    html(
-      "div",
-      { class: "bar run" },
-      html("details", {}, summary, actions),
-      html("label", {}, hold, " hold requests for votes"),
-      button("share", "copy link", "A link that replays this run exactly", share),
-      html("span", { class: "bar" }, size, button("new-run", "new run", "Starts again, with another seed", startAnew)),
-    ),
     notice,
-    address,
+  );
+document
+  .querySelector("main")
+  ?.append(
+    html(
+      "details",
+      { class: "panel run" },
+      html("summary", {}, html("h2", {}, "This run"), " ", html("span", {}, "share it as a link, or start another")),
+      html(
+        "div",
+        { class: "bar" },
+        button("share", "copy link", "A link that replays this run exactly", share),
+        html(
+          "span",
+          { class: "bar" },
+          size,
+          button("new-run", "new run", "Starts again, with another seed", startAnew),
+        ),
+        html("label", {}, hold, " hold requests for votes"),
+      ),
+      shared,
+      address,
+      summary,
+      actions,
+    ),
   );

@@ -116,12 +116,13 @@ export function inspector(ask) {
     time = next;
     if (next.goalUs === null && isElsewhere) open(null);
     showState();
-    const shown = `${next.stopped} ${next.flights.map(({ id }) => id)}`;
+    const shown = `${next.stopped} ${next.slowness} ${next.flights.map(({ id }) => id)}`;
     if (shown === listed) return;
     listed = shown;
     const words = next.flights.length ? "On their way:" : "No message is on its way: step on.";
+    flights.hidden = !next.stopped && next.slowness === 1;
     flights.replaceChildren(
-      html("span", { class: "note" }, next.stopped ? words : "Stop time or click on a message to open it."),
+      html("span", { class: "note" }, next.stopped ? words : "Click on a message to open it."),
       ...next.flights.map((flight) =>
         button(title(flight), () => open(time.flights.find(({ id }) => id === flight.id) ?? flight)),
       ),

@@ -98,15 +98,15 @@ line.addEventListener("keydown", (event) => {
   }
 });
 
-document.querySelector(".timeline").after(
-  html("section", { class: "panel prompt", "aria-labelledby": "prompt-heading" },
-    html("div", { class: "bar" }, html("h2", { id: "prompt-heading" }, "etcdctl"),
-      html("span", { class: "note" }, "The real command-line client. Try:"),
-      ...EXAMPLES.map((example) => html("button", { type: "button", class: "example", onclick: () => write(example) },
-        example.split("\n")[0].replace("etcdctl ", "")))),
+document.querySelector(".picture").after(
+  html("section", { class: "card prompt", "aria-label": "etcdctl, the real command-line client" },
     printed,
     html("form", { onsubmit: (event) => { event.preventDefault(); runLine(); } }, html("span", { "aria-hidden": "true" }, "$"), line, run, stop),
     stalled,
-    built.pyodide && html("p", { class: "note" }, `Python in this tab: ${built.pyodide}.`),
+    html("div", { class: "bar" }, html("span", { class: "note" }, "Try:"),
+      ...EXAMPLES.map((example) => html("button", { type: "button", class: "example", onclick: () => write(example) },
+        example.split("\n")[0].replace("etcdctl ", "").replace(" -w table", "")))),
   ),
 );
+if (built.pyodide) document.querySelector("main").append(html("p", { class: "note python" }, `Python in this tab: ${built.pyodide}.`));
+setText(document.querySelector("h1"), "miniraft playground");

@@ -13,10 +13,13 @@ import { EventList } from "./events.js";
 import { Timeline } from "./timeline.js";
 import { byId, html, setClass, setText } from "./dom.js";
 import { clock, leaderWords, quorumWords } from "./words.js";
-import { ENDED, LOST, connect, now as sourceNow, post } from "./connection.js";
+import { ENDED, LOST, connect, isSlowed, now as sourceNow, post } from "./connection.js";
 import { hasHappened, lineOfSource } from "./preparation.js";
 import { mountModules } from "./modules.js";
 import { whyWords } from "./election.js";
+import { commandOf } from "./command.js";
+import { explainWords, setExplained } from "./glossary.js";
+import { isOpen, restorePanels } from "./panels.js";
 
 const TICK_MS = 1000; // redraws the timeline while live
 const LONGEST_FRAME_MS = 1000; // busy browsers and hidden tabs may not call requestAnimationFrame for long
@@ -54,11 +57,11 @@ function drawMoment() {
   views.network.update(moment, views.cluster.can.includes("partition"), usable);
   const event = playback.live ? null : history.eventAt(playback.time);
   setText(byId("caption"), event ? `${clock(event.time)}  ${event.member}  ${eventWords(event)}` : "");
-  setText(byId("why"), whyWords(moment));
+  setExplained(byId("why"), whyWords(moment));
   views.members.update(moment, usable);
-  views.timeline.update(history, now);
-  views.events.update(history);
-  views.logs.update(moment);
+  if (isOpen("timeline")) views.timeline.update(history, now);
+  if (isOpen("events")) views.events.update(history);
+  if (isOpen("logs")) views.logs.update(moment);
   views.ask.updateTargets(present);
   if (views.typed && hasHappened(views.typed, present) && byId("result").className === "typed") setText(byId("result"), "");
   document.body.classList.toggle("status-only", moment.members.every((member) => !member.log));
@@ -71,15 +74,15 @@ const shownSince = () => (playback.live ? Math.min(views.guide.since, sourceNow(
 
 function scene() {
   const { history, picture } = views;
-  return { history, places: picture.places, time: playback.time ?? sourceNow(), live: playback.live, since: shownSince() };
+  return { history, places: picture.places, time: playback.time ?? sourceNow(), live: playback.live, since: shownSince(), slowed: isSlowed() };
 }
 
 function drawHeader(moment) {
   const known = connected || !playback.live;
-  setText(byId("leads"), known ? leaderWords(moment) : ENDED);
-  setClass(byId("leads"), known && moment.leader ? "good" : "bad");
-  setText(byId("quorum-words"), known ? quorumWords(moment) : "");
-  setClass(byId("quorum"), moment.canLose >= 0 ? "good" : "bad");
+  setExplained(byId("leads"), known ? leaderWords(moment) : ENDED);
+  setClass(byId("leads"), known && moment.leader ? "" : "bad");
+  setExplained(byId("quorum-words"), known ? quorumWords(moment) : "");
+  setClass(byId("quorum"), moment.canLose > 0 ? "good" : moment.canLose === 0 ? "warn" : "bad");
   const pips = Array.from({ length: known ? moment.total : 0 }, (_, place) => (place < moment.alive ? "●" : "○"));
   setText(byId("pips"), pips.join(""));
   const mode = !connected ? `✕ not connected: ${LOST}`
@@ -87,7 +90,7 @@ function drawHeader(moment) {
   setText(byId("mode"), mode);
   setClass(byId("mode"), !connected ? "bad" : playback.live ? "live" : "past");
   document.body.classList.toggle("past", !playback.live);
-  byId("live").disabled = playback.live;
+  byId("live").hidden = playback.live;
   setText(byId("play"), playback.playing ? "❚❚ pause" : "▶ play");
 }
 
@@ -106,7 +109,7 @@ async function act(command, name) {
   if (!line) return report(`${command} ${name}`, "/member", { command, member: name });
   const copy = html("button", { type: "button", onclick: () => navigator.clipboard.writeText(line).then(
     () => setText(copy, "copied"), () => getSelection().selectAllChildren(copy.previousSibling)) }, "copy");
-  byId("result").replaceChildren("Type in a terminal: ", html("code", {}, line), navigator.clipboard ? copy : "");
+  byId("result").replaceChildren("Type in a terminal: ", commandOf(line), navigator.clipboard ? copy : "");
   setClass(byId("result"), "typed");
   views.typed = { command, member: name };
   return { ok: true, typed: true, message: line };
@@ -116,7 +119,7 @@ function carryOut(action) {
   if (action.command) return act(action.command, action.member);
   if (action.operation) return views.ask.send(action);
   if (action.post === "/partition" || action.post === "/heal") return report(action.post.slice(1), action.post, action.body);
-  return action.post ? post(action.post, action.body) : views.ask.write(action.write);
+  return action.post ? post(action.post, action.body) : views.ask.write(action.write, true);
 }
 
 function initialize(message) {
@@ -126,20 +129,21 @@ function initialize(message) {
   const history = new History(message.members.map((member) => member.name), message.sinceMs);
   playback.history = history;
   document.title = message.folder ? `miniraft cluster: ${message.folder}` : "miniraft cluster";
-  views ??= createViews({ source, can, commands, members: new Map(), arguments: message.arguments, etcdctl: message.etcdctl }, message);
+  const members = new Map(message.members.map((member) => [member.name, member]));
+  views ??= createViews({ source, can, commands, members, arguments: message.arguments, etcdctl: message.etcdctl }, message);
   Object.assign(views, { same, history });
   if (String(can) !== String(views.cluster.can)) {
     views.cluster.can = can;
     views.members = new Members(byId("members"), byId("lines"), views.cluster, act);
     views.guide.offer();
   }
-  views.cluster.members = new Map(message.members.map((member) => [member.name, member]));
+  views.cluster.members = members;
 }
 
 function createViews(cluster, { modules = [] }) {
   const ask = new Ask(cluster);
   const picture = new Picture(byId("picture"), byId("picture-words"), draw);
-  const guide = new Guide(byId("guide"), byId("scenario"), cluster, { carryOut, ask, changed: draw });
+  const guide = new Guide(byId("guide"), byId("scenario"), cluster, { carryOut, ask, changed: draw, hasModules: modules.length > 0 });
   picture.drawing.addEventListener("click", ({ target, clientX, clientY }) => {
     views.members.openMenu(target.closest("[data-node]")?.dataset.node, clientX, clientY);
   });
@@ -171,7 +175,7 @@ function addRecords(message) {
   ask.updateWriter(message.writer);
   // Pulses and messages come many times a second, and change only the layer that moves.
   if (history.version !== version || JSON.stringify(ask.writer) !== writer || message.type === "hello") draw();
-  else if (history.messages.known && playback.live) motion.draw();
+  else if (isSlowed() && playback.live) motion.draw();
 }
 
 connect({
@@ -190,6 +194,8 @@ connect({
   },
 });
 
+explainWords();
+restorePanels(draw);
 byId("back").onclick = () => playback.back();
 byId("forward").onclick = () => playback.forward();
 byId("hold").onclick = () => playback.hold();

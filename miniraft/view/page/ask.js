@@ -2,9 +2,10 @@
 
 import { byId, html, setText } from "./dom.js";
 import { etcdctlLine } from "./words.js";
+import { commandOf, setCommand } from "./command.js";
 import { post } from "./connection.js";
 
-const KEPT = 3; // answers
+const KEPT = 2; // answers
 
 export class Ask {
   constructor(cluster) {
@@ -18,6 +19,7 @@ export class Ask {
     };
     byId("get").onclick = () => this.send(this.#request("get"));
     byId("writer").onclick = () => this.write(byId("writer").getAttribute("aria-pressed") !== "true");
+    addEventListener("pagehide", () => this.endScenario());
     this.#drawLines();
   }
 
@@ -53,15 +55,21 @@ export class Ask {
     }
   }
 
-  write(on) {
+  write(on, byScenario = false) {
+    this.writesForScenario = on && byScenario;
     return post("/writer", { on, member: byId("target").value });
+  }
+
+  // A writer that the user has started goes on.
+  endScenario() {
+    if (this.writesForScenario) this.write(false);
   }
 
   // `before`: actions that the source carries out immediately before the request.
   async send({ before, ...request }) {
     const line = etcdctlLine(request, this.cluster);
     const place = html("span", { class: "waiting" }, "waiting for an answer …");
-    const item = html("li", {}, html("code", {}, line), place);
+    const item = html("li", {}, commandOf(line), place);
     this.answers.prepend(item);
     while (this.answers.children.length > KEPT) this.answers.lastElementChild.remove();
     const first = before?.map(({ command, member, post: path, body }) => (path ? { path, body } : { path: "/member", body: { command, member } }));
@@ -85,7 +93,7 @@ export class Ask {
   }
 
   #drawLines() {
-    setText(byId("ask-put"), etcdctlLine(this.#request("put"), this.cluster));
-    setText(byId("ask-get"), etcdctlLine(this.#request("get"), this.cluster));
+    setCommand(byId("ask-put"), etcdctlLine(this.#request("put"), this.cluster));
+    setCommand(byId("ask-get"), etcdctlLine(this.#request("get"), this.cluster));
   }
 }

@@ -11,6 +11,9 @@ let aheadMs = 0; // of the source's clock, which may be that of a container or a
 // Returns the time on the source's clock.
 export const now = () => Date.now() + aheadMs;
 
+// Whether the source's time is slow enough to follow single messages.
+export const isSlowed = () => false;
+
 // Calls `hello` with the whole state after each connect, `news` with each change, and `lost` when the connection
 // is lost or cannot be made.
 export function connect({ hello, news, lost }) {
@@ -39,9 +42,10 @@ export async function post(path, body) {
     "Content-Type": "application/json", "X-Miniraft-Token": token,
     "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-"), // randomUUID needs loopback or TLS
   };
+  const keepalive = path === "/writer"; // a page that closes stops its scenario's writer
   for (const delayMs of POST_DELAYS_MS) {
     if (delayMs) await new Promise((done) => setTimeout(done, delayMs));
-    const request = fetch(path, { method: "POST", headers, body: JSON.stringify(body) });
+    const request = fetch(path, { method: "POST", headers, body: JSON.stringify(body), keepalive });
     const answer = await request.then((response) => response.json()).catch(() => null);
     if (answer) return answer;
   }

@@ -27,17 +27,19 @@ export const stands = ({ status, role }) => status === "running" && (role === "c
  * @param {Member} member
  * @param {History} history
  * @param {number} time
+ * @param {boolean} exact whether to follow each message, which only the playground reports
  * @returns {{remainingMs: number, runsDown: boolean} | null}
  */
-export function timerOf({ name, pulse, status, role }, history, time) {
+export function timerOf({ name, pulse, status, role }, history, time, exact) {
   if (!pulse?.timer || status !== "running" || role === "leader" || time - pulse.time > STALE_MS) return null;
   const { remainingMs, lengthMs } = pulse.timer;
   let passedMs = Math.max(0, time - pulse.time);
-  if (history.messages.known) {
+  if (exact) {
     const heard = history.messages.lastFromLeader(name, pulse.time, time);
     if (heard) passedMs = time - heard - (lengthMs - remainingMs);
   } else if (lengthMs - remainingMs < HEARD_MS) {
-    passedMs = 0; // heartbeats come more often than pulses, and a late pulse is no sign that they have stopped
+    // Heartbeats come more often than pulses, and a late pulse is no sign that they have stopped.
+    return { remainingMs: lengthMs, runsDown: false };
   }
   const left = Math.max(0, remainingMs - passedMs);
   return { remainingMs: left, runsDown: lengthMs - left >= HEARD_MS };
@@ -88,7 +90,7 @@ export function whyWords({ leader, members, total, quorum, canLose, cuts }) {
     if (received?.term !== term || received.preVote) return "";
     const voters = received.votes.filter((vote) => vote.granted && vote.member !== name).map((vote) => vote.member);
     const votes = voters.length ? `its own vote and ${voters.length > 1 ? "those" : "that"} of ${list(voters)}` : "";
-    const stood = cause(leader) ? `stood because ${cause(leader)}. It ` : "";
+    const stood = cause(leader) ? `stood for election because ${cause(leader)}. It ` : "";
     return `${name} ${stood}won with ${votes || "its own vote"}: ${received.needed} needed.`;
   }
   if (!members.length) return "No member has answered yet.";
@@ -98,5 +100,7 @@ export function whyWords({ leader, members, total, quorum, canLose, cuts }) {
   }
   const candidate = members.find(stands);
   if (candidate && cause(candidate)) return `${candidate.name} asks for votes because ${cause(candidate)}.`;
-  return members.some((member) => member.pulse?.timer) ? "The member whose timer runs out first will stand." : "";
+  return members.some((member) => member.pulse?.timer)
+    ? "The member whose timer runs out first will ask for votes."
+    : "";
 }

@@ -1,6 +1,7 @@
 // The list of all members' events. Clicking an event shows the cluster at that time.
 
 import { clock } from "./words.js";
+import { explained } from "./glossary.js";
 import { eventWords } from "./picture.js";
 import { html, setClass, syncChildren } from "./dom.js";
 
@@ -118,9 +119,10 @@ function marked(event) {
   const words = eventWords(event);
   if (event.step === "elected") {
     const [elected] = words.split(",", 1);
-    return [html("em", {}, elected), words.slice(elected.length)];
+    return [html("em", {}, ...explained(elected, false)), words.slice(elected.length)];
   }
   const colon = words.indexOf(": ");
-  if (event.category !== "election" || colon < 0 || !words.includes("refused")) return [words];
-  return [words.slice(0, colon + 2), html("em", {}, words.slice(colon + 2))];
+  if (event.category !== "election" && !CHANGES.includes(event.category)) return [words]; // it may hold a user's key
+  if (event.category !== "election" || colon < 0 || !words.includes("refused")) return explained(words, false);
+  return [...explained(words.slice(0, colon + 2), false), html("em", {}, words.slice(colon + 2))];
 }

@@ -20,7 +20,6 @@ import { wayOf } from "./way.js";
  */
 
 const LEG_MS = 420;
-const HEARTBEAT_EVERY_MS = 1500;
 const HEARTBEAT_LEG_MS = 600;
 
 /** @param {Message} message */
@@ -65,6 +64,7 @@ export class Replay {
     this.#flights = [];
     this.#before.clear();
     this.#write = null;
+    this.#heartbeatAt = 0;
   }
 
   /**
@@ -72,8 +72,9 @@ export class Replay {
    * @param {Moment} moment
    * @param {History} history
    * @param {number} now
+   * @param {number} heartbeatEveryMs
    */
-  advance(moment, history, now) {
+  advance(moment, history, now, heartbeatEveryMs) {
     const entry = history.latest("written")?.entry;
     if (entry !== this.#lastEntry && this.#before.size && !this.#write)
       this.#write = { entry, begun: now, station: -1 };
@@ -87,7 +88,7 @@ export class Replay {
       if (grew && !this.#write && member.leader) this.#send(member.leader, member.name, "entry", now);
     }
     this.#before = new Map(moment.members.map((member) => [member.name, member]));
-    if (now - this.#heartbeatAt >= HEARTBEAT_EVERY_MS && !this.#write) this.#heartbeats(moment, now);
+    if (now - this.#heartbeatAt >= heartbeatEveryMs && !this.#write) this.#heartbeats(moment, now);
     this.#flights = this.#flights.filter((flight) => flight.arrives > now);
     return this.#flights.filter((flight) => flight.time <= now);
   }

@@ -3,29 +3,45 @@
 
 import { actionLine, scenarios as ofSource } from "./shell.js";
 import { hasHappened, isPossible, preparation } from "./preparation.js";
-import { html, setClass, setText } from "./dom.js";
+import { byId, html, setClass, setText } from "./dom.js";
+import { Introduction } from "./introduction.js";
+import { commandOf } from "./command.js";
+import { explained, setExplained } from "./glossary.js";
+import { openPanel } from "./panels.js";
 import { majorities } from "./majorities.js";
 import { now } from "./connection.js";
 import { scenarios } from "./scenarios.js";
+
+const INTRODUCTION = "introduction"; // its value in the list of scenarios
 
 export class Guide {
   since = 0; // when the scenario was chosen; the picture leaves out what happened before
   #typed = null; // the command that the user has to type, and what to call when it has had its effect
 
-  constructor(place, chooser, cluster, { carryOut, ask, changed }) {
-    Object.assign(this, { cluster, carryOut, ask, changed, chooser });
+  constructor(place, chooser, cluster, { carryOut, ask, changed, hasModules }) {
+    Object.assign(this, { place, cluster, carryOut, ask, changed, chooser, hasModules });
+    this.introduction = new Introduction(byId("introduction"), cluster, {
+      run: (actions, isWanted) => this.#carryOutAll(actions, isWanted),
+      clear: () => this.#clear(now()),
+      changed: () => this.#redraw(),
+      leave: () => {
+        chooser.value = 0;
+        chooser.onchange({});
+      },
+    });
     this.about = html("p", { class: "about" });
     this.list = html("ol", { class: "steps" });
     // A scenario starts with all members up, because its steps depend on which member is the leader.
     this.lacks = html("p");
+    this.count = html("span", { class: "note" });
     this.prepare = html("button", { type: "button", class: "do", onclick: () => this.#prepare() });
     this.prepareError = html("p", { class: "bad", role: "status" });
     this.repair = html("div", { class: "repair" }, this.lacks, this.prepare, this.prepareError);
-    const again = html("button", { type: "button", onclick: () => {
+    this.again = html("button", { type: "button", class: "quiet right", onclick: () => {
       this.#choose(this.scenario, now());
       bringIntoView(chooser);
     } }, "restart scenario");
-    place.replaceChildren(this.about, this.repair, this.list, html("div", { class: "buttons" }, again));
+    place.replaceChildren(this.about, this.repair, this.list, html("div", { class: "buttons" }, this.count, this.again));
     this.offer([]);
   }
 
@@ -35,22 +51,41 @@ export class Guide {
     this.ofModules = ofModules;
     const fitting = [...ofModules, ...scenarios, ...majorities, ...ofSource].filter((scenario) => isPossible(scenario, cluster));
     chooser.closest("section").hidden = !fitting.length;
-    chooser.replaceChildren(...fitting.map((scenario, index) => html("option", { value: index }, scenario.title)));
-    chooser.onchange = () => this.#choose(fitting[chooser.value], now());
+    const { isPossible: hasIntroduction, isNew, place } = this.introduction;
+    chooser.replaceChildren(...(hasIntroduction ? [html("option", { value: INTRODUCTION }, "Introduction from zero")] : []),
+      ...fitting.map((scenario, index) => html("option", { value: index }, scenario.title)));
+    // A run that has gone back keeps its later actions only as long as the page makes no new one.
+    chooser.onchange = ({ detail }) => this.#choose(fitting[chooser.value], now(), detail === "gone back");
     if ((this.known || this.since) && fitting.includes(this.scenario)) chooser.value = fitting.indexOf(this.scenario);
-    else if (fitting.length) this.#choose(fitting[0], 0);
+    else if (hasIntroduction && (!place.hidden || (isNew && !this.hasModules))) {
+      if (place.hidden) this.#choose(undefined, 0);
+    } else if (fitting.length) {
+      chooser.value = 0;
+      this.#choose(fitting[0], 0);
+    }
   }
 
-  #choose(scenario, since) {
+  // Without a scenario, it shows the introduction.
+  #choose(scenario, since, hasGoneBack = false) {
     Object.assign(this, { scenario, since });
     this.known = null; // the scenario's state; created when its first step is run
-    this.#typed?.settle(false);
-    this.steps = scenario.steps.map((step, index) => new StepView(step, index + 1, () => this.#run(index)));
-    setText(this.about, scenario.about);
+    this.steps = (scenario?.steps ?? []).map((step, index) => new StepView(step, index + 1, () => this.#run(index)));
+    if (!hasGoneBack) this.ask.endScenario();
+    if (since) this.#clear(since);
+    this.place.hidden = !scenario;
+    if (!scenario) return this.introduction.open();
+    this.introduction.close();
+    setExplained(this.about, scenario.about);
     setText(this.prepareError, "");
     this.list.replaceChildren(...this.steps.map((step) => step.root));
-    if (since) this.ask.answers.replaceChildren();
     this.#redraw();
+  }
+
+  #clear(since) {
+    this.since = since;
+    this.#typed?.settle(false);
+    this.ask.answers.replaceChildren();
+    setText(byId("result"), "");
   }
 
   #redraw() {
@@ -67,8 +102,11 @@ export class Guide {
 
   update(present, history, usable) {
     Object.assign(this, { present, history, usable });
-    if (!this.scenario) return;
     if (this.#typed && hasHappened(this.#typed.action, present)) this.#typed.settle(true);
+    if (!this.introduction.place.hidden) this.introduction.update(present, usable, this.#typed?.action);
+    if (!this.scenario) return;
+    this.again.hidden = !this.known;
+    setText(this.count, `${this.steps.filter((step) => step.state === "seen").length} of ${this.steps.length} steps done`);
     const lacking = this.known ? null : this.#lacking();
     this.repair.hidden = !lacking && !this.preparing;
     this.list.hidden = !this.repair.hidden;
@@ -110,6 +148,7 @@ export class Guide {
     this.known ??= this.#assignRoles();
     const { known } = this;
     const step = this.steps[index];
+    openPanel(step.step.shows);
     known.answer = undefined;
     known.doneAt = now();
     let actions = step.left ?? step.step.run(this.#allKnown());
@@ -179,8 +218,8 @@ class StepView {
       html("div", { class: "more" },
         this.lines,
         html("p", {}, html("b", {}, "Expected: "), this.expected),
-        step.why ? html("p", {}, html("b", {}, "Why: "), step.why) : null,
-        this.seen));
+        this.seen,
+        step.why ? html("p", { class: "why" }, html("b", {}, "Why: "), ...explained(step.why)) : null));
   }
 
   // A step has failed if a command was refused, or if a put or get has not had the expected answer.
@@ -203,7 +242,7 @@ class StepView {
     const { step, state } = this;
     if (state === "to do") {
       setText(this.say, step.say(known));
-      setText(this.expected, typeof step.expect === "function" ? step.expect(known) : step.expect);
+      setExplained(this.expected, typeof step.expect === "function" ? step.expect(known) : step.expect);
       this.#drawLines(step.run(known), known, cluster);
     }
     const waiting = typed ? `… waiting for you to type: ${actionLine(typed, known.now, cluster)}` : "";
@@ -217,6 +256,6 @@ class StepView {
   #drawLines(actions, known, cluster) {
     const lines = actions.map((what) => what.line ?? actionLine(what, known.now, cluster)).filter(Boolean);
     if (this.lines.textContent === lines.join("")) return;
-    this.lines.replaceChildren(...lines.map((line) => html("code", {}, line)));
+    this.lines.replaceChildren(...lines.map(commandOf));
   }
 }

@@ -25,7 +25,7 @@ const minorityAndMajority = (c) => sides(c, Math.floor((c.all.length - 1) / 2));
 const majorityLeads = (moment, c) => minorityAndMajority(c)[1].includes(moment.leader?.name ?? "") && leads(moment);
 
 /** @type {(moment: Moment) => string | false} */
-function logsAgree(moment) {
+export function logsAgree(moment) {
   const ends = moment.members.map(({ log }) => log && log.commit === log.last && log.entries.at(-1));
   const [end] = ends;
   if (!end || !everybodyFollows(moment)) return false;
@@ -43,6 +43,7 @@ const grownTo = (total) => (moment) =>
 const WRITE_FIRST = {
   say: () => "Write a key while all members are connected.",
   run: () => [put("colour", "blue")],
+  shows: "logs",
   expect: "OK, and one more entry in every log.",
   seen: acknowledged,
 };

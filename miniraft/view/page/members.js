@@ -2,6 +2,8 @@
 
 import { NOTE, commandLines, processWords } from "./shell.js";
 import { byId, html, setClass, setText, syncChildren } from "./dom.js";
+import { definitionOf } from "./glossary.js";
+import { setCommand } from "./command.js";
 import { lineOfSource, offers } from "./preparation.js";
 import { roleWords, size, termClass } from "./words.js";
 
@@ -62,7 +64,9 @@ export class Members {
     const commands = this.commands.filter(([command]) => member && possible(command, member, this.moment));
     if (!this.live || !commands.length) return;
     const menu = byId("menu");
-    menu.replaceChildren(html("b", {}, name), ...commands.map((command) => this.#button(command, name)));
+    const role = member.status === "running" ? member.role : "";
+    menu.replaceChildren(html("b", {}, role ? `${name}, ${role}` : name), html("p", { class: "note" }, definitionOf(role)),
+      ...commands.map((command) => this.#button(command, name)));
     menu.onclick = () => menu.hidePopover();
     menu.showPopover();
     menu.style.left = `${Math.max(4, Math.min(x, innerWidth - menu.offsetWidth - 4))}px`;
@@ -94,17 +98,17 @@ export class Members {
     if (!command || !member) return;
     const lines = this.cluster.can.includes(command) ? commandLines(command, member, this.cluster)
       : [lineOfSource(this.cluster, command, name), ""];
-    [...this.lines.children].forEach((line, index) => setText(line, lines[index]));
+    [...this.lines.children].forEach((line, index) => setCommand(line, lines[index]));
   }
 }
 
 class Card {
   constructor(name, buttons, more) {
     this.badge = html("span", { class: "badge" });
-    this.term = html("span", { class: "term" });
+    this.term = html("span", { class: "term", "data-word": "Term" });
     this.pid = html("span", { class: "pid" });
     this.values = FACTS.map(() => html("dd"));
-    this.facts = html("dl", {}, ...FACTS.map(([label], index) => html("div", {}, html("dt", {}, label), this.values[index])));
+    this.facts = html("dl", {}, ...FACTS.map(([label], index) => html("div", {}, html("dt", { "data-word": label === "revision" && "Revision" }, label), this.values[index])));
     this.buttons = buttons;
     this.more = more;
     this.root = html("article", { "aria-label": name, "data-member": name },
@@ -118,6 +122,7 @@ class Card {
     const { status, report, answers } = member;
     setClass(this.root, `member ${termClass(member.term)} ${status === "running" ? member.role || "starting" : status}`);
     setText(this.badge, (member.role === "leader" && status === "running" ? "★ " : "") + roleWords(member));
+    this.badge.dataset.word = status === "running" ? member.role : "";
     setText(this.term, member.term ? `term ${member.term}` : "");
     setText(this.pid, processWords(member));
     FACTS.forEach(([, value], index) => setText(this.values[index], report ? String(value(report)) : "–"));

@@ -8,11 +8,6 @@ export class Messages {
   /** @type {Map<Message["id"], Message>} */
   #byId = new Map();
 
-  /** Whether the source reports messages. */
-  get known() {
-    return this.#byId.size > 0;
-  }
-
   /** @param {Message} message replaces an earlier one with its id */
   add(message) {
     this.#byId.set(message.id, message);

@@ -27,7 +27,7 @@ export async function mountModules(urls, place, page) {
   const scenarios = [];
   for (const url of urls) {
     const element = place.appendChild(document.createElement("section"));
-    element.className = "panel module";
+    element.className = "card module";
     try {
       /** @type {Module} */
       const module = (await import(url)).default;

@@ -20,10 +20,14 @@ import { termClass } from "./words.js";
  * @property {number} time
  * @property {boolean} live
  * @property {number} since nothing earlier is shown
+ * @property {boolean} slowed the source reports its messages, and is slow enough to follow them
  */
 
 const FRAME_MS = 33;
 const REST_MS = 250;
+// Drawing heartbeats is most of what an idle page costs, so they get rare while nobody uses it.
+const HEARTBEAT_EVERY_MS = { used: 2000, idle: 12_000 };
+const IDLE_AFTER_MS = 10_000;
 const HELD_AT = 0.35; // where a message waits that the playground holds; it has no time of arrival
 const LOST_AT = 0.5; // the part of its way that a lost message travels
 /** @type {Record<string, string>} */
@@ -40,6 +44,7 @@ export class Motion {
   #timer = 0;
   #drawnTime = 0;
   #inSight = true;
+  #usedAt = performance.now();
 
   /**
    * @param {SVGSVGElement} layer
@@ -53,26 +58,31 @@ export class Motion {
     new IntersectionObserver((changes) => {
       this.#inSight = changes.at(-1)?.isIntersecting ?? true;
     }).observe(layer);
+    for (const type of ["pointermove", "pointerdown", "keydown"]) {
+      document.addEventListener(type, () => {
+        this.#usedAt = performance.now();
+      });
+    }
   }
 
   /** Draws now, and from then on as often as needed. */
   draw() {
     clearTimeout(this.#timer);
-    const { history, places, time, live, since } = this.scene();
+    const { history, places, time, live, since, slowed } = this.scene();
     const moment = history.at(live ? Infinity : time);
     const animated = live && this.#inSight && !document.hidden && !reducedMotion.matches;
-    const replayed = animated && !history.messages.known;
+    const replayed = animated && !slowed;
     if (!replayed) this.#replay.reset();
-    const flights = replayed
-      ? this.#replay.advance(moment, history, time)
-      : history.messages.underWay(time).map(flightOf);
+    const everyMs = HEARTBEAT_EVERY_MS[performance.now() - this.#usedAt < IDLE_AFTER_MS ? "used" : "idle"];
+    const reported = slowed ? history.messages.underWay(time).map(flightOf) : [];
+    const flights = replayed ? this.#replay.advance(moment, history, time, everyMs) : reported;
     this.#flights = new Map(flights.map((flight) => [flight.id, flight]));
 
     /** @type {Map<string, SVGElement>} */
     const parts = new Map();
     let moves = flights.length > 0 || this.#replay.station < Infinity;
     for (const member of moment.members) {
-      const [place, timer] = [places.get(member.name), timerOf(member, history, time)];
+      const [place, timer] = [places.get(member.name), timerOf(member, history, time, slowed)];
       if (!place || !timer) continue;
       const id = `timer ${member.name}`;
       parts.set(id, this.#arc(id, member, place, timer.remainingMs / history.longestTimerMs, timer.runsDown));

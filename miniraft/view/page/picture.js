@@ -130,7 +130,7 @@ function voteArrow(vote, places) {
       "marker-end": `url(#head-${kind})`,
     }),
     svg("rect", { class: `tag ${kind}`, x: tag.x - width / 2, y: tag.y - 10, width, height: 20, rx: 10 }),
-    svg("text", { class: `tag ${kind}`, x: tag.x, y: tag.y + 4.5 }, words),
+    svg("text", { class: `tag ${kind}`, x: tag.x, y: tag.y + 4.5, "data-word": name }, words),
   );
 }
 
@@ -142,14 +142,15 @@ function node(member, place, moment) {
   const what = status === "running" ? role || "starting" : status;
   const sign = SIGNS[status] ?? SIGNS[role];
   const silent = status === "running" && role && !member.answers;
-  const words = silent ? "no answer" : `${sign ? `${sign} ` : ""}${roleWords(member)}`;
+  const words = silent ? "no answer" : what === "pre-candidate" ? "seeks votes" : `${sign ? `${sign} ` : ""}${roleWords(member)}`;
+  const glossary = { role: status === "running" && role, term: "Term" };
   const name = member.name.length > 16 ? `${member.name.slice(0, 7)}…${member.name.slice(-8)}` : member.name;
   const below = !member.term ? "" : status === "paused" && role === "leader" ? `led term ${member.term}` : `term ${member.term}`;
   // The size of the letters makes a text fit into the node.
-  const text = (kind, line, height, most, room) => svg("text", { class: kind, y: size * height,
+  const text = (kind, line, height, most, room) => svg("text", { class: kind, y: size * height, "data-word": glossary[kind],
     "font-size": Math.min(most, (size * room) / Math.max(1, line.length)).toFixed(1) }, line);
   return svg("g", { class: `node ${what} ${termClass(member.term)}`, transform: `translate(${x} ${y})`, "data-node": member.name },
-    svg("title", {}, member.name),
+    name === member.name ? null : svg("title", {}, member.name),
     what === "leader" ? svg("circle", { class: "halo", r: size + 7 }) : null,
     member.votes ? svg("circle", { class: "body", r: size })
       : svg("rect", { class: "body", x: -0.88 * size, y: -0.88 * size, width: 1.76 * size, height: 1.76 * size, rx: 0.5 * size }),

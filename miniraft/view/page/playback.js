@@ -43,6 +43,8 @@ export class Playback {
   }
 
   goTo(time) {
+    // The playground has no second kind of past: it takes its run back instead.
+    if (!document.dispatchEvent(new CustomEvent("miniraft:moment", { detail: time, cancelable: true }))) return;
     this.#stop();
     this.#show(time);
   }

@@ -28,7 +28,7 @@ export function hasHappened({ command, member }, { members }) {
   return answers === (command === "restart" || command === "resume");
 }
 
-/** @type {(scenario: Scenario, cluster: Cluster) => boolean} */
+/** @type {(scenario: Pick<Scenario, "uses" | "hurried">, cluster: Cluster) => boolean} */
 export const isPossible = ({ uses = [], hurried }, cluster) =>
   uses.every((command) => (hurried ? cluster.can.includes(command) : offers(cluster, command)));
 
@@ -39,8 +39,14 @@ function start({ name, status, state }) {
 }
 
 /**
+ * Returns what heals the network and starts every member.
+ * @type {(moment: Moment) => Action[]}
+ */
+export const repairs = ({ members, cuts }) => [...(cuts.links.length ? [HEAL] : []), ...members.flatMap(start)];
+
+/**
  * Returns what is missing for a scenario, and the next actions towards it; null if it can start.
- * @param {Scenario} scenario
+ * @param {Pick<Scenario, "needs" | "size">} scenario
  * @param {Moment} moment
  * @param {Cluster} cluster
  * @returns {{words: string, label: string, actions: Action[]} | null}
@@ -50,12 +56,12 @@ export function preparation({ needs, size }, moment, cluster) {
   const wanted = size ?? Math.max(needs, members.length);
   const more = wanted - members.length;
   const starts = members.flatMap(start);
-  const repairs = [...(cuts.links.length ? [HEAL] : []), ...starts];
-  const settled = !repairs.length && leader && members.every((one) => one.answers && one.leader === leader.name);
+  const first = repairs(moment);
+  const settled = !first.length && leader && members.every((one) => one.answers && one.leader === leader.name);
   if (!more) {
     const label = cuts.links.length ? `heal${starts.length ? " and start all" : ""}` : "start all members";
     const words = "This needs all members to be up and connected, and a leader.";
-    return settled ? null : { words, label, actions: repairs };
+    return settled ? null : { words, label, actions: first };
   }
   const words = `This needs ${wanted} member${wanted > 1 ? "s" : ""}, and the cluster has ${members.length}.`;
   if (!cluster.can.includes(more > 0 ? "add" : "remove")) {
@@ -67,5 +73,5 @@ export function preparation({ needs, size }, moment, cluster) {
   const changes = Array.from({ length: Math.abs(more) }, (_, index) =>
     more > 0 ? { command: "add", member: "" } : { command: "remove", member: leaving.at(-1 - index) },
   );
-  return { words, label, actions: [...repairs, ...changes] };
+  return { words, label, actions: [...first, ...changes] };
 }

@@ -56,7 +56,10 @@ function ringOrder(names, sides) {
 export function layOut(names, sides, width, height) {
   const order = ringOrder(names, sides);
   const count = order.length;
-  const size = Math.min(70, Math.min(width, height) * (count <= 3 ? 0.128 : count <= 5 ? 0.098 : 0.58 / count));
+  const size = Math.min(
+    70,
+    Math.min(width, height) * (count <= 3 ? 0.128 : count <= 5 ? 0.188 - 0.018 * count : 0.58 / count),
+  );
   const first = -Math.PI / 2 - (count % 2 ? 0 : Math.PI / count);
   const ring = order.map((_, index) => {
     const angle = first + (2 * Math.PI * index) / count;

@@ -44,6 +44,7 @@ export const scenarios = [
       {
         say: () => "Write once a second, to measure the outage.",
         run: (c) => (c.writer.on ? [write(false), write(true)] : [write(true)]), // resets the counts
+        shows: "timeline",
         expect: "A green dot in the timeline every second.",
         seen: (_moment, c) => c.written > 1 && `${c.written} writes acknowledged`,
       },
@@ -65,7 +66,8 @@ export const scenarios = [
       {
         say: () => "Stop writing and compare the counts.",
         run: () => [write(false)],
-        expect: "Step back through the election on the timeline: the events show who voted for whom.",
+        shows: "events",
+        expect: "The events show who voted for whom. Click one to see that moment again.",
         seen: (_moment, { writer }) => !writer.on && `${writer.acknowledged} writes acknowledged, ${writer.refused} refused`,
       },
     ],
@@ -171,6 +173,7 @@ export const scenarios = [
       {
         say: (c) => `Pause ${list(c.others)}, and immediately write through the leader, ${c.leader}.`,
         run: (c) => [...c.others.map(pause), put("colour", "lost", c.leader)],
+        shows: "logs",
         expect: "No OK. The entry is in one log only, with a dashed border: not committed.",
         why: "A timeout does not mean failure: if the others had resumed in time, the write would have been committed.",
         tooLate: "The leader had stepped down before the write reached it.",
@@ -198,6 +201,7 @@ export const scenarios = [
       {
         say: (c) => `Start ${c.leader} again.`,
         run: (c) => [restart(c.leader)],
+        shows: "events",
         expect: "The events show that it dropped an uncommitted entry, which conflicted with the leader's log.",
         why: "If logs differ, the leader's log is right. Only uncommitted entries can differ.",
         seen: (_moment, c) => c.events.find((event) => event.time > c.begun && event.text.startsWith("dropped entries"))?.text,

@@ -31,16 +31,11 @@ function networkLine({ post, body }, cluster) {
 }
 
 // Returns the shell command for an action of a scenario.
-export function actionLine(what, moment, cluster) {
+export function actionLine(what, _moment, cluster) {
   if (what.operation) return etcdctlLine(what, cluster);
   if (what.post) return networkLine(what, cluster);
-  if (!what.command) {
-    return what.write ? "while sleep 1; do etcdctl-py put counter $((n+=1)); done" : "Ctrl-C";
-  }
-  const member = moment.members.find((each) => each.name === what.member);
-  const plain = what.command === "restart" || !cluster.can.includes(what.command) ? null : plainLine(what.command, member, cluster);
-  const line = clusterLine(what.command, what.member, cluster);
-  return plain ? `${plain}   # or ${line}` : line;
+  if (!what.command) return what.write ? `while sleep 1; do ${cluster.etcdctl} put counter $((n+=1)); done` : "";
+  return clusterLine(what.command, what.member, cluster);
 }
 
 export const processWords = (member) => (member.pid ? `pid ${member.pid}` : "");

@@ -174,7 +174,7 @@ export class Timeline {
         : svg("g", { class: `request refused ${kind}` }, title, svg("path", { d: `M${x - 4} ${y + 30}l8 8m0-8-8 8` }));
     });
     return svg("g", { class: "lane" },
-      svg("text", { class: "label small", x: 4, y: y + 25 }, "acked"),
+      svg("text", { class: "label small", x: 4, y: y + 25 }, "OK"),
       svg("text", { class: "label small", x: 4, y: y + 38 }, "refused"),
       ...dots);
   }
@@ -240,8 +240,8 @@ export class Timeline {
 
 function bandWords(band) {
   if (band.status === "down" || band.status === "unknown") return "";
-  if (band.status === "paused") return `❚❚ paused T${band.term}`;
-  const term = band.term ? `T${band.term}` : "starting";
+  if (band.status === "paused") return `❚❚ paused`;
+  const term = band.term ? `term ${band.term}` : "starting";
   return band.role === "leader" ? `★ ${term}` : term;
 }
 

@@ -134,6 +134,7 @@
  * @property {string} [tooLate] for a step whose last action, a put, races the cluster: what to say if it loses
  * @property {boolean} [again] whether it may be repeated until its result is seen
  * @property {string} [why]
+ * @property {string} [shows] the panel that opens when it is run
  * @property {(moment: Moment, known: Known) => string | false | null | undefined} [seen] a text, once it has happened
  */
 

@@ -1,6 +1,7 @@
 // The way of a write, as the members' logs show it: who received it, who appended it, who has it, and its answer.
 
 import { html } from "./dom.js";
+import { explained } from "./glossary.js";
 
 /** @import { History } from "./history.js" */
 /** @import { Entry, Member, Moment } from "./types.js" */
@@ -80,7 +81,7 @@ export class WayLine {
     if (state === this.#drawn) return;
     this.#drawn = state;
     const items = parts.map(([words, passed], index) =>
-      html("li", { class: index > reached ? "ahead" : passed ? "passed" : "stuck" }, words),
+      html("li", { class: index > reached ? "ahead" : passed ? "passed" : "stuck" }, ...explained(words, false)),
     );
     this.place.replaceChildren(...(way ? [html("code", { title }, title), html("ol", {}, ...items)] : []));
   }

@@ -1,0 +1,46 @@
+// The panels that open when they are wanted, and what the browser remembers between visits.
+
+/** @type {(name: string) => string | null} */
+export function recall(name) {
+  try {
+    return localStorage.getItem(`miniraft ${name}`);
+  } catch {
+    return null; // the user has forbidden storage
+  }
+}
+
+/** @type {(name: string, value: string) => void} */
+export function remember(name, value) {
+  try {
+    localStorage.setItem(`miniraft ${name}`, value);
+  } catch {
+    // The page works without.
+  }
+}
+
+/** @type {(name: string) => HTMLDetailsElement} */
+const panel = (name) => /** @type {HTMLDetailsElement} */ (document.querySelector(`details.panel.${name}`));
+
+/** @type {(name: string) => boolean} */
+export const isOpen = (name) => panel(name).open;
+
+/**
+ * Opens the panel that a step speaks of. Only the user's own choice is remembered.
+ * @param {string} [name]
+ */
+export function openPanel(name) {
+  if (name) panel(name).open = true;
+}
+
+/**
+ * Opens the panels that the user left open.
+ * @param {() => void} changed
+ */
+export function restorePanels(changed) {
+  for (const name of ["logs", "timeline", "members", "events"]) {
+    const details = panel(name);
+    details.open = recall(name) === "open";
+    details.addEventListener("toggle", changed);
+    details.firstElementChild?.addEventListener("click", () => remember(name, details.open ? "closed" : "open"));
+  }
+}
