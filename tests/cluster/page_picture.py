@@ -21,7 +21,7 @@ def take(page, url):
     for index in range(4):  # all but the healing
         run_step(page, index)
     page.locator("#way .passed", has_text="answers").wait_for()
-    page.screenshot(path=FILE)
+    page.screenshot(path=FILE, clip={"x": 0, "y": 0, "width": 1400, "height": 890})
 
 
 def main():
