@@ -82,7 +82,9 @@ async def test_one_member_grows_to_three_which_survive_a_stop_and_a_restore(tmp_
         await told(supervisor, "write", 'n1 put "a\\u202eb"')
         done = await asyncio.to_thread(ask, folder, "add", "", steps.append)
         assert done["message"].startswith("n2 is a voter: alive 2/2, quorum 2")
-        assert [step.split()[:3] for step in steps if step[0] != "#"] == [
+        assert [
+            step.split()[:3] for step in steps if not step.startswith(("waiting ", "the endpoints "))
+        ] == [
             ["etcdctl-py", "member", "add"],
             ["miniraft", "--name=n2", f"--data-dir={folder / 'n2'}"],
             ["etcdctl-py", "member", "promote"],
