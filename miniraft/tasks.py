@@ -222,6 +222,7 @@ async def gather(*coroutines: Coroutine[Future[Any], None, Result]) -> list[Any]
         try:
             await all_done
         finally:
+            all_done.remove_callback()  # a coroutine that is being closed must not be resumed
             for task in tasks:
                 task.cancel()
     return outcomes

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 MAX_LEAVE_MS = 45_000  # a pod has 60 s to stop
 _BUSY_MS, _IDLE_MS = 200, 1_000  # between two looks
 _BUSY_FOR_MS = 10_000  # after a start or a change
+_ABSENT_MS = 30_000  # until a learner that does not answer loses its turn
 _RETRY_MS = 5_000  # before a member that was turned away runs again
 _SIZE_WAIT_MS = 5_000  # for the size of the StatefulSet, after a signal
 _QUIET_MS, _REPEAT_MS = 10_000, 300_000  # until a wait is a warning, and between two equal warnings
@@ -63,6 +64,7 @@ class Healer:
         self._may_found = may_found
         self._may_be_listed = True
         self._with_data: dict[str, tuple[str, ...]] = {}  # no cluster is founded until these are empty too
+        self._silent_since_ms: dict[int, int] = {}  # by member id, while this member leads
         self._waiting = ("", 0)  # for what, and when to warn of it
 
     # A start ----------------------------------------------------------------------------------
@@ -123,6 +125,8 @@ class Healer:
         while True:
             committed = raft.committed
             await around.sleep(_BUSY_MS if around.now_ms() < busy_until_ms else _IDLE_MS)
+            if not service.leads:
+                self._silent_since_ms.clear()
             if service.leads:
                 if await self._lead(service, committed):
                     busy_until_ms = around.now_ms() + _BUSY_FOR_MS
@@ -152,7 +156,9 @@ class Healer:
             for view in member.raft.progress()
             if is_connected(view.member_id) and view.match >= committed
         }.difference(member.raft.barriers) | {member.member_id}
-        now = Situation(member.member_id, members, active, sightings, member.config.max_learners)
+        heard = {*present, *sightings}
+        absent = self._absent([listed.id for listed in members if wanted.name_of(listed) not in heard])
+        now = Situation(member.member_id, members, active, sightings, member.config.max_learners, absent)
         step = healing.next_step(wanted, now)
         if step.change is Change.NONE:
             self._report(step.reason and f"{step.name}: {step.reason}")
@@ -166,6 +172,12 @@ class Healer:
             self._around.log("info", f"self-heal: {deed} has failed, and is tried again", error=error.message)
             await self._around.sleep(_IDLE_MS)
         return True
+
+    def _absent(self, silent: Sequence[int]) -> list[int]:
+        """Returns those of the members that are silent now which have been so for long."""
+        now_ms = self._around.now_ms()
+        self._silent_since_ms = {one: self._silent_since_ms.get(one, now_ms) for one in silent}
+        return [one for one, since_ms in self._silent_since_ms.items() if now_ms >= since_ms + _ABSENT_MS]
 
     async def _is_disowned(self, service: Service) -> bool:
         """For a member without a leader, whose own list may have none of the present members."""

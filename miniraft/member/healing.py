@@ -250,6 +250,7 @@ class Situation(NamedTuple):
     active: Collection[int]  # the members that are connected, count, and keep up with the log
     sightings: Sightings
     max_learners: int = 1
+    absent: Collection[int] = ()  # the members that have neither been connected nor answered for long
 
 
 def next_step(wanted: Wanted, now: Situation) -> Step:
@@ -305,8 +306,7 @@ def _additions(wanted: Wanted, now: Situation) -> Iterable[Step]:
             yield Step(Change.ADD, name, reason="it is wanted, and its data directory is empty")
             continue
         for learner in learners:
-            other = wanted.name_of(learner)
-            if other and other not in now.sightings and learner.id not in now.active:
+            if learner.id in now.absent and wanted.name_of(learner):
                 yield _removal(learner, now, f"this learner does not answer, and {name} waits for its turn")
         if not any(map(wanted.name_of, learners)):
             reason = "--max-learners leaves no room for it: promote or remove the other learners"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -53,7 +54,7 @@ class SelfHeal(Surroundings):
         self._config = config
         self._work = Background()
         self._is_disowned = False
-        self._warn_at: dict[str, float] = {}  # by subject, while it fails
+        self._failures: dict[str, tuple[float, float]] = {}  # by subject: the last one, and when to warn
 
     # For the server ---------------------------------------------------------------------------
     def configure(self, config: ServerConfig, tls: TlsOptions) -> ServerConfig:
@@ -102,6 +103,8 @@ class SelfHeal(Surroundings):
         is_new = recognition.is_turned_away and not recognition.directory.is_established
         is_removed = reason == REMOVED or node.is_reported_removed or self._is_disowned
         self.healer.was_turned_away = is_removed or is_new
+        if self.healer.was_turned_away:
+            log.event("info", "self-heal: no command is needed; the member joins anew if it is wanted")
         return self.healer.was_turned_away
 
     # Surroundings -----------------------------------------------------------------------------
@@ -131,7 +134,6 @@ class SelfHeal(Surroundings):
         except UnknownSizeError as error:
             self._warn(f"cannot read the size of StatefulSet {config.statefulset}", str(error), 0)
             return None
-        self._warn_at.pop(f"cannot read the size of StatefulSet {config.statefulset}", None)
         return self._pods(*size)
 
     def _pods(self, replicas: int, running: int = 0) -> Wanted:
@@ -139,7 +141,7 @@ class SelfHeal(Surroundings):
         return pods(config.statefulset, (config.name, config.initial_advertise_peer_urls), replicas, running)
 
     async def _look_at(self, name: str, urls: Sequence[str]) -> Sighting | None:
-        subject, problem = f"no answer from {name}", ""
+        problem = ""
         for url in urls:
             try:
                 async with asyncio.timeout(_LOOK_SECONDS):
@@ -150,7 +152,6 @@ class SelfHeal(Surroundings):
             if answer.member_name not in (name, ""):  # DNS may still have an address that was given away
                 problem = f"{answer.member_name[:100]} answers at {url}"
                 continue
-            self._warn_at.pop(subject, None)
             if not answer.bootstrapped:
                 return Sighting(answer.is_empty)
             return Sighting(
@@ -160,11 +161,15 @@ class SelfHeal(Surroundings):
                 applied_index=answer.applied_index,
                 members=introductions.members_in(answer),
             )
-        self._warn(subject, problem, _PATIENCE_SECONDS)
+        self._warn(f"no answer from {name}", problem, _PATIENCE_SECONDS)
         return None
 
     def _warn(self, subject: str, error: str, patience_seconds: float) -> None:
         now = time.monotonic()
-        if now >= self._warn_at.setdefault(subject, now + patience_seconds):
-            self._warn_at[subject] = now + _REPEAT_SECONDS
+        failed_at, warn_at = self._failures.get(subject, (-math.inf, 0.0))
+        if now - failed_at > _PATIENCE_SECONDS:  # it has worked in between
+            warn_at = now + patience_seconds
+        if now >= warn_at:
+            warn_at = now + _REPEAT_SECONDS
             log.event("warn", f"self-heal: {subject}", error=error)
+        self._failures[subject] = (now, warn_at)

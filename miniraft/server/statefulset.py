@@ -62,10 +62,9 @@ def read_size(name: str, account: Path) -> Size:
     if status == http.client.NOT_FOUND:
         return Size(0)
     if status != http.client.OK:
-        raise UnknownSizeError(
-            f"the API server answers GET {path} with {status}: the pod's service account needs a Role that "
-            "allows get on this StatefulSet"
-        )
+        is_refused = status in (http.client.UNAUTHORIZED, http.client.FORBIDDEN)
+        fix = ": the pod's service account needs a Role that allows get on this StatefulSet" * is_refused
+        raise UnknownSizeError(f"the API server answers GET {path} with {status}{fix}")
     return size_in(body)
 
 

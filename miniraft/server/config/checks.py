@@ -353,7 +353,7 @@ def _check_self_heal(config: ServerConfig) -> None:
             "omit --discovery-...; for --self-heal, list the members in --initial-cluster",
         )
     if not config.statefulset:
-        _check_listed(config)
+        _initial_members(config)
         return
     if config.initial_cluster:
         raise ConfigError("--statefulset says who the members are", "omit --initial-cluster")
@@ -403,26 +403,25 @@ def _check_discovery(config: ServerConfig) -> None:
         )
 
 
-def _check_listed(config: ServerConfig) -> dict[str, tuple[str, ...]]:
+def _initial_members(config: ServerConfig) -> dict[str, tuple[str, ...]]:
     try:
-        members = config.initial_members
+        return config.initial_members
     except ValueError as error:
         raise ConfigError(
             f"error setting up initial cluster: {error}",
             "write --initial-cluster=n1=https://10.0.0.1:2380,n2=https://10.0.0.2:2380",
         ) from None
+
+
+def check_own_entry(config: ServerConfig) -> dict[str, tuple[str, ...]]:
+    """Returns the members of a new cluster. Raises ConfigError if this one is missing or has other URLs."""
+    members = _initial_members(config)
     if config.name not in members:
         raise ConfigError(
             f'couldn\'t find local name "{config.name}" in the initial cluster configuration',
             f"write --name as one of {', '.join(members)}, "
             f"or add {config.name}=PEER-URL to --initial-cluster",
         )
-    return members
-
-
-def check_own_entry(config: ServerConfig) -> dict[str, tuple[str, ...]]:
-    """Returns the members of a new cluster. Raises ConfigError if this one is missing or has other URLs."""
-    members = _check_listed(config)
     written, advertised = set(members[config.name]), set(config.initial_advertise_peer_urls)
     if config.initial_cluster_state == "existing":
         return members  # as in etcd: the running cluster has the URLs already
