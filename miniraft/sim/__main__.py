@@ -30,10 +30,15 @@ def main(arguments: list[str] | None = None) -> int:
         "--operators", type=int, help="clients that change the membership, 0 to 9 (default: random)"
     )
     parser.add_argument("--watches", type=int, help="number of watch clients, 0 to 100 (default: random)")
+    parser.add_argument(
+        "--self-heal",
+        action="store_true",
+        help="run pods with --self-heal, which are scaled and lose volumes",
+    )
     parser.add_argument("--trace", action="store_true", help="print every event")
     parsed = parser.parse_args(arguments)
     safety_ms = None if parsed.seconds is None else parsed.seconds * 1000
-    overrides = Overrides(parsed.nodes, safety_ms, parsed.operators, parsed.watches)
+    overrides = Overrides(parsed.nodes, safety_ms, parsed.operators, parsed.watches, parsed.self_heal or None)
     try:
         draw_options(parsed.seed, overrides)
     except ValueError as error:

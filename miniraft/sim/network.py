@@ -84,8 +84,12 @@ class Network:
 
     def reach(self, sender: int, receiver: int, urls: Urls) -> SimServer | None:
         """Returns the receiver's server if it listens at one of the URLs and the link works both ways."""
-        is_cut = (sender, receiver) in self._cut or (receiver, sender) in self._cut
-        return self._servers[receiver] if not is_cut and self._is_listening(receiver, urls) else None
+        is_reached = not self.is_cut(sender, receiver) and self._is_listening(receiver, urls)
+        return self._servers[receiver] if is_reached else None
+
+    def is_cut(self, one: int, other: int) -> bool:
+        """Whether the link between two members is cut in either direction."""
+        return (one, other) in self._cut or (other, one) in self._cut
 
     def cut(self, links: Iterable[tuple[int, int]]) -> None:
         """Cuts (sender, receiver) links. Messages in flight are lost, too."""
@@ -273,6 +277,9 @@ class Connections:
         is_heard = is_listed or self._member.recognition.may_be_expected
         verdict = self._member.recognition.meet(peer, is_listed=is_listed)
         if verdict is not None and verdict.must_stop and verdict.difference is not Difference.REMOVED:
+            if server.may_be_turned_away:
+                self._process.later(0, partial(server.exit_removed, verdict.text))
+                return False
             is_outweighed = peer.has_leader or not self._member.recognition.directory.is_established
             if not server.is_stand_in and not (other._server.is_stand_in and is_outweighed):
                 raise Violation(f"{server.name} is turned away by {other._server.name}: {verdict.text}")

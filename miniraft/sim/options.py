@@ -61,7 +61,13 @@ class Options:
     learner_share: float = 0.5  # of added members
     strict_share: float = 0.5  # members that run with --strict-reconfig-check
     accept_removed_peers: bool = False  # messages from removed members reach Raft
+    self_heal: bool = False  # the servers are `nodes` pods: see `statefulset.py`
+    statefulset: bool = False  # and read their number, which changes
     # Faults
+    lost_volume_rate: float = 0.0  # these four need `self_heal`
+    pod_restart_rate: float = 0.0
+    scale_rate: float = 0.0
+    api_outage_rate: float = 0.0
     crash_rate: float = 0.15
     all_crash_rate: float = 0.02
     stop_rate: float = 0.05
@@ -115,6 +121,7 @@ class Overrides(NamedTuple):
     safety_ms: int | None = None
     operators: int | None = None
     watch_clients: int | None = None
+    self_heal: bool | None = None
 
 
 USERS = ("", "root", "alice", "bob")  # the first is anonymous
@@ -285,6 +292,26 @@ _THEMES: dict[str, dict[str, tuple[Any, ...]]] = {
         "users": ((),),
     },
 }
+# Laid over the theme. The checkers cannot tell the faults that damage a directory from a lost volume.
+_SELF_HEAL: dict[str, tuple[Any, ...]] = {
+    "statefulset": (True, True, True, False),
+    "nodes": (2, 3, 3, 3, 5, 5),
+    "safety_ms": (12_000, 20_000),
+    "lost_volume_rate": (0.1, 0.3, 1.0),
+    "pod_restart_rate": (0.0, 0.2, 0.6),
+    "scale_rate": (0.1, 0.2, 0.5),
+    "api_outage_rate": (0.0, 0.1),
+    "commit_us": (*[(500, 5_000), (500, 50_000)] * 2, (500, 1_500_000)),  # some learners are slow
+    "clients": (1, 2),
+    "think_us": ((50_000, 600_000),),
+    "lease_clients": (0, 0, 1),
+    "watch_clients": (0, 0, 1),
+    "lock_clients": (0,),
+    "accept_removed_peers": (False,),
+    "operators": (0,),
+    **dict.fromkeys(("mix_up_rate", "rollback_rate", "bit_flip_rate", "value_damage_rate"), (0.0,)),
+    "after_rollback_share": (0.0,),
+}
 
 
 def draw_options(seed: int, overrides: Overrides = Overrides()) -> Options:  # noqa: B008 (it is immutable)
@@ -296,6 +323,13 @@ def draw_options(seed: int, overrides: Overrides = Overrides()) -> Options:  # n
         for name, usual in _USUAL.items()
     }
     values |= {name: random.choice(choices) for name, choices in theme.items()}
+    if overrides.self_heal:
+        if overrides.operators:
+            raise ValueError("with --self-heal, the members change the membership: omit --operators")
+        healing = Random(f"{seed} self-heal")
+        calm = healing.choice((0.1, 0.3, 1.0))  # the other faults must leave time to heal
+        values = {name: value * calm if name in _USUAL else value for name, value in values.items()}
+        values |= {name: healing.choice(choices) for name, choices in _SELF_HEAL.items()}
     values |= {name: value for name, value in overrides._asdict().items() if value is not None}
     return replace(_draw_sizes_and_clients(random), **values)
 

@@ -217,7 +217,7 @@ class Process(Host):
         if server.is_damaged and effects.stop_reason:
             server.destroy(effects.stop_reason)
             return
-        if effects.stop_reason not in ("", REMOVED) and not server.is_stand_in:
+        if effects.stop_reason not in ("", REMOVED) and not (server.is_stand_in or server.may_be_turned_away):
             raise Violation(f"{server.name} stops: {effects.stop_reason}")
         if effects.membership_changed:
             self.connections.membership_changed()

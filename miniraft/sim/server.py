@@ -57,6 +57,7 @@ class ServerSetup(NamedTuple):
     member_id: int
     first: FirstState | None  # of a new cluster; None if the member joins an existing one
     lineage: int = 0
+    member_name: str = ""  # if it differs from `name`, which no other server has
 
 
 class SimServer:
@@ -108,6 +109,11 @@ class SimServer:
         if self.forgotten_index <= self.applied_index and not self.persistence.identity.is_catching_up:
             self.forgotten_index = 0
         return self.forgotten_index != 0
+
+    @property
+    def may_be_turned_away(self) -> bool:
+        """Whether it is no fault of the cluster if the member stops for its directory: see `pods.py`."""
+        return False
 
     @property
     def applied_index(self) -> int:
@@ -333,7 +339,7 @@ def _config(options: Options, setup: ServerSetup, directory: DirectoryIdentity) 
     return MemberConfig(
         cluster_id=setup.cluster_id,
         raft=raft,
-        name=setup.name,
+        name=setup.member_name or setup.name,
         directory=directory,
         client_urls=(f"http://{setup.name}:2379",),
         tick_ms=TICK_MS,

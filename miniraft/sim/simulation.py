@@ -26,6 +26,7 @@ from miniraft.sim.options import Overrides, draw_options
 from miniraft.sim.raft_checker import RaftChecker
 from miniraft.sim.server import Servers
 from miniraft.sim.settling import LeaderLoss, Settling
+from miniraft.sim.statefulset import StatefulSet
 from miniraft.sim.watches import WatchChecker, WatchClients
 from miniraft.sim.workload import Workload
 from miniraft.sim.world import Scheduler, Trace, Violation, World
@@ -52,7 +53,8 @@ class Simulation:
         self.trace = Trace(self.scheduler, echo)
         self.network = Network(self.scheduler, self._random("network"), self.options)
         self.world = World(self.scheduler, self.network, self.trace, self.options)
-        self.servers = Servers(self.world, seed)
+        self.pods = StatefulSet(self.world, seed) if self.options.self_heal else None
+        self.servers = self.pods or Servers(self.world, seed)
         # Models and checkers
         self.model = Model()
         self.membership = MembershipModel(self.servers.first)
@@ -87,14 +89,21 @@ class Simulation:
     def end(self) -> None:
         """Ends all processes, which drops their scheduled actions."""
         self.faults.mix_ups.end_all()
+        if self.pods is not None:
+            for pod in self.pods.pods.values():
+                pod.end_healer()
         for server in self.world.servers:
             if server.process is not None:
                 server.process.end()
 
     def start(self) -> None:
         """Starts the servers, the clients and the faults."""
-        for server in [*self.world.servers]:
-            server.start()
+        if self.pods is None:
+            for server in [*self.world.servers]:
+                server.start()
+        else:
+            self.raft.on_committed.insert(0, self.pods.follow)
+            self.pods.start(self.membership, self.faults)
         self._check_hashes()
         Workload(self.clients).start()
         lease_clients = LeaseClients(self.clients, self.leases)
@@ -113,6 +122,11 @@ class Simulation:
         """Ends the faults, then runs the liveness phase and the final checks. Raises Violation."""
         self.faults.heal()
         self.clients.is_stopping = True
+        if self.pods is not None:
+            self.pods.settle()
+            if self.pods.is_stuck:
+                self._check_end()
+                return
         settling = Settling(self)
         settling.run()
         for _ in range(_LEADER_CRASHES):
@@ -132,6 +146,8 @@ class Simulation:
 
         Liveness is then impossible, but the safety guarantees still apply.
         """
+        if self.pods is not None:
+            return self.pods.is_stuck
         return not is_majority([server.member_id for server in self.members], self.membership.newest.voters)
 
     # Checks -----------------------------------------------------------------------------------
@@ -175,11 +191,16 @@ def run_one(seed: int, overrides: Overrides, echo: Callable[[str], None] | None 
         )
     except Exception:  # noqa: BLE001 (a member's or the simulator's; the other seeds should still run)
         return False, f"seed {seed}: ERROR: {format_exc()}to replay: {replay_command(seed, overrides)}"
+    healed = ""
+    if (pods := simulation.pods) is not None:
+        healed = (
+            f" {pods.lost_volumes} lost volumes{' (a majority)' * pods.is_stuck}, {pods.resizes} new sizes,"
+        )
     return True, (
         f"seed {seed}: {options.nodes} servers, {simulation.scheduler.now_us / 1e6:.1f} virtual seconds,"
         f" {len(simulation.raft.leaders)} leaders, {simulation.raft.last_committed} entries,"
         f" {simulation.answers.counts.total()} answers, {simulation.membership.change_count} membership"
-        f" changes, {simulation.faults.mix_ups.count} wrong directories,"
+        f" changes, {simulation.faults.mix_ups.count} wrong directories,{healed}"
         f" {simulation.watches.event_count} watch events: no violations"
     )
 
@@ -194,4 +215,5 @@ def replay_command(seed: int, overrides: Overrides = Overrides()) -> str:  # noq
         "watches": overrides.watch_clients,
     }
     flags = [f"--{name} {value}" for name, value in given.items() if value is not None]
+    flags += ["--self-heal"] * bool(overrides.self_heal)
     return " ".join(["python -m miniraft.sim", *flags, "--trace"])

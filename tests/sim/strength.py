@@ -1,7 +1,7 @@
 """Measures the simulator's strength: prints, for each planted bug, the first default seed that finds it.
 
 A seed finds a bug if its run, with the options that `python -m miniraft.sim` draws for it, reports a
-violation with the bug and none without it. Fails if a bug is not found.
+violation with the bug and none without it. A bug in healing gets `--self-heal`. Fails if one is not found.
 """
 
 import argparse
@@ -16,6 +16,7 @@ from statistics import median_high
 
 import pytest
 
+from miniraft.sim.options import Overrides, draw_options
 from miniraft.sim.simulation import Simulation
 from miniraft.sim.world import Violation
 from tests.sim import planted
@@ -34,9 +35,9 @@ def planted_bugs():
     }
 
 
-def is_violated(seed):
+def is_violated(seed, self_heal=None):
     try:
-        Simulation(seed).run()
+        Simulation(seed, draw_options(seed, Overrides(self_heal=self_heal))).run()
     except Violation:
         return True
     return False
@@ -46,11 +47,12 @@ is_violated_without_a_bug = cache(is_violated)
 
 
 def finds(bug, seed):
+    self_heal = "healing" in planted_bugs()[bug].__module__ or None
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setattr(planted, "search", lambda _texts, _options: None)
         planted_bugs()[bug](monkeypatch)
-        is_reported = is_violated(seed)
-    return is_reported and not is_violated_without_a_bug(seed)
+        is_reported = is_violated(seed, self_heal)
+    return is_reported and not is_violated_without_a_bug(seed, self_heal)
 
 
 def finding_seeds(bug, seeds, limit):

@@ -1,0 +1,60 @@
+"""The simulator runs the real --self-heal, and finds each of its rules when it is left out."""
+
+from dataclasses import replace
+
+import pytest
+
+from miniraft.member import healer, healing
+from miniraft.sim.options import CALM, Overrides
+from miniraft.sim.simulation import Simulation, replay_command, run_one
+from tests.sim.planted import expect_violation
+
+pytestmark = pytest.mark.slow
+
+PODS = replace(CALM, self_heal=True, statefulset=True, clients=1, think_us=(100_000, 600_000))
+LOSSES = replace(PODS, lost_volume_rate=1.0, pod_restart_rate=2.0)
+SCALING = replace(PODS, scale_rate=0.4)
+
+
+@pytest.mark.parametrize("seed", range(1, 4))
+def test_pods_heal_among_other_faults(seed):
+    passed, summary = run_one(seed, Overrides(self_heal=True))
+    assert passed, summary
+    assert "lost volumes" in summary
+    assert "--self-heal" in replay_command(seed, Overrides(self_heal=True))
+
+
+def test_a_learner_that_is_slow_to_catch_up_keeps_its_turn():
+    simulation = Simulation(1, replace(PODS, nodes=5, statefulset=False, commit_us=(1_500_000, 2_000_000)))
+    simulation.run()
+    assert not simulation.membership.removed
+
+
+def test_a_run_with_pods_repeats_exactly():
+    runs = [Simulation(1, replace(LOSSES, scale_rate=0.3)) for _ in range(2)]
+    for run in runs:
+        run.run()
+    assert runs[0].trace.lines == runs[1].trace.lines
+
+
+def test_a_cluster_that_is_founded_without_all_answers(monkeypatch):
+    monkeypatch.setattr(healing, "_why_not_found", lambda *_: "")
+    expect_violation("second cluster", LOSSES)
+
+
+def test_a_restart_that_is_taken_for_a_lost_volume(monkeypatch):
+    def is_empty(name, now):
+        return name not in now.sightings or now.sightings[name].is_empty
+
+    monkeypatch.setattr(healing, "_is_empty", is_empty)
+    expect_violation("though it has its volume and is wanted", LOSSES)
+
+
+def test_a_pod_that_leaves_before_it_is_removed(monkeypatch):
+    monkeypatch.setattr(healer, "MAX_LEAVE_MS", 0)
+    expect_violation("healing: ", PODS)
+
+
+def test_an_old_volume_that_is_never_set_aside(monkeypatch):
+    monkeypatch.setattr(healing, "is_disowned", lambda *_: False)
+    expect_violation("healing: ", SCALING)
