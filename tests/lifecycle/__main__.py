@@ -35,6 +35,7 @@ def _parse(words):
     tested = parser.add_mutually_exclusive_group()
     tested.add_argument("--etcd", action="store_true", help="test the real etcd instead of miniraft")
     tested.add_argument("--plant", choices=BUGS, help="put a bug into miniraft, to see that it is found")
+    tested.add_argument("--self-heal", action="store_true", help="give the members this flag, and wipe them")
     parser.add_argument("--keep", action="store_true", help="keep the logs of seeds that pass, too")
     parser.add_argument("--no-tmpfs", action="store_true", help="use folders and a file size limit as disks")
     options = parser.parse_args(words)
@@ -61,12 +62,14 @@ def _say(text):
 
 def _run_seed(seed, options):
     """Returns the outcome that the seed's process reported."""
-    plan, began = make_plan(seed, options.actions, options.etcd, bool(options.etcd_folder)), time.monotonic()
+    plan = make_plan(seed, options.actions, options.etcd, bool(options.etcd_folder), options.self_heal)
+    began = time.monotonic()
     folder = Path(tempfile.mkdtemp(prefix=f"miniraft-lifecycle-{seed}-"))
     task = {"seed": seed, "actions": options.actions, "folder": str(folder), "bug": options.plant}
     task |= {
         "etcd_folder": options.etcd_folder,
         "is_etcd": options.etcd,
+        "self_heal": options.self_heal,
         "has_tmpfs": bool(options.namespace),
     }
     command = [*options.namespace, sys.executable, "-m", "tests.lifecycle.one_seed", json.dumps(task)]
@@ -96,7 +99,7 @@ def _run_seed(seed, options):
     place = f"seed {seed} ({seed - options.seed + 1} of {options.runs})"
     if outcome["failure"]:
         switches = " --etcd" * options.etcd + " --no-tmpfs" * options.no_tmpfs
-        switches += f" --plant {options.plant}" * bool(options.plant)
+        switches += f" --plant {options.plant}" * bool(options.plant) + " --self-heal" * options.self_heal
         count = min(max(outcome["action"], 1), options.actions)
         again = f"python -m tests.lifecycle --seed {seed} --actions {count}{switches}"
         heading = f"{place} FAILED in the last of these actions (times in UTC):"

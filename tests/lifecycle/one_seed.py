@@ -58,10 +58,10 @@ def _run(plan, operator):
         check_logs()
 
 
-def main(seed, actions, folder, etcd_folder, is_etcd, has_tmpfs, bug):
+def main(seed, actions, folder, etcd_folder, is_etcd, has_tmpfs, bug, self_heal):
     folder, etcd = Path(folder), real_etcd(etcd_folder) if etcd_folder else None
     programs = etcd if is_etcd else planted(bug) if bug else MINIRAFT
-    plan, model, failure = make_plan(seed, actions, is_etcd, bool(etcd)), Model(), None
+    plan, model, failure = make_plan(seed, actions, is_etcd, bool(etcd), self_heal), Model(), None
     disk_type, keys = Tmpfs if has_tmpfs else LimitedFolder, Keys(folder / "keys", plan.security)
     with (
         contextlib.closing(Cluster(folder, programs, disk_type, plan.flags, keys)) as cluster,

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from tests.lifecycle.actions import (
     access,
+    healing,
     maintenance,
     membership,
     mistakes,
@@ -31,6 +32,13 @@ ACTIONS = (
     *(access.Expel, access.EnableAuthentication, access.DisableAuthentication),
     *(partitions.Partition, rollbacks.RollBack, takeover.TakeOver),
 )
+# With --self-heal: none that changes which members are wanted, or expects a member to stay out.
+HEALING_ACTIONS = (
+    *(healing.LoseVolume, healing.RemoveWanted, membership.MoveLeader, partitions.Partition),
+    *(maintenance.Defragment, maintenance.Compact, recovery.BackUp, recovery.Restore),
+    *(outages.Kill, outages.StopAll, outages.RollingRestart, outages.FillDisk, mistakes.StartOldCopy),
+    *(access.EnableAuthentication, access.DisableAuthentication),
+)
 _INTERRUPTED_SHARE = 0.4
 
 
@@ -52,14 +60,18 @@ class Plan(NamedTuple):
     sequence: list
 
 
-def make_plan(seed, count, is_etcd=False, has_etcd=True):
+def make_plan(seed, count, is_etcd=False, has_etcd=True, self_heal=False):
     """`is_etcd`: the real etcd is tested. `has_etcd`: it is installed. Both only skip actions."""
     random = Random(seed)
-    shape = Shape([f"m{number + 1}" for number in range(random.choice((1, 3, 3)))])
+    shape = Shape(
+        [f"m{number + 1}" for number in range(random.choice((3, 3, 5) if self_heal else (1, 3, 3)))]
+    )
     plan = Plan(shape.members, _flags(random), Security.plan(random), [])
     shape.has_users = plan.security.login is not None
+    kinds = HEALING_ACTIONS if self_heal else ACTIONS
+    plan.flags.extend(["--self-heal"] * self_heal)
     for _ in range(count):
-        (kind,) = random.choices(ACTIONS, [kind.weight(shape) for kind in ACTIONS])
+        (kind,) = random.choices(kinds, [kind.weight(shape) for kind in kinds])
         action = kind.plan(random, shape)
         is_interrupted = action.steps and random.random() < _INTERRUPTED_SHARE
         interruption = _interruption(random, action) if is_interrupted else None
@@ -93,7 +105,7 @@ def _flags(random):
 def _interruption(random, action):
     """Short delays are as likely as long ones, because steps take from a millisecond to a second."""
     step = random.choice(action.steps)
-    longest_ms = 500 if step.endswith("start") or step == "backup" else 30
+    longest_ms = 500 if step.endswith("start") or step in ("backup", "healing") else 30
     is_offline = step in ("restore", "offline defragmentation")
     victims = "etcdutl" if is_offline else random.choice(("that member", "the leader", "all"))
     return Interruption(step, victims, round(longest_ms / 100 ** random.random(), 1))

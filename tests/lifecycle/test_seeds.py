@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.lifecycle.actions.access import Expel
+from tests.lifecycle.actions.healing import LoseVolume, RemoveWanted
 from tests.lifecycle.actions.outages import StopAll
 from tests.lifecycle.actions.takeover import TakeOver
 from tests.lifecycle.plan import ACTIONS, make_plan
@@ -46,6 +47,17 @@ def run_tester(*words, **environment):
 @pytest.mark.parametrize("seed", list(seeds_with_every_action()))
 def test_miniraft_loses_nothing(seed):
     result = run_tester("--seed", seed, "--actions", ACTION_COUNT)
+    assert result.returncode == 0, result.stdout + result.stderr
+
+
+@pytest.mark.slow
+def test_members_with_self_heal_lose_nothing():
+    def heals_twice(seed):
+        plan = make_plan(seed, 3, self_heal=True)
+        interrupted = {type(one.action) for one in plan.sequence if one.interruption}
+        return len(plan.first_members) == 3 and {LoseVolume, RemoveWanted} <= interrupted
+
+    result = run_tester("--seed", next(filter(heals_twice, range(10_000))), "--actions", 3, "--self-heal")
     assert result.returncode == 0, result.stdout + result.stderr
 
 
