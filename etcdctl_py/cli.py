@@ -56,6 +56,7 @@ _OWN_COMMANDS = {
     "du": "du:du",
     "history": "history:history",
     "revert": "revert:revert",
+    "top": "top:top",
 }
 ROOT = Group(
     "etcdctl-py",

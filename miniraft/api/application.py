@@ -79,6 +79,7 @@ class ClientApi:
         self.context.may_stay = options.may_stay
         self.max_message_bytes = self.context.max_message_bytes
         metrics.add_api(self.context)
+        self.context.all_apis = metrics.apis
         self._endpoints = self.context.endpoints if options.serve_grpc else {}
         self._serves_grpc = options.serve_grpc
         self._pages: _Pages | None = None

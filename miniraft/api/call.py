@@ -13,11 +13,11 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections import deque
-from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from google.protobuf.message import DecodeError
 
+from miniraft.api.callers import common_name, token_of
 from miniraft.api.memory import Holder, NoRoomError
 from miniraft.errors import (
     Code,
@@ -86,6 +86,7 @@ class Call(Holder):
     timeout: bytes | None  # the grpc-timeout header, not parsed
 
     raw = b""  # the serialized request
+    user = ""  # of a watch stream, whose token may expire while it runs
     began: float | None = None  # seconds; only if the endpoint is timed
     # Only used by calls that wait
     task: Task | None = None
@@ -463,6 +464,9 @@ class StreamCall(Call):
         route = self.route
         route.endpoint.messages_received += count
         route.context.received_bytes += size_bytes
+        if route.context.tallies:
+            for tally in route.context.tallies:
+                tally.received(self, taken)
         self.requests_taken(count, size_bytes)
         return taken
 
@@ -480,7 +484,7 @@ class StreamCall(Call):
         """Sends a response without waiting, in pieces (see `pieces.py`). Check `has_room` first."""
         size_bytes = sum(map(len, pieces))
         self.route.endpoint.messages_sent += 1
-        self.context.sent_bytes += size_bytes
+        self.route.context.stream_sent(self, size_bytes)
         self.write(pieces, size_bytes)
         if self.claim is not None:
             self.context.memory.written(self)
@@ -488,7 +492,7 @@ class StreamCall(Call):
     def send_all_now(self, responses: Sequence[bytes]) -> None:
         """Sends several responses at nearly the cost of one, without waiting. Check `has_room` first."""
         self.route.endpoint.messages_sent += len(responses)
-        self.context.sent_bytes += sum(map(len, responses))
+        self.route.context.stream_sent(self, sum(map(len, responses)))
         self.write_all(responses)
 
     async def wait_until_disconnected(self) -> NoReturn:
@@ -572,24 +576,3 @@ def client_error(endpoint: Endpoint, error: BaseException) -> EtcdError:
         return ServerStopped()
     _log.error("unexpected error in %s", endpoint.operation.path, exc_info=error)
     return EtcdError(Code.UNKNOWN, "unexpected error in the server: its log has the details")
-
-
-def token_of(metadata: Mapping[bytes, bytes]) -> bytes | None:
-    """Returns the authentication token in the metadata, which may be empty, or None."""
-    token = metadata.get(b"token")
-    if token is not None:
-        return token
-    token = metadata.get(b"authorization")
-    return None if token is None else token.removeprefix(b"Bearer ")
-
-
-@lru_cache(maxsize=1024)
-def common_name(certificate: bytes) -> str:
-    """Returns the common name in a certificate (DER), the last one if there are several, as in etcd."""
-    from cryptography import x509
-    from cryptography.x509.oid import NameOID
-
-    subject = x509.load_der_x509_certificate(certificate).subject
-    names = subject.get_attributes_for_oid(NameOID.COMMON_NAME)
-    value = names[-1].value if names else ""
-    return value if isinstance(value, str) else value.decode("utf-8", "replace")

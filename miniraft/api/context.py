@@ -16,10 +16,12 @@ if TYPE_CHECKING:
 
     from miniraft.api.call import Call, StreamCall
     from miniraft.api.operation import Operation
+    from miniraft.api.traffic import Tally
     from miniraft.histogram import Histogram
     from miniraft.http.exchange import Caller
     from miniraft.member.host import Host
     from miniraft.member.service import Service
+    from miniraft.storage.watch.stream import WatchStream
 
 _OTHER_VERSIONS = b"other"
 _SLOW_CALL_QUIET_MS = 1000
@@ -64,7 +66,7 @@ class Endpoint:
         self.messages_received = 0
         self.messages_sent = 0
         self.handling_seconds: Histogram | None = None  # only with extensive metrics
-        self.is_timed = False  # for those, or because every call is logged
+        self.is_timed = False  # for those, or because every call is logged or a sample runs
 
     def ended(self, code: Code, call: Call, response_bytes: int = 0) -> None:
         """Counts a call that has ended."""
@@ -78,6 +80,9 @@ class Endpoint:
             if context.logs_calls:
                 fields = request_fields(call, seconds, code, response_bytes)
                 context.service.host.log("debug", "request stats", **fields)
+            if self.is_unary:
+                for tally in context.tallies:
+                    tally.ended(call, response_bytes, has_failed=code is not Code.OK)
 
     @property
     def grpc_type(self) -> str:
@@ -152,6 +157,9 @@ class Context:
         self.may_stay: Callable[[Caller], bool] | None = None
         self.backups: dict[StreamCall, int] = {}  # being sent, with the time (ms) of their latest response
         self.viewers: dict[StreamCall, None] = {}  # the calls of Observer.Observe, oldest first
+        self.watch_streams: dict[StreamCall, WatchStream] = {}
+        self.tallies: tuple[Tally, ...] = ()  # of the running calls of Observer.Sample; see `count_in`
+        self.all_apis = [self]  # of this member
         self.seconds = service.member.figures.clock
         # Sizes of serialized messages without framing, as in etcd
         self.received_bytes = 0
@@ -171,8 +179,23 @@ class Context:
     def log_calls(self, *, is_on: bool) -> None:
         """Sets whether every call is logged when it ends, at level debug."""
         self.logs_calls = is_on
+        self._time_calls()
+
+    def count_in(self, tallies: Iterable[Tally]) -> None:
+        """Sets the tallies that count every call from now on."""
+        self.tallies = tuple(tallies)
+        self._time_calls()
+
+    def _time_calls(self) -> None:
         for endpoint in self.endpoints.values():
-            endpoint.is_timed = is_on or endpoint.handling_seconds is not None
+            endpoint.is_timed = self.logs_calls or bool(self.tallies) or endpoint.handling_seconds is not None
+
+    def stream_sent(self, call: StreamCall, size_bytes: int) -> None:
+        """Counts the bytes of a stream's responses."""
+        self.sent_bytes += size_bytes
+        if self.tallies:
+            for tally in self.tallies:
+                tally.sent(call, size_bytes)
 
     def stopped_waiting(self, call: Call, code: Code, response_bytes: int) -> None:
         """Unregisters a call that was waiting. Logs it if it was slow, at most once per second."""

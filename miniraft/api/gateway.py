@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 import orjson
 
-from miniraft.api.call import Call, ClientGone, Route, StreamCall, UnaryCall, client_error, common_name
+from miniraft.api.call import Call, ClientGone, Route, StreamCall, UnaryCall, client_error
+from miniraft.api.callers import common_name
 from miniraft.api.json_codec import JsonError, JsonSplitter, MessageCodec
 from miniraft.api.pieces import KEY_BYTES, joined_if_small
 from miniraft.errors import Code, EtcdError, KnownError
@@ -133,7 +134,7 @@ class Gateway:
         for name, value in head.headers:
             if name.startswith(_METADATA_PREFIX):
                 metadata[name.removeprefix(_METADATA_PREFIX)] = value
-            elif name == b"authorization":
+            elif name in (b"authorization", b"user-agent"):
                 metadata[name] = value
         return _JsonRoute(Route(self._context, endpoint, metadata), codecs, access_headers)
 

@@ -10,7 +10,7 @@ from urllib.parse import parse_qs
 
 import orjson
 
-from miniraft.api.call import token_of
+from miniraft.api.callers import token_of
 from miniraft.api.gateway import HTTP_STATUS, JSON, NO_SNIFF, PLAIN_TEXT
 from miniraft.api.metrics.families import CONTENT_TYPE, render
 from miniraft.api.metrics.member import all_families

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf.message import DecodeError, Message
 
-from miniraft.api.call import common_name, token_of
+from miniraft.api.callers import user_of
 from miniraft.errors import Code
 from miniraft.gotext import format_duration, quote
 
@@ -29,7 +29,7 @@ def request_fields(call: Call, seconds: float, code: Code, response_bytes: int) 
         "time spent": format_duration(round(seconds * 1e6) * 1000),
         "remote": f"{host}:{client.port}" if host else "local",
     }
-    if user := _user(call):
+    if user := user_of(call):
         fields["user"] = user[:_MAX_TEXT_BYTES]
     fields["response type"] = endpoint.operation.path
     if code is not Code.OK:
@@ -38,18 +38,6 @@ def request_fields(call: Call, seconds: float, code: Code, response_bytes: int) 
         fields["request size"], fields["response size"] = len(call.raw), response_bytes
         fields["request content"] = content(endpoint.operation.request, call.raw)
     return fields
-
-
-def _user(call: Call) -> str:
-    """Like `Call.caller`, but it neither waits nor extends the life of a token."""
-    service = call.service
-    if not service.authorization.enabled:
-        return ""
-    token = token_of(call.route.metadata)
-    if token is not None:
-        return service.credentials.user_of(token)
-    certificate = call.client_certificate() if service.credentials.accepts_certificates else None
-    return "" if certificate is None else common_name(certificate)
 
 
 def content(kind: type[Message], raw: bytes) -> str:

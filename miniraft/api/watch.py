@@ -34,6 +34,7 @@ async def watch(call: StreamCall) -> None:
     call.run_in_background(sender.run())
     planner = _ProgressPlanner(call, watches)
     pace = Pace()
+    call.context.watch_streams[call] = watches
     try:
         while (request := await call.receive(WatchRequest)) is not None:
             if await _is_authorized(call, watches, request):
@@ -44,6 +45,7 @@ async def watch(call: StreamCall) -> None:
                 await sender.has_sent.wait()
         await call.wait_until_disconnected()
     finally:
+        del call.context.watch_streams[call]
         planner.stop()
         sender.close()
 
@@ -54,7 +56,9 @@ async def _is_authorized(call: StreamCall, watches: WatchStream, request: WatchR
         return True
     wanted = request.create_request
     try:
-        await call.require_read(wanted.key or FIRST_KEY, wanted.range_end)
+        caller = await call.caller()
+        call.service.authorization.check_read(caller, wanted.key or FIRST_KEY, wanted.range_end)
+        call.user = caller.username
     except EtcdError as error:
         watches.refuse(f"rpc error: code = {error.code.go_name} desc = {error.message}")
         return False

@@ -61,6 +61,68 @@ class CutResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
+class SampleRequest(_message.Message):
+    __slots__ = ("duration_ms", "depth")
+    DURATION_MS_FIELD_NUMBER: _ClassVar[int]
+    DEPTH_FIELD_NUMBER: _ClassVar[int]
+    duration_ms: int
+    depth: int
+    def __init__(self, duration_ms: _Optional[int] = ..., depth: _Optional[int] = ...) -> None: ...
+
+class SampleResponse(_message.Message):
+    __slots__ = ("cluster_id", "member_id", "members", "duration_ms", "clients", "prefixes", "watches")
+    CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    DURATION_MS_FIELD_NUMBER: _ClassVar[int]
+    CLIENTS_FIELD_NUMBER: _ClassVar[int]
+    PREFIXES_FIELD_NUMBER: _ClassVar[int]
+    WATCHES_FIELD_NUMBER: _ClassVar[int]
+    cluster_id: int
+    member_id: int
+    members: _containers.RepeatedCompositeFieldContainer[Member]
+    duration_ms: int
+    clients: _containers.RepeatedCompositeFieldContainer[Traffic]
+    prefixes: _containers.RepeatedCompositeFieldContainer[Traffic]
+    watches: _containers.RepeatedCompositeFieldContainer[Traffic]
+    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., duration_ms: _Optional[int] = ..., clients: _Optional[_Iterable[_Union[Traffic, _Mapping]]] = ..., prefixes: _Optional[_Iterable[_Union[Traffic, _Mapping]]] = ..., watches: _Optional[_Iterable[_Union[Traffic, _Mapping]]] = ...) -> None: ...
+
+class Traffic(_message.Message):
+    __slots__ = ("host", "user", "agent", "prefix", "is_rest", "counts", "connections", "busiest_port")
+    HOST_FIELD_NUMBER: _ClassVar[int]
+    USER_FIELD_NUMBER: _ClassVar[int]
+    AGENT_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    IS_REST_FIELD_NUMBER: _ClassVar[int]
+    COUNTS_FIELD_NUMBER: _ClassVar[int]
+    CONNECTIONS_FIELD_NUMBER: _ClassVar[int]
+    BUSIEST_PORT_FIELD_NUMBER: _ClassVar[int]
+    host: str
+    user: str
+    agent: str
+    prefix: bytes
+    is_rest: bool
+    counts: Counts
+    connections: int
+    busiest_port: int
+    def __init__(self, host: _Optional[str] = ..., user: _Optional[str] = ..., agent: _Optional[str] = ..., prefix: _Optional[bytes] = ..., is_rest: _Optional[bool] = ..., counts: _Optional[_Union[Counts, _Mapping]] = ..., connections: _Optional[int] = ..., busiest_port: _Optional[int] = ...) -> None: ...
+
+class Counts(_message.Message):
+    __slots__ = ("requests", "writes", "errors", "received_bytes", "sent_bytes", "watches")
+    REQUESTS_FIELD_NUMBER: _ClassVar[int]
+    WRITES_FIELD_NUMBER: _ClassVar[int]
+    ERRORS_FIELD_NUMBER: _ClassVar[int]
+    RECEIVED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    SENT_BYTES_FIELD_NUMBER: _ClassVar[int]
+    WATCHES_FIELD_NUMBER: _ClassVar[int]
+    requests: int
+    writes: int
+    errors: int
+    received_bytes: int
+    sent_bytes: int
+    watches: int
+    def __init__(self, requests: _Optional[int] = ..., writes: _Optional[int] = ..., errors: _Optional[int] = ..., received_bytes: _Optional[int] = ..., sent_bytes: _Optional[int] = ..., watches: _Optional[int] = ...) -> None: ...
+
 class State(_message.Message):
     __slots__ = ("uptime_us", "start_id", "cluster_id", "member_id", "name", "lineage", "role", "term", "leader", "voted_for", "election_timer", "commit_index", "applied_index", "log", "last_index", "revision", "db_size_bytes", "errors", "members", "allows_partitions")
     UPTIME_US_FIELD_NUMBER: _ClassVar[int]

@@ -90,7 +90,11 @@ JSON_PATHS = {
         "Observe": "election/observe",
         "Resign": "election/resign",
     },
-    OBSERVER: {"Observe": "observer/observe", "Cut": "observer/cut"},  # miniraft's own
+    OBSERVER: {
+        "Observe": "observer/observe",
+        "Cut": "observer/cut",
+        "Sample": "observer/sample",
+    },  # miniraft's own
 }
 BEFORE_ETCD_3_4 = {"kv/lease/revoke", "kv/lease/timetolive", "kv/lease/leases"}
 

@@ -1,0 +1,44 @@
+"""Reads who made a call from its metadata and its certificate."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from miniraft.api.call import Call
+
+
+def user_of(call: Call) -> str:
+    """Like `Call.caller`, but it neither waits nor extends the life of a token."""
+    service = call.service
+    if not service.authorization.enabled:
+        return ""
+    token = token_of(call.route.metadata)
+    if token is not None:
+        return service.credentials.user_of(token)
+    certificate = call.client_certificate() if service.credentials.accepts_certificates else None
+    return "" if certificate is None else common_name(certificate)
+
+
+def token_of(metadata: Mapping[bytes, bytes]) -> bytes | None:
+    """Returns the authentication token in the metadata, which may be empty, or None."""
+    token = metadata.get(b"token")
+    if token is not None:
+        return token
+    token = metadata.get(b"authorization")
+    return None if token is None else token.removeprefix(b"Bearer ")
+
+
+@lru_cache(maxsize=1024)
+def common_name(certificate: bytes) -> str:
+    """Returns the common name in a certificate (DER), the last one if there are several, as in etcd."""
+    from cryptography import x509
+    from cryptography.x509.oid import NameOID
+
+    subject = x509.load_der_x509_certificate(certificate).subject
+    names = subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    value = names[-1].value if names else ""
+    return value if isinstance(value, str) else value.decode("utf-8", "replace")
