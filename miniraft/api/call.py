@@ -87,7 +87,7 @@ class Call(Holder):
 
     raw = b""  # the serialized request
     user = ""  # of a watch stream, whose token may expire while it runs
-    began: float | None = None  # seconds; only if the endpoint is timed
+    began = 0.0  # by `Context.seconds`; set by `admit`
     # Only used by calls that wait
     task: Task | None = None
     end_reason: EtcdError | None = None  # set by `end`
@@ -233,8 +233,7 @@ class Call(Holder):
         route = self.route
         context, endpoint = route.context, route.endpoint
         endpoint.started += 1
-        if endpoint.is_timed:
-            self.began = context.seconds()
+        self.began = context.seconds()
         if self.timeout is not None:
             parse_timeout_ms(self.timeout)
         if not endpoint.operation.on_learner and context.service.member.is_learner:
@@ -550,6 +549,7 @@ class StreamCall(Call):
             if self.claim is not None:
                 self.context.memory.ended(self)
         else:
+            self.route.endpoint.stream_failed(self, error)
             self.failed(error)
 
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from miniraft.api.memory import ResponseMemory
+from miniraft.api.memory import ResponseMemory, ResponseNotRead
 from miniraft.api.renewals import SharedRenewals
 from miniraft.api.request_log import request_fields
 from miniraft.api.responses import HeaderWriter, WatchResponses
-from miniraft.errors import Code, DeadlineExceeded, KnownError, NoLeader, ServerStopped
+from miniraft.errors import Code, DeadlineExceeded, EtcdError, KnownError, NoLeader, ServerStopped
+from miniraft.histogram import Histogram, exponential
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -17,12 +18,17 @@ if TYPE_CHECKING:
     from miniraft.api.call import Call, StreamCall
     from miniraft.api.operation import Operation
     from miniraft.api.traffic import Tally
-    from miniraft.histogram import Histogram
     from miniraft.http.exchange import Caller
     from miniraft.member.host import Host
     from miniraft.member.service import Service
     from miniraft.storage.watch.stream import WatchStream
 
+_OK: Final = Code.OK  # in Python 3.11, accessing the enum member takes ten times as long
+_REQUEST_SECONDS: Final = exponential(0.001, 2, 14)
+_RANGE_SECONDS: Final = exponential(0.0001, 2, 20)
+# What etcd_server_request_duration_seconds times
+_TIMED_SERVICES: Final = ("etcdserverpb.KV", "etcdserverpb.Auth")
+_TIMED_METHODS: Final = ("LeaseGrant", "LeaseRevoke", "Alarm")
 _OTHER_VERSIONS = b"other"
 _SLOW_CALL_QUIET_MS = 1000
 _GRPC_OVERHEAD_BYTES = 512 * 1024  # allowed in a gRPC message on top of the largest request, as in etcd
@@ -52,6 +58,9 @@ class Endpoint:
         "messages_sent",
         "operation",
         "quick",
+        "receive_failures",
+        "request_seconds",
+        "send_failures",
         "serve",
         "started",
     )
@@ -67,14 +76,19 @@ class Endpoint:
         self.messages_sent = 0
         self.handling_seconds: Histogram | None = None  # only with extensive metrics
         self.is_timed = False  # for those, or because every call is logged or a sample runs
+        self.request_seconds: list[list[Histogram]] = []  # by [is a read][has succeeded]
+        if self.is_unary and (operation.service in _TIMED_SERVICES or operation.method in _TIMED_METHODS):
+            self.request_seconds = [[Histogram(_REQUEST_SECONDS) for _ in range(2)] for _ in range(2)]
+        self.receive_failures = self.send_failures = 0  # of streams
 
     def ended(self, code: Code, call: Call, response_bytes: int = 0) -> None:
         """Counts a call that has ended."""
         self.handled[code] += 1
+        context = call.route.context
+        seconds = context.seconds() - call.began
+        if self.request_seconds:
+            self.request_seconds[call.is_read][code is _OK].observe(seconds)
         if self.is_timed:
-            context = call.context
-            # A call may have begun before the log level was changed.
-            seconds = 0.0 if call.began is None else context.seconds() - call.began
             if self.handling_seconds is not None:
                 self.handling_seconds.observe(seconds)
             if context.logs_calls:
@@ -82,7 +96,14 @@ class Endpoint:
                 context.service.host.log("debug", "request stats", **fields)
             if self.is_unary:
                 for tally in context.tallies:
-                    tally.ended(call, response_bytes, has_failed=code is not Code.OK)
+                    tally.ended(call, response_bytes, has_failed=code is not _OK)
+
+    def stream_failed(self, call: StreamCall, error: BaseException) -> None:
+        """Counts a stream that ends because of a malformed or too large request, or an unread response."""
+        self.receive_failures += error is call.fault or (
+            isinstance(error, EtcdError) and error.code is Code.INTERNAL
+        )
+        self.send_failures += isinstance(call.end_reason, ResponseNotRead)
 
     @property
     def grpc_type(self) -> str:
@@ -161,6 +182,7 @@ class Context:
         self.tallies: tuple[Tally, ...] = ()  # of the running calls of Observer.Sample; see `count_in`
         self.all_apis = [self]  # of this member
         self.seconds = service.member.figures.clock
+        self.range_seconds = [Histogram(_RANGE_SECONDS) for _ in range(2)]  # by [has succeeded]
         # Sizes of serialized messages without framing, as in etcd
         self.received_bytes = 0
         self.sent_bytes = 0

@@ -15,7 +15,7 @@ from miniraft.api.responses import (
     range_response_while_reading,
     txn_response,
 )
-from miniraft.errors import LearnerUnsupported
+from miniraft.errors import EtcdError, LearnerUnsupported
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.commands import RequestKind
 from miniraft.member.validation import (
@@ -51,7 +51,8 @@ async def range_(call: Call, request: rpc.RangeRequest) -> bytes | list[bytes]:
     service = context.service
     applies = service.member.figures.applies
     began = applies.clock()
-    call.is_read = True
+    reading_began: float | None = None
+    has_succeeded, call.is_read = True, True
     try:
         check_range(request)
         if not request.serializable and not call.is_repeated:
@@ -61,11 +62,17 @@ async def range_(call: Call, request: rpc.RangeRequest) -> bytes | list[bytes]:
         if service.authorization.enabled:
             await call.require_read(request.key, request.range_end)
 
+        reading_began = applies.clock()
         result = service.member.keyspace.range_if_small(request)
         if result is None:
             return await _read_in_steps(call, request)
+    except EtcdError:
+        has_succeeded = False
+        raise
     finally:
-        applies.read(READ, began)
+        seconds = applies.read(READ, began)
+        if reading_began is not None:
+            context.range_seconds[has_succeeded].observe(began + seconds - reading_began)
     return range_response(context.headers.field(result.revision), result)
 
 

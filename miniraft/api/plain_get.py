@@ -27,8 +27,6 @@ def serve_plain_get(call: Call, raw: bytes) -> bytes | None:
     if member.authorization.enabled:
         return None
     call.is_read = True
-    applies = member.figures.applies
-    began = applies.clock()
     result = member.keyspace.get(raw[2:-2])
-    applies.read(READ, began)
+    context.range_seconds[True].observe(member.figures.applies.read(READ, call.began))
     return range_response(context.headers.field(result.revision), result)

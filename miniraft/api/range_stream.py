@@ -58,7 +58,11 @@ async def _send_parts(call: StreamCall, request: rpc.RangeRequest) -> None:
     first: RangeResult | None = None  # without its pairs; later results only count the remaining keys
     while True:
         request.limit = part_keys if left is None else min(part_keys, left)
-        result = await _read_part(call, request)
+        began, result = call.context.seconds(), None
+        try:
+            result = await _read_part(call, request)
+        finally:
+            call.context.range_seconds[result is not None].observe(call.context.seconds() - began)
         await call.require_read(request.key, request.range_end)  # other work may have revoked it
         if first is None:
             first = result._replace(kvs=())

@@ -80,11 +80,12 @@ class ApplyFigures:
         if seconds > self.slow_seconds:
             self.count_slow(command, seconds)
 
-    def read(self, operation: str, began: float) -> None:
-        """Records a read that has been answered; `began` is the time of `clock` at which it started."""
+    def read(self, operation: str, began: float) -> float:
+        """Records a read that started at the time `began` of `clock`, and returns its seconds."""
         seconds = self.clock() - began
         if seconds > self.slow_seconds:
             self.count_slow(operation, seconds)
+        return seconds
 
     def count_slow(self, operation: str, seconds: float) -> None:
         """Counts and reports an entry or a read that took longer than `slow_seconds`."""

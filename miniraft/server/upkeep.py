@@ -15,6 +15,7 @@ import google_crc32c
 
 from miniraft.api.metrics.families import gauge
 from miniraft.server import log
+from miniraft.server.config.values import FEATURE_GROUPS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -112,7 +113,13 @@ class Upkeep:
                 )
 
     def metrics(self) -> Iterable[Metric]:
-        """Yields whether the member defragments by itself, and when the certificates expire."""
+        """Yields which features are on, and when the certificates expire."""
+        gates = [
+            ({"name": name, "stage": group.removeprefix("All").upper()}, self._config.feature(name))
+            for group, names in FEATURE_GROUPS.items()
+            for name in sorted(names)
+        ]
+        yield gauge("etcd_server_feature_enabled", "Whether a feature gate is on.", gates)
         yield gauge(
             "miniraft_auto_defragment", "Whether --auto-defragment is on.", self._config.auto_defragment
         )

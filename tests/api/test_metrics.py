@@ -3,6 +3,7 @@
 import gzip
 import re
 import time
+import urllib.request
 from functools import partial
 
 import pytest
@@ -13,8 +14,12 @@ from miniraft.api.operations import OPERATIONS
 from miniraft.errors import Code, Compacted, EmptyKey
 from miniraft.pb.rpc_pb2 import AlarmRequest, WatchCreateRequest, WatchRequest
 from miniraft.server.process import process_metrics
+from miniraft.testing import Etcd
 from tests.support.client_api import served
+from tests.support.free_ports import free_port
 from tests.support.memory_service import MEMBER_ID, MemoryService
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 # name: type, of everything the public dashboards and alerts use
 DASHBOARD = {
@@ -212,3 +217,61 @@ def test_slow_reads_are_counted_and_reported():
         api.post("/v3/kv/put", {"key": "YQ=="})  # counted where it is applied
     assert reported == ["read-only range", "read-only range", "read-only txn"]
     assert service.member.figures.applies.slow_count == 3
+
+
+def test_requests_and_ranges_are_timed_by_type_and_success(api):
+    for path, request in (
+        ("kv/put", {"key": "YQ=="}),
+        ("kv/put", {}),
+        ("kv/range", {"key": "YQ=="}),
+        ("kv/range", {"key": "YQ==", "serializable": True}),
+        ("kv/range", {"key": "YQ==", "revision": 99}),
+        ("kv/range", {}),  # refused before it reads
+        ("kv/txn", {"success": [{"request_range": {"key": "YQ=="}}]}),
+        ("kv/txn", {"success": [{"request_put": {"key": "YQ=="}}]}),
+        ("maintenance/status", {}),
+    ):
+        api.post(f"/v3/{path}", request)
+    _, samples = scrape(api)
+    pattern = re.compile(r'etcd_server_request_duration_seconds_count\{type="(\w+)",success="(\w+)"\}')
+    assert {found.groups(): count for name, count in samples.items() if (found := pattern.match(name))} == {
+        ("Put", "true"): "1",
+        ("Put", "false"): "1",
+        ("Range", "true"): "2",
+        ("Range", "false"): "2",
+        ("ReadonlyTxn", "true"): "1",
+        ("Txn", "true"): "1",
+    }
+    assert samples['etcd_server_range_duration_seconds_count{success="true"}'] == "2"
+    assert samples['etcd_server_range_duration_seconds_count{success="false"}'] == "1"
+
+
+def test_a_malformed_request_is_a_stream_failure_and_a_cancellation_is_none(api):
+    watch = api.responses("Watch/Watch", WatchRequest(create_request={"key": b"a"}))
+    assert next(watch).created
+    watch.cancel()
+    until(lambda: not api.waiting_count(), "the watch to end")
+    for path in ("Watch/Watch", "Lease/LeaseKeepAlive"):
+        assert (
+            api.own_channel.stream_stream(f"/etcdserverpb.{path}")(iter([b"\xff"])).code().name == "INTERNAL"
+        )
+    name = "etcd_network_server_stream_failures_total"
+    assert {series: count for series, count in scrape(api)[1].items() if series.startswith(name)} == {
+        f'{name}{{Type="receive",API="watch"}}': "1",
+        f'{name}{{Type="receive",API="lease-keepalive"}}': "1",
+    }
+
+
+def test_feature_gates_and_known_peers():
+    with Etcd("--feature-gates=CompactHashCheck=true") as etcd:
+        cluster = etcd.client.cluster
+        (own,) = cluster.members()
+        learner = cluster.add([f"http://127.0.0.1:{free_port()}"], learner=True)
+        cluster.remove(learner.id)
+        with urllib.request.urlopen(f"{etcd.url}/metrics", timeout=PATIENCE_SECONDS) as answer:
+            lines = answer.read().decode().splitlines()
+    assert 'etcd_server_feature_enabled{name="CompactHashCheck",stage="ALPHA"} 1' in lines
+    assert 'etcd_server_feature_enabled{name="InitialCorruptCheck",stage="ALPHA"} 0' in lines
+    assert 'etcd_server_feature_enabled{name="FastLeaseKeepAlive",stage="BETA"} 1' in lines
+    assert f'etcd_network_known_peers{{Local="{own.id:x}",Remote="{own.id:x}"}} 1' in lines
+    assert f'etcd_network_known_peers{{Local="{own.id:x}",Remote="{learner.id:x}"}} 0' in lines

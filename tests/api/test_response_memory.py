@@ -382,6 +382,8 @@ def test_clients_that_stop_reading_are_cut_off_when_others_wait(member, kind, na
     member.run()
     cut_off = [one for one in stalled if one.values() < KEYS]
     assert 0 < len(cut_off) == member.memory.cut_off_count < len(stalled)
+    watch = member.api.context.endpoints["/etcdserverpb.Watch/Watch"]
+    assert (watch.receive_failures, watch.send_failures) == (0, 0 if name == "range" else len(cut_off))
     for one in cut_off:
         if kind is Grpc:
             assert (one.status(), one.streams()[1][1]["grpc-message"]) == (

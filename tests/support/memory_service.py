@@ -173,7 +173,9 @@ class MemoryMember:
         self.watches = WatchHub(self.machine.keyspace)
         self.raft = SimpleNamespace(leader=MEMBER_ID, term=3)
         self.is_learner = False
-        self.cluster = SimpleNamespace(version="3.7.0", members=lambda: self.infos)
+        self.cluster = SimpleNamespace(
+            version="3.7.0", members=lambda: self.infos, is_removed=lambda _id: False
+        )
         self.applied_index = 10
         self.pending = 0
         self.withdrawn = []  # proposals

@@ -33,6 +33,7 @@ def all_families(service: Service, metrics: Metrics) -> Iterator[Metric]:
     )
     yield from storage_families(member, metrics)
     yield from peer_families(f"{member.member_id:x}", metrics.peers())
+    yield _known_peers(member, metrics)
     yield from _health(metrics)
     yield from client_families(metrics.apis)
     yield from metrics.process()
@@ -112,6 +113,16 @@ def _identity(member: Member) -> Iterable[Metric]:
             ({"server_id": f"{member_id:x}", "alarm_type": alarm_name(alarm)}, 1)
             for member_id, alarm in member.alarms.all()
         ],
+    )
+
+
+def _known_peers(member: Member, metrics: Metrics) -> Metric:
+    known = dict.fromkeys(filter(member.cluster.is_removed, metrics.peers()), 0)
+    known |= {one.id: 1 for one in member.cluster.members()}
+    return gauge(
+        "etcd_network_known_peers",
+        "1 for each member, this one too; 0 for a peer that was removed since the start.",
+        [({"Local": f"{member.member_id:x}", "Remote": f"{peer:x}"}, value) for peer, value in known.items()],
     )
 
 

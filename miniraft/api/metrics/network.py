@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.metrics.families import counter, gauge, histogram
 from miniraft.errors import Code
+from miniraft.histogram import Histogram
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
     from miniraft.api.memory import ResponseMemory
     from miniraft.api.metrics.families import Labels, Metric
     from miniraft.api.metrics.figures import PeerStatistics
+
+_STREAMS = {"/etcdserverpb.Watch/Watch": "watch", "/etcdserverpb.Lease/LeaseKeepAlive": "lease-keepalive"}
 
 
 # Clients --------------------------------------------------------------------------------------
@@ -32,8 +35,58 @@ def client_families(apis: Sequence[Context]) -> Iterable[Metric]:
         "etcd_server_client_requests_total", "Calls by the client's API version.", _client_requests(apis)
     )
     yield from _calls(_methods(apis))
+    yield from _durations(apis)
+    yield from _stream_failures(apis)
     if apis:
         yield from _response_memory(apis[0].memory)
+
+
+def _durations(apis: Sequence[Context]) -> Iterable[Metric]:
+    requests = [
+        ({"type": _request_type(endpoint, is_read=bool(is_read))}, pair)
+        for api in apis
+        for endpoint in api.endpoints.values()
+        for is_read, pair in enumerate(endpoint.request_seconds)
+    ]
+    yield histogram(
+        "etcd_server_request_duration_seconds", "Time to serve requests, by type.", _by_success(requests)
+    )
+    yield histogram(
+        "etcd_server_range_duration_seconds",
+        "Time to read a range, without the wait for the leader.",
+        _by_success(({}, api.range_seconds) for api in apis),
+    )
+
+
+def _request_type(endpoint: Endpoint, *, is_read: bool) -> str:
+    name: str = endpoint.operation.request.DESCRIPTOR.name.removesuffix("Request")
+    return "ReadonlyTxn" if is_read and name == "Txn" else name
+
+
+def _by_success(pairs: Iterable[tuple[Labels, Sequence[Histogram]]]) -> list[tuple[Labels, Histogram]]:
+    """Adds up the histograms (failed, succeeded) that have the same labels; leaves out empty ones."""
+    totals: dict[tuple[tuple[str, str], ...], Histogram] = {}
+    for labels, pair in pairs:
+        for success, seconds in zip(("false", "true"), pair, strict=True):
+            if seconds.count:
+                totals.setdefault((*labels.items(), ("success", success)), Histogram(seconds.bounds)).add(
+                    seconds
+                )
+    return [(dict(labels), seconds) for labels, seconds in totals.items()]
+
+
+def _stream_failures(apis: Sequence[Context]) -> Iterable[Metric]:
+    failures: Counter[tuple[str, str]] = Counter()
+    for api in apis:
+        for endpoint in api.endpoints.values():
+            if name := _STREAMS.get(endpoint.operation.path):
+                failures["receive", name] += endpoint.receive_failures
+                failures["send", name] += endpoint.send_failures
+    yield counter(
+        "etcd_network_server_stream_failures_total",
+        "Streams that ended because a request could not be read, or the client read no responses.",
+        [({"Type": kind, "API": name}, count) for (kind, name), count in failures.items() if count],
+    )
 
 
 def _response_memory(memory: ResponseMemory) -> Iterable[Metric]:
