@@ -16,6 +16,7 @@ import uvloop
 
 from miniraft.client import AsyncClient, Client, EtcdError, UnavailableError, delete, prefix
 from miniraft.client.sync_or_async import Part
+from tests.support import grpc_proxy
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import launch
@@ -128,6 +129,8 @@ class Cluster:
         self.command.append("--pre-vote" if program == "etcd-3.4" else "--unsafe-no-fsync")
         self.folder = folder
         self.ports = {name: free_port() for name in "abc"}
+        self._own_ports = {name: free_port() for name in "abc"} if grpc_proxy.IS_EVERYWHERE else self.ports
+        self._proxies = contextlib.ExitStack()
         self.processes = {}
         self.paused = set()
         self.network = PeerNetwork({name: free_port() for name in "abc"}, self.processes)
@@ -140,18 +143,23 @@ class Cluster:
     def __enter__(self):
         for name in self.ports:
             self.start(name)
+        for name, port in self._own_ports.items():
+            if port != self.ports[name]:
+                proxy = grpc_proxy.running_proxy(f"127.0.0.1:{port}", self.folder, self.ports[name])
+                self._proxies.enter_context(proxy)
         self.wait_for_leader()
         return self
 
     def __exit__(self, *_):
         self.client.close()
+        self._proxies.close()
         for name in list(self.processes):
             self.kill(name)
         self.network.close()
 
     def start(self, name):
         listen = f"http://127.0.0.1:{self.network.targets[name]}"
-        url = self.client_url(name)
+        url = f"http://127.0.0.1:{self._own_ports[name]}"
         peers = {other: f"http://127.0.0.1:{port}" for other, port in self.network.ports.items()}
         command = [
             *(*self.command, "--name", name, "--data-dir", str(self.folder / name), *FLAGS),

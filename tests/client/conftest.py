@@ -5,6 +5,7 @@ import pytest
 
 from miniraft.client import channels, sockets
 from tests.client.clusters import Cluster
+from tests.support import grpc_proxy
 from tests.support.server_under_test import PROGRAMS
 
 
@@ -23,6 +24,8 @@ def cluster(tmp_path_factory, other_programs):
 
 
 def installed_programs():
+    if grpc_proxy.IS_EVERYWHERE:
+        return ["miniraft"]
     found = []
     for program in ("miniraft", "etcd-3.4", "etcd"):
         with contextlib.suppress(pytest.skip.Exception):  # test_promises.py reports a missing etcd

@@ -6,10 +6,8 @@ import pytest
 
 from miniraft.client import AsyncClient, Client, EtcdError, LeaseExpiredError, changes, prefix
 from tests.support.etcdctl import run_ours
-from tests.support.free_ports import free_port
+from tests.support.grpc_proxy import running_proxy
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.processes import launch
-from tests.support.real_etcd import real_binary
 from tests.support.server_under_test import MINIRAFT, running_server
 from tests.support.waiting import until
 
@@ -24,17 +22,8 @@ def member(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def proxy(member, tmp_path_factory):
-    folder, address = tmp_path_factory.mktemp("proxy"), f"127.0.0.1:{free_port()}"
-    command = [str(real_binary("etcd")), "grpc-proxy", "start", "--endpoints", member]
-    command += ["--listen-addr", address, "--advertise-client-url", address, "--data-dir", str(folder)]
-    process = launch(command, folder / "proxy.log")
-    try:
-        with Client(address, timeout=PATIENCE_SECONDS) as client:
-            client.get("is it up")
+    with running_proxy(member, tmp_path_factory.mktemp("proxy")) as address:
         yield address
-    finally:
-        process.kill()
-        process.wait()
 
 
 @pytest.fixture

@@ -6,6 +6,7 @@ import ssl
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.support import grpc_proxy
 from tests.support.free_ports import free_port
 from tests.support.processes import MINIRAFT, launch
 from tests.support.real_etcd import real_binary
@@ -67,7 +68,11 @@ def running_server(
     process = launch(command, log_path)
     try:
         _wait_until_ready(process, address, tls, log_path)
-        yield address
+        if grpc_proxy.IS_EVERYWHERE and not tls:
+            with grpc_proxy.running_proxy(address, folder) as proxy:
+                yield proxy
+        else:
+            yield address
     finally:
         process.kill()  # a graceful stop would wait for open streams
         process.wait()
