@@ -167,6 +167,9 @@ class Call(Holder):
         if not self.route.context.memory.reserve(self, size_bytes):
             raise NoRoomError(size_bytes)
 
+    def count_unread(self) -> None:
+        self.route.endpoint.send_failures += 1
+
     def cut_off(self, reason: EtcdError) -> None:
         """Ends the call, and discards what has not been sent."""
         self.end(reason)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from miniraft.api.memory import ResponseMemory, ResponseNotRead
+from miniraft.api.memory import ResponseMemory
 from miniraft.api.renewals import SharedRenewals
 from miniraft.api.request_log import request_fields
 from miniraft.api.responses import HeaderWriter, WatchResponses
@@ -99,11 +99,10 @@ class Endpoint:
                     tally.ended(call, response_bytes, has_failed=code is not _OK)
 
     def stream_failed(self, call: StreamCall, error: BaseException) -> None:
-        """Counts a stream that ends because of a malformed or too large request, or an unread response."""
+        """Counts a stream that ends because of a malformed or too large request."""
         self.receive_failures += error is call.fault or (
             isinstance(error, EtcdError) and error.code is Code.INTERNAL
         )
-        self.send_failures += isinstance(call.end_reason, ResponseNotRead)
 
     @property
     def grpc_type(self) -> str:

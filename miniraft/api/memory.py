@@ -68,6 +68,9 @@ class Holder:
         """Returns the memory that a serialized response with so many pairs takes while it is sent."""
         return size_bytes
 
+    def count_unread(self) -> None:
+        """Called before it is cut off because its client does not read."""
+
     @property
     def client(self) -> Caller:
         """The other end of the connection."""
@@ -340,5 +343,6 @@ class ResponseMemory:
                 client=f"{call.client.host}:{call.client.port}",
                 unsent_bytes=claim.size_bytes,
             )
+            call.count_unread()
             call.cut_off(ResponseNotRead())
             self.ended(call)

@@ -9,6 +9,11 @@ from tests.support import grpc_proxy
 from tests.support.server_under_test import PROGRAMS
 
 
+def pytest_collection_modifyitems(items):
+    for item in items if grpc_proxy.IS_EVERYWHERE else ():
+        item.add_marker(pytest.mark.programs)
+
+
 @pytest.fixture(scope="module")
 def clusters(tmp_path_factory, other_programs):
     """Three members of miniraft and of each etcd, shared by the tests of a file."""

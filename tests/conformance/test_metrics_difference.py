@@ -48,6 +48,8 @@ VARIES = {
     "etcd_server_version": "",
     "etcd_cluster_version": "",
     "etcd_server_id": "",
+    "etcd_server_range_duration_seconds": "new in etcd 3.6",
+    "etcd_server_request_duration_seconds": "new in etcd 3.7",
     "etcd_disk_": "disk writes depend on timing",
     "etcd_snap_": "likewise",
     "etcd_debugging_snap_": "likewise",
