@@ -50,6 +50,7 @@ nav:
       - Moving from etcd, and back: from-etcd.md
       - Certificates: certificates.md
       - Monitoring: monitoring.md
+      - Who does it: top.md
       - Automatic defragmentation: defragment.md
       - Upgrade: upgrade.md
   - Reference:
