@@ -80,6 +80,13 @@ def error_from(code: int, message: str) -> EtcdError:
     return kind() if kind is not None else EtcdError(Code(code), message)
 
 
+def original_code(code: Code, message: str) -> Code:
+    """Returns the code that belongs to one of etcd's messages. Its gRPC proxy passes them on as UNKNOWN."""
+    if code is not Code.UNKNOWN or (code, message) in _KNOWN or not message.startswith("etcdserver: "):
+        return code
+    return next((known for known, text in _KNOWN if text == message), code)
+
+
 # Requests -----------------------------------------------------------------------------------------
 class EmptyKey(KnownError):
     code = Code.INVALID_ARGUMENT

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Protocol
 
-from miniraft.errors import Code
+from miniraft.errors import Code, original_code
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
@@ -40,7 +40,7 @@ class RpcFailure(Exception):
 
     def __init__(self, code: Code, message: str, *, sent: bool = True, is_permanent: bool = False) -> None:
         super().__init__(message)
-        self.code = code
+        self.code = original_code(code, message)
         self.message = message
         self.sent = sent
         self.is_permanent = is_permanent

@@ -4,7 +4,16 @@ import asyncio
 
 import pytest
 
-from miniraft.client import AsyncClient, Client, EtcdError, LeaseExpiredError, changes, prefix
+from miniraft.client import (
+    KEEP,
+    AsyncClient,
+    Client,
+    EtcdError,
+    InvalidRequestError,
+    LeaseExpiredError,
+    changes,
+    prefix,
+)
 from tests.support.etcdctl import run_ours
 from tests.support.grpc_proxy import running_proxy
 from tests.support.patience import PATIENCE_SECONDS
@@ -58,6 +67,13 @@ def test_leases_are_renewed(proxy, options):
         client.leases.revoke(lease)
         with pytest.raises(LeaseExpiredError):
             client.leases.renew(lease)
+
+
+def test_errors_keep_their_classes(client):
+    with pytest.raises(InvalidRequestError, match="future revision"):
+        client.get("a", revision=1_000_000)
+    with pytest.raises(InvalidRequestError, match="key not found"):
+        client.put("missing", KEEP)
 
 
 def test_etcdctl_py_renews_a_lease(client, proxy):
