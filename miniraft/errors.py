@@ -84,7 +84,7 @@ def original_code(code: Code, message: str) -> Code:
     """Returns the code that belongs to one of etcd's messages. Its gRPC proxy passes them on as UNKNOWN."""
     if code is not Code.UNKNOWN or (code, message) in _KNOWN or not message.startswith("etcdserver: "):
         return code
-    return next((known for known, text in _KNOWN if text == message), code)
+    return next((Code(known) for known, text in _KNOWN if text == message), code)
 
 
 # Requests -----------------------------------------------------------------------------------------

@@ -11,6 +11,7 @@ from google.protobuf.message import DecodeError
 from miniraft.api.callers import token_of, user_of
 from miniraft.pb import observer_pb2 as pb
 from miniraft.storage.keyspace.key_ranges import FIRST_KEY
+from miniraft.storage.steps import PAUSE, STEP_KEYS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
 MAX_ROWS: Final = 1000  # of each table; what comes later is added up in one more
 MAX_TEXT_BYTES: Final = 256  # of a prefix or a name
 _MAX_PORTS: Final = 100  # of one client
-_STEP_WATCHES: Final = 500
 _WRITES: Final = frozenset(("Put", "DeleteRange", "Lock", "Campaign"))
 _KEY_FIELDS: Final = dict.fromkeys(("Range", "RangeStream", "Put", "DeleteRange"), "key") | dict.fromkeys(
     ("Lock", "Campaign", "Leader", "Observe"), "name"
@@ -122,8 +122,8 @@ class Tally:
                 _row(self._prefixes, prefix).watches += 1
                 _row(self._watches, (who, prefix)).watches += 1
                 count += 1
-                if count % _STEP_WATCHES == 0:
-                    yield
+                if count % STEP_KEYS == 0:
+                    yield PAUSE
 
     def report(self, response: pb.SampleResponse) -> None:
         """Adds the three tables to a response."""
@@ -134,7 +134,8 @@ class Tally:
         for prefix, counts in self._prefixes.items():
             response.prefixes.add(**_fields(None, prefix, counts))
         for pair, counts in self._watches.items():
-            response.watches.add(**_fields(*(pair or (None, None)), counts))
+            who, prefix = pair or (None, None)
+            response.watches.add(**_fields(who, prefix, counts))
 
     def _count(
         self, call: Call, requests: int, received_bytes: int, sent_bytes: int, has_failed: bool = False
