@@ -136,7 +136,10 @@ def test_the_unit_continues_where_etcd_stopped(machines, tmp_path_factory):
 def test_the_pod_answers_its_probes_and_serves(machines):
     (container,) = yaml.safe_load(BLOCKS["yaml"])["spec"]["containers"]
     program, *arguments = container["command"]
-    machines.start("cp1", PROGRAMS / program, arguments)
+    links = {
+        name: target for target, name in re.findall(r"ln -s (\S+) (\S+)", (ROOT / "Dockerfile").read_text())
+    }
+    machines.start("cp1", PROGRAMS / links[program], arguments)
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}
 
     def passes(probe):
