@@ -83,8 +83,9 @@ def cancellation(reason: str) -> RpcFailure:
     if message:
         codes = {code.name.replace("_", "").lower(): code for code in Code}
         return RpcFailure(codes.get(head.rpartition(" ")[2].lower(), Code.UNKNOWN), message)
-    if reason:
-        return RpcFailure(Code.INVALID_ARGUMENT, reason)
+    if reason:  # etcd's gRPC proxy gives only the message
+        known = RpcFailure(Code.UNKNOWN, reason)
+        return RpcFailure(Code.INVALID_ARGUMENT, reason) if known.code is Code.UNKNOWN else known
     return RpcFailure(Code.UNAVAILABLE, "the server ended the watch")
 
 
