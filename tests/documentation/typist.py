@@ -32,7 +32,7 @@ TIMEOUT_SECONDS = 500  # an image may have to be built
 _INSTALL = Path(__file__).parents[2] / "docs" / "install.md"
 _CLUSTER = re.compile(r"make cluster\b|miniraft cluster( -.*)?$")
 _MEMBER = re.compile(r"(.*; )?(miniraft|etcd)( -.*| gateway .*)?$", re.DOTALL)
-_WATCHER = re.compile(r"etcdctl(-py)? (watch|elect|lock \S+$)|docker compose logs -f|curl -sSN ")
+_WATCHER = re.compile(r"etcdctl(-py)? (watch|elect|lock \S+$)|docker compose logs -f")
 _NORMAL_EXITS = (
     "has been removed from cluster",
     "github.com/docker/compose/pkg/compose.(*monitor).Start(",  # its `logs -f` may crash when containers end
@@ -182,6 +182,8 @@ class Typist:
             self._occupy(words, (" leads in term ",), b"q")
         elif _MEMBER.match(words):
             self._occupy(words, _READY, b"\x03")
+        elif words.startswith("curl -sSN "):
+            self._occupy(words, ('"events"',), b"\x03")
         elif _WATCHER.match(words):
             self._occupy(words, (), b"\x03")
         else:
