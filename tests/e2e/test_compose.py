@@ -6,6 +6,7 @@ of docs/docker.md share five members.
 
 import json
 import re
+import shlex
 import subprocess
 import threading
 import time
@@ -174,6 +175,22 @@ def test_the_page_shows_a_killed_leader_and_a_split_of_five(healthy):
             return len(rows) == 5 and rows.count(rows[0]) == 5 and all("applied" in one for one in rows[0])
 
         until(logs_agree, lambda: page.inner_text("#logs"))
+
+
+def test_the_page_shows_keys_and_its_command_brings_a_value_back(healthy):
+    for value in ("old", "new"):
+        healthy.put_soon(healthy.members, "it's a key", value)
+    with running_browser() as browser:
+        page = browser.new_page()
+        page.set_default_timeout(2000 * PATIENCE_SECONDS)
+        until(lambda: _opens(page, healthy.page_url + "#keys"), "the page")
+        wait_for_text(page, "#doctor summary", "Doctor: ")
+        page.locator("#key-tree .row", has_text="it's a key").click()
+        page.get_by_role("button", name="created").click()
+        words = shlex.split(wait_for_text(page, "#keys .revert code", "revert"))
+    assert words[:4] == ["docker", "compose", "exec", "view"]
+    healthy.compose(*words[2:], "--yes")
+    assert healthy.get("n1", "it's a key") == "old"
 
 
 # What each cell of "Logs compared" says, without the member's name
