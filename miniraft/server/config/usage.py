@@ -33,7 +33,7 @@ Usage:
     Serve a backup or a data directory of any etcd, read-only (miniraft open --help).
 
   miniraft drill
-    Practise for the CKA exam: backup, restore, lost members (miniraft drill --help).
+    Practise for the CKA exam: repair and extend a control plane (miniraft drill --help).
 
   miniraft --config-file FILE
     Read the settings from a YAML file; other flags and the environment are ignored.
