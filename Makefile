@@ -3,6 +3,7 @@
 # make check       check formatting and types, test the packages that do no I/O: half a minute
 # make test        the same, and all quick tests that need only Python: five minutes
 # make test-all    also the slow tests, and those that need other programs, such as etcd, Docker or a browser
+# make test-drills run every drill with each of its causes
 # make test-lowest run the quick start with the lowest declared versions of the dependencies
 # make docs        build the documentation as a searchable site, in build/site
 # make playground  serve a whole cluster that runs in a browser tab, on http://127.0.0.1:2377/
@@ -10,7 +11,7 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 
-.PHONY: cluster check test test-all test-lowest lint lint-python proto docs playground bench image clean
+.PHONY: cluster check test test-all test-drills test-lowest lint lint-python proto docs playground bench image clean
 
 # More workers than processors, because most tests wait for other processes.
 WORKERS ?= 6
@@ -63,6 +64,10 @@ test-all: test
 	$(PYTEST) -m '$(LONG)' --ignore tests/kubernetes
 	$(BIN)/pytest -m '$(LONG)' tests/kubernetes
 	$(MAKE) --no-print-directory test-lowest
+
+# Every drill with each of its causes, typed into zsh. test-all has a part of it.
+test-drills: $(VENV)/installed-dev
+	MINIRAFT_DRILL_MATRIX=1 $(BIN)/pytest tests/drills/test_drills.py tests/kubernetes/test_*_drill*.py
 
 # These tests do not wait for other processes.
 check: WORKERS = auto

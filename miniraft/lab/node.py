@@ -87,18 +87,24 @@ class Node(NamedTuple):
         """
         try:
             pki.write_certificates(self.pki, first.pki if first else None)
-            server = balancer_url or self.url
-            pki.write_kubeconfig(self.kubeconfig, self.pki, server, pki.ADMIN, "system:masters")
-            for name in ("controller-manager", "scheduler"):
-                pki.write_kubeconfig(self.folder / f"{name}.conf", self.pki, self.url, f"system:kube-{name}")
+            self.write_kubeconfigs(balancer_url)
         except CertificateError as error:
             raise ClusterError(str(error)) from None
 
+    def write_kubeconfigs(self, balancer_url: str = "") -> None:
+        """Writes the kubeconfigs, with the node's own authority. Raises CertificateError."""
+        pki.write_kubeconfig(self.kubeconfig, self.pki, balancer_url or self.url, pki.ADMIN, "system:masters")
+        for name in ("controller-manager", "scheduler"):
+            pki.write_kubeconfig(self.folder / f"{name}.conf", self.pki, self.url, f"system:kube-{name}")
+
     def api_server(self, programs: Programs, etcd: Etcd) -> list[str]:
         """Returns the command line of kube-apiserver."""
+        return [str(programs.api_server), *self.api_server_flags(etcd)]
+
+    def api_server_flags(self, etcd: Etcd) -> list[str]:
+        """Returns the flags of kube-apiserver."""
         files = {"cafile": etcd.cacert, "certfile": etcd.cert, "keyfile": etcd.key}
         return [
-            str(programs.api_server),
             f"--etcd-servers={','.join(etcd.urls)}",
             *(f"--etcd-{flag}={file}" for flag, file in files.items() if file),
             f"--bind-address={HOST}",

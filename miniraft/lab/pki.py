@@ -38,10 +38,10 @@ _LEAVES = (
 )
 
 
-def write_certificates(path: Path, first: Path | None = None) -> None:
+def write_certificates(path: Path, first: Path | None = None, host_name: str = "") -> None:
     """Fills the folder `pki` of a node. `first` is that of the first node, whose authorities all share.
 
-    Raises CertificateError.
+    The API server's certificate is valid for `host_name` too. Raises CertificateError.
     """
     folder = Folder(path)
     with folder.locked():
@@ -57,7 +57,8 @@ def write_certificates(path: Path, first: Path | None = None) -> None:
         for file, name, group, hosts, authority in _LEAVES:
             key = new_key()
             usages = (ExtendedKeyUsageOID.SERVER_AUTH,) if hosts else CLIENT_USAGES
-            leaf = make_leaf(name, hosts, usages, key, _issuer(folder, authority), _DAYS, organization=group)
+            names = (*hosts, host_name) if hosts and host_name else hosts
+            leaf = make_leaf(name, names, usages, key, _issuer(folder, authority), _DAYS, organization=group)
             folder.write_key(f"{file}.key", key, replace=True)
             folder.write_certificate(f"{file}.crt", leaf, replace=True)
 

@@ -115,7 +115,9 @@ def test_wrong_starts_change_nothing(tmp_path):
     new = tmp_path / "new"
     with socket.create_server(("127.0.0.1", 0)) as taken:
         for words, said in (
-            (("bakup", "--data-dir", new), "use one of backup, restore"),
+            (("bakup", "--data-dir", new), "backup, restore"),
+            (("backup", "--data-dir", new, "--cause", "address"), "leave --cause out"),
+            (("api-server", "--data-dir", new, "--cause", "adress"), "use one of address, authority"),
             (("backup", "--data-dir", tmp_path), "in use for something else"),
             (("backup", "--data-dir", new, "--base-port", 65535), "use a port from 1 to 65533"),
             (("backup", "--data-dir", new, "--base-port", taken.getsockname()[1]), "another --base-port"),

@@ -1,4 +1,4 @@
-"""Each drill with its likeliest wrong solutions, and then a right one. `deployment` is in tests/kubernetes/.
+"""Each drill with its likeliest wrong solutions, and then a right one. Others are in tests/kubernetes/.
 
 They share one prepared cluster: a wrong solution is undone before the next, or is the beginning of it.
 """
@@ -177,7 +177,7 @@ def test_maintenance(tmp_path):
 def test_replace_member(tmp_path):
     with started("replace-member", tmp_path) as learner:
         cp4 = learner.nodes["cp4"]
-        tell_the_cluster, start_the_member = re.split("(?=# Change one line)", learner.drill("solution"))
+        tell_the_cluster, start_the_member = re.split('(?=echo "Change one line)', learner.drill("solution"))
 
         def wipe():
             cp4.manifest.unlink()

@@ -1,8 +1,13 @@
 """The drill `deployment`, with two wrong solutions and then the right one."""
 
+import subprocess
+
 import pytest
 
-from tests.support.drills import started
+from miniraft.lab.drills import control
+from tests.promises.releases import export, launcher
+from tests.support.drills import IS_MATRIX, Learner, started
+from tests.support.free_ports import free_ports
 from tests.support.kubernetes import require_kubernetes
 
 pytestmark = pytest.mark.programs
@@ -29,3 +34,21 @@ def test_deployment(tmp_path, monkeypatch):
         learner.solved()
         assert learner.shell("kubectl get pods").count("Pending") == 3
     assert list(home.iterdir()) == []
+
+
+if IS_MATRIX:
+
+    @pytest.mark.timeout(1200)
+    def test_one_that_8ce5d93_has_begun_can_be_solved(tmp_path):
+        """Its components have no manifests."""
+        require_kubernetes()
+        old, folder = launcher(export("8ce5d93", tmp_path / "release")), tmp_path.resolve() / "my drill"
+        words = ["start", "deployment", f"--data-dir={folder}", f"--base-port={free_ports(4)[0]}"]
+        try:
+            subprocess.run([*old, "-m", "miniraft", "drill", *words], check=True, capture_output=True)
+            learner = Learner(folder, None)
+            learner.told("etcd has no Deployment")
+            learner.follow_the_solution()
+            learner.solved()
+        finally:
+            control.stop_kubelet(folder)

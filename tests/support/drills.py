@@ -10,12 +10,21 @@ from click.testing import CliRunner
 
 from miniraft.lab.drills import control
 from miniraft.lab.drills.command import command
+from miniraft.lab.drills.session import opened
 from miniraft.lab.drills.site import load
 from tests.support.free_ports import free_ports
 
 TIMEOUT_SECONDS = 500
 MANIFEST = "cp1/etc/kubernetes/manifests/etcd.yaml"
-_MAX_PORTS = 16
+IS_MATRIX = bool(os.environ.get("MINIRAFT_DRILL_MATRIX"))  # set by `make test-drills`
+# zsh takes `#` and `!` as when they are pasted only if it is interactive, and reads the commands as input.
+_SHELL = (
+    ["zsh", "-f", "-e", "-i", "+Z", "+m", "+o", "promptcr", "+o", "promptsp", "-s"]
+    if IS_MATRIX
+    else ["bash", "-e", "-s"]
+)
+_MAX_PORTS = 20
+_NO_PROMPTS = {"PS1": "", "PS2": "", "PROMPT_EOL_MARK": ""}
 _TOO_BUSY = re.compile(r"no answer|deadline exceeded|timed out")
 
 
@@ -26,12 +35,14 @@ def run_drill(*words, **options):
 
 
 @contextlib.contextmanager
-def started(name, tmp_path, tools=None):
+def started(name, tmp_path, tools=None, cause=None):
     """Starts a drill and yields its Learner. `tools`: a folder with the real etcdctl and etcdutl."""
     folder = tmp_path.resolve() / "my drill"
     try:
-        done = run_drill("start", name, "--data-dir", folder, "--base-port", free_ports(_MAX_PORTS)[0])
+        flags = ["--data-dir", folder, "--base-port", free_ports(_MAX_PORTS)[0]]
+        done = run_drill("start", name, *flags, *(["--cause", cause] if cause else []))
         assert done.returncode == 0, done.stderr
+        assert not cause or cause not in done.stdout.replace(str(folder), "") + done.stderr
         yield Learner(folder, tools)
     finally:
         control.stop_kubelet(folder)
@@ -63,9 +74,10 @@ class Learner:
         """Runs a script. `refused`: a pattern for the output with which it must fail."""
         for _ in range(5):
             done = subprocess.run(
-                ["bash", "-e", "-c", self.drill("env") + script],
+                _SHELL,
+                input=f"{self.drill('env')}{script}\n",
                 cwd=self.folder,
-                env=os.environ | {"PATH": self._path, "ETCDCTL_COMMAND_TIMEOUT": "120s"},
+                env=os.environ | {"PATH": self._path, "ETCDCTL_COMMAND_TIMEOUT": "120s"} | _NO_PROMPTS,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
                 text=True,
@@ -89,7 +101,16 @@ class Learner:
         return re.search(rf"^(\w+), started, {name},", self.etcdctl("member list"), re.MULTILINE)[1]
 
     def follow_the_solution(self):
-        self.shell(self.drill("solution"))
+        solution = self.drill("solution")
+        assert not re.search(r"(^|\s)#|(?<!\$)!", solution), "zsh would not take this as pasted"
+        self.shell(solution)
+
+    def draw(self, name, cause):
+        """Turns a solved drill into another that begins with the same cluster, which saves its start."""
+        self.site.drill, self.site.cause = name, cause
+        with opened(self.site, str) as drill:
+            drill.spoil()
+        self.site.save()
 
     @contextlib.contextmanager
     def edited(self, *changes, file=MANIFEST):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+import re
 import shlex
 import shutil
 import signal
@@ -29,6 +31,7 @@ if TYPE_CHECKING:
 _WIDTH = 100
 # From `miniraft cluster env`, or an earlier drill: they would lead etcdctl to another cluster.
 _STALE_VARIABLES = "ETCDCTL_ENDPOINTS ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY ETCDCTL_USER ETCDCTL_PASSWORD"
+_COMMAND = re.compile(r"`[^`]+`|(?<=: )miniraft drill .*")
 _data_dir = click.option(
     "--data-dir",
     help=f"The drill's folder.  [default: ${sites.FOLDER_VARIABLE}, the drill that you are in, or "
@@ -40,12 +43,17 @@ _data_dir = click.option(
 @click.group(invoke_without_command=True, context_settings={"help_option_names": ["-h", "--help"]})
 @click.pass_context
 def command(context: click.Context) -> None:
-    """Practise for the CKA exam on a real local cluster. Without a command, lists the drills."""
+    """Practise repairing and extending a real local control plane. Without a command, lists the drills.
+
+    Each is marked with its topic in the curriculum of the CKA exam.
+    """
     if context.invoked_subcommand is None:
         from miniraft.lab.drills.drill import all_drills
 
-        for name, kind in all_drills().items():
-            click.echo(f"{name:16}{kind.title}{' (needs Kubernetes)' * kind.needs_kubernetes}")
+        for topic, drills in itertools.groupby(all_drills().items(), lambda item: item[1].topic):
+            click.echo(click.style(topic, bold=True))
+            for name, kind in drills:
+                click.echo(f"  {name:16}{kind.title}{' (needs Kubernetes)' * kind.needs_kubernetes}")
         click.echo(f"\nBegin one with: {_program()} drill start NAME")
 
 
@@ -55,9 +63,12 @@ def command(context: click.Context) -> None:
 @click.option(
     "--base-port",
     type=int,
-    help="First of the consecutive ports, three for each node.  [default: 2379, if those are free]",
+    help="First of the consecutive ports, at most 20.  [default: 2379, if those are free]",
 )
-def start(name: str, data_dir: str | None, base_port: int | None) -> None:
+@click.option(
+    "--cause", help="What is wrong, to repeat a drill; `check` names it.  [default: drawn at random]"
+)
+def start(name: str, data_dir: str | None, base_port: int | None, cause: str | None) -> None:
     """Prepare a drill and print its task.
 
     This deletes all that the last drill left in the folder. The cluster runs in the background until
@@ -67,13 +78,14 @@ def start(name: str, data_dir: str | None, base_port: int | None) -> None:
 
     for number in (signal.SIGTERM, signal.SIGHUP):  # so that a half-prepared drill is stopped
         signal.signal(number, signal.default_int_handler)
-    site = begin(name, sites.find_folder(data_dir), base_port, show_step)
+    site = begin(name, sites.find_folder(data_dir), base_port, show_step, cause)
     click.echo()
     _show_task(site)
     folder = shlex.quote(as_typed(site.folder))
     where = "" if site.folder == sites.find_folder(None) else f" --data-dir {folder}"
     click.echo(f'\nTo begin:  eval "$({_program()} drill env{where})"; cd {folder}')
-    click.echo("Then:      miniraft drill check | hint | status | logs NODE | solution | task | stop")
+    click.echo("To judge:  miniraft drill check")
+    click.echo("Its other commands are hint, status, logs, restart, solution, task and stop.")
 
 
 def _subcommand(function: Callable[..., None]) -> click.Command:
@@ -127,7 +139,7 @@ def hint(site: Site) -> None:
 
 @_subcommand
 def solution(site: Site) -> None:
-    """Print one way to solve the task, as a shell script. It runs nothing."""
+    """Print one way to solve the task, as commands for bash or zsh. It runs nothing."""
     with _opened(site) as drill:
         click.echo(f"cd {shlex.quote(str(site.folder))}\n{textwrap.dedent(drill.solution()).strip()}")
 
@@ -140,12 +152,15 @@ def check(site: Site) -> None:
 
     control.ask(site)
     with _opened(site) as drill:
+        drill.judge.is_advising = True
         try:
             achieved = drill.check()
         except (Unsolved, EtcdError) as missing:
             click.echo(f"{click.style('Not solved.', fg='red')}\n{_wrapped(str(missing))}")
             raise click.exceptions.Exit(1) from None
     click.echo(f"{click.style('Solved.', fg='green')}\n{_wrapped(achieved)}")
+    if site.cause:
+        click.echo(f"This cause comes again with: miniraft drill start {site.drill} --cause {site.cause}")
     click.echo("End the drill with: miniraft drill stop")
 
 
@@ -159,10 +174,10 @@ def status(site: Site) -> None:
 
     containers = control.ask(site)
     lost = [node.name for node in site.nodes if not node.root.exists()]
-    click.echo(f"{'NAME':25}{'STATE':18}{'FAILURES':10}{'PID':9}MANIFEST")
+    click.echo(f"{'NAME':30}{'STATE':18}{'FAILURES':10}{'PID':9}MANIFEST")
     for name, one in containers.items():
-        state = "NodeLost" if name in lost else one.state
-        click.echo(f"{name:25}{state:18}{one.exits:<10}{one.pid or '-':<9}{one.manifest or '-'}")
+        state = "NodeLost" if name in lost else one.reason or one.state
+        click.echo(f"{name:30}{state:18}{one.exits:<10}{one.pid or '-':<9}{one.manifest or '-'}")
     for name, one in containers.items():
         is_failing = one.state == control.FAILING
         failure = [f"{one.error}. {last_words(site, name, of_failure=True)}"] if is_failing else []
@@ -177,7 +192,7 @@ def logs(site: Site, name: str, tail: int) -> None:
     """Print the end of a container's log, like `crictl logs`. NAME is as in `status`."""
     from miniraft.lab.drills.logs import last_lines
 
-    _expect_container(site, name)
+    name = _container(site, name)
     click.echo("\n".join(last_lines(site, name, tail)) or f"{name} has not been started")
 
 
@@ -185,11 +200,26 @@ def logs(site: Site, name: str, tail: int) -> None:
 @_subcommand
 def restart(site: Site, name: str) -> None:
     """Stop a container, like `crictl stop`; the kubelet starts it again. NAME is as in `status`."""
-    _expect_container(site, name)
+    name = _container(site, name)
     found = control.ask(site, restart=[name])[name]
     if found.state == control.ABSENT:
         raise ClusterError(f"{name} has no valid manifest, so nothing can start; see: miniraft drill status")
     click.echo(f"{name} was started again")
+
+
+@click.argument("name")
+@_subcommand
+def join(site: Site, name: str) -> None:
+    """Make the node NAME a control plane node, like `kubeadm join --control-plane` on it.
+
+    The node needs the cluster's authorities and its key for service accounts. This issues the node's own
+    certificates, adds its member to etcd, and writes its manifests.
+    """
+    from miniraft.lab.drills.joining import join_node
+
+    with _opened(site) as drill:
+        join_node(drill, name)
+    click.echo(f"{name} has joined the control plane")
 
 
 @command.command()
@@ -212,21 +242,29 @@ def _show_task(site: Site) -> None:
     with _opened(site) as drill:
         paragraphs = textwrap.dedent(drill.task()).strip().split("\n\n")
     note = f"Paths are relative to {site.folder}, in which each node has a folder that stands for its disk."
-    click.echo("\n\n".join([click.style(drill.title, bold=True), *map(_wrapped, (*paragraphs, note))]))
+    click.echo(
+        "\n\n".join(
+            [f"{click.style(drill.title, bold=True)}\n{drill.topic}", *map(_wrapped, (*paragraphs, note))]
+        )
+    )
 
 
-def _expect_container(site: Site, name: str) -> None:
-    names = [*(node.name for node in site.nodes), *control.read_programs(site)]
-    if name not in names:
-        raise ClusterError(f"there is no container {name!r}; use one of {', '.join(names)}")
+def _container(site: Site, name: str) -> str:
+    """Returns the container of a name. Its pod's name will do, and on cp1 its program's."""
+    names = [*site.containers, *control.read_programs(site)]
+    for one in (name, f"{name}-cp1", name.removeprefix("etcd-"), f"{name}-cp1".removeprefix("etcd-")):
+        if one in names:
+            return one
+    raise ClusterError(f"there is no container {name!r}; use one of {', '.join(names)}")
 
 
 def _wrapped(text: str) -> str:
-    """Breaks lines for a terminal, but never inside a path or flag."""
+    """Breaks lines for a terminal, but never inside a path, flag or command."""
     if not sys.stdout.isatty():
         return " ".join(text.splitlines())
     width = min(shutil.get_terminal_size().columns, _WIDTH)
-    return textwrap.fill(text, width, break_long_words=False, break_on_hyphens=False)
+    joined = _COMMAND.sub(lambda found: found[0].replace(" ", "\0"), " ".join(text.splitlines()))
+    return textwrap.fill(joined, width, break_long_words=False, break_on_hyphens=False).replace("\0", " ")
 
 
 def _program() -> str:

@@ -48,6 +48,8 @@ class ContainerStatus(NamedTuple):
     hidden: str = ""  # the name of another valid one
     warnings: Sequence[str] = ()
     data_inode: int = 0  # `pod.data_inode` when the process was new
+    reason: str = ""  # why it cannot start, in kubectl's words, if that is no CrashLoopBackOff
+    started_at: float = 0.0  # of the last process, in seconds since the epoch
 
 
 @contextlib.contextmanager

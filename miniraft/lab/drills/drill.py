@@ -11,6 +11,7 @@ from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, ClassVar
 
 from miniraft.lab.drills import control, exercises
+from miniraft.lab.drills.plane import Plane
 from miniraft.local.state import ClusterError
 
 if TYPE_CHECKING:
@@ -20,6 +21,12 @@ if TYPE_CHECKING:
     from miniraft.lab.drills.judge import Judge
     from miniraft.lab.drills.site import EtcdNode, Site
 
+# The first two are the words of the CKA curriculum, v1.32 to v1.35.
+TROUBLESHOOTING = "CKA: Troubleshoot cluster components"
+AVAILABILITY = "CKA: Implement and configure a highly-available control plane"
+BACKUP = "Backup and restore, which the CKA curriculum named until v1.31"
+BEYOND = "Not part of the CKA"
+TOPICS = (TROUBLESHOOTING, AVAILABILITY, BACKUP, BEYOND)
 # What a small cluster would keep, in fewer words
 _SAMPLE_KEYS = (
     *(f"/registry/namespaces/{name}" for name in ("default", "kube-system", "shop")),
@@ -36,9 +43,13 @@ class Drill(ABC):
     """
 
     title: ClassVar[str]
-    order: ClassVar[int]  # in the list, easy ones first
+    topic: ClassVar[str]  # one of TOPICS
+    order: ClassVar[int]  # within the topic, easy ones first
+    causes: ClassVar[Sequence[str]] = ()  # one is drawn as `site.cause`; task and hints are the same for all
     node_count: ClassVar[int] = 1
+    etcd_host_count: ClassVar[int] = 0  # of the nodes
     needs_kubernetes: ClassVar[bool] = False
+    needs_haproxy: ClassVar[bool] = False
 
     def __init__(self, site: Site, judge: Judge, progress: Callable[[str], None]) -> None:
         self.site = site
@@ -46,10 +57,14 @@ class Drill(ABC):
         self.progress = progress
         self.nodes = site.nodes
         self.cp1 = site.nodes[0]
+        self.plane = Plane(site, judge)
 
     @abstractmethod
     def prepare(self) -> None:
         """Brings about the state that the task describes. The nodes have certificates, and nothing else."""
+
+    def spoil(self) -> None:  # noqa: B027 (for drills with causes)
+        """Brings about `site.cause`, after `prepare`. Its progress must not tell which that is."""
 
     @abstractmethod
     def task(self) -> str:
@@ -61,7 +76,7 @@ class Drill(ABC):
 
     @abstractmethod
     def solution(self) -> str:
-        """Returns a shell script that solves the task."""
+        """Returns commands that solve the task when pasted into bash or zsh, which takes no comments."""
 
     @abstractmethod
     def check(self) -> str:
@@ -74,6 +89,22 @@ class Drill(ABC):
         for node in members:
             self.write_manifest(node.manifest, node, members, more_flags)
         self.judge.expect_serving(members)
+
+    def start_control_plane(self, balancer_url: str = "") -> None:
+        """Does on cp1 what `kubeadm init` does, and waits until all its static pods are ready."""
+        self.start_cluster([self.cp1])
+        self.progress("starting Kubernetes on cp1")
+        self.plane.start(self.cp1, balancer_url)
+
+    def edit(self, file: Path, *changes: tuple[str, str]) -> None:
+        """Replaces texts in a manifest, and waits until the kubelet has acted on it."""
+        text = file.read_text(encoding="utf-8")
+        for old, new in changes:
+            if old not in text:
+                raise ClusterError(f"{file} has changed meanwhile; {self.judge.begin_again}")
+            text = text.replace(old, new)
+        file.write_text(text, encoding="utf-8")
+        control.ask(self.site)
 
     def write_manifest(
         self, file: Path, node: EtcdNode, members: Sequence[EtcdNode], more_flags: Mapping[str, object] = {}
@@ -110,6 +141,14 @@ class Drill(ABC):
             shutil.rmtree(node.root)
 
     # For texts ---------------------------------------------------------------------------------
+    def sed(self, file: Path, *changes: tuple[str, str]) -> str:
+        """Returns the commands that replace patterns in a file, as one would in an editor.
+
+        `sed -i` differs between systems, and may leave a copy for the kubelet to run.
+        """
+        scripts = " ".join(f"-e 's|{old}|{new}|'" for old, new in changes)
+        return f"sed {scripts} {self.site.short(file)} > edited\nmv edited {self.site.short(file)}"
+
     def exports(self, *nodes: EtcdNode) -> str:
         """Returns the shell command with which etcdctl reaches these members, in one line."""
         pki = self.site.short(nodes[0].pki)
@@ -127,7 +166,7 @@ def all_drills() -> dict[str, type[Drill]]:
         for _, kind in inspect.getmembers(module, inspect.isclass):
             if issubclass(kind, Drill) and kind.__module__ == module.__name__:
                 found[entry.name.replace("_", "-")] = kind
-    return dict(sorted(found.items(), key=lambda item: item[1].order))
+    return dict(sorted(found.items(), key=lambda item: (TOPICS.index(item[1].topic), item[1].order)))
 
 
 def find_drill(name: str) -> type[Drill]:

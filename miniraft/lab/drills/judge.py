@@ -12,15 +12,18 @@ from miniraft.client.certificates import TlsFiles, make_context
 from miniraft.client.transport import RpcFailure
 from miniraft.errors import EtcdError
 from miniraft.lab.drills import control
+from miniraft.lab.drills.component_pod import read_static_pod
 from miniraft.lab.drills.logs import last_words
 from miniraft.lab.drills.pki import server_certificate_problem
-from miniraft.lab.drills.pod import ManifestError, read_pod
+from miniraft.lab.drills.pod import ManifestError
+from miniraft.lab.drills.site import ETCD
 from miniraft.pb.observer_pb2 import ObserveResponse, State
 from miniraft.raft.quorum import majority
 from miniraft.view.sources.caller import Access, Caller
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
+    from pathlib import Path
 
     from miniraft.lab.drills.control import ContainerStatus
     from miniraft.lab.drills.pod import Pod
@@ -37,7 +40,7 @@ class Unsolved(Exception):
 
 
 class NotYet(Unsolved):
-    """Something is missing that may come by itself, such as a leader. `details` is for when it does not."""
+    """Something is missing that may come by itself, such as a leader. `details` says what to do if not."""
 
     def __init__(self, summary: str, details: str = "") -> None:
         super().__init__(f"{summary}: {details}" if details else summary)
@@ -50,14 +53,17 @@ class Judge:
     def __init__(self, site: Site, progress: Callable[[str], None]) -> None:
         self._site = site
         self._progress = progress
-        pki = site.private / "pki"
-        self._files = (pki / "ca.crt", pki / "client.crt", pki / "client.key")
+        self.is_advising = False  # for a check: say at once what it waits for, and what may be done
         self._clients: dict[str, Client] = {}
+
+    def _files(self, node: EtcdNode) -> tuple[Path, Path, Path]:
+        pki = self._site.etcd_credentials(node)
+        return pki / "ca.crt", pki / "client.crt", pki / "client.key"
 
     def client(self, node: EtcdNode) -> Client:
         """Returns a client for one member."""
         if node.name not in self._clients:
-            cacert, cert, key = self._files
+            cacert, cert, key = self._files(node)
             self._clients[node.name] = Client(
                 node.client_url, cacert=cacert, cert=cert, key=key, timeout=WAIT_SECONDS
             )
@@ -69,18 +75,20 @@ class Judge:
             self._clients.popitem()[1].close()
 
     def wait_for(self, attempt: Callable[[], object], seconds: float = WAIT_SECONDS) -> None:
-        """Repeats `attempt` while it raises NotYet, and shows why. Raises Unsolved."""
-        began = shown = time.monotonic()
+        """Repeats `attempt` while it raises NotYet, and shows each reason once. Raises Unsolved."""
+        began = time.monotonic()
+        shown = set()
         while True:
             try:
                 attempt()
             except NotYet as reason:
-                if time.monotonic() > began + seconds:
+                waited = time.monotonic() - began
+                if waited > seconds:
                     raise
-                if time.monotonic() > shown + _QUIET_SECONDS:
-                    shown = time.monotonic() + _QUIET_SECONDS
-                    left = began + seconds - time.monotonic()
-                    self._progress(f"{reason.summary}; waiting up to {left:.0f} s more")
+                if reason.summary not in shown and (self.is_advising or waited > _QUIET_SECONDS):
+                    shown.add(reason.summary)
+                    text = str(reason).rstrip(".") if self.is_advising else reason.summary
+                    self._progress(f"{text}; waiting up to {seconds - waited:.0f} s")
                 time.sleep(_PAUSE_SECONDS)
             else:
                 return
@@ -94,15 +102,16 @@ class Judge:
         """Returns the state of all containers."""
         return control.ask(self._site)
 
-    def pod(self, node: EtcdNode) -> Pod:
+    def pod(self, node: EtcdNode, program: str = ETCD) -> Pod:
         """Returns the pod that the kubelet runs on a node. Raises Unsolved if there is none."""
-        return self._pod(node, self.containers()[node.name])
+        return self.pod_of(node, self.containers()[node.container(program)], program)
 
-    def _pod(self, node: EtcdNode, status: ContainerStatus) -> Pod:
+    def pod_of(self, node: EtcdNode, status: ContainerStatus, program: str = ETCD) -> Pod:
+        """Returns the pod that belongs to a container's status. Raises Unsolved if there is none."""
         folder = self._site.short(node.manifest.parent)
         if not status.manifest:
-            reason = next(iter(status.warnings), f"{folder} has no manifest")
-            raise Unsolved(f"etcd does not run on {node.name}: {reason}.")
+            reason = next(iter(status.warnings), f"{folder} has no manifest for it")
+            raise Unsolved(f"{program} does not run on {node.name}: {reason}.")
         if status.hidden:
             raise Unsolved(
                 f"On {node.name}, {status.manifest} is used in place of {status.hidden}. The kubelet reads "
@@ -110,7 +119,7 @@ class Judge:
             )
         try:
             content = node.manifest.with_name(status.manifest).read_bytes()
-            return read_pod(content, self._site.folder, self._site.scratch(node.name))
+            return read_static_pod(content, self._site, node, program)
         except (OSError, ManifestError):
             raise Unsolved(f"The manifest of {node.name} has just changed; check again.") from None
 
@@ -118,7 +127,7 @@ class Judge:
         """Waits until each member serves, and would after a restart. Raises Unsolved."""
         before = control.ask(self._site, retry=True)
         for node in nodes:
-            self._expect_sound(node, self._pod(node, before[node.name]))
+            self._expect_sound(node, self.pod_of(node, before[node.name]))
 
         def attempt() -> None:
             containers = self.containers()
@@ -146,7 +155,7 @@ class Judge:
         if node.client_url not in pod.flags.get("listen-client-urls", ()):
             raise Unsolved(f"Clients expect {node.name} at {node.client_url}; see --listen-client-urls.")
         file = pod.host_paths["cert-file"]
-        if problem := server_certificate_problem(self._site, file):
+        if problem := server_certificate_problem(self._site, node, file):
             raise Unsolved(f"The server certificate {self._site.short(file)} {problem}.")
 
     def _expect_running(self, node: EtcdNode, status: ContainerStatus, before: ContainerStatus) -> None:
@@ -167,7 +176,7 @@ class Judge:
 
     async def _observe(self, node: EtcdNode) -> State:
         """Asks as a viewer, because a member that has had no leader since its start answers nobody else."""
-        caller = Caller(Access(TlsFiles(self._files, make_context)))
+        caller = Caller(Access(TlsFiles(self._files(node), make_context)))
         try:
             _, message = await caller.observe(node.client_url)
             return ObserveResponse.FromString(message or b"").state

@@ -1,10 +1,10 @@
 """A stand-in for the kubelet: one background process that runs the static pods of all nodes of a drill.
 
 Like the real one, it reads every file in a manifests folder whose name does not begin with a dot, starts the
-pod again when its meaning changes or the member exits, and stops it when the file is gone or invalid. It runs
-no probes. It also keeps Kubernetes' own programs running, which have no manifest here.
+pod again when its meaning changes or the program exits, and stops it when the file is gone or invalid. No
+probe restarts a pod. It also keeps the programs running that have no manifest, such as the load balancer.
 
-`control.py` is the other end.
+`reporter.py` tells the API server about all this, and `control.py` is the other end.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft import system
 from miniraft.lab.drills import control
+from miniraft.lab.drills.component_pod import check_balancer, read_static_pod
 from miniraft.lab.drills.control import ContainerStatus
-from miniraft.lab.drills.pod import MAX_MANIFEST_BYTES, ManifestError, Pod, data_inode, read_pod
-from miniraft.lab.drills.site import load
+from miniraft.lab.drills.pod import MAX_MANIFEST_BYTES, ManifestError, Pod, data_inode, program_of
+from miniraft.lab.drills.site import BALANCER, COMPONENTS, ETCD, load
 from miniraft.local.control import ADDRESS_FILE, serving
 from miniraft.local.fork_server import MINIRAFT, ForkServer
 from miniraft.local.process import Process, RestartPolicy
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
 ROUND_SECONDS = 0.1
 RESTART = RestartPolicy(1.0, 8.0)  # the real kubelet waits up to five minutes
 MAX_MANIFESTS = 20  # in one folder
+Files = dict[str, bytes | str]  # for each name, the content or why it is unreadable
 
 
 class Container:
@@ -54,13 +56,15 @@ class Container:
         self._spec: str | None = None  # None: nothing is to run
         self._command: Sequence[str] = ()
         self._exits = 0
-        self._error = ""
+        self._error = self._reason = ""
+        self.last_run: tuple[int, float, float] | None = None  # of a failure: exit code, start and end
 
     def want(self, spec: str | None, command: Sequence[str] = ()) -> None:
         """Sets what is to run. A process that was started from another `spec` is stopped first."""
         self._command = command
         if spec != self._spec:
             self._spec, self._exits, self._error = spec, 0, ""
+            self._reason, self.last_run = "", None
             self.restart()
 
     def restart(self) -> None:
@@ -88,6 +92,7 @@ class Container:
                 self._error = f"cannot start: {error}"
             else:
                 self._error = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
+                self.last_run = (code, self.process.started_at, time.time())
             self._exits += 1
             self.note(f"the container {self._error}; next attempt in {delay_seconds:g} s")
 
@@ -97,7 +102,8 @@ class Container:
             state = control.CHANGING if self.process.is_ending else control.RUNNING
         else:
             state = control.ABSENT if self._spec is None else control.FAILING
-        return ContainerStatus(state, self.process.pid, self._exits, self._error)
+        status = ContainerStatus(state, self.process.pid, self._exits, self._error)
+        return status._replace(reason=self._reason, started_at=self.process.started_at)
 
     def note(self, text: str) -> None:
         """Adds a line of the kubelet's to the container's log."""
@@ -109,6 +115,7 @@ class Container:
         """Prepares the files for a start."""
 
     def _next_command(self) -> Sequence[str]:
+        self._reason = ""
         try:
             self._set_up()
         except (OSError, ManifestError) as error:
@@ -117,27 +124,58 @@ class Container:
         return self._command
 
 
-class StaticPod(Container):
-    """The member of a node, as the manifests in its folder describe it."""
+class Balancer(Container):
+    """HAProxy. Its command ends with its configuration file, which the learner edits."""
 
-    def __init__(self, site: Site, node: EtcdNode, forks: ForkServer) -> None:
-        super().__init__(site, node.name, forks)
-        self._folder = node.manifest.parent
-        self._seen: dict[str, bytes | str] = {}  # for each file, its content or why it is unreadable
+    def _set_up(self) -> None:
+        check_balancer(Path(self._command[-1]).read_text(errors="replace"))
+
+
+def read_manifests(folder: Path) -> Files:
+    """Returns the files that a kubelet takes for manifests."""
+    files: Files = {}
+    with contextlib.suppress(OSError):  # no folder, no pods
+        paths = [path for path in folder.iterdir() if path.name[0] != "." and path.is_file()]
+        for path in sorted(paths)[:MAX_MANIFESTS]:
+            try:
+                with path.open("rb") as file:
+                    files[path.name] = file.read(MAX_MANIFEST_BYTES + 1)
+            except OSError as error:
+                files[path.name] = f"cannot be read: {error.strerror}"
+    return files
+
+
+class StaticPod(Container):
+    """One program of a node, as the manifests in its folder describe it."""
+
+    def __init__(self, site: Site, node: EtcdNode, program: str, forks: ForkServer) -> None:
+        environment = None if program == ETCD else {"HOME": str(site.scratch(node.container(program)))}
+        super().__init__(site, node.container(program), forks, environment)
+        self.node = node
+        self.program = program
+        self.pod: Pod | None = None
+        self._components = COMPONENTS if node in site.control_plane_nodes else ()
+        self._seen: Files = {}
         self._applied = self._seen
-        self._pod: Pod | None = None
         self._file = self._hidden = ""
         self._warnings: list[str] = []
         self._data_inode = 0
 
-    def step(self) -> None:
-        files = self._read()
+    def see(self, all_files: Files) -> None:
+        """Takes the manifests of the node, once in each round."""
+        files = {
+            name: content
+            for name, content in all_files.items()
+            if program_of(name, content, self._components) == self.program
+        }
         if files == self._seen != self._applied:  # unchanged for a round, so no editor is writing it
             self._apply(files)
         self._seen = files
+
+    def step(self) -> None:
         super().step()
-        if self._pod and self.process.pid and not self._data_inode:
-            self._data_inode = data_inode(self._pod)
+        if self.program == ETCD and self.pod and self.process.pid and not self._data_inode:
+            self._data_inode = data_inode(self.pod)
 
     def status(self) -> ContainerStatus:
         status = (
@@ -149,27 +187,15 @@ class StaticPod(Container):
         )
         return status if self._seen == self._applied else status._replace(state=control.CHANGING)
 
-    def _read(self) -> dict[str, bytes | str]:
-        files: dict[str, bytes | str] = {}
-        with contextlib.suppress(OSError):  # no folder, no pods
-            paths = [path for path in self._folder.iterdir() if path.name[0] != "." and path.is_file()]
-            for path in sorted(paths)[:MAX_MANIFESTS]:
-                try:
-                    with path.open("rb") as file:
-                        files[path.name] = file.read(MAX_MANIFEST_BYTES + 1)
-                except OSError as error:
-                    files[path.name] = f"cannot be read: {error.strerror}"
-        return files
-
-    def _apply(self, files: dict[str, bytes | str]) -> None:
-        self._applied, self._pod, self._warnings = files, None, []
+    def _apply(self, files: Files) -> None:
+        self._applied, self.pod, self._warnings = files, None, []
         self._file = self._hidden = ""
         for name, content in files.items():
             try:
                 if isinstance(content, str):
                     self._warnings.append(f"{name} {content}")
                     continue
-                pod = read_pod(content, self.site.folder, self.site.scratch(self.name))
+                pod = read_static_pod(content, self.site, self.node, self.program)
             except ManifestError as error:
                 self._warnings.append(f"{name} is ignored: {error}")
                 continue
@@ -178,29 +204,40 @@ class StaticPod(Container):
                     f"{name} is used in place of {self._file}: the kubelet reads every file in the manifests "
                     "folder, so keep copies elsewhere"
                 )
-            self._pod, self._file, self._hidden = pod, name, self._file
-        if self._pod:
+            self.pod, self._file, self._hidden = pod, name, self._file
+        if self.pod:
             self._warnings += [
-                f"--{flag}={self._pod.flags[flag]} is in no volume: the container does not see the host's "
+                f"--{flag}={self.pod.flags[flag]} is in no volume: the container does not see the host's "
                 "files there, and what it writes there is lost at its next start"
-                for flag in self._pod.unmounted
+                for flag in self.pod.unmounted
             ]
         for warning in self._warnings:
             self.note(warning)
-        self.want(*((self._pod.spec, [*MINIRAFT, *self._pod.arguments]) if self._pod else (None, ())))
+        program = MINIRAFT if self.program == ETCD else (str(self.site.private / "programs" / self.program),)
+        self.want(*((self.pod.spec, [*program, *self.pod.arguments]) if self.pod else (None, ())))
 
     def _set_up(self) -> None:
-        if self._pod is None:
+        if self.pod is None:
             raise RuntimeError("a start without a manifest")
         scratch = self.site.scratch(self.name)
         shutil.rmtree(scratch, ignore_errors=True)
-        for mount in self._pod.mounts:
-            if not mount.host.exists():
-                if mount.must_exist:
-                    raise ManifestError(
-                        f"the hostPath {mount.host} of the volume {mount.name} does not exist"
-                    )
-                mount.host.mkdir(mode=0o700, parents=True)
+        for mount in self.pod.mounts:
+            is_file = mount.kind.startswith("File")
+            if not mount.host.exists() and mount.kind.endswith("OrCreate"):
+                mount.host.touch() if is_file else mount.host.mkdir(mode=0o700, parents=True)
+            if not (mount.host.is_file() if is_file else mount.host.is_dir()):
+                self._reason = "ContainerCreating"
+                problem = (
+                    f"is no {'file' if is_file else 'directory'}" if mount.host.exists() else "does not exist"
+                )
+                raise ManifestError(f"the hostPath {mount.host} of the volume {mount.name} {problem}")
+        if self.pod.obstacle:
+            self._reason, message = self.pod.obstacle
+            raise ManifestError(message)
+        for link, target in self.pod.links.items():
+            if not any(above in self.pod.links for above in link.parents):
+                link.parent.mkdir(parents=True, exist_ok=True)
+                link.symlink_to(target)
         self._data_inode = 0
 
 
@@ -210,9 +247,8 @@ class Kubelet:
     def __init__(self, site: Site, forks: ForkServer) -> None:
         self._site = site
         self._forks = forks
-        self._containers: dict[str, Container] = {
-            node.name: StaticPod(site, node, forks) for node in site.nodes
-        }
+        self._pods = [StaticPod(site, node, program, forks) for node, program in site.containers.values()]
+        self._containers: dict[str, Container] = {pod.name: pod for pod in self._pods}
         self._address_file = site.private / ADDRESS_FILE
         self._round = asyncio.Event()  # set for a moment after each
 
@@ -220,8 +256,15 @@ class Kubelet:
         """Returns at the end; the processes end with the fork server."""
         stop = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
-        async with serving(self._site.private, self._answer):
+        async with serving(self._site.private, self._answer), contextlib.AsyncExitStack() as stack:
+            if self._site.version:
+                from miniraft.lab.drills.reporter import reporting
+
+                await stack.enter_async_context(reporting(self._site, self._pods))
             while not stop.is_set() and self._is_wanted():
+                files = {node: read_manifests(node.manifest.parent) for node in self._site.nodes}
+                for pod in self._pods:
+                    pod.see(files[pod.node])
                 for container in self._containers.values():
                     container.step()
                 self._round.set()
@@ -238,7 +281,8 @@ class Kubelet:
         os.utime(self._address_file)
         for name, (environment, *command) in control.read_programs(self._site).items():
             if name not in self._containers:
-                self._containers[name] = Container(self._site, name, self._forks, json.loads(environment))
+                kind = Balancer if name == BALANCER else Container
+                self._containers[name] = kind(self._site, name, self._forks, json.loads(environment))
                 self._containers[name].want(name, command)
         for name, container in self._containers.items():
             if name in request["restart"]:

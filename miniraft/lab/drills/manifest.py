@@ -1,4 +1,4 @@
-"""Writes etcd's static pod manifest as kubeadm 1.34 does."""
+"""Writes the static pod manifests as kubeadm 1.34 does."""
 
 from __future__ import annotations
 
@@ -7,12 +7,18 @@ from typing import TYPE_CHECKING, Any
 
 import yaml
 
+from miniraft.lab.drills.site import API_SERVER, CONTROLLER_MANAGER, SCHEDULER
+from miniraft.lab.node import Etcd
 from miniraft.local.layout import HOST
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
+    from pathlib import Path
 
-    from miniraft.lab.drills.site import EtcdNode
+    from miniraft.lab.drills.site import EtcdNode, Site
+
+READINESS_PATHS = {API_SERVER: "/readyz", CONTROLLER_MANAGER: "/healthz", SCHEDULER: "/readyz"}
+_CPU_REQUESTS = {API_SERVER: "250m", CONTROLLER_MANAGER: "200m", SCHEDULER: "100m"}
 
 
 def manifest_text(node: EtcdNode, members: Sequence[EtcdNode], more_flags: Mapping[str, object] = {}) -> str:
@@ -39,7 +45,7 @@ def manifest_text(node: EtcdNode, members: Sequence[EtcdNode], more_flags: Mappi
         "watch-progress-notify-interval": "5s",
         **more_flags,
     }
-    volumes = {"etcd-certs": str(node.pki), "etcd-data": str(node.data)}
+    volumes = {"etcd-certs": node.pki, "etcd-data": node.data}
     container = {
         "name": "etcd",
         "image": "registry.k8s.io/etcd:3.6.5-0",
@@ -50,15 +56,71 @@ def manifest_text(node: EtcdNode, members: Sequence[EtcdNode], more_flags: Mappi
         "readinessProbe": _probe("/readyz", failureThreshold=3, periodSeconds=1),
         "startupProbe": _probe("/readyz", failureThreshold=24, initialDelaySeconds=10, periodSeconds=10),
         "resources": {"requests": {"cpu": "100m", "memory": "100Mi"}},
-        "volumeMounts": [{"mountPath": path, "name": name} for name, path in reversed(volumes.items())],
+        "volumeMounts": [{"mountPath": str(path), "name": name} for name, path in reversed(volumes.items())],
     }
+    annotations = {"kubeadm.kubernetes.io/etcd.advertise-client-urls": node.client_url}
+    return _pod_text(container, volumes, annotations)
+
+
+def image_of(program: str, version: str) -> str:
+    """Returns the image of a component of Kubernetes."""
+    return f"registry.k8s.io/{program}:{version}"
+
+
+def component_text(site: Site, node: EtcdNode, program: str) -> str:
+    """Returns the manifest of one of a node's components. The API server uses the node's own member."""
+    own, port = site.kubernetes_of(node), site.port(node, program)
+    volumes = {} if program == SCHEDULER else {"k8s-certs": own.pki}
+    if program == API_SERVER:
+        pair = (own.pki / f"apiserver-etcd-client.{extension}" for extension in ("crt", "key"))
+        flags = own.api_server_flags(Etcd([node.client_url], node.pki / "ca.crt", *pair))
+        flags.append("--kubelet-preferred-address-types=InternalIP,ExternalIP,Hostname")
+    else:
+        kubeconfig = volumes["kubeconfig"] = own.folder / f"{program.removeprefix('kube-')}.conf"
+        flags = [f"--{use}kubeconfig={kubeconfig}" for use in ("", "authentication-", "authorization-")]
+        flags += [f"--bind-address={HOST}", "--leader-elect=true", f"--secure-port={port}"]
+    if program == CONTROLLER_MANAGER:
+        flags += [
+            *(
+                f"--{use}-file={own.pki / 'ca.crt'}"
+                for use in ("client-ca", "cluster-signing-cert", "root-ca")
+            ),
+            "--cluster-name=kubernetes",
+            f"--cluster-signing-key-file={own.pki / 'ca.key'}",
+            "--controllers=*,bootstrapsigner,tokencleaner",
+            f"--requestheader-client-ca-file={own.pki / 'front-proxy-ca.crt'}",
+            f"--service-account-private-key-file={own.pki / 'sa.key'}",
+            "--use-service-account-credentials=true",
+        ]
+    alive = "/healthz" if program == CONTROLLER_MANAGER else "/livez"
+    container = {
+        "name": program,
+        "image": image_of(program, site.version),
+        "imagePullPolicy": "IfNotPresent",
+        "command": [program, *sorted(flags)],
+        "ports": [{"containerPort": port, "name": "probe-port", "protocol": "TCP"}],
+        "livenessProbe": _probe(alive, "HTTPS", failureThreshold=8, initialDelaySeconds=10, periodSeconds=10),
+        "startupProbe": _probe(alive, "HTTPS", failureThreshold=24, initialDelaySeconds=10, periodSeconds=10),
+        "resources": {"requests": {"cpu": _CPU_REQUESTS[program]}},
+        "volumeMounts": [
+            {"mountPath": str(path), "name": name, "readOnly": True} for name, path in volumes.items()
+        ],
+    }
+    if program != CONTROLLER_MANAGER:
+        container["readinessProbe"] = _probe("/readyz", "HTTPS", failureThreshold=3, periodSeconds=1)
+    endpoint = {"kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint": f"{HOST}:{port}"}
+    return _pod_text(container, volumes, endpoint if program == API_SERVER else {})
+
+
+def _pod_text(container: dict[str, Any], volumes: Mapping[str, Path], annotations: dict[str, str]) -> str:
+    kinds = {name: "FileOrCreate" if name == "kubeconfig" else "DirectoryOrCreate" for name in volumes}
     pod = {
         "apiVersion": "v1",
         "kind": "Pod",
         "metadata": {
-            "annotations": {"kubeadm.kubernetes.io/etcd.advertise-client-urls": node.client_url},
-            "labels": {"component": "etcd", "tier": "control-plane"},
-            "name": "etcd",
+            **({"annotations": annotations} if annotations else {}),
+            "labels": {"component": container["name"], "tier": "control-plane"},
+            "name": container["name"],
             "namespace": "kube-system",
         },
         "spec": {
@@ -68,7 +130,7 @@ def manifest_text(node: EtcdNode, members: Sequence[EtcdNode], more_flags: Mappi
             "priorityClassName": "system-node-critical",
             "securityContext": {"seccompProfile": {"type": "RuntimeDefault"}},
             "volumes": [
-                {"hostPath": {"path": path, "type": "DirectoryOrCreate"}, "name": name}
+                {"hostPath": {"path": str(path), "type": kinds[name]}, "name": name}
                 for name, path in volumes.items()
             ],
         },
@@ -82,6 +144,6 @@ def initial_cluster(members: Sequence[EtcdNode]) -> str:
     return ",".join(f"{member.name}={member.peer_url}" for member in members)
 
 
-def _probe(path: str, **timing: int) -> dict[str, Any]:
-    request = {"host": HOST, "path": path, "port": "probe-port", "scheme": "HTTP"}
+def _probe(path: str, scheme: str = "HTTP", **timing: int) -> dict[str, Any]:
+    request = {"host": HOST, "path": path, "port": "probe-port", "scheme": scheme}
     return {"httpGet": request, "timeoutSeconds": 15, **timing}

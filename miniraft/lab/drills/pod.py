@@ -1,12 +1,13 @@
-"""Turns a static pod manifest into the command line of a member.
+"""Turns a static pod manifest into a command line: a member's here, a component's in `component_pod.py`.
 
 There is no container. Instead, each path in a flag is replaced by the place on the host that a container
-would see there: in a volume, or else in a scratch folder. A manifest can start nothing but a member, on
-loopback, with files in the drill's folder; this guards against slips, not against the folder's owner.
+would see there: in a volume, or else in a scratch folder. A manifest can start nothing but these programs,
+on loopback, with files in the drill's folder; this guards against slips, not against the folder's owner.
 """
 
 from __future__ import annotations
 
+import functools
 import ipaddress
 import json
 import posixpath
@@ -16,6 +17,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 import yaml
 
 from miniraft.datadir.layout import format_file
+from miniraft.lab.drills.site import ETCD
 from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import read_command_line
 from miniraft.server.config.settings import FLAGS
@@ -23,7 +25,7 @@ from miniraft.server.config.values import OUTPUTS, STRINGS, TEXT, URLS
 from miniraft.urls import parse_initial_cluster, parse_url
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from miniraft.server.config.load import Settings
 
@@ -37,12 +39,13 @@ _HARMLESS = frozenset(
         *("client-cert-allowed-hostname", "peer-cert-allowed-hostname"),
     }
 )
+_VOLUME_KINDS = ("DirectoryOrCreate", "Directory", "FileOrCreate", "File")
 _KIND_NAMES = {dict: "a mapping", list: "a list", str: "text"}
 _Kind = TypeVar("_Kind", dict[str, Any], list[Any], str)
 
 
 class ManifestError(Exception):
-    """No member can be started from a manifest. The message says what to correct."""
+    """Nothing can be started from a manifest. The message says what to correct."""
 
 
 class Mount(NamedTuple):
@@ -51,7 +54,7 @@ class Mount(NamedTuple):
     name: str
     inside: PurePosixPath
     host: Path
-    must_exist: bool  # otherwise it is created, as a directory
+    kind: str  # the hostPath's `type`
 
 
 class Pod(NamedTuple):
@@ -63,21 +66,56 @@ class Pod(NamedTuple):
     flags: dict[str, Any]  # the parsed values, with the paths in the container
     host_paths: dict[str, Path]  # for each flag with a path
     unmounted: tuple[str, ...]  # the flags whose paths are in no volume
+    links: Mapping[Path, Path] = {}  # to be made in the scratch folder, with their targets
+    obstacle: tuple[str, str] | None = None  # why no container can be made: kubectl's word, and a message
 
 
-def read_pod(content: bytes, folder: Path, scratch: Path) -> Pod:
+class Manifest(NamedTuple):
+    """What all static pods of a drill have."""
+
+    spec: str
+    container: dict[str, Any]
+    command: list[str]
+    mounts: tuple[Mount, ...]
+
+
+@functools.lru_cache(maxsize=256)
+def program_of(file_name: str, content: bytes | str, components: tuple[str, ...]) -> str:
+    """Returns the component that a file describes, or else etcd. An invalid file goes by its name."""
+    try:
+        name = _parse(content)["metadata"]["name"] if isinstance(content, bytes) else None
+    except (ManifestError, KeyError, TypeError):
+        name = None
+    if name == ETCD or name in components:
+        return str(name)
+    return next((one for one in components if one in file_name), ETCD)
+
+
+def read_manifest(content: bytes, folder: Path) -> Manifest:
     """Parses a manifest whose volumes must be in `folder`. Raises ManifestError."""
     pod = _parse(content)
     if (pod.get("apiVersion"), pod.get("kind")) != ("v1", "Pod"):
         raise ManifestError("this is no pod: it needs `apiVersion: v1` and `kind: Pod`")
+    _get(_get(pod, "metadata", dict), "name", str, " under `metadata`")
     spec = _get(pod, "spec", dict)
     containers = _items(spec, "containers")
     if len(containers) != 1 or spec.get("initContainers"):
-        raise ManifestError("a drill runs pods with one container only, which is etcd")
+        raise ManifestError("a drill runs pods with one container only")
     if spec.get("hostNetwork") is not True:
-        raise ManifestError("without `hostNetwork: true` under `spec`, nothing can reach the member")
-    arguments = _arguments(containers[0])
-    mounts = tuple(_mounts(spec, containers[0], folder))
+        raise ManifestError("without `hostNetwork: true` under `spec`, nothing can reach the container")
+    command = _command(containers[0])
+    return Manifest(_meaning(pod), containers[0], command, tuple(_mounts(spec, containers[0], folder)))
+
+
+def read_pod(content: bytes, folder: Path, scratch: Path) -> Pod:
+    """Parses etcd's manifest, whose volumes must be in `folder`. Raises ManifestError."""
+    spec, container, command, mounts = read_manifest(content, folder)
+    if not command or command[0] not in _PROGRAMS:
+        raise ManifestError("this pod starts nothing but etcd: the first item of `command` must be `etcd`")
+    for mount in container.get("volumeMounts") or ():
+        if mount.get("readOnly"):
+            raise ManifestError(f"etcd has no `readOnly` volumes in a drill; remove it from {mount['name']}")
+    arguments = command[1:]
     try:
         settings = read_command_line(arguments)
     except ConfigError as error:
@@ -88,16 +126,16 @@ def read_pod(content: bytes, folder: Path, scratch: Path) -> Pod:
     host_paths, unmounted = {}, []
     for name, value in flags.items():
         if _is_path(name) and value:
-            inside = _absolute(value)
+            inside = absolute(value)
             if (mount := mount_of(inside, mounts)) is None:
                 unmounted.append(name)
             on_host = (
                 mount.host / inside.relative_to(mount.inside) if mount else scratch / inside.relative_to("/")
             )
-            host_paths[name] = _confined(on_host, folder, f"--{name}={value}")
+            host_paths[name] = confined(on_host, folder, f"--{name}={value}")
     # Of two flags with one name, the later counts.
     arguments += [f"--{name}={path}" for name, path in host_paths.items() if str(path) != flags[name]]
-    return Pod(_meaning(pod), tuple(arguments), mounts, flags, host_paths, tuple(unmounted))
+    return Pod(spec, tuple(arguments), mounts, flags, host_paths, tuple(unmounted))
 
 
 def mount_of(path: PurePosixPath, mounts: Sequence[Mount]) -> Mount | None:
@@ -157,17 +195,15 @@ def _items(parent: dict[str, Any], key: str) -> list[dict[str, Any]]:
     return items
 
 
-def _arguments(container: dict[str, Any]) -> list[str]:
+def _command(container: dict[str, Any]) -> list[str]:
     words = _get(container, "command", list) + (
         _get(container, "args", list) if container.get("args") else []
     )
     if not all(isinstance(word, str) and word.isprintable() for word in words):
         raise ManifestError("each item of `command` must be one line of text, such as `- --name=cp1`")
-    if not words or words[0] not in _PROGRAMS:
-        raise ManifestError("a drill starts nothing but etcd: the first item of `command` must be `etcd`")
     if container.get("env") or container.get("envFrom"):
         raise ManifestError("a drill sets no environment variables; write them as flags in `command`")
-    return words[1:]
+    return words
 
 
 def _mounts(spec: dict[str, Any], container: dict[str, Any], folder: Path) -> Iterator[Mount]:
@@ -176,28 +212,27 @@ def _mounts(spec: dict[str, Any], container: dict[str, Any], folder: Path) -> It
         name = _get(mount, "name", str, " of a volume mount")
         if name not in volumes:
             raise ManifestError(f"`volumeMounts` names {name}, but `volumes` has none of that name")
-        if mount.get("subPath") or mount.get("readOnly"):
-            raise ManifestError(f"a drill has neither `subPath` nor `readOnly`; remove it from {name}")
+        if mount.get("subPath"):
+            raise ManifestError(f"a drill has no `subPath`; remove it from {name}")
         host_path = _get(volumes[name], "hostPath", dict, f" of the volume {name}")
         path = _get(host_path, "path", str, f" of the volume {name}")
         if not posixpath.isabs(path):
             raise ManifestError(f"the hostPath {path} must be absolute, as in {folder / path}")
         kind = host_path.get("type") or "DirectoryOrCreate"
-        if kind not in ("DirectoryOrCreate", "Directory", "File"):
-            raise ManifestError(
-                f"the `type` of the volume {name} must be DirectoryOrCreate, Directory or File"
-            )
-        inside = _absolute(_get(mount, "mountPath", str, f" of the volume mount {name}"))
-        host = _confined(Path(path), folder, f"the hostPath {path}")
-        yield Mount(name, inside, host, must_exist=kind != "DirectoryOrCreate")
+        if kind not in _VOLUME_KINDS:
+            raise ManifestError(f"the `type` of the volume {name} must be one of {', '.join(_VOLUME_KINDS)}")
+        inside = absolute(_get(mount, "mountPath", str, f" of the volume mount {name}"))
+        host = confined(Path(path), folder, f"the hostPath {path}")
+        yield Mount(name, inside, host, kind)
 
 
-def _absolute(path: str) -> PurePosixPath:
+def absolute(path: str) -> PurePosixPath:
     """Returns a path in a container, whose working directory is its root."""
     return PurePosixPath(posixpath.normpath("/" + path.lstrip("/")))
 
 
-def _confined(path: Path, folder: Path, what: str) -> Path:
+def confined(path: Path, folder: Path, what: str) -> Path:
+    """Returns a path without links. Raises ManifestError if that is not in `folder`."""
     try:
         resolved = path.resolve()
     except (OSError, RuntimeError) as error:  # a loop of links
@@ -215,10 +250,10 @@ def _check_flags(settings: Settings) -> None:
     refused = [*settings.retired, *["config-file"] * bool(settings.config_file)]
     for name, value in settings.values.items():
         if FLAGS[name].kind is URLS:
-            _check_loopback(name, value)
+            check_loopback(name, value)
         elif name == "initial-cluster" and value:
             try:
-                _check_loopback(name, [url for urls in parse_initial_cluster(value).values() for url in urls])
+                check_loopback(name, [url for urls in parse_initial_cluster(value).values() for url in urls])
             except ValueError as error:
                 raise ManifestError(str(error)) from None
         elif FLAGS[name].kind in (TEXT, STRINGS, OUTPUTS) and value != FLAGS[name].default:
@@ -227,7 +262,8 @@ def _check_flags(settings: Settings) -> None:
         raise ManifestError(f"--{refused[0]} cannot be used in a drill; remove it")
 
 
-def _check_loopback(flag: str, urls: Sequence[str]) -> None:
+def check_loopback(flag: str, urls: Sequence[str]) -> None:
+    """Raises ManifestError if one of a flag's URLs leads to another machine."""
     for text in urls:
         try:
             url = parse_url(text)

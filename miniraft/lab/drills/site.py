@@ -6,6 +6,9 @@ drill-data/
     drill.json      which drill this is, and what its check has to know
     pki/            the certificates as they were issued, for the check
     bin/            etcdctl and etcdutl for those who have none
+    programs/       links to the programs of Kubernetes, which stand for their images
+    kubernetes/     the certificates with which the kubelet and the check use the API
+    joined/         a file for each node that the kubelet registers
     logs/           a log for each container
     containers/     what containers wrote outside their volumes
 """
@@ -28,11 +31,18 @@ DEFAULT_FOLDER = "drill-data"
 FOLDER_VARIABLE = "MINIRAFT_DRILL"  # overrides the default; set by `miniraft drill env`
 PRIVATE = ".drill"
 PORTS_PER_NODE = 3  # for clients, peers and metrics
+ETCD = "etcd"
+API_SERVER, CONTROLLER_MANAGER, SCHEDULER = COMPONENTS = (
+    "kube-apiserver",
+    "kube-controller-manager",
+    "kube-scheduler",
+)
+BALANCER = "haproxy"
 _DEFAULT_BASE_PORTS = (2379, *range(13379, 14379, 100))
 
 
 class EtcdNode(NamedTuple):
-    """A control plane node, as far as etcd is concerned. `root` stands for its `/`."""
+    """A control plane node or a host for etcd alone. `root` stands for its `/`."""
 
     name: str
     root: Path
@@ -58,6 +68,14 @@ class EtcdNode(NamedTuple):
         """The member's static pod manifest."""
         return self.root / "etc/kubernetes/manifests/etcd.yaml"
 
+    def manifest_of(self, program: str) -> Path:
+        """Returns the manifest of etcd or one of COMPONENTS."""
+        return self.manifest.with_name(f"{program}.yaml")
+
+    def container(self, program: str) -> str:
+        """Returns the name of a program's container. etcd's has that of the node."""
+        return self.name if program == ETCD else f"{program}-{self.name}"
+
     @property
     def pki(self) -> Path:
         """The folder of etcd's certificates."""
@@ -80,22 +98,80 @@ class Site:
     facts: dict[str, Any] = field(default_factory=dict)
     is_prepared: bool = False
     hints_shown: int = 0
+    cause: str = ""  # one of the drill's `causes`
+    etcd_host_count: int = 0  # the last of the nodes run etcd alone
+    version: str = ""  # of Kubernetes, if its components are static pods
 
     @property
     def nodes(self) -> list[EtcdNode]:
-        """The nodes cp1, cp2 and so on, including those that are lost or not yet members."""
-        names = [f"cp{number + 1}" for number in range(self.node_count)]
+        """The nodes cp1, cp2, ... and then etcd1, ..., including those that are lost or not yet members."""
+        names = [f"cp{number + 1}" for number in range(self.node_count - self.etcd_host_count)]
+        names += [f"etcd{number + 1}" for number in range(self.etcd_host_count)]
         return [
             EtcdNode(name, self.folder / name, self.base_port + PORTS_PER_NODE * number)
             for number, name in enumerate(names)
         ]
 
     @property
-    def kubernetes(self) -> Node:
-        """The rest of cp1's control plane, in drills that have one. Its port follows those of the members."""
+    def control_plane_nodes(self) -> list[EtcdNode]:
+        """The nodes that can run the components of Kubernetes."""
+        return self.nodes[: self.node_count - self.etcd_host_count] if self.version else []
+
+    @property
+    def joined_nodes(self) -> list[EtcdNode]:
+        """The nodes that the kubelet registers with the API server."""
+        return [node for node in self.control_plane_nodes if (self.private / "joined" / node.name).exists()]
+
+    @property
+    def containers(self) -> dict[str, tuple[EtcdNode, str]]:
+        """The node and program of each static pod that there can be, by the name of its container."""
+        return {
+            node.container(program): (node, program)
+            for node in self.nodes
+            for program in (ETCD, *(COMPONENTS if node in self.control_plane_nodes else ()))
+        }
+
+    def port(self, node: EtcdNode, program: str) -> int:
+        """Returns the port of one of COMPONENTS. These ports follow those of the members."""
+        first = self.base_port + PORTS_PER_NODE * self.node_count
+        return first + len(COMPONENTS) * self.nodes.index(node) + COMPONENTS.index(program)
+
+    @property
+    def port_count(self) -> int:
+        """How many ports the drill uses. With Kubernetes, the kubelet's and the balancer's are the last."""
+        for_kubernetes = len(COMPONENTS) * len(self.control_plane_nodes) + 2 if self.version else 0
+        return PORTS_PER_NODE * self.node_count + for_kubernetes
+
+    @property
+    def kubelet_port(self) -> int:
+        """Where API servers fetch logs."""
+        return self.base_port + self.port_count - 2
+
+    @property
+    def balancer_port(self) -> int:
+        """The port of the load balancer, in drills that have one."""
+        return self.base_port + self.port_count - 1
+
+    def kubernetes_of(self, node: EtcdNode) -> Node:
+        """Returns a node's /etc/kubernetes and API server."""
         from miniraft.lab.node import Node
 
-        return Node(self.nodes[0].root / "etc/kubernetes", self.base_port + PORTS_PER_NODE * self.node_count)
+        return Node(node.root / "etc/kubernetes", self.port(node, API_SERVER))
+
+    @property
+    def kubernetes(self) -> Node:
+        """The rest of cp1's control plane, in drills that have one."""
+        return self.kubernetes_of(self.nodes[0])
+
+    def etcd_credentials(self, node: EtcdNode) -> Path:
+        """Returns the check's own ca.crt, client.crt and client.key for a member."""
+        own = self.private / f"pki-{node.name}"
+        return own if own.exists() else self.private / "pki"
+
+    @property
+    def api_credentials(self) -> Path:
+        """The folder with ca.crt, client.crt and client.key for API servers, and the kubelet's own pair."""
+        return self.private / "kubernetes"
 
     @property
     def private(self) -> Path:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
-from miniraft.lab.drills.drill import Drill
+from miniraft.lab.drills.drill import BACKUP, Drill
 from miniraft.lab.drills.judge import Unsolved
 from miniraft.migrate.bolt.pages import BoltError
 from miniraft.migrate.snapshot.contents import BoltContents, SnapshotError
@@ -23,6 +23,7 @@ class Backup(Drill):
     """An older snapshot lies in the same folder."""
 
     title = "Back up etcd, with the TLS flags from its manifest"
+    topic = BACKUP
     order = 10
 
     def prepare(self) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from miniraft.lab.drills import control
-from miniraft.lab.drills.drill import Drill
+from miniraft.lab.drills.drill import TROUBLESHOOTING, Drill
 from miniraft.lab.drills.judge import Unsolved
 from miniraft.lab.drills.pki import expire, server_certificate_problem
 
@@ -14,13 +14,14 @@ class Certificate(Drill):
     """The new certificate may have a new key, or another file name."""
 
     title = "Renew an expired certificate"
+    topic = TROUBLESHOOTING
     order = 50
 
     def prepare(self) -> None:
         self.start_cluster([self.cp1])
         self.put_keys()
         self.progress("letting a year pass")
-        expire(self.cp1, "server.crt")
+        expire(self.cp1, self.cp1.pki / "server.crt")
         self.judge.close()
         control.ask(self.site, restart=[self.cp1.name])
 
@@ -45,7 +46,7 @@ class Certificate(Drill):
 
     def solution(self) -> str:
         return """
-            # On a real node: kubeadm certs check-expiration; kubeadm certs renew etcd-server
+            echo "On a real node: kubeadm certs check-expiration; kubeadm certs renew etcd-server"
             PKI=cp1/etc/kubernetes/pki/etcd
             openssl x509 -noout -enddate -in $PKI/server.crt
             openssl req -new -key $PKI/server.key -subj /CN=cp1 -out server.csr
@@ -53,13 +54,13 @@ class Certificate(Drill):
             echo 'extendedKeyUsage = serverAuth, clientAuth' >> server.ext
             openssl x509 -req -in server.csr -extfile server.ext -days 365 -sha256 \\
                 -CA $PKI/ca.crt -CAkey $PKI/ca.key -CAserial ca.srl -CAcreateserial -out $PKI/server.crt
-            # etcd reads the file again by itself. Kubernetes' own components need a restart.
+            echo "etcd reads the file again by itself. Kubernetes' own components need a restart."
             """
 
     def check(self) -> str:
         self.judge.expect_serving([self.cp1])
         file = self.judge.pod(self.cp1).host_paths["cert-file"]
-        if problem := server_certificate_problem(self.site, file, MIN_DAYS):
+        if problem := server_certificate_problem(self.site, self.cp1, file, MIN_DAYS):
             raise Unsolved(f"The server certificate {self.site.short(file)} {problem}.")
         self.judge.expect_keys(self.cp1)
         return "Clients that trust the original authority can connect again."

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from miniraft.lab.drills.drill import Drill
+from miniraft.lab.drills.drill import AVAILABILITY, Drill
 from miniraft.lab.drills.judge import Unsolved
 
 OLD_SNAPSHOT = "cp1/opt/backup/last-week.db"
@@ -12,6 +12,7 @@ class LostMajority(Drill):
     """--force-new-cluster solves it, and so does a new snapshot of the survivor. The old one does not."""
 
     title = "Recover from a lost majority"
+    topic = AVAILABILITY
     order = 70
     node_count = 3
 
@@ -44,7 +45,8 @@ class LostMajority(Drill):
         return f"""
             {self.exports(self.cp1)}
             MANIFEST=cp1/etc/kubernetes/manifests/etcd.yaml
-            cp $MANIFEST etcd.yaml      # not into the manifests folder, where the kubelet would run the copy
+            echo "The copy stays out of the manifests folder, where the kubelet would run it."
+            cp $MANIFEST etcd.yaml
             awk '{{print}} /- etcd$/ {{print "    - --force-new-cluster"}}' etcd.yaml > $MANIFEST
             until etcdctl endpoint health; do sleep 1; done
             mv etcd.yaml $MANIFEST

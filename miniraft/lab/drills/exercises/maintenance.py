@@ -5,9 +5,9 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING
 
-from miniraft.errors import EtcdError
 from miniraft.lab.drills import control
-from miniraft.lab.drills.drill import Drill
+from miniraft.lab.drills.drill import AVAILABILITY, Drill
+from miniraft.lab.drills.joining import add_learner
 from miniraft.lab.drills.judge import NotYet, Unsolved
 
 if TYPE_CHECKING:
@@ -18,6 +18,7 @@ class Maintenance(Drill):
     """Four vote and one of those is lost, so only the learner may go, unless it is promoted first."""
 
     title = "Find which of five members may be stopped"
+    topic = AVAILABILITY
     order = 30
     node_count = 5
 
@@ -28,19 +29,12 @@ class Maintenance(Drill):
         self.start_cluster(voters)
         self.put_keys()
         self.progress("adding the fifth member")
-        self.judge.wait_for(lambda: self._add(learner))
+        self.judge.wait_for(lambda: add_learner(self, learner.peer_url))
         self.write_manifest(learner.manifest, learner, self.nodes, {"initial-cluster-state": "existing"})
         self.judge.expect_serving(self.nodes)
         self.judge.wait_for(lambda: self._expect_named(learner))
         self.destroy(lost)
         self.judge.expect_serving([node for node in self.nodes if node != lost])
-
-    def _add(self, learner: EtcdNode) -> None:
-        if len(self.judge.members(self.cp1)) < len(self.nodes):
-            try:
-                self.judge.client(self.cp1).cluster.add([learner.peer_url], learner=True)
-            except EtcdError as error:  # refused until the members have been connected for five seconds
-                raise NotYet("the cluster takes no new member", str(error)) from None
 
     def _expect_named(self, node: EtcdNode) -> None:
         if node.name not in [member.name for member in self.judge.members(self.cp1)]:
@@ -68,9 +62,9 @@ class Maintenance(Drill):
         return f"""
             {self.exports(self.cp1)}
             etcdctl member list -w table
-            # {learner} is a learner. Of the four that vote, three are needed, and only three are left.
+            echo "{learner} is a learner. Of the four that vote, three are needed, and only three are left."
             mv {learner}/etc/kubernetes/manifests/etcd.yaml {learner}/etc/kubernetes/
-            # Or promote {learner}: three of five are a majority too, and then any one may be stopped.
+            echo "Or promote {learner}: three of five are a majority too, and then any one may be stopped."
             """
 
     def check(self) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 
 from miniraft.client.errors import NoSpaceError
-from miniraft.lab.drills.drill import Drill
+from miniraft.lab.drills.drill import TROUBLESHOOTING, Drill
 from miniraft.lab.drills.judge import NotYet, Unsolved
 
 QUOTA_BYTES = 8 << 20
@@ -16,6 +16,7 @@ class Quota(Drill):
     """The history of a single key fills the database."""
 
     title = "Free a database that has reached its quota"
+    topic = TROUBLESHOOTING
     order = 40
     node_count = 3
 

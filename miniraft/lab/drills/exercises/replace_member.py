@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from miniraft.lab.drills.drill import Drill
+from miniraft.lab.drills.drill import AVAILABILITY, Drill
 from miniraft.lab.drills.judge import Unsolved
 from miniraft.lab.drills.manifest import initial_cluster
 
@@ -13,6 +13,7 @@ class ReplaceMember(Drill):
     """The new node has the manifest that `kubeadm init` would write, for a cluster of its own."""
 
     title = "Replace a dead member"
+    topic = AVAILABILITY
     order = 60
     node_count = 4
 
@@ -50,9 +51,9 @@ class ReplaceMember(Drill):
         return f"""
             {self.exports(cp1, cp2)}
             etcdctl member remove $(etcdctl member list | awk -F', ' '$3 == "cp3" {{print $1}}')
-            # Refused as `unhealthy cluster` until the members have been connected for five seconds
+            echo "An add is refused until the members have been connected for five seconds."
             until etcdctl member add cp4 --peer-urls={cp4.peer_url}; do sleep 1; done
-            # Change one line and add one, as you would in an editor.
+            echo "Change one line and add one, as you would in an editor."
             awk '/--initial-cluster=/ {{
                 print "    - --initial-cluster={initial_cluster([cp1, cp2, cp4])}"
                 print "    - --initial-cluster-state=existing"

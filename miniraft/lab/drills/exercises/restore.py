@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from miniraft.client import prefix
-from miniraft.lab.drills.drill import Drill
+from miniraft.lab.drills.drill import BACKUP, Drill
 from miniraft.lab.drills.judge import Unsolved
 from miniraft.lab.drills.restoring import POINT_THE_MANIFEST, RESTORED, why_not_restored
 
@@ -14,6 +14,7 @@ class Restore(Drill):
     """The keys can be read from the history and put back, but they then have new revisions."""
 
     title = "Restore a snapshot, and point the manifest at it"
+    topic = BACKUP
     order = 20
 
     def prepare(self) -> None:

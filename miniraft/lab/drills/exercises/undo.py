@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from miniraft.client import prefix
-from miniraft.lab.drills.drill import Drill
+from miniraft.lab.drills.drill import BEYOND, Drill
 from miniraft.lab.drills.judge import Unsolved
 
 FILE = "cp1/opt/backup/etcd.db"
@@ -16,6 +16,7 @@ class Undo(Drill):
     """A restore loses the latest keys, and the backup alone lacks one Secret."""
 
     title = "Bring back deleted keys without a restore"
+    topic = BEYOND
     order = 25
 
     def prepare(self) -> None:
@@ -34,8 +35,8 @@ class Undo(Drill):
             history has been compacted since. There is a snapshot in {FILE}, but one of the
             Secrets is newer than that.
 
-            Bring back all Secrets, and keep everything that was written after the accident. This is not
-            part of the exam: it takes etcdctl-py and `miniraft open`.
+            Bring back all Secrets, and keep everything that was written after the accident. This takes
+            etcdctl-py and `miniraft open`.
             """
 
     def hints(self) -> list[str]:

@@ -1,0 +1,20 @@
+"""What a check says while it waits."""
+
+from miniraft.lab.drills.judge import Judge, NotYet
+from miniraft.lab.drills.site import Site
+
+
+def test_a_check_gives_each_advice_at_once_and_only_once(tmp_path):
+    said, said_before = [], []
+    reasons = [NotYet("no pods", "restart it.")] * 3 + [NotYet("no node")]
+
+    def attempt():
+        said_before.append(len(said))
+        if reasons:
+            raise reasons.pop(0)
+
+    judge = Judge(Site(tmp_path, "deployment", 2379, 1), said.append)
+    judge.is_advising = True
+    judge.wait_for(attempt)
+    assert [line.partition("; waiting")[0] for line in said] == ["no pods: restart it", "no node"]
+    assert said_before == [0, 1, 1, 1, 2]
