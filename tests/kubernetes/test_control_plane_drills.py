@@ -1,7 +1,7 @@
 """The drills on a control plane: for each cause, the likeliest wrong solutions and then the printed one.
 
-`make test-drills` runs all causes; otherwise there are a few. A wrong solution is undone before the next, or
-is the beginning of it.
+`make test-drills` runs all causes. Otherwise there are a few, which share one control plane. A wrong solution
+is undone before the next, or is the beginning of it.
 """
 
 import contextlib
@@ -27,8 +27,14 @@ API_SERVER = f"{MANIFESTS}/kube-apiserver.yaml"
 PKI = "cp1/etc/kubernetes/pki"
 
 
-def causes(name, usual):
-    return pytest.mark.parametrize("cause", all_drills()[name].causes if IS_MATRIX else [usual])
+def causes(name, usual=None):
+    """Runs a test for all causes of a drill in the matrix, and else at most for the usual one."""
+
+    def decorate(test):
+        test.__test__ = IS_MATRIX or bool(usual)
+        return pytest.mark.parametrize("cause", all_drills()[name].causes if IS_MATRIX else [usual])(test)
+
+    return decorate
 
 
 def eventually_shows(learner, command, pattern):
@@ -149,7 +155,7 @@ class TestOneNode:
         assert f"--cause {cause}" in learner.drill("check")
 
 
-@causes("external-etcd", "own-authority")
+@causes("external-etcd")
 def test_external_etcd(tmp_path, cause):
     require_kubernetes()
     with started("external-etcd", tmp_path, cause=cause) as learner:
@@ -190,7 +196,7 @@ def test_external_etcd(tmp_path, cause):
         eventually_shows(learner, "kubectl get pods -n kube-system", r"(?s)\ANAME(?!.*etcd-cp1)")
 
 
-@causes("join-nodes", "old-cluster")
+@causes("join-nodes")
 def test_join_nodes(tmp_path, cause):
     if not require_kubernetes().haproxy:
         require_program("haproxy")

@@ -18,11 +18,7 @@ TIMEOUT_SECONDS = 500
 MANIFEST = "cp1/etc/kubernetes/manifests/etcd.yaml"
 IS_MATRIX = bool(os.environ.get("MINIRAFT_DRILL_MATRIX"))  # set by `make test-drills`
 # zsh takes `#` and `!` as when they are pasted only if it is interactive, and reads the commands as input.
-_SHELL = (
-    ["zsh", "-f", "-e", "-i", "+Z", "+m", "+o", "promptcr", "+o", "promptsp", "-s"]
-    if IS_MATRIX
-    else ["bash", "-e", "-s"]
-)
+_ZSH = ["zsh", "-f", "-e", "-i", "+Z", "+m", "+o", "promptcr", "+o", "promptsp", "-s"]
 _MAX_PORTS = 20
 _NO_PROMPTS = {"PS1": "", "PS2": "", "PROMPT_EOL_MARK": ""}
 _TOO_BUSY = re.compile(r"no answer|deadline exceeded|timed out")
@@ -72,10 +68,11 @@ class Learner:
 
     def shell(self, script, *, refused=""):
         """Runs a script. `refused`: a pattern for the output with which it must fail."""
+        typed = f"{self.drill('env')}{script}\n"
         for _ in range(5):
             done = subprocess.run(
-                _SHELL,
-                input=f"{self.drill('env')}{script}\n",
+                _ZSH if IS_MATRIX else ["bash", "-e", "-c", typed],
+                input=typed if IS_MATRIX else "",
                 cwd=self.folder,
                 env=os.environ | {"PATH": self._path, "ETCDCTL_COMMAND_TIMEOUT": "120s"} | _NO_PROMPTS,
                 stdout=subprocess.PIPE,

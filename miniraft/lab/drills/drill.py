@@ -6,6 +6,7 @@ import importlib
 import inspect
 import pkgutil
 import secrets
+import shlex
 import shutil
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, ClassVar
@@ -147,7 +148,8 @@ class Drill(ABC):
         `sed -i` differs between systems, and may leave a copy for the kubelet to run.
         """
         scripts = " ".join(f"-e 's|{old}|{new}|'" for old, new in changes)
-        return f"sed {scripts} {self.site.short(file)} > edited\nmv edited {self.site.short(file)}"
+        short = self.site.short(file)
+        return f"sed {scripts} {shlex.quote(short)} > edited\nmv edited {shlex.quote(short)}"
 
     def exports(self, *nodes: EtcdNode) -> str:
         """Returns the shell command with which etcdctl reaches these members, in one line."""
