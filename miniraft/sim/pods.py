@@ -46,7 +46,7 @@ class PodServer(SimServer):
     def crash(self, *, power_loss: bool, reason: str) -> None:
         if self.process is not None:
             super().crash(power_loss=power_loss, reason=reason)
-            self.pod.kill()
+            self.pod.end_process()
 
     def exit_removed(self, reason: str, *, permanently: bool = False) -> None:  # noqa: ARG002 (never here)
         if self.process is not None:
@@ -77,7 +77,7 @@ class Pod(Surroundings):
             self.healer = Healer(self.name, self)
             self._run(self._find_place(self.healer))
 
-    def kill(self) -> None:
+    def end_process(self) -> None:
         """Ends the process, and with it a pod that is terminating."""
         self.end_healer()
         if self.server is not None:
@@ -93,23 +93,23 @@ class Pod(Surroundings):
         for task in tasks:
             task.cancel()
 
-    def terminate(self) -> None:
+    def delete(self) -> None:
         """Deletes the pod: SIGTERM, and SIGKILL after the grace period."""
         if self.is_terminating or not self.exists:
             return
         self.is_terminating, healer = True, self.healer
         self._trace("receives SIGTERM")
         if healer is None:
-            self.kill()
+            self.end_process()
             return
         self._run(self._leave(healer))
-        self._world.scheduler.after(_GRACE_US, lambda: self.kill() if self.healer is healer else None)
+        self._world.scheduler.after(_GRACE_US, lambda: self.end_process() if self.healer is healer else None)
 
     def lose_volume(self) -> None:
         """Ends the process, and empties the volume."""
         self._trace("loses its volume")
         self.has_lost_volume = True
-        self.kill()
+        self.end_process()
         self._empty()
 
     def turned_away(self) -> None:
@@ -158,7 +158,7 @@ class Pod(Surroundings):
             self.server = server
         if server.process is None:  # the disk has failed
             server.persistence.store = server.persistence.store.crash()
-            self.kill()
+            self.end_process()
         else:
             self._watch = self._run(self._watch_over(healer, server))
 
@@ -195,7 +195,7 @@ class Pod(Surroundings):
             await healer.leave()
         if self.server is not None:
             self.server.stop()
-        self.kill()
+        self.end_process()
 
     def describe(self) -> Sighting | None:
         """Returns what answers at the pod's address."""

@@ -104,7 +104,7 @@ class StatefulSet(Servers):
     def _control(self) -> None:
         for pod in self.pods.values():
             if pod not in self._wanted_pods:
-                pod.terminate()
+                pod.delete()
             elif self._faults.is_healed or self._random.random() < 0.4:
                 pod.exists = True
                 pod.start()
@@ -127,7 +127,7 @@ class StatefulSet(Servers):
 
     def _restart_pod(self) -> None:
         pod = self._random.choice([*self.pods.values()])
-        self._random.choice((pod.terminate, pod.kill))()
+        self._random.choice((pod.delete, pod.end_process))()
 
     def _lose_volume(self) -> None:
         pod = self._random.choice(self._wanted_pods or [*self.pods.values()])
@@ -140,7 +140,7 @@ class StatefulSet(Servers):
             pod.lose_volume()
             if self._random.random() < _ALL_DOWN_SHARE:
                 for other in self.pods.values():
-                    other.kill()
+                    other.end_process()
 
     def _intact(self, *, only_wanted: bool = False) -> set[int]:
         pods = self._wanted_pods if only_wanted else self.pods.values()
