@@ -45,6 +45,7 @@ nav:
       - An etcd in your tests: testing.md
   - Running miniraft:
       - Docker: docker.md
+      - On Kubernetes, with Helm: helm.md
       - Members by hand: members.md
       - In etcd's place: in-etcds-place.md
       - Moving from etcd, and back: from-etcd.md

@@ -130,6 +130,7 @@ PROGRAMS = {
     "etcdctl": "etcdctl_py",
     "etcdutl": "miniraft.migrate.etcdutl",
 }
+OTHERS_PROGRAMS = ("docker", "export", "helm", "kind", "kubectl", "make", "touch")
 
 
 @functools.cache
@@ -142,6 +143,10 @@ def help_text(module, *words):
 def check_flags(command):
     """Checks that the program's help lists every flag of the command."""
     program, *words = shlex.split(command, comments=True)
+    if program == "kubectl" and "--" in words:
+        program, *words = words[words.index("--") + 1 :]
+    if program in OTHERS_PROGRAMS:
+        return
     named = [word for word in words if not word.startswith("-")]
     flags = {word.partition("=")[0] for word in words if word.startswith("--")}
     asked = [[*(named if program != "miniraft" or named[:1] in (["view"], ["open"]) else []), "--help"]]

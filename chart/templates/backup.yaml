@@ -1,0 +1,43 @@
+{{- $backup := .Values.backup }}
+{{- if or $backup.claim $backup.s3.url -}}
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  {{- include "miniraft.metadata" (list . "-backup" "backup") | nindent 2 }}
+spec:
+  schedule: {{ quote $backup.schedule }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      # A job that cannot start must not keep all later ones from starting.
+      activeDeadlineSeconds: 3600
+      template:
+        metadata:
+          labels: {{- include "miniraft.selector" (list . "backup") | nindent 12 }}
+        spec:
+          {{- include "miniraft.pod" . | nindent 10 }}
+          automountServiceAccountToken: false
+          restartPolicy: Never
+          containers:
+            - name: backup
+              {{- include "miniraft.container" . | nindent 14 }}
+              {{- include "miniraft.smallResources" . | nindent 14 }}
+              command: [etcdctl-py, backup, {{ $backup.s3.url | default "/backups" | quote }}, "--keep={{ $backup.keep }}"]
+              env: {{- include "miniraft.clientEnv" (include "miniraft.host" .) | nindent 16 }}
+              {{- with $backup.s3.secret }}
+              envFrom:
+                - secretRef: {name: {{ quote . }}}
+              {{- end }}
+              volumeMounts:
+                {{- include "miniraft.clientMounts" . | nindent 16 }}
+                {{- if $backup.claim }}
+                - {name: backups, mountPath: /backups}
+                {{- end }}
+          volumes:
+            {{- include "miniraft.clientVolumes" . | nindent 12 }}
+            {{- with $backup.claim }}
+            - name: backups
+              persistentVolumeClaim: {claimName: {{ quote . }}}
+            {{- end }}
+{{- end }}

@@ -1,0 +1,34 @@
+{{- if and .Values.auth.rootPasswordSecret .Values.replicas -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "miniraft.metadata" (list . "-root-password" "auth") | nindent 2 }}
+  annotations:
+    helm.sh/hook: post-install,post-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: 3
+  template:
+    metadata:
+      labels: {{- include "miniraft.selector" (list . "auth") | nindent 8 }}
+    spec:
+      {{- include "miniraft.pod" . | nindent 6 }}
+      automountServiceAccountToken: false
+      restartPolicy: Never
+      containers:
+        - name: root-password
+          {{- include "miniraft.container" . | nindent 10 }}
+          {{- include "miniraft.smallResources" . | nindent 10 }}
+          command:
+            - python
+            - -c
+            - | {{- .Files.Get "files/root_password.py" | trim | nindent 14 }}
+          env:
+            - name: ROOT_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: {{ quote .Values.auth.rootPasswordSecret }}, key: password}
+            {{- include "miniraft.clientEnv" (include "miniraft.host" .) | nindent 12 }}
+          volumeMounts: {{- include "miniraft.clientMounts" . | nindent 12 }}
+      volumes: {{- include "miniraft.clientVolumes" . | nindent 8 }}
+{{- end }}

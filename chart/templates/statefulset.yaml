@@ -1,0 +1,124 @@
+{{- $name := include "miniraft.name" . }}
+{{- $domain := include "miniraft.domain" . }}
+{{- $selector := include "miniraft.selector" (list . "member") -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "miniraft.metadata" (list . "" "member") | nindent 2 }}
+  {{- with .Values.restore.file }}
+  annotations:
+    miniraft/restored-from: {{ quote . }}
+  {{- end }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ $name }}-members
+  # No member is ready before a majority runs.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- $selector | nindent 6 }}
+  # Nothing in here depends on the number of replicas, so scaling restarts no pod.
+  template:
+    metadata:
+      labels: {{- $selector | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      {{- include "miniraft.pod" . | nindent 6 }}
+      serviceAccountName: {{ quote $name }}
+      # A member that is scaled away has itself removed before it exits.
+      terminationGracePeriodSeconds: 60
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      affinity:
+        {{- with .Values.affinity }}
+        {{- toYaml . | nindent 8 }}
+        {{- else }}
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            {{- range $key, $weight := dict "kubernetes.io/hostname" 100 "topology.kubernetes.io/zone" 50 }}
+            - weight: {{ $weight }}
+              podAffinityTerm:
+                topologyKey: {{ $key }}
+                labelSelector:
+                  matchLabels: {{- $selector | nindent 20 }}
+            {{- end }}
+        {{- end }}
+      containers:
+        - name: miniraft
+          {{- include "miniraft.container" . | nindent 10 }}
+          command: [miniraft]
+          args:
+            - --statefulset={{ $name }}
+            - --name=$(POD_NAME)
+            - --data-dir=/var/lib/miniraft/data
+            - --listen-client-urls=https://0.0.0.0:2379
+            - --listen-peer-urls=https://0.0.0.0:2380
+            - --listen-metrics-urls=http://0.0.0.0:2381
+            - --advertise-client-urls=https://$(POD_NAME).{{ $domain }}:2379
+            - --initial-advertise-peer-urls=https://$(POD_NAME).{{ $domain }}:2380
+            - --client-cert-auth
+            - --cert-file=/certs/member/tls.crt
+            - --key-file=/certs/member/tls.key
+            - --trusted-ca-file=/certs/member/ca.crt
+            - --peer-client-cert-auth
+            - --peer-cert-file=/certs/member/tls.crt
+            - --peer-key-file=/certs/member/tls.key
+            - --peer-trusted-ca-file=/certs/member/ca.crt
+            # Clients have the same authority, but not this name.
+            - --peer-cert-allowed-hostname={{ $name }}-0.{{ $domain }}
+            - --auto-compaction-retention={{ .Values.autoCompactionRetention }}
+            - --auto-defragment
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            {{- include "miniraft.clientEnv" "localhost" | nindent 12 }}
+          ports:
+            - {name: client, containerPort: 2379}
+            - {name: peer, containerPort: 2380}
+            - {name: metrics, containerPort: 2381}
+          # Opening a large keyspace takes minutes.
+          startupProbe:
+            httpGet: {path: /livez, port: metrics}
+            periodSeconds: 1
+            timeoutSeconds: 5
+            failureThreshold: 1800
+          livenessProbe:
+            httpGet: {path: /livez, port: metrics}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 3
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/miniraft}
+            - {name: member, mountPath: /certs/member, readOnly: true}
+            {{- include "miniraft.clientMounts" . | nindent 12 }}
+      volumes:
+        - name: member
+          secret: {secretName: {{ include "miniraft.memberSecret" . | quote }}, defaultMode: 288}  # 0440
+        {{- include "miniraft.clientVolumes" . | nindent 8 }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec: {{- include "miniraft.claim" . | nindent 8 }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "miniraft.metadata" (list . "" "member") | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- $selector | nindent 6 }}

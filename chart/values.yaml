@@ -1,0 +1,81 @@
+# The number of members. Three survive the loss of one, five the loss of two.
+replicas: 3
+
+# No image is published: build one, and load or push it as docs/helm.md says.
+image:
+  repository: miniraft
+  tag: ""  # empty: the chart's appVersion
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The name of the StatefulSet and of the Service for clients. Empty: the release's name.
+fullnameOverride: ""
+clusterDomain: cluster.local
+
+# Each member's volume. Kubernetes lets no upgrade change these.
+persistence:
+  size: 8Gi
+  storageClass: ""  # empty: the default class
+
+# How much history is kept, such as 30m or 24h; "0" keeps all of it.
+autoCompactionRetention: 1h
+# Further flags of the members, such as --quota-backend-bytes=4294967296.
+extraArgs: []
+
+# Without any of these, the chart generates an authority and certificates, and keeps them.
+tls:
+  # Your own Secrets, each with tls.crt, tls.key and ca.crt; docs/helm.md lists the names that they must have.
+  memberSecret: ""
+  clientSecret: ""
+  # Or an issuer of cert-manager that fills in ca.crt, such as {name: my-ca, kind: ClusterIssuer}.
+  issuerRef: {}
+  # Further host names in the members' certificate, for clients outside the cluster.
+  extraHosts: []
+
+auth:
+  # A Secret with the key `password`: creates the user root with it, and turns authentication on.
+  rootPasswordSecret: ""
+
+# Backups are made if `claim` or `s3.url` is set.
+backup:
+  claim: ""  # an existing PersistentVolumeClaim
+  s3:
+    url: ""  # s3://bucket/folder
+    secret: ""  # a Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, if needed, AWS_ENDPOINT_URL
+  schedule: "0 * * * *"
+  keep: "24"  # the newest 24; or 30d, or 7,30d
+
+# Starts a new release from a snapshot. This happens once, before its first pod starts.
+restore:
+  claim: ""  # an existing PersistentVolumeClaim
+  file: ""  # the snapshot's path on it
+
+# Needs the Prometheus operator.
+serviceMonitor:
+  enabled: false
+  labels: {}
+
+# The page that shows the cluster. It acts as root, and only `kubectl port-forward` reaches it.
+view:
+  enabled: false
+
+# Of the members
+resources:
+  requests:
+    cpu: 100m
+    memory: 256Mi
+podAnnotations: {}
+priorityClassName: ""
+affinity: {}  # empty: members prefer different nodes
+
+# Of all pods
+nodeSelector: {}
+tolerations: []
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
