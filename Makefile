@@ -4,6 +4,7 @@
 # make test        the same, and all quick tests that need only Python: five minutes
 # make test-all    also the slow tests, and those that need other programs, such as etcd, Docker or a browser
 # make test-drills run every drill with each of its causes
+# make test-chart  test the Helm chart: see docs/helm.md
 # make test-lowest run the quick start with the lowest declared versions of the dependencies
 # make docs        build the documentation as a searchable site, in build/site
 # make playground  serve a whole cluster that runs in a browser tab, on http://127.0.0.1:2377/
@@ -11,7 +12,7 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 
-.PHONY: cluster check test test-all test-drills test-lowest lint lint-python proto docs playground bench image clean
+.PHONY: cluster check test test-all test-drills test-chart test-lowest lint lint-python proto docs playground bench image clean
 
 # More workers than processors, because most tests wait for other processes.
 WORKERS ?= 6
@@ -59,15 +60,18 @@ test: $(VENV)/installed-dev
 	$(call pytest_and_lint,lint-python)
 
 # A control plane needs the processors for itself, so its tests run by themselves, one at a time.
-test-all: test
+test-all: test test-chart
 	$(BIN)/python -m tests.check_javascript
-	$(PYTEST) -m '$(LONG)' --ignore tests/kubernetes
+	$(PYTEST) -m '$(LONG)' --ignore tests/kubernetes --ignore tests/chart
 	$(BIN)/pytest -m '$(LONG)' tests/kubernetes
 	$(MAKE) --no-print-directory test-lowest
 
 # Every drill with each of its causes, typed into zsh. test-all has a part of it.
 test-drills: $(VENV)/installed-dev
 	MINIRAFT_DRILL_MATRIX=1 $(BIN)/pytest tests/drills/test_drills.py tests/kubernetes/test_*_drill*.py
+
+test-chart: $(VENV)/installed-dev
+	$(BIN)/pytest -m '$(LONG)' tests/chart
 
 # These tests do not wait for other processes.
 check: WORKERS = auto
