@@ -62,7 +62,10 @@ function show(target) {
 /** Shows definitions from now on, and marks the words in the page's fixed texts. */
 export function explainWords() {
   for (const node of document.querySelectorAll(".explain")) node.replaceChildren(...explained(node.textContent ?? ""));
-  for (const type of ["pointerover", "focusin"]) document.addEventListener(type, ({ target }) => show(target));
+  // Not "pointerover": a word that appears under a resting pointer would cover what it stands in.
+  for (const type of ["pointermove", "pointerdown", "focusin"]) {
+    document.addEventListener(type, ({ target }) => show(target));
+  }
   document.addEventListener("focusout", () => show(null));
   document.addEventListener("keydown", ({ key }) => key === "Escape" && show(null));
   // The focus scrolls its word into view.

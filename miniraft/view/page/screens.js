@@ -157,12 +157,12 @@ export const SCREENS = [
     seen: (now) =>
       now.total === 4 &&
       logsAgree(now) &&
-      `The majority has grown too, from 2 of 3 to ${now.quorum} of 4. The top of the page still says: ` +
-        `can lose ${now.canLose}.`,
+      "The new member got all keys at once, as a snapshot: the grey cells. The majority has grown too, " +
+        `from 2 of 3 to ${now.quorum} of 4. The top of the page still says: can lose ${now.canLose}.`,
   },
   {
     title: "Two of four fail",
-    idea: "Two failures stopped three members. Guess first: can four members survive them?",
+    idea: "A cluster of three stopped when two members failed. Guess first: does a cluster of four go on?",
     begins: { size: 4, down: 0 },
     uses: ["add", "remove"],
     label: (now) => `Kill ${list([followers(now)[0], leaderOf(now)].sort())}`,
