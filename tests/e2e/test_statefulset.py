@@ -8,7 +8,6 @@ import pytest
 
 from miniraft.member.healing import FORCE_FILE
 from tests.support.statefulset import StatefulSet, Writer
-from tests.support.waiting import until
 
 # A client may leave a socket to the collector when its pod is killed while it connects.
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:unclosed <miniraft.certs:ResourceWarning")]
@@ -111,7 +110,7 @@ def test_a_backup_founds_a_cluster_once(pods):
         pods.kill(1, 2)
         restore()  # the init container still does
         pods.start(0)
-        until(lambda: "no answer from db-1, db-2" in pods.log(0).rpartition("restarting")[2], pods.logs)
+        pods.wait_for_line(0, "no answer from db-1, db-2")
         assert pods.probe(0, "/readyz") == 503
         pods.start(1, 2)
         pods.settle()

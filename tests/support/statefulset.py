@@ -75,7 +75,7 @@ class StatefulSet:
     def __init__(self, folder):
         self.folder, self.api = folder, ApiServer(folder)
         self.pods = {}  # by ordinal
-        self._login = {}
+        self._login, self._log_starts = {}, {}
         self._client_port, self._peer_port, self._probe_port = free_ports(3)
         authority = Authority(folder / "pki")
         self._ca = authority.cert_file
@@ -103,6 +103,8 @@ class StatefulSet:
     def start(self, *ordinals):
         for ordinal in ordinals:
             host = address_of(ordinal)
+            (self.folder / f"db-{ordinal}.log").touch()
+            self._log_starts[ordinal] = len(self.log(ordinal))
             flags = {
                 "name": f"db-{ordinal}",
                 "statefulset": "db",
@@ -158,7 +160,9 @@ class StatefulSet:
         return 0
 
     def wait_for_line(self, ordinal, text):
-        until(lambda: text in self.log(ordinal), lambda: f"db-{ordinal} logs {text!r}{self.logs()}")
+        """Looks only at what the pod has logged since its last start."""
+        begin = self._log_starts[ordinal]
+        until(lambda: text in self.log(ordinal)[begin:], lambda: f"db-{ordinal} logs {text!r}{self.logs()}")
 
     def client(self, *ordinals, timeout=PATIENCE_SECONDS):
         endpoints = [f"https://{address_of(ordinal)}:{self._client_port}" for ordinal in ordinals]
