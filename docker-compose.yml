@@ -47,6 +47,7 @@ x-environment: &environment
   ETCD_INITIAL_CLUSTER: n1=https://n1:2380,n2=https://n2:2380,n3=https://n3:2380
   ETCD_INITIAL_CLUSTER_STATE: new
   ETCD_INITIAL_CLUSTER_TOKEN: miniraft-compose
+  ETCD_SELF_HEAL: "true"  # a member whose volume was deleted gets its place back
   ETCD_LISTEN_CLIENT_URLS: https://0.0.0.0:2379
   ETCD_LISTEN_PEER_URLS: https://0.0.0.0:2380
   ETCD_LISTEN_METRICS_URLS: http://0.0.0.0:2381

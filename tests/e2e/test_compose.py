@@ -10,6 +10,7 @@ import shlex
 import subprocess
 import threading
 import time
+from itertools import takewhile
 
 import pytest
 
@@ -172,6 +173,9 @@ def test_the_page_shows_a_killed_leader_and_a_split_of_five(healthy):
 
         def logs_agree():
             rows = page.locator("#logs tbody tr").evaluate_all(_ENTRIES)
+            # Members that joined got the first entries as a snapshot.
+            first = max((len([*takewhile(lambda cell: not cell, row)]) for row in rows), default=0)
+            rows = [row[first:] for row in rows if row[first:]]
             return len(rows) == 5 and rows.count(rows[0]) == 5 and all("applied" in one for one in rows[0])
 
         until(logs_agree, lambda: page.inner_text("#logs"))
@@ -195,7 +199,8 @@ def test_the_page_shows_keys_and_its_command_brings_a_value_back(healthy):
 
 # What each cell of "Logs compared" says, without the member's name
 _ENTRIES = (
-    "rows => rows.map(row => [...row.querySelectorAll('td')].map(cell => cell.title.replace(/^n\\d/, '')))"
+    "rows => rows.map(row => [...row.querySelectorAll('td')]"
+    ".map(cell => cell.textContent.trim() && cell.title.replace(/^n\\d/, '')))"
 )
 
 
@@ -212,6 +217,26 @@ def test_ports_are_published_on_loopback_only_and_no_container_controls_docker(c
     services = json.loads(cluster.compose("config", "--format", "json").stdout)["services"].values()
     assert [port["host_ip"] for service in services for port in service.get("ports", ())] == ["127.0.0.1"] * 6
     assert {volume["type"] for service in services for volume in service["volumes"]} == {"volume"}
+
+
+def test_a_deleted_volume_heals_and_the_page_shows_how(healthy):
+    with running_browser() as browser, Writer(healthy, "heal-") as writer:
+        page = browser.new_page(viewport={"width": 1400, "height": 1000})
+        page.set_default_timeout(2000 * PATIENCE_SECONDS)
+        until(lambda: _opens(page, healthy.page_url), "the page")
+        wait_for_text(page, "#quorum", "alive 5/5")
+        page.get_by_text("What happened, and why").click()
+        healthy.docker("rm", "--force", healthy.container("n1"))
+        healthy.docker("volume", "rm", f"{healthy.project}_n1")
+        healthy.up()
+
+        def tells_the_story():
+            story = r"n1\W*was removed.*n1\W*was added as a learner.*n1\W*has caught up"
+            return re.search(story, page.text_content("#events"), re.DOTALL)
+
+        until(tells_the_story, lambda: page.text_content("#events"))
+        wait_for_text(page, "#quorum", "alive 5/5, quorum 3, can lose 2")
+    writer.check_nothing_lost(healthy.members)
 
 
 def test_a_paused_leader_is_replaced_and_rejoins(healthy):
