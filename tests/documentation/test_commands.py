@@ -142,14 +142,15 @@ def help_text(module, *words):
 
 def check_flags(command):
     """Checks that the program's help lists every flag of the command."""
-    program, *words = shlex.split(command, comments=True)
+    evaluated = re.match(r'eval "\$\((.*?)\)"', command)
+    program, *words = shlex.split(evaluated[1] if evaluated else command, comments=True)
     if program == "kubectl" and "--" in words:
         program, *words = words[words.index("--") + 1 :]
     if program in OTHERS_PROGRAMS:
         return
     named = [word for word in words if not word.startswith("-")]
     flags = {word.partition("=")[0] for word in words if word.startswith("--")}
-    asked = [[*(named if program != "miniraft" or named[:1] in (["view"], ["open"]) else []), "--help"]]
+    asked = [[*(named if program != "miniraft" or named[:1] in (["view"], ["open"], ["drill"]) else []), "--help"]]
     if program.startswith("etcdctl"):
         asked.append(["options"])  # global flags
     known = "".join(help_text(PROGRAMS[program], *words) for words in asked)
