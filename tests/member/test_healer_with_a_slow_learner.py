@@ -43,5 +43,9 @@ def test_a_learner_keeps_its_place_while_it_receives_its_data(is_connected, remo
         host=SimpleNamespace(connected_since_ms=lambda _: 0 if is_connected else None),
         changes=SimpleNamespace(make_planned=lambda change: resolved(changes.append(change))),
     )
-    asyncio.run(Healer("db-0", around)._lead(service, committed=50))
+    healer = Healer("db-0", around)
+    asyncio.run(healer._lead(service, committed=50))
+    assert changes == [], "one that has just been added may still be starting"
+    around.now_ms = lambda: 30_000
+    asyncio.run(healer._lead(service, committed=50))
     assert changes == [ConfigChange(kind=ConfigChange.REMOVE, member_id=one) for one in removed]
