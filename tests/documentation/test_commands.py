@@ -150,7 +150,9 @@ def check_flags(command):
         return
     named = [word for word in words if not word.startswith("-")]
     flags = {word.partition("=")[0] for word in words if word.startswith("--")}
-    asked = [[*(named if program != "miniraft" or named[:1] in (["view"], ["open"], ["drill"]) else []), "--help"]]
+    asked = [
+        [*(named if program != "miniraft" or named[:1] in (["view"], ["open"], ["drill"]) else []), "--help"]
+    ]
     if program.startswith("etcdctl"):
         asked.append(["options"])  # global flags
     known = "".join(help_text(PROGRAMS[program], *words) for words in asked)
