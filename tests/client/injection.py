@@ -202,13 +202,15 @@ class Trial:
                 self.relay.passing.set()
                 self.child = os.fork()
                 self.is_child = not self.child
+                if self.is_child:
+                    signal.alarm(int(PATIENCE_SECONDS))  # the parent's is not inherited
+                    self.relay.passing = threading.Event()  # a thread of the relay may have held its lock
                 if self.is_child and not self.is_blocking:  # asyncio cannot go on with the parent's loop
                     asyncio.run(self.be_child(None))
 
     async def be_child(self, outcome):
         """What it inherits works or raises; its client works. Never returns."""
         try:
-            signal.alarm(int(PATIENCE_SECONDS))
             outcomes = [outcome]
             if self.method not in ("iterate", "enter", "acquire"):  # those may wait for the parent
                 outcomes.append(await self.outcome(self.repeat(0.01)))
