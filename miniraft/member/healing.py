@@ -178,10 +178,11 @@ def place_for_empty(name: str, wanted: Wanted, sightings: Sightings, *, may_foun
         return Place(Start.FOUND)
     cluster = max(clusters, key=lambda seen: (seen.has_leader, seen.applied_index))
     own = next((one for one in cluster.members if set(one.peer_urls) == set(wanted.members[name])), None)
+    # A sole voter is the founder. It has run, even if this list is from the first entry and does not say so.
+    has_run = own is not None and (own.has_run or list(voters_of(cluster.members)) == [own])
     # A voter that has never run was added by hand or by flags, and the others may need it for a leader.
-    if own is not None and not own.has_run and (cluster.has_leader or not own.is_learner):
+    if own is not None and not has_run and (cluster.has_leader or not own.is_learner):
         return Place(Start.JOIN, cluster, own)
-    has_run = own is not None and own.has_run
     if not cluster.has_leader:
         reason = f"this directory is empty, and cluster {format_id(cluster.cluster_id)} has no leader"
         return Place(Start.WAIT, reason=reason, fix=LOST_MAJORITY)

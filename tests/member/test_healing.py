@@ -86,6 +86,13 @@ def test_an_empty_member_takes_only_a_place_that_was_never_used(own, has_leader,
     assert place_for_empty("db-2", wanted(3), sightings, may_found=True).start is start
 
 
+@pytest.mark.parametrize("has_leader", [False, True])
+def test_an_empty_founder_does_not_pass_for_itself_by_the_first_member_list(has_leader):
+    """A learner has that list from its snapshot, until the next entries come."""
+    first = cluster([member(0, has_run=False)], has_leader=has_leader, applied_index=1)
+    assert place_for_empty("db-0", wanted(3), {"db-1": first}, may_found=True).start is Start.WAIT
+
+
 def test_a_directory_is_disowned_only_by_a_leader_that_knows_better():
     held = Holding(CLUSTER, 12, DirectoryIdentity(1 << 63 | 2), applied_index=40)
     assert is_disowned(held, cluster(voters(2)))
