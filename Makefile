@@ -1,7 +1,7 @@
 # make cluster     start three members with TLS on this machine, with a live view; needs only Python 3.11+
 #                  NODES=5 starts five; ARGS=--help lists all options
 # make check       check formatting and types, test the packages that do no I/O: half a minute
-# make test        the same, and all quick tests that need only Python: five minutes
+# make test        the same, and all quick tests that need only Python: six minutes
 # make test-all    also the slow tests, and those that need other programs, such as etcd, Docker or a browser
 # make test-drills run every drill with each of its causes
 # make test-chart  test the Helm chart: see docs/helm.md
