@@ -242,6 +242,9 @@ def _other_shapes() -> list[Load]:
     mixed = TxnRequest(
         success=[{"request_put": put}, {"request_delete_range": {"key": b"other"}}, {"request_range": listed}]
     )
+    oldest = RangeRequest(sort_target=RangeRequest.CREATE, sort_order=RangeRequest.ASCEND, limit=1)
+    oldest.MergeFrom(listed)
+    locking = TxnRequest(success=[{"request_put": put}, {"request_range": oldest}])
     repeated = (
         (
             "put with a lease",
@@ -255,6 +258,7 @@ def _other_shapes() -> list[Load]:
         ("get with a limit", RANGE, RangeRequest(key=KEY, limit=1), settings.nothing),
         ("prefix of 20", RANGE, listed, settings.keys_to_list),
         ("put + delete + list", TXN, mixed, settings.keys_to_list),
+        ("the lock's transaction", TXN, locking, settings.keys_to_list),
     )
     generated = (
         ("update of 6 KB", "large updates", settings.nothing),
