@@ -34,7 +34,7 @@ from miniraft.pb.rpc_pb2 import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
     from benchmarks.http2_client import Stream
 
@@ -345,13 +345,13 @@ WORKLOADS: dict[str, type[Generator]] = {
 }
 
 
-def main(arguments: list[str]) -> None:
+def main(workloads: Mapping[str, type[Generator]], arguments: list[str]) -> None:
     """Runs the command; see the module docstring."""
     workload, port, connections, streams, seconds, warm_up_seconds = arguments
     gc.disable()  # there are no reference cycles, and the run is short
-    generator = WORKLOADS[workload](int(port), int(connections), int(streams))
+    generator = workloads[workload](int(port), int(connections), int(streams))
     print(json.dumps(generator.measure(float(seconds), float(warm_up_seconds))._asdict()))
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    main(WORKLOADS, sys.argv[1:])

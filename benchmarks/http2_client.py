@@ -21,6 +21,7 @@ DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6
 END_STREAM = ACK = 0x1
 END_HEADERS, PADDED = 0x4, 0x8
 HEADER_TABLE_SIZE, INITIAL_WINDOW_SIZE = 1, 4  # settings
+CANCEL = 8  # an error code
 
 FRAME = struct.Struct(">HBBBI")  # length in 16 and 8 bits, type, flags, stream
 READ_BYTES = 1 << 16
@@ -169,6 +170,11 @@ class Connection:
         stream.window -= size
         self._out.append(_frame(DATA, flags, stream.number, message))
 
+    def cancel(self, stream: Stream) -> None:
+        """Ends a call whose messages have been sent. The workload hears no more of it."""
+        del self._streams[stream.number]
+        self._out.append(_frame(RST_STREAM, 0, stream.number, CANCEL.to_bytes(4, "big")))
+
     def flush(self) -> bool:
         """Writes the buffered output; returns whether all of it was written."""
         if not self._out:
@@ -204,19 +210,21 @@ class Connection:
             payload = data[at + 9 : after]
             at = after
             if kind == DATA:
-                self._on_data(self._streams[number], payload)
+                self._on_data(self._streams.get(number), payload)
             elif kind == HEADERS:
                 self._on_headers(number, flags, payload)
             else:
                 self._on_control(kind, flags, number, payload)
         self._received = data[at:]
 
-    def _on_data(self, stream: Stream, payload: bytes) -> None:
+    def _on_data(self, stream: Stream | None, payload: bytes) -> None:
         size = len(payload)
         self._unreported += size
         if self._unreported > CONNECTION_WINDOW // 2:
             self._out.append(_window_update(0, self._unreported))
             self._unreported = 0
+        if stream is None:  # cancelled
+            return
         stream.unreported += size
         if stream.unreported > STREAM_WINDOW // 2:
             self._out.append(_window_update(stream.number, stream.unreported))
@@ -229,6 +237,8 @@ class Connection:
             stream.partial.clear()
         while len(payload) >= 5 and len(payload) >= (after := 5 + int.from_bytes(payload[1:5], "big")):
             self._workload.on_message(self, stream, payload[5:after])
+            if stream.number not in self._streams:
+                return
             payload = payload[after:]
         stream.partial += payload
 
@@ -240,8 +250,8 @@ class Connection:
         status = self._statuses.get(block)
         if status is None:
             status = self._decode(block)
-        if flags & END_STREAM:
-            self._workload.on_end(self, self._streams.pop(number), status)
+        if flags & END_STREAM and (stream := self._streams.pop(number, None)):
+            self._workload.on_end(self, stream, status)
 
     def _decode(self, block: bytes) -> int:
         table = self._decoder.header_table

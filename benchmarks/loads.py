@@ -8,6 +8,7 @@ import re
 import sys
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from benchmarks import settings
@@ -167,6 +168,7 @@ class Generated(Load):
     """Loads that h2load does not support: see benchmarks/generator.py."""
 
     workload: str
+    module: str = "benchmarks.generator"
     begins: str = "begin"
     ends: str = "end"
 
@@ -176,7 +178,7 @@ class Generated(Load):
         return [
             sys.executable,
             "-m",
-            "benchmarks.generator",
+            self.module,
             self.workload,
             str(ports.grpc),
             *map(str, sizes),
@@ -290,6 +292,27 @@ def _other_shapes() -> list[Load]:
     ]
 
 
+def _locks() -> list[Load]:
+    """Returns the loads of benchmarks/locks.py."""
+    sizes = {"1 contender": 1, "20 contenders": 20, "500 contenders": 500}
+    rows = [
+        *((f"lock recipe, {size}", "recipe", count) for size, count in sizes.items()),
+        *((f"Lock service, {size}", "service", count) for size, count in sizes.items()),
+        ("election, 20 candidates", "election", 20),
+    ]
+    return [
+        Generated(
+            name=name,
+            module="benchmarks.locks",
+            workload=workload,
+            connections=count,
+            raises_revision=True,
+            needs=partial(settings.sessions, count),
+        )
+        for name, workload, count in rows
+    ]
+
+
 def all_loads() -> list[Load]:
     """Returns all loads, in the order of the table."""
     put = PutRequest(key=KEY, value=VALUE)
@@ -318,6 +341,7 @@ def all_loads() -> list[Load]:
             name="transaction, 16 clients", connections=16, workload="transactions", raises_revision=True
         ),
         *_other_shapes(),
+        *_locks(),
         Generated(name="events to 1,000 watchers", connections=100, streams=10, workload="watches"),
         Bursts(name="2,000 puts to 500 watches"),
         Generated(name="lease keep-alives, one stream", workload="keep-alives on one stream"),

@@ -40,7 +40,7 @@ class Sample(NamedTuple):
 def measure(load: Load, cluster: Cluster, members: Sequence[int], idle: float, seconds: float) -> Sample:
     """Runs the load for about `seconds`. Raises LoadError.
 
-    `members` are the processes of both clusters; `idle` is the processor time of this cluster without load,
+    `members` are the processes of all clusters; `idle` is the processor time of this cluster without load,
     in seconds per second.
     """
     leader = cluster.leader()
@@ -89,7 +89,7 @@ def _observe(
     finally:
         timer.cancel()
         process.kill()
-        process.wait()
+        process.communicate()  # waits, and closes the pipe
     output = "".join(lines)
     if status:
         raise LoadError(f"{command[0]} ended with {status}:\n{output[-2000:]}")

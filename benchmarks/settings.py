@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
@@ -12,6 +13,7 @@ if TYPE_CHECKING:
     from benchmarks.clusters import Cluster
 
 LEASE = 1 << 40  # above those of the keep-alives
+FIRST_SESSION = LEASE + 1
 LISTED, LISTED_END, LISTED_KEYS = b"/listed/", b"/listed0", 20
 
 
@@ -29,6 +31,26 @@ def a_lease(cluster: Cluster, member: int) -> Iterator[dict[str, str]]:
         yield {}
     finally:
         cluster.post(member, "/v3/lease/revoke", {"ID": str(LEASE)})
+
+
+@contextmanager
+def sessions(count: int, cluster: Cluster, member: int) -> Iterator[dict[str, str]]:
+    """Leases with the ids from FIRST_SESSION on. Their keys are deleted with them."""
+
+    def for_each(path: str, **body: str) -> None:
+        leases = range(FIRST_SESSION, FIRST_SESSION + count)
+        with ThreadPoolExecutor(16) as threads:
+            list(
+                threads.map(
+                    lambda lease: cluster.post(member, path, {"ID": str(lease), **body}, 60.0), leases
+                )
+            )
+
+    for_each("/v3/lease/grant", TTL="3600")
+    try:
+        yield {}
+    finally:
+        for_each("/v3/lease/revoke")
 
 
 @contextmanager

@@ -182,6 +182,20 @@ def test_a_reset_call_has_no_status(ends):
     assert ends.ends == [(1, RESET)]
 
 
+def test_nothing_is_reported_of_a_cancelled_call(ends):
+    ends.on_message = lambda connection, stream, message: (
+        ends.messages.append(message),
+        connection.cancel(stream),
+    )
+    ends.connection.call(b"", b"", 0.0, more=True)
+    ends.heard()
+    ends.send(DATA, 0, 1, framed(b"first") + framed(b"second"))
+    ends.send(DATA, 0, 1, framed(b"third"))
+    ends.end(1, "1")
+    assert (ends.messages, ends.ends) == ([b"first"], [])
+    assert ends.heard() == [(RST_STREAM, 0, 1, b"\0\0\0\10")]
+
+
 def test_the_reason_of_a_goaway_is_reported(ends):
     with pytest.raises(ConnectionError, match="too many pings"):
         ends.send(GOAWAY, 0, 0, bytes(8) + b"too many pings")
