@@ -10,12 +10,21 @@ import argparse
 import signal
 import sys
 import tempfile
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from benchmarks.clusters import make_certificate
+from benchmarks.clusters import Cluster, make_certificate
 from benchmarks.comparison import COSTS, Comparison
-from benchmarks.environment import about, find_etcd, interrupt_on_signals, missing, print_progress, systems
+from benchmarks.environment import (
+    about,
+    find_etcd,
+    interrupt_on_signals,
+    missing,
+    print_progress,
+    systems,
+    unpack,
+)
 from benchmarks.loads import all_loads
 from benchmarks.plot import plot
 from benchmarks.results import MINIRAFT, Results
@@ -35,7 +44,8 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--quick", action="store_true", help="one round of one second: a rough idea")
     parser.add_argument("--only", metavar="TEXT", action="append", help="only rows whose name contains this")
     parser.add_argument("--list", action="store_true", help="print the names of the rows")
-    parser.add_argument("--no-etcd", action="store_true", help=f"measure only {MINIRAFT}")
+    parser.add_argument("--no-etcd", action="store_true", help="leave out etcd")
+    parser.add_argument("--against", metavar="COMMIT", help=f"also compare with this commit of {MINIRAFT}")
     parser.add_argument(
         "--shared-ports",
         action="store_true",
@@ -66,8 +76,19 @@ def run(options: argparse.Namespace, rows: Sequence[str]) -> tuple[Results, int]
     if problem := missing(etcd, alone=options.no_etcd):
         raise SystemExit(problem)
     interrupt_on_signals()
-    with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as folder:
-        make = systems(etcd, make_certificate(Path(folder)), shared_ports=options.shared_ports)
+    with tempfile.TemporaryDirectory(prefix="benchmark-programs-") as folder:
+        certificate = make_certificate(Path(folder))
+        make = systems(etcd, certificate, shared_ports=options.shared_ports)
+        if options.against is not None:
+            try:
+                name, command = unpack(options.against, Path(folder) / "earlier")
+            except ValueError as error:
+                raise SystemExit(f"--against: {error}") from error
+            # First, so that today's code is measured right beside each of the others.
+            make = {
+                name: partial(Cluster, name, command, certificate, shared_ports=options.shared_ports),
+                **make,
+            }
         comparison = Comparison(make, options.seconds)
         ports = "; gRPC and JSON on shared ports" if options.shared_ports else ""
         extent = f"{options.rounds} × {options.seconds:g} s for each load{ports}"

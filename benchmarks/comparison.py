@@ -1,4 +1,4 @@
-"""Runs both systems at the same time, and measures them alternately."""
+"""Runs all systems at the same time, and measures them alternately."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ IDLE_SECONDS = 3.0
 
 
 class Comparison:
-    """Measures both systems, and appends each completed row of a round to `results`."""
+    """Measures the systems, and appends each completed row of a round to `results`."""
 
     def __init__(self, make: Mapping[str, Callable[[], Cluster]], seconds: float) -> None:
         """`make` has a function for each system that creates a cluster; each load runs for `seconds`."""

@@ -61,6 +61,22 @@ def systems(
     }
 
 
+def unpack(commit: str, folder: Path) -> tuple[str, list[str]]:
+    """Copies a commit of miniraft into a folder; returns its short hash and the command that runs it.
+
+    Raises ValueError if the repository has no such commit.
+    """
+    git = ("git", "-C", str(REPOSITORY))
+    name = _output(*git, "rev-parse", "--short", "--verify", "--end-of-options", f"{commit}^{{commit}}")
+    archive = subprocess.run([*git, "archive", name, "miniraft"], capture_output=True) if name else None
+    if archive is None or archive.returncode:
+        raise ValueError(f"{REPOSITORY} has no commit {commit!r} with the package miniraft; see `git log`")
+    folder.mkdir()
+    subprocess.run(["tar", "-x", "-C", str(folder)], input=archive.stdout, check=True)
+    # `python -m` prefers the package in its working folder, or with PYTHONSAFEPATH that on PYTHONPATH.
+    return name, ["env", "-C", str(folder), f"PYTHONPATH={folder}", sys.executable, "-m", "miniraft"]
+
+
 def about(etcd: Path | None, extent: str) -> str:
     """Describes the compared versions, the machine and the date. `extent` describes the duration."""
     commit = _output("git", "-C", str(REPOSITORY), "rev-parse", "--short", "HEAD")

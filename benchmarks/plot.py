@@ -47,11 +47,12 @@ text { font: 12px system-ui, "Segoe UI", Roboto, "Helvetica Neue", Arial, sans-s
 
 
 def plot(results: Results) -> str:
-    """Returns the SVG. Raises ValueError if no load ran on both systems."""
+    """Draws the ratios to the first of `results.others`. Raises ValueError if no load ran on both."""
+    other = next(iter(results.others), ETCD)
     rows = [
-        Row(name, spread(speeds), spread(ratios(rounds, efficiency) or speeds))
+        Row(name, spread(speeds), spread(ratios(rounds, efficiency, other) or speeds))
         for name, rounds in results.loads.items()
-        if (speeds := ratios(rounds, speed))
+        if (speeds := ratios(rounds, speed, other))
     ]
     if not rows:
         raise ValueError("there is nothing to draw: no load ran on both systems")
@@ -73,7 +74,7 @@ def plot(results: Results) -> str:
             f"<title>{escape(results.about)}</title>",
             f"<style>{STYLE}</style>",
             '<rect class="page" width="100%" height="100%" rx="6"/>',
-            *_head(scale),
+            *_head(scale, other),
             *_grid(scale, bottom),
             *body,
             "</svg>\n",
@@ -120,8 +121,8 @@ def _draw(row: Row, top: float, scale: Scale) -> Iterator[str]:
     yield f'<text x="{WIDTH - MARGIN}" y="{top + 13}" text-anchor="end">{row.speed.median:.2f}</text>'
 
 
-def _head(scale: Scale) -> Iterator[str]:
-    yield f'<text class="title" x="{MARGIN}" y="28">{MINIRAFT} compared with {ETCD}</text>'
+def _head(scale: Scale, other: str) -> Iterator[str]:
+    yield f'<text class="title" x="{MARGIN}" y="28">{MINIRAFT} compared with {escape(other)}</text>'
     for x, side in ((MARGIN, "less"), (MARGIN + 11, "more")):
         yield f'<path class="{side}" d="M{x} 42h11v10h-11z"/>'
     yield f'<text class="quiet" x="{MARGIN + 28}" y="51">requests per second, and their range</text>'
@@ -129,7 +130,7 @@ def _head(scale: Scale) -> Iterator[str]:
     yield '<circle class="efficiency" cx="290" cy="47" r="3.5"/>'
     yield '<text class="quiet" x="300" y="51">requests per second of processor time</text>'
     middle = f'x="{scale(1)}" y="{TOP - 6}"'
-    yield f'<text {middle} text-anchor="middle">← slower &#160; {ETCD} = 1 &#160; faster →</text>'
+    yield f'<text {middle} text-anchor="middle">← slower &#160; {escape(other)} = 1 &#160; faster →</text>'
 
 
 def _grid(scale: Scale, bottom: float) -> Iterator[str]:

@@ -17,7 +17,7 @@ MINIRAFT, ETCD = "miniraft", "etcd"
 CONFIDENCE = 0.9  # of the interval for a median, if there are enough rounds
 
 T = TypeVar("T")
-Round = dict[str, T]  # by system: values of both, measured directly after each other
+Round = dict[str, T]  # by system: their values, measured directly after each other
 
 
 @dataclass
@@ -27,6 +27,13 @@ class Results:
     about: str = ""  # the compared versions, the machine and the date
     loads: dict[str, list[Round[Sample]]] = field(default_factory=dict)
     costs: dict[str, list[Round[float]]] = field(default_factory=dict)  # in seconds or bytes; lower is better
+
+    @property
+    def others(self) -> list[str]:
+        """The systems that miniraft was compared with: etcd, an earlier commit, or both in this order."""
+        rows: list[Sequence[Iterable[str]]] = [*self.loads.values(), *self.costs.values()]
+        systems = {system for rounds in rows for one in rounds for system in one} - {MINIRAFT}
+        return sorted(systems, key=lambda system: (system != ETCD, system))
 
     def to_json(self) -> str:
         """Returns all values as JSON."""
@@ -79,9 +86,9 @@ def spread(values: Sequence[float]) -> Spread:
     return Spread(statistics.median(ordered), ordered[cut], ordered[-1 - cut], is_confident)
 
 
-def ratios(rounds: Iterable[Round[T]], value: Callable[[T], float]) -> list[float]:
-    """Returns the ratio miniraft / etcd for each round that has both."""
-    pairs = [(value(one[MINIRAFT]), value(one[ETCD])) for one in rounds if MINIRAFT in one and ETCD in one]
+def ratios(rounds: Iterable[Round[T]], value: Callable[[T], float], other: str = ETCD) -> list[float]:
+    """Returns the ratio of miniraft to the other system for each round that has both."""
+    pairs = [(value(one[MINIRAFT]), value(one[other])) for one in rounds if MINIRAFT in one and other in one]
     return [ours / theirs for ours, theirs in pairs if ours > 0 and theirs > 0]
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import statistics
+from functools import partial
 from typing import TYPE_CHECKING
 
 from benchmarks.loads import Generated, all_loads
@@ -20,36 +21,45 @@ CLIENT_BOUND = 0.9  # share of a processor; above it, the load generator may be 
 
 def markdown(results: Results) -> str:
     """Returns all tables, with notes."""
-    parts = [[results.about], _loads(results), _costs(results), list(_notes(results))]
+    parts, others = [[results.about]], results.others or [ETCD]
+    for other in others:
+        title = [f"Compared with {other}:"] if len(others) > 1 else []
+        parts += [title, _loads(results, other), _costs(results, other)]
+    parts.append(list(_notes(results, others)))
     return "\n\n".join("\n".join(lines) for lines in parts if any(lines)) + "\n"
 
 
-def _loads(results: Results) -> list[str]:
+def _loads(results: Results, other: str) -> list[str]:
     if not results.loads:
         return []
     heads = ["load", "requests/s", "ratio", "processor µs", "ratio", "p50 ms", "p99 ms", "errors"]
+    pair = partial(pair_cell, other=other)
     rows = [
         [
             name,
-            pair_cell(rounds, speed),
-            ratio_cell(ratios(rounds, speed)),
-            pair_cell(rounds, lambda sample: sample.cpu_us),
-            ratio_cell(ratios(rounds, efficiency)),
-            pair_cell(rounds, lambda sample: sample.p50_ms),
-            pair_cell(rounds, lambda sample: sample.p99_ms),
-            pair_cell(rounds, lambda sample: sample.errors, sum),
+            pair(rounds, speed),
+            ratio_cell(ratios(rounds, speed, other)),
+            pair(rounds, lambda sample: sample.cpu_us),
+            ratio_cell(ratios(rounds, efficiency, other)),
+            pair(rounds, lambda sample: sample.p50_ms),
+            pair(rounds, lambda sample: sample.p99_ms),
+            pair(rounds, lambda sample: sample.errors, sum),
         ]
         for name, rounds in results.loads.items()
     ]
     return table_lines(heads, rows)
 
 
-def _costs(results: Results) -> list[str]:
+def _costs(results: Results, other: str) -> list[str]:
     rows = [
-        [name, pair_cell(rounds, float), ratio_cell([1 / one for one in ratios(rounds, float)])]
+        [
+            name,
+            pair_cell(rounds, float, other=other),
+            ratio_cell([1 / one for one in ratios(rounds, float, other)]),
+        ]
         for name, rounds in results.costs.items()
     ]
-    return table_lines(["", f"{MINIRAFT} / {ETCD}", "ratio"], rows) if rows else []
+    return table_lines(["", f"{MINIRAFT} / {other}", "ratio"], rows) if rows else []
 
 
 def table_lines(heads: list[str], rows: Iterable[list[str]]) -> list[str]:
@@ -61,9 +71,10 @@ def pair_cell(
     rounds: Iterable[Round[T]],
     value: Callable[[T], float],
     summary: Callable[[Iterable[float]], float] = statistics.median,
+    other: str = ETCD,
 ) -> str:
-    """Returns a summary of the rounds for each system, miniraft first."""
-    values = ([value(one[system]) for one in rounds if system in one] for system in (MINIRAFT, ETCD))
+    """Returns a summary of the rounds for miniraft and for the other system."""
+    values = ([value(one[system]) for one in rounds if system in one] for system in (MINIRAFT, other))
     return " / ".join(short(summary(some)) for some in values if some)
 
 
@@ -81,9 +92,9 @@ def ratio_cell(values: Sequence[float]) -> str:
     return f"{median} ({found.low:.2f}–{found.high:.2f})"
 
 
-def _notes(results: Results) -> Iterator[str]:
+def _notes(results: Results, others: Sequence[str]) -> Iterator[str]:
     rounds = max([*map(len, results.loads.values()), *map(len, results.costs.values())], default=0)
-    yield f"- Pairs are {MINIRAFT} / {ETCD}. A ratio above 1 means that {MINIRAFT} is better."
+    yield f"- Pairs are {MINIRAFT} / {' or '.join(others)}. A ratio above 1 means that {MINIRAFT} is better."
     if rounds > 1:
         yield (
             "- Values are medians. Ratios are calculated within each round, and shown with their "
@@ -112,7 +123,7 @@ def _notes(results: Results) -> Iterator[str]:
         if isinstance(load, Generated) and samples.get(load.name)
     ]
     if limits:
-        yield f"- Limits of benchmarks/generator.py, in requests per second: {'; '.join(limits)}."
+        yield f"- Limits of our load generators, in requests per second: {'; '.join(limits)}."
 
 
 def _client_limit(sample: Sample) -> float:

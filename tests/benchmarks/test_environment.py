@@ -1,8 +1,13 @@
-"""Missing programs are reported in one line, with installation instructions."""
+"""Missing programs are reported in one line, and an earlier commit runs its own code."""
+
+import subprocess
 
 import pytest
 
-from benchmarks.environment import find_etcd, missing
+from benchmarks import environment
+from benchmarks.clusters import spawn
+from benchmarks.environment import find_etcd, missing, unpack
+from tests.support.requirements import require_program
 
 
 @pytest.fixture
@@ -39,3 +44,23 @@ def test_the_etcd_folder_takes_precedence_over_the_path(programs, tmp_path, monk
     programs("etcd", folder=tmp_path / "real")
     monkeypatch.setenv("MINIRAFT_REAL_ETCD", str(tmp_path / "real"))
     assert find_etcd() == tmp_path / "real" / "etcd"
+
+
+@pytest.mark.programs
+def test_an_earlier_commit_runs_its_own_code(tmp_path, monkeypatch):
+    require_program("git")
+    package = tmp_path / "repository" / "miniraft"
+    package.mkdir(parents=True)
+    (package / "__init__.py").touch()
+    (package / "__main__.py").write_text("print('earlier')")
+    git = ["git", "-C", package.parent, "-c", "user.name=a", "-c", "user.email=a@example.org"]
+    for arguments in (["init"], ["add", "."], ["commit", "--no-gpg-sign", "-m", "first"]):
+        subprocess.run([*git, *arguments], check=True, capture_output=True)
+    (package / "__main__.py").write_text("print('changed')")
+    monkeypatch.setattr(environment, "REPOSITORY", package.parent)
+
+    with pytest.raises(ValueError, match="no commit 'HEAD~1'"):
+        unpack("HEAD~1", tmp_path / "copy")
+    name, command = unpack("HEAD", tmp_path / "copy")
+    assert subprocess.check_output([*git, "rev-parse", "HEAD"], text=True).startswith(name)
+    assert spawn(command, stdout=subprocess.PIPE).communicate()[0] == "earlier\n"

@@ -72,6 +72,20 @@ def test_the_table_of_a_single_system():
     assert "| put | 3,000 |  | 100 |" in text
 
 
+def test_an_earlier_commit_has_tables_of_its_own():
+    one = {"8ce5d93": sample(4000), "miniraft": sample(3000), "etcd": sample(2000)}
+    results = Results("", {"put": [one]}, {"memory, MB": [{"8ce5d93": 5.0, "miniraft": 10.0, "etcd": 40.0}]})
+    beside_etcd, beside_commit = markdown(results).split("Compared with 8ce5d93:")
+    assert "| put | 3,000 / 2,000 | 1.50 |" in beside_etcd
+    assert "| memory, MB | 10 / 40 | 4.00 |" in beside_etcd
+    assert "| put | 3,000 / 4,000 | 0.75 |" in beside_commit
+    assert "| memory, MB | 10 / 5 | 0.50 |" in beside_commit
+    assert ">miniraft compared with etcd<" in plot(results)
+    del one["etcd"], results.costs["memory, MB"]
+    assert ">miniraft compared with 8ce5d93<" in plot(results)
+    assert ">0.75<" in plot(results)
+
+
 def test_too_few_rounds_are_not_significant():
     assert "**" not in markdown(Results("", {"put": rounds(*[(3000, 2000)] * 4)}))
 
