@@ -15,6 +15,7 @@ import time
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING
 
+from benchmarks import objects
 from benchmarks.http2_client import OK, Connection, DeadlineBlocks, framed, header_block
 from benchmarks.loads import KEY, VALUE, Outcome, percentile
 from benchmarks.settings import LEASE
@@ -39,7 +40,7 @@ if TYPE_CHECKING:
     from benchmarks.http2_client import Stream
 
 OPEN_TIMEOUT_SECONDS = 30.0
-OBJECT = b"v" * 512  # about the size of a small Kubernetes object
+OBJECT = objects.value(0, 512)  # about the size of a small Kubernetes object
 MAX_PENDING_PUTS = 10  # puts whose event has not reached all watchers yet
 LEASE_TTL_SECONDS = 3600  # longer than a run, so that later rounds can reuse the leases
 FAILED_PRECONDITION = 9  # the gRPC status for a lease that exists already
@@ -186,7 +187,7 @@ class Transactions(Ranges):
 class LargeUpdates(Transactions):
     """Updates of objects of the size of a pod."""
 
-    folder, value = b"/registry/pods", b"v" * 6000
+    folder, value = b"/registry/pods", objects.value(0, 6000)
 
 
 class LeasedUpdates(Transactions):

@@ -15,6 +15,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from benchmarks import objects
 from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.storage.keyspace.keyspace import Keyspace
@@ -80,7 +81,7 @@ def main() -> None:
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         store = LmdbStore(Path(folder) / "db", unsafe_no_fsync=True)
-        measure(store, Keyspace(store), options.keys, b"v" * options.value_bytes)
+        measure(store, Keyspace(store), options.keys, objects.value(0, options.value_bytes))
         store.close()
 
 

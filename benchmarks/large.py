@@ -24,6 +24,7 @@ import grpc
 from benchmarks.clusters import make_certificate
 from benchmarks.environment import about, find_etcd, interrupt_on_signals, missing, print_progress, systems
 from benchmarks.measure import wait_until_quiet
+from benchmarks.objects import value as object_value
 from benchmarks.results import Results
 from benchmarks.table import markdown, short
 from miniraft.pb.rpc_pb2 import (
@@ -67,7 +68,7 @@ class Data:
 
     def transactions(self) -> Iterator[bytes]:
         """Yields serialized transactions that write all keys."""
-        value = b"v" * self.value_bytes
+        value = object_value(0, self.value_bytes)
         for first in range(0, self.keys, self.keys_in_transaction):
             numbers = range(first, min(first + self.keys_in_transaction, self.keys))
             puts = [RequestOp(request_put=PutRequest(key=self.key(n), value=value)) for n in numbers]

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
-from benchmarks import settings
+from benchmarks import objects, settings
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest, TxnRequest
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from benchmarks.clusters import Cluster, Ports
 
 KEY = b"benchmark-key"
-VALUE = b"v" * 64
+VALUE = objects.value(0, 64)
 
 
 class LoadError(Exception):

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.json_format import MessageToJson
 
+from benchmarks import objects
 from benchmarks.clusters import make_certificate, spawn
 from benchmarks.environment import find_etcd, interrupt_on_signals, missing, systems
 from benchmarks.results import ETCD
@@ -67,7 +68,7 @@ def measure(cluster: Cluster, protocol: str, count: int) -> bool:
     cluster.start()
     leader = cluster.leader()
     for number in range(_KEYS):
-        cluster.put(leader, b"large/%02d" % number, bytes(_VALUE_BYTES), timeout_seconds=60)
+        cluster.put(leader, b"large/%02d" % number, objects.value(number, _VALUE_BYTES), timeout_seconds=60)
     leader = cluster.leader()
     process_id = cluster.process_ids()[leader]
     before_megabytes, began = peak_megabytes(process_id), time.monotonic()

@@ -7,6 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from benchmarks import objects
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
@@ -57,7 +59,7 @@ def sessions(count: int, cluster: Cluster, member: int) -> Iterator[dict[str, st
 def keys_to_list(cluster: Cluster, member: int) -> Iterator[dict[str, str]]:
     """LISTED_KEYS keys of 512 bytes under LISTED."""
     for number in range(LISTED_KEYS):
-        cluster.put(member, LISTED + b"%02d" % number, b"v" * 512)
+        cluster.put(member, LISTED + b"%02d" % number, objects.value(number, 512))
     yield {}
 
 

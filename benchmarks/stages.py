@@ -15,6 +15,7 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
+from benchmarks import objects
 from benchmarks.http2_client import framed, header_block
 from miniraft.api.application import ClientApi
 from miniraft.api.metrics.figures import Metrics
@@ -41,7 +42,7 @@ if TYPE_CHECKING:
     from miniraft.member.effects import Effects
 
 NAMES = ("n1", "n2", "n3")
-KEY, VALUE, OBJECT = b"key", b"v" * 100, b"v" * 512
+KEY, VALUE, OBJECT = b"key", objects.value(0, 100), objects.value(0, 512)
 RUNS = 40
 WINDOW_UPDATE = 8
 PLENTY = frame_head(4, WINDOW_UPDATE, 0, 0) + (2**30).to_bytes(4)

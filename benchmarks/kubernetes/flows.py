@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import Generator
 from typing import TYPE_CHECKING
 from zlib import crc32
@@ -13,6 +12,7 @@ from benchmarks.kubernetes import shapes
 from benchmarks.kubernetes.ledger import ABSENT, version_of
 from benchmarks.kubernetes.schedule import API_SERVERS, Action
 from benchmarks.kubernetes.shapes import COMPACT, COMPACTOR, EVENTS, GRANT, RANGE, REVOKE, TXN
+from benchmarks.objects import value
 from miniraft.pb.rpc_pb2 import (
     CompactionRequest,
     LeaseGrantRequest,
@@ -34,17 +34,10 @@ Flow = Generator[Call, bytes, None]  # yields calls, and is sent their responses
 # Kubernetes asks for 3,660 s. Here the schedule revokes a lease at that age, because the schedule stands
 # still while the other system is measured, and runs fast for the highest rate.
 LEASE_TTL_SECONDS = 7 * 24 * 3600
-_NOISE = random.Random(0).randbytes(1 << 16)
 
 
 class CallFailed(Exception):
     """Thrown into a flow whose call ended with an error."""
-
-
-def value(number: int, size: int) -> bytes:
-    """Returns a value that differs from those with nearby numbers."""
-    start = number % (len(_NOISE) - size)
-    return _NOISE[start : start + size]
 
 
 class Flows:

@@ -10,9 +10,10 @@ from zlib import crc32
 import grpc
 
 from benchmarks.kubernetes import shapes
-from benchmarks.kubernetes.flows import LEASE_TTL_SECONDS, value
+from benchmarks.kubernetes.flows import LEASE_TTL_SECONDS
 from benchmarks.kubernetes.ledger import Ledger
 from benchmarks.kubernetes.schedule import EVENTS_OF_POD
+from benchmarks.objects import value
 from miniraft.pb.rpc_pb2 import LeaseGrantRequest, LeaseGrantResponse, TxnRequest, TxnResponse
 
 if TYPE_CHECKING:
