@@ -35,11 +35,11 @@ from miniraft.pb.rpc_pb2 import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping
 
     from benchmarks.http2_client import Stream
 
-OPEN_TIMEOUT_SECONDS = 30.0
+TIMEOUT_SECONDS = 30.0  # before the warm-up, and after the measurement
 OBJECT = objects.value(0, 512)  # about the size of a small Kubernetes object
 MAX_PENDING_PUTS = 10  # puts whose event has not reached all watchers yet
 LEASE_TTL_SECONDS = 3600  # longer than a run, so that later rounds can reuse the leases
@@ -58,6 +58,7 @@ class Generator(ABC):
         self.succeeded = 0
         self.errors = 0
         self.latencies: list[float] = []  # seconds
+        self.is_over = False  # the measurement
 
     @abstractmethod
     def start(self) -> None:
@@ -65,6 +66,10 @@ class Generator(ABC):
 
     def is_open(self) -> bool:
         """Whether all streams are open, so that the warm-up can start."""
+        return True
+
+    def may_disconnect(self) -> bool:
+        """Whether the calls that are still running after the measurement may be cancelled."""
         return True
 
     def on_message(  # noqa: B027 - ranges need only the status
@@ -88,11 +93,7 @@ class Generator(ABC):
         for connection in self.connections:
             # Edge-triggered: signals new input, or that the socket is writable again.
             events.register(connection, select.EPOLLIN | select.EPOLLOUT | select.EPOLLET)
-        limit = now() + OPEN_TIMEOUT_SECONDS
-        while not self.is_open():
-            self._run_io(events, now() + 0.01)
-            if now() > limit:
-                raise TimeoutError(f"not all streams are open after {OPEN_TIMEOUT_SECONDS:g} s")
+        self._wait_for(events, self.is_open, "not all streams are open")
         self._run_io(events, now() + warm_up_seconds)
         self.succeeded = self.errors = 0
         self.latencies.clear()
@@ -103,7 +104,17 @@ class Generator(ABC):
         print("end", flush=True)
         ordered = sorted(self.latencies)
         p50, p99 = percentile(ordered, 0.50) * 1000, percentile(ordered, 0.99) * 1000
-        return Outcome(self.succeeded / elapsed, self.succeeded, self.errors, p50, p99)
+        outcome = Outcome(self.succeeded / elapsed, self.succeeded, self.errors, p50, p99)
+        self.is_over = True
+        self._wait_for(events, self.may_disconnect, "not all calls have ended")
+        return outcome
+
+    def _wait_for(self, events: select.epoll, condition: Callable[[], bool], failure: str) -> None:
+        limit = now() + TIMEOUT_SECONDS
+        while not condition():
+            self._run_io(events, now() + 0.01)
+            if now() > limit:
+                raise TimeoutError(f"{failure} after {TIMEOUT_SECONDS:g} s")
 
     def _run_io(self, events: select.epoll, until: float) -> None:
         """Runs the event loop of all connections until a time."""

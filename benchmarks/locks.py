@@ -93,6 +93,10 @@ class Contenders(Generator):
         """See Generator. Once each contender has had its turn, the queue has its full length."""
         return not self._yet_to_hold
 
+    def may_disconnect(self) -> bool:
+        """See Generator. etcd's Lock service can deadlock if hundreds of calls are cancelled at once."""
+        return not self._flows
+
     @abstractmethod
     def flow(self, lease: int) -> Flow:
         """Acquires and releases the lock once, and reports both."""
@@ -112,6 +116,9 @@ class Contenders(Generator):
         self.errors += hold.overlaps_next
 
     def _begin(self, connection: Connection) -> None:
+        if self.is_over:
+            del self._flows[connection]
+            return
         flow = self._flows[connection] = self.flow(self._leases[connection])
         self._call(connection, *next(flow))
 

@@ -52,6 +52,15 @@ def test_a_contender_tries_again_after_an_error(contenders):
     assert (contenders.succeeded, contenders.errors) == (1, 1)
 
 
+def test_no_call_is_cancelled_at_the_end(contenders):
+    contenders.is_over = True
+    for contender in (0, 1):
+        answer(contenders, contender, LockResponse(header={"revision": 5 + contender}))
+        assert not contenders.may_disconnect()
+        answer(contenders, contender, UnlockResponse(header={"revision": 6 + contender}))
+    assert contenders.may_disconnect()
+
+
 @pytest.mark.slow
 def test_the_rows_on_real_members(tmp_path):
     loads = [one for one in all_loads() if isinstance(one, Generated) and one.module == "benchmarks.locks"]
