@@ -93,9 +93,10 @@ async def observe(call: StreamCall) -> None:
 
 async def _observe(call: StreamCall, request: LeaderRequest) -> None:
     queue = KeyQueue(call, request.name)
-    last_sent = None
+    last_sent, find_leader = None, queue.first
     while True:
-        revision, pair = await queue.first()
+        revision, pair = await find_leader()
+        find_leader = queue.first_after_event
         if pair is None:
             pair = await queue.wait_for_entry(revision + 1)
             if pair is None:

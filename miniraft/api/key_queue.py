@@ -142,6 +142,12 @@ class KeyQueue:
     # Reading ----------------------------------------------------------------------------------
     async def first(self) -> tuple[int, KeyValue | None]:
         """Returns the current revision and the first key in the queue."""
+        await self._service.read_index()
+        return await self._read(self._first_request())
+
+    async def first_after_event(self) -> tuple[int, KeyValue | None]:
+        """Like `first`, for a caller that follows `events`: as current as these, without a read index."""
+        await self._service.host.sleep(0)  # an event arrives while its write is being applied
         return await self._read(self._first_request())
 
     async def wait_for_turn(self, place: Place) -> int | None:
@@ -162,6 +168,7 @@ class KeyQueue:
             max_create_revision=create_revision - 1,
         )
         while True:
+            # The first time, this member has just applied the write that took the place.
             revision, predecessor = await self._read(before)
             own = _pair(self._service.member.keyspace.get(key))  # if it still exists, it did at `revision`
             if own is None or own.create_revision != create_revision:
@@ -173,6 +180,8 @@ class KeyQueue:
                 async for event in events:
                     if event.is_delete:
                         break
+            # The member may be catching up: the place may have been lost long ago.
+            await self._service.read_index()
 
     async def wait_for_entry(self, revision: int) -> KeyValue | None:
         """Returns the first key put into the queue at or after `revision`; None: call `first` again."""
@@ -209,7 +218,6 @@ class KeyQueue:
             stream.close()
 
     async def _read(self, request: RangeRequest) -> tuple[int, KeyValue | None]:
-        await self._service.read_index()
         await self._call.require_read(request.key, request.range_end)
         result = await self._service.read_range(request)
         return result.revision, _pair(result)

@@ -195,6 +195,7 @@ def test_an_observer_gets_a_leader_only_once_across_a_compaction(client):
     stream.read()
     client.host.pass_time(0)
     client.call(DELETE, DeleteRangeRequest(key=b"e/1"))
+    client.host.pass_time(0)
     assert [response.kv.value for response in responses] == [b"more", b"two"]
     assert client.errors == []
 

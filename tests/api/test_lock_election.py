@@ -7,6 +7,7 @@ import pytest
 from miniraft.pb import election_pb2 as election
 from miniraft.pb import lock_pb2 as lock
 from miniraft.pb.rpc_pb2 import PutRequest
+from miniraft.tasks import Future
 from tests.storage.keyspace.helpers import compact, delete_keys
 from tests.support.client_api import failure_of
 from tests.support.http_client import encoded
@@ -108,6 +109,20 @@ def test_unlock_passes_the_lock_to_the_next_waiter(api, locks):
     locks.unlock(taken.key)
     assert third.result().key == b"l/a3"
     assert api.watches("stream_count") == 0
+
+
+def test_a_waiter_takes_one_read_index_before_it_gets_the_lock(api, locks):
+    """A member that is behind may learn of the release long before it learns that the lease has expired."""
+    first, lease = locks.lock(b"l", locks.lease()).result(), locks.lease()
+    waiting = locks.lock(b"l", lease)
+    locks.wait_for_waiters(1)
+    assert api.service.read_index_rounds == 0
+    caught_up = Future()
+    api.service.read_index = lambda: caught_up
+    locks.unlock(first.key)
+    locks.revoke_lease(lease)
+    api.do(caught_up.resolve, None)
+    assert failure_of(waiting) == ("UNKNOWN", "mutex: session is expired")
 
 
 def test_keys_outside_the_lock_prefix_are_ignored(api, locks):
@@ -332,6 +347,7 @@ def test_observers_see_each_leader_and_each_of_its_values(api, locks):
     locks.resign(successor.result().leader)
     locks.campaign(b"e", two, b"three").result()
     assert next(early)[0] == b"three"
+    assert api.service.read_index_rounds == 3  # the start of each observer, the successor's turn, and no more
     early.close()
     late.close()
     locks.wait_for_waiters(0)
