@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Protocol
 from hpack import Decoder, Encoder, NeverIndexedHeaderTuple
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
 END_STREAM = ACK = 0x1
@@ -85,9 +85,10 @@ def _headers(port: int, path: str) -> list[tuple[str, str]]:
     ]
 
 
-def header_block(port: int, path: str) -> bytes:
+def header_block(port: int, path: str, metadata: Mapping[str, str] | None = None) -> bytes:
     """Returns a header block without dynamic table entries, which is always valid."""
-    return Encoder().encode([NeverIndexedHeaderTuple(*pair) for pair in _headers(port, path)])
+    fields = [*_headers(port, path), *(metadata or {}).items()]
+    return Encoder().encode([NeverIndexedHeaderTuple(*pair) for pair in fields])
 
 
 class DeadlineBlocks:

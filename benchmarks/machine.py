@@ -28,6 +28,11 @@ def process_seconds(stat: str) -> float:
     return (int(fields[11]) + int(fields[12])) / TICKS_PER_SECOND
 
 
+def exact_seconds(processes: Iterable[int]) -> float:
+    """Returns the processor time of running processes together. Unlike /proc, it is not rounded to ticks."""
+    return sum(time.clock_gettime(~process << 3 | 2) for process in processes)  # as clock_getcpuclockid(3)
+
+
 def machine_seconds(stat: str) -> tuple[float, float]:
     """Parses /proc/stat: returns the busy and the stolen seconds of all processors together."""
     user, nice, system, _idle, _iowait, irq, softirq, steal = map(int, stat.splitlines()[0].split()[1:9])

@@ -1,0 +1,101 @@
+"""Sends the requests of a shape to one member."""
+
+from __future__ import annotations
+
+import select
+import time
+from functools import cache
+from typing import TYPE_CHECKING
+
+from benchmarks.http2_client import END_STREAM, OK, Connection, framed, header_block
+from benchmarks.loads import LoadError
+from miniraft.pb import rpc_pb2 as rpc
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from google.protobuf.message import Message
+
+    from benchmarks.http2_client import Stream
+
+_FRAME_BYTES = 16_384  # the largest that every server accepts
+_SILENCE_SECONDS = 60.0
+
+
+@cache
+def path_of(request: type[Message]) -> str:
+    """Returns the path of the RPC that takes this kind of request."""
+    return next(
+        f"/{service.full_name}/{method.name}"
+        for service in rpc.DESCRIPTOR.services_by_name.values()
+        for method in service.methods
+        if method.input_type is request.DESCRIPTOR
+    )
+
+
+class Sender:
+    """Clients with a connection each. A client sends its next request when it has the last response."""
+
+    def __init__(self, port: int, clients: int, metadata: Mapping[str, str] | None = None) -> None:
+        self.last_response = b""
+        self._port, self._metadata = port, metadata or {}
+        self._connections = [Connection(port, self) for _ in range(clients)]
+        self._blocks: dict[type[Message], bytes] = {}
+        self._calls: dict[Connection, list[tuple[bytes, bytes]]] = {}
+        self._busy: set[Connection] = set()
+        self._answered = 0
+        self._until = 0.0
+
+    def close(self) -> None:
+        """Closes the connections."""
+        for connection in self._connections:
+            connection.close()
+
+    def repeat(self, requests: Sequence[Sequence[Message]], seconds: float) -> int:
+        """Each client sends all its requests, again and again until the time is up. Raises LoadError.
+
+        Returns the number of responses.
+        """
+        self._calls = {
+            connection: [(self._block(type(one)), framed(one.SerializeToString())) for one in own]
+            for connection, own in zip(self._connections, requests, strict=False)
+        }
+        self._answered, self._until, self._busy = 0, time.monotonic() + seconds, set(self._calls)
+        for connection in self._calls:
+            self._send(connection, 0)
+        while self._busy:
+            blocked = [connection for connection in self._calls if not connection.flush()]
+            readable, writable, _ = select.select(list(self._calls), blocked, [], _SILENCE_SECONDS)
+            if not readable and not writable:
+                raise LoadError(f"no response within {_SILENCE_SECONDS:g} s")
+            for connection in readable:
+                connection.receive()
+        return self._answered
+
+    def _block(self, request: type[Message]) -> bytes:
+        if request not in self._blocks:
+            self._blocks[request] = header_block(self._port, path_of(request), self._metadata)
+        return self._blocks[request]
+
+    def _send(self, connection: Connection, position: int) -> None:
+        block, message = self._calls[connection][position]
+        stream = connection.call(block, message[:_FRAME_BYTES], 0.0, more=len(message) > _FRAME_BYTES)
+        stream.tag = position
+        for first in range(_FRAME_BYTES, len(message), _FRAME_BYTES):
+            end = first + _FRAME_BYTES
+            connection.send(stream, message[first:end], END_STREAM if end >= len(message) else 0)
+
+    def on_message(self, connection: Connection, stream: Stream, message: bytes) -> None:  # noqa: ARG002
+        """See Workload."""
+        self.last_response = message
+
+    def on_end(self, connection: Connection, stream: Stream, status: int) -> None:
+        """See Workload."""
+        if status != OK:
+            raise LoadError(f"a request failed with gRPC status {status}")
+        self._answered += 1
+        position = (stream.tag + 1) % len(self._calls[connection])
+        if position or time.monotonic() < self._until:
+            self._send(connection, position)
+        else:
+            self._busy.remove(connection)
