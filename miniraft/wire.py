@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
 UNSIGNED: Final = 1 << 64  # a negative number is encoded modulo this
 _VARINT, _LENGTH_DELIMITED = 0, 2  # wire types
@@ -46,6 +46,14 @@ def varints(values: list[int]) -> list[bytes]:
 def embedded(tag: bytes, payload: bytes) -> bytes:
     """Returns a length-delimited field: `tag` is the encoded field key."""
     return tag + varint(len(payload)) + payload
+
+
+def repeated(tag: bytes, values: Sequence[bytes]) -> bytes:
+    """Returns byte strings or serialized messages as a repeated field."""
+    parts = [tag] * (3 * len(values))
+    parts[1::3] = varints([*map(len, values)])
+    parts[2::3] = values
+    return b"".join(parts)
 
 
 def embedded_fields(message: memoryview) -> Iterator[tuple[int, memoryview | None]]:

@@ -1,8 +1,8 @@
 """Searches for cliffs: requests on which miniraft spends much more processor time than etcd.
 
-Draws shapes of requests from the options of the API, sends each for a moment to three members of each system,
-measures the worst again for longer, and prints the ten worst. Needs Linux, and etcd on the PATH or in the folder
-MINIRAFT_REAL_ETCD. benchmarks/README.md has the method.
+Draws shapes of requests from the options of the API, sends each for a moment to three members of each
+system, measures the worst again for longer, and prints the ten worst. Needs Linux, and etcd on the PATH or in
+the folder MINIRAFT_REAL_ETCD. benchmarks/README.md has the method.
 """
 
 from __future__ import annotations
@@ -54,14 +54,13 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
 def report(worst: Sequence[Cost], first: Sequence[Cost]) -> str:
     """Returns a table of the worst shapes, and a sentence on the first measurement of all."""
     lines = ["| etcd / miniraft | miniraft, µs | etcd, µs | seed | shape |", "|---|---|---|---|---|"]
-    lines += [
-        f"| {cost.ratio:.2f} | {cost.ours_us:,.0f} | {cost.etcd_us:,.0f} | {cost.shape.seed} | {cost.shape.text} |"
-        for cost in worst
-    ]
+    for cost in worst:
+        times = f"{cost.ours_us:,.0f} | {cost.etcd_us:,.0f}"
+        lines.append(f"| {cost.ratio:.2f} | {times} | {cost.shape.seed} | {cost.shape.text} |")
     ratios = [cost.ratio for cost in first]
     lines.append(
-        f"\nOf {len(ratios)} shapes, {sum(ratio >= 1 for ratio in ratios)} took miniraft no more processor time "
-        f"than etcd; the median ratio is {statistics.median(ratios):.2f}."
+        f"\nOf {len(ratios)} shapes, {sum(ratio >= 1 for ratio in ratios)} took miniraft no more processor "
+        f"time than etcd; the median ratio is {statistics.median(ratios):.2f}."
     )
     return "\n".join(lines)
 

@@ -1,4 +1,4 @@
-"""Draws requests from the options of the API. A shape can be repeated for ever, and depends only on its seed."""
+"""Draws requests from the options of the API. A shape depends only on its seed, and can be repeated."""
 
 from __future__ import annotations
 
@@ -171,7 +171,9 @@ class _Drawing:
         ]
         is_long = depth == 1 and self.maybe(0.15)
         length = self._chance.choice((16, 64)) if is_long else self._chance.randint(1, 3)
-        operations = [self._operation(depth, may_write=may_write, is_one_of_many=is_long) for _ in range(length)]
+        operations = [
+            self._operation(depth, may_write=may_write, is_one_of_many=is_long) for _ in range(length)
+        ]
         branch = "success" if holds or not compares else "failure"
         request = rpc.TxnRequest(compare=[compare for _, compare in compares])
         getattr(request, branch).extend(operation for _, operation in operations)

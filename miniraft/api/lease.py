@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from itertools import islice
+from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from miniraft.api.operation import replicated, stream, unary
-from miniraft.api.pieces import repeated_in_steps
+from miniraft.api.pieces import is_short, joined_if_small, repeated_in_steps
 from miniraft.api.renewals import MAX_BATCH, renewals
 from miniraft.errors import LeaseNotFound
 from miniraft.member.commands import RequestKind
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.storage.keyspace.results import DeleteRangeResult, LeaseGrantResult
 from miniraft.storage.steps import PAUSE, STEP_KEYS, Pace, Sorting
+from miniraft.wire import repeated
 
 if TYPE_CHECKING:
     from miniraft.api.call import Call, StreamCall
@@ -27,6 +30,7 @@ _UNKNOWN_TTL = -1
 _KEY_OVERHEAD_BYTES = 12  # of memory: its place in a list, its tag and its length
 _LISTED_LEASE_BYTES = 100  # of memory, while the leases are sorted
 _KEYS = b"\x2a"  # LeaseTimeToLiveResponse.keys: field 5
+_SECOND = itemgetter(1)
 
 
 def _cost(_request: rpc.LeaseGrantRequest) -> int:
@@ -117,20 +121,32 @@ async def keep_alive(call: StreamCall) -> None:
 async def time_to_live(call: Call, request: rpc.LeaseTimeToLiveRequest) -> list[bytes]:
     """Returns the remaining TTL of a lease, -1 if it does not exist."""
     await call.require_user()
-    times = await call.service.lease_time_to_live(request.ID)
-    keys = await _keys(call, request.ID) if request.keys and times is not None else []
-    response = rpc.LeaseTimeToLiveResponse(header=call.header(), ID=request.ID, TTL=_UNKNOWN_TTL)
+    service = call.service
+    leading_term = service.leading_term
+    times = await service.lease_time_to_live(request.ID)
+    keys: list[bytes] | None = []
+    if request.keys and times is not None:
+        # A leader that has answered by itself has had a read index for that, and has applied it.
+        keys = await _keys(call, request.ID, is_current=0 < leading_term == service.leading_term)
     if times is None or keys is None:
-        return [response.SerializeToString()]
-    response.grantedTTL, response.TTL = times
-    encoded_keys = await call.service.in_turns(repeated_in_steps(_KEYS, keys, Pace()))
-    return [response.SerializeToString(), *encoded_keys]
+        return [call.header_field() + _time_to_live(request.ID, _UNKNOWN_TTL, 0)]
+    start = call.header_field() + _time_to_live(request.ID, times[1], times[0])
+    if is_short(keys):
+        return [start + repeated(_KEYS, keys)] if keys else [start]
+    return [start, *await service.in_turns(repeated_in_steps(_KEYS, keys, Pace()))]
 
 
-async def _keys(call: Call, lease_id: int) -> list[bytes] | None:
+def _time_to_live(lease_id: int, ttl_seconds: int, granted_seconds: int) -> bytes:
+    return rpc.LeaseTimeToLiveResponse(
+        ID=lease_id, TTL=ttl_seconds, grantedTTL=granted_seconds
+    ).SerializeToString()
+
+
+async def _keys(call: Call, lease_id: int, *, is_current: bool) -> list[bytes] | None:
     """Returns the keys of a lease in key order, or None if it does not exist."""
     service = call.service
-    await service.read_index()
+    if not is_current:
+        await service.read_index()
     service.authorization.check_lease_read(await call.caller(), lease_id)
     lease = service.member.keyspace.leases.find(lease_id)
     if lease is None:
@@ -149,15 +165,24 @@ async def leases(call: Call, _request: rpc.LeaseLeasesRequest) -> list[bytes]:
 
 
 def _list_leases(call: Call, caller: Caller) -> Steps[list[bytes]]:
+    authorization, pace = call.service.authorization, Pace()
     pieces, unordered = [call.header_field()], call.service.member.leases()
     sorting: Sorting[tuple[int, int]] = Sorting(tuple)
     while batch := list(islice(unordered, STEP_KEYS)):
-        for _, lease_id in batch:
-            call.service.authorization.check_lease_read(caller, lease_id)
+        if authorization.enabled:
+            for _, lease_id in batch:
+                authorization.check_lease_read(caller, lease_id)
         yield from sorting.add(batch)
-        yield PAUSE
+        if pace.ends_step(len(batch)):
+            yield PAUSE
     in_order = sorting.result()
-    while found := [rpc.LeaseStatus(ID=lease_id) for _, lease_id in islice(in_order, STEP_KEYS)]:
-        pieces.append(rpc.LeaseLeasesResponse(leases=found).SerializeToString())
-        yield PAUSE
-    return pieces
+    while found := [*map(_listed, map(_SECOND, islice(in_order, STEP_KEYS)))]:
+        pieces.append(b"".join(found))
+        if pace.ends_step(len(found)):
+            yield PAUSE
+    return joined_if_small(pieces)
+
+
+@lru_cache(maxsize=8192)  # ids are long, and take longer to encode than to find
+def _listed(lease_id: int) -> bytes:
+    return rpc.LeaseLeasesResponse(leases=[rpc.LeaseStatus(ID=lease_id)]).SerializeToString()

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.storage.steps import PAUSE, STEP_KEYS, batches
-from miniraft.wire import embedded, varint, varints
+from miniraft.wire import embedded, repeated, varint
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -48,14 +48,6 @@ def enclosed(tag: bytes, message: list[bytes]) -> list[bytes]:
     opening = Opening(tag + varint(sum(map(len, message))))
     opening.content_pieces = len(message)
     return [opening, *message]
-
-
-def repeated(tag: bytes, values: Sequence[bytes]) -> bytes:
-    """Returns byte strings or serialized messages as a repeated field."""
-    parts = [tag] * (3 * len(values))
-    parts[1::3] = varints([*map(len, values)])
-    parts[2::3] = values
-    return b"".join(parts)
 
 
 def repeated_in_steps(tag: bytes, values: Sequence[bytes], pace: Pace) -> Steps[list[bytes]]:

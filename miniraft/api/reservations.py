@@ -1,7 +1,8 @@
 """How much memory requests for keys reserve for their responses: see `memory.py`.
 
-Reads reserve as they go. A write cannot be undone once it is applied, so it measures beforehand what it would
-return now. So does a read that sorts by value, which holds all pairs before it has the first of its result.
+Reads reserve as they go. A write cannot be undone once it is applied, so it first asks the index for the size
+of what it would return now. So does a read that sorts by value, which holds all pairs before it has the first
+of its result.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 from miniraft.errors import EtcdError
 from miniraft.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
 from miniraft.storage.keyspace.results import RangeResult
-from miniraft.storage.steps import PAUSE, SMALL_RESPONSE_BYTES, STEP_BYTES, STEP_KEYS, Pace
+from miniraft.storage.steps import PAUSE, SMALL_RESPONSE_BYTES, STEP_BYTES, STEP_KEYS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -21,7 +22,6 @@ if TYPE_CHECKING:
     from miniraft.member.auth.authorization import Authorization
     from miniraft.member.auth.users import Caller
     from miniraft.member.validation import Returning
-    from miniraft.storage.keyspace.keyspace import Keyspace
     from miniraft.storage.keyspace.results import TxnResult
     from miniraft.storage.steps import Steps
 
@@ -29,7 +29,6 @@ Result = TypeVar("Result")
 Write = TypeVar("Write", PutRequest, DeleteRangeRequest, TxnRequest)
 
 _PAIRS_AND_RESPONSE = 2  # copies of a result that is encoded only when it is complete
-_FEW_RANGES = 16
 _BY_VALUE = RangeRequest.VALUE
 _BUSY_BYTES = 8 * STEP_BYTES
 
@@ -88,7 +87,7 @@ async def reserve_for_write(
         except EtcdError:
             return  # nothing is read for this caller; the verdict that counts is that of the entry's apply
     ranges = [*map(_range_of, returning)]
-    size = service.member.keyspace.preview(ranges) if len(ranges) <= _FEW_RANGES else None
+    size = service.member.keyspace.preview(ranges)
     size_bytes = _PAIRS_AND_RESPONSE * call.memory_for(*(size or await _measure(call, ranges)))
     if size_bytes > _PAIRS_AND_RESPONSE * SMALL_RESPONSE_BYTES or call.claim is not None:
         call.reserve(size_bytes)
@@ -101,23 +100,11 @@ def _range_of(request: Returning) -> RangeRequest:
         return RangeRequest(key=request.key, range_end=getattr(request, "range_end", b""))
     if request.sort_target != _BY_VALUE:
         return request
-    return RangeRequest(key=request.key, range_end=request.range_end, revision=request.revision)
+    kept = RangeRequest(key=request.key, range_end=request.range_end, revision=request.revision)
+    if 0 < request.limit < STEP_KEYS:  # the others are dropped at once; these may be any
+        kept.limit, kept.sort_target = request.limit + 1, _BY_VALUE
+    return kept
 
 
 async def _measure(call: Call, ranges: Sequence[RangeRequest]) -> tuple[int, int]:
-    return await call.service.read_in_turns(lambda keyspace: _sizes(keyspace, ranges))
-
-
-def _sizes(keyspace: Keyspace, ranges: Sequence[RangeRequest]) -> Steps[tuple[int, int]]:
-    """Returns the size and the number of the pairs in the ranges."""
-    size_bytes, count, pace = 0, 0, Pace()
-    for request in ranges:
-        with closing(keyspace.preview_in_steps(request)) as steps:
-            for pairs in steps:
-                read_bytes = sum(map(len, pairs))
-                size_bytes, count = size_bytes + read_bytes, count + len(pairs)
-                if not pairs or pace.ends_step(len(pairs), read_bytes):
-                    yield PAUSE
-        if pace.ends_step(1):
-            yield PAUSE
-    return size_bytes, count
+    return await call.service.read_in_turns(lambda keyspace: keyspace.preview_in_steps(ranges))

@@ -12,12 +12,12 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, cast
 
-from miniraft.api.pieces import enclosed, is_short, joined_if_small, repeated, repeated_in_steps
+from miniraft.api.pieces import enclosed, is_short, joined_if_small, repeated_in_steps
 from miniraft.pb.rpc_pb2 import ResponseHeader, WatchResponse
 from miniraft.storage.keyspace.results import DeleteRangeResult, PutResult, RangeResult, TxnResult
 from miniraft.storage.steps import PAUSE, SMALL_RESPONSE_BYTES, Pace, run
 from miniraft.storage.watch.stream import Notice
-from miniraft.wire import UNSIGNED, embedded, varint
+from miniraft.wire import UNSIGNED, embedded, repeated, varint
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -30,7 +30,8 @@ from miniraft.member.membership_changes import MembershipChanges
 from miniraft.member.primary_lessor import AWAITS_ENTRY
 from miniraft.pb import peer_pb2
 from miniraft.storage.keyspace.ranges import with_pairs
-from miniraft.tasks import Future, Turns
+from miniraft.storage.steps import STEP_KEYS
+from miniraft.tasks import Future, Task, Turns
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -82,6 +83,7 @@ class Service:
         self.when_leaderless: list[Callable[[], None]] = []
         self.turns = Turns(partial(host.call_later, 0))
         member.watches.pauses.call_later = host.call_later
+        self._wanted_times: list[tuple[int, Future[LeaseTimes | None]]] = []  # by lease; not asked for yet
         self.ticks_without_leader = 0
         self.history = History(host.now_ms)
         self.allows_partitions = settings.allows_partitions
@@ -98,6 +100,11 @@ class Service:
     def leads(self) -> bool:
         """Whether this member believes that it is the leader."""
         return self.member.raft.leader == self.member.member_id
+
+    @property
+    def leading_term(self) -> int:
+        """The current term if this member `leads`, otherwise 0."""
+        return self.member.raft.term if self.leads else 0
 
     def name_of(self, member_id: int) -> str:
         """Returns a member's name, or its id in hexadecimal if it has not published one."""
@@ -224,10 +231,19 @@ class Service:
     async def lease_time_to_live(self, lease_id: int) -> LeaseTimes | None:
         """Returns a lease's remaining time from the leader, None if it does not exist.
 
-        Raises NoLeader, TimedOut, ServerStopped.
+        Raises NoLeader, TimedOut, ServerStopped. Requests that arrive together share one question.
         """
-        (times,) = await self._ask_until_answered((lease_id,), renew=False)
-        return times
+        future: Future[LeaseTimes | None] = Future()
+        self._wanted_times.append((lease_id, future))
+        if len(self._wanted_times) == 1:
+            self.host.call_later(0, self._ask_for_times)
+        return await future
+
+    def _ask_for_times(self) -> None:
+        wanted, self._wanted_times = self._wanted_times, []
+        for first in range(0, len(wanted), STEP_KEYS):
+            lease_ids, futures = zip(*wanted[first : first + STEP_KEYS], strict=True)
+            Task(self._ask_until_answered(lease_ids, renew=False), partial(_answer_each, futures))
 
     async def _ask_until_answered(self, lease_ids: Sequence[int], **what: Unpack[LeaseFlags]) -> LeaseAnswers:
         deadline_ms = self.host.now_ms() + self.member.requests.timeout_ms
@@ -308,6 +324,16 @@ class Service:
         if self.ticks_without_leader == _LEADERLESS_ELECTION_TIMEOUTS * election_ticks:
             for callback in self.when_leaderless:
                 callback()
+
+
+def _answer_each(
+    futures: Sequence[Future[LeaseTimes | None]], answers: LeaseAnswers, error: BaseException | None
+) -> None:
+    for position, future in enumerate(futures):
+        if error is None:
+            future.resolve(answers[position])
+        else:
+            future.fail(error)
 
 
 def _write_times(times: LeaseTimes | None) -> peer_pb2.LeaseTimes:

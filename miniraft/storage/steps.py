@@ -8,10 +8,10 @@ generator.
 
 from __future__ import annotations
 
+import operator
 from bisect import bisect_left
 from collections.abc import Generator, Sequence
-from heapq import merge
-from itertools import accumulate, islice
+from itertools import accumulate, chain
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeAlias, TypeVar
 
 if TYPE_CHECKING:
@@ -24,6 +24,7 @@ STEP_KEYS: Final = 500
 STEP_BYTES: Final = 1 << 20
 SMALL_RESPONSE_BYTES: Final = 16 * 1024  # up to this size, a response never waits for memory
 _MERGED: Final = 32  # the number of sorted runs that are merged into one
+_HEAD_SHARE: Final = 4  # a step of a merge takes at most STEP_KEYS / _HEAD_SHARE items from each run
 
 # Yields the pairs of a large response as they become available: serialized KeyValues, often none.
 Steps: TypeAlias = Generator[Sequence[bytes], None, Result]
@@ -89,13 +90,15 @@ class Sorting(Generic[Item]):
 
     def add(self, items: Iterable[Item]) -> Steps[None]:
         """Adds up to STEP_KEYS items."""
+        if self._limit and self._limit <= STEP_KEYS and self._levels[0]:  # one run is enough
+            items = chain(self._levels[0].pop(), items)
         run = sorted(items, key=self._key, reverse=self._reverse)[: self._limit]
         for level in self._levels:
             level.append(run)
             if len(level) < _MERGED:
                 return
-            run, merged = [], self._merged(level)
-            while chunk := list(islice(merged, STEP_KEYS)):
+            run = []
+            for chunk in self._merged(level):
                 run += chunk
                 yield PAUSE
             level.clear()
@@ -106,11 +109,44 @@ class Sorting(Generic[Item]):
 
         The iterator merges the runs lazily, so the caller should consume it in steps as well.
         """
-        return self._merged([run for level in reversed(self._levels) for run in level])
+        runs = [run for level in reversed(self._levels) for run in level]
+        if len(runs) == 1 and len(runs[0]) <= STEP_KEYS:
+            return iter(runs[0])
+        return chain.from_iterable(self._merged(runs))
 
-    def _merged(self, runs: Iterable[list[Item]]) -> Iterator[Item]:
-        merged = merge(*map(drain, runs), key=self._key, reverse=self._reverse)
-        return islice(merged, self._limit)
+    def _merged(self, runs: list[list[Item]]) -> Iterator[list[Item]]:
+        """Empties the runs; yields their items in order, a step's worth at a time."""
+        left = self._limit or sum(map(len, runs))
+        while left and (runs := [run for run in runs if run]):
+            chunk: list[Item] = []
+            for run, count in zip(runs, self._heads(runs), strict=True):
+                chunk += run[:count]
+                del run[:count]
+            chunk.sort(key=self._key, reverse=self._reverse)
+            del chunk[left:]
+            left -= len(chunk)
+            yield chunk
+
+    def _heads(self, runs: list[list[Item]]) -> list[int]:
+        """Returns how many items to take from the start of each run, so that no other item precedes them."""
+        key, precedes = self._key, operator.gt if self._reverse else operator.lt
+        lengths = [min(len(run), STEP_KEYS // _HEAD_SHARE or 1) for run in runs]
+        ends = [key(run[length - 1]) for run, length in zip(runs, lengths, strict=True)]
+        pivot = max(ends) if self._reverse else min(ends)
+        owner = ends.index(pivot)
+
+        def is_after(item: Item) -> bool:
+            return bool(precedes(pivot, key(item)))
+
+        def is_not_before(item: Item) -> bool:
+            return not precedes(key(item), pivot)
+
+        # Items that equal the pivot precede it only in earlier runs, which keeps the sort stable.
+        for position, run in enumerate(runs):
+            if position != owner:
+                stays = is_after if position < owner else is_not_before
+                lengths[position] = bisect_left(run, True, 0, lengths[position], key=stays)
+        return lengths
 
 
 def drain(items: list[Item]) -> Iterator[Item]:

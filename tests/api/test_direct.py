@@ -240,10 +240,28 @@ def test_a_slow_request_is_logged(client):
     }
 
 
+@pytest.mark.parametrize(("terms_later", "read_indexes"), [(0, 0), (2, 1)])
+def test_only_a_leader_that_has_answered_lists_the_keys_of_a_lease_at_once(client, terms_later, read_indexes):
+    service, asked = client.service, []
+    service.member.keyspace.leases.grant(7, 60)
+
+    async def lease_time_to_live(_lease_id):
+        service.member.raft.term += terms_later  # another leader may have answered
+        return 60, 60
+
+    async def read_index():
+        asked.append(True)
+
+    service.lease_time_to_live, service.read_index = lease_time_to_live, read_index
+    _, responses = client.call("/etcdserverpb.Lease/LeaseTimeToLive", LeaseTimeToLiveRequest(ID=7, keys=True))
+    assert (len(responses), len(asked)) == (1, read_indexes)
+
+
 @pytest.mark.parametrize(("is_revoked", "expected"), [(False, (60, [b"a", b"b"])), (True, (-1, []))])
 def test_a_member_catches_up_before_it_lists_the_keys_of_a_lease(client, is_revoked, expected):
     leases, caught_up = client.service.member.keyspace.leases, Future()
     lease = leases.grant(7, 60)
+    client.service.member.raft.leader = client.service.member.member_id + 1
     client.service.read_index = lambda: caught_up
     _, responses = client.call("/etcdserverpb.Lease/LeaseTimeToLive", LeaseTimeToLiveRequest(ID=7, keys=True))
     if is_revoked:

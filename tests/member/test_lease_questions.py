@@ -62,6 +62,21 @@ def test_flags_and_answers_are_forwarded():
     assert network.flags == [set(), set(), {"renew"}, {"renew", "at_once"}]
 
 
+@pytest.mark.parametrize("fails", [False, True])
+def test_requests_for_the_time_to_live_share_a_question(fails):
+    network, outcomes = Network(), []
+    times = LeaseTimes(30, 12)
+    network.answers = {7: [TimedOut() if fails else times] * 2, 8: [None]}
+    for lease_id in 7, 8, 7:
+        Task(
+            network.follower.lease_time_to_live(lease_id),
+            lambda result, error: outcomes.append(result if error is None else error.message),
+        )
+    network.pass_time(1000)
+    assert outcomes == ([TimedOut().message] * 3 if fails else [times, None, times])
+    assert len(network.flags) == 1
+
+
 def test_the_leader_drafts_at_once_but_answers_only_when_it_is_confirmed():
     cluster, host = MemoryCluster(), VirtualHost()
     cluster.elect()

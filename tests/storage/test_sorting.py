@@ -11,10 +11,11 @@ from miniraft.storage.steps import STEP_KEYS, Sorting, run
 @given(
     batches=st.lists(st.lists(st.tuples(st.integers(0, 3), st.integers()), max_size=4), max_size=40),
     reverse=st.booleans(),
-    limit=st.integers(0, 9),
+    limit=st.integers(0, 30),
+    step_keys=st.sampled_from([4, 8, 12, STEP_KEYS]),
 )
-def test_the_result_matches_sorted(batches, reverse, limit):
-    merged, steps._MERGED = steps._MERGED, 3
+def test_the_result_matches_sorted(batches, reverse, limit, step_keys):
+    merged, steps._MERGED, steps.STEP_KEYS = steps._MERGED, 3, step_keys
     try:
         sorting = Sorting(lambda item: item[0], reverse=reverse, limit=limit)
         for batch in batches:
@@ -23,7 +24,7 @@ def test_the_result_matches_sorted(batches, reverse, limit):
         expected = sorted(everything, key=lambda item: item[0], reverse=reverse)
         assert list(sorting.result()) == (expected[:limit] if limit else expected)
     finally:
-        steps._MERGED = merged
+        steps._MERGED, steps.STEP_KEYS = merged, STEP_KEYS
 
 
 def test_items_beyond_the_limit_are_not_kept():

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import operator
+from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final
 
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import Compare
-from miniraft.storage.keyspace.key_index import numbers_of
+from miniraft.storage.keyspace.encoding import decode_pairs
+from miniraft.storage.keyspace.key_index import CREATE, MOD, VERSION, column, numbers_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable, Sequence
 
-    from miniraft.storage.keyspace.key_index import Entry
+    from miniraft.storage.keyspace.key_index import Column, Entry
 
 # Constants, because accessing an attribute of a message class takes longer than the comparison.
 _MOD, _CREATE, _VERSION = Compare.MOD, Compare.CREATE, Compare.VERSION
@@ -30,6 +32,7 @@ _FIELDS: Final[dict[int, str]] = {
     Compare.VALUE: "value",
     Compare.LEASE: "lease",
 }
+_COLUMNS: Final[dict[int, Column]] = {_MOD: MOD, _CREATE: CREATE, _VERSION: VERSION}
 _MISSING: Final = (0, 0, 0)  # the numbers of a key that does not exist
 
 
@@ -49,6 +52,31 @@ def holds_for_entry(compare: Compare, entry: Entry | None) -> bool | None:
     if target == _VERSION:
         return _compares(compare.result, numbers[2], compare.version)
     return holds_for_missing(compare) if entry is None else None
+
+
+def is_in_index(compare: Compare) -> bool:
+    """Returns whether complete index entries are enough to evaluate the condition."""
+    return compare.target in _COLUMNS
+
+
+def holds_for_entries(compare: Compare, entries: Sequence[Entry]) -> bool:
+    """Returns whether a condition that `is_in_index` holds for all of some complete entries."""
+    return _all_compare(compare, column(entries, _COLUMNS[compare.target]))
+
+
+def holds_for_pairs(compare: Compare, pairs: Sequence[bytes]) -> bool:
+    """Like `holds_for_pair`, for all of many pairs."""
+    field = _FIELDS.get(compare.target)
+    if field is None:
+        return _compares(compare.result, 0, 0)
+    return _all_compare(compare, map(operator.attrgetter(field), decode_pairs(pairs)))
+
+
+def _all_compare(compare: Compare, actual: Iterable[Any]) -> bool:
+    comparison = _COMPARISONS.get(compare.result)
+    return comparison is None or all(
+        map(comparison, actual, repeat(getattr(compare, _FIELDS[compare.target])))
+    )
 
 
 def holds_for_missing(compare: Compare) -> bool:

@@ -14,12 +14,15 @@ from itertools import repeat
 from typing import TYPE_CHECKING, Final
 
 from miniraft.pb.kv_pb2 import KeyValue
-from miniraft.wire import UNSIGNED, varint
+from miniraft.pb.rpc_pb2 import RangeResponse
+from miniraft.wire import UNSIGNED, repeated, varint, varints
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
 _KEY_TAG: Final = b"\x0a"
+_KVS_TAG: Final = b"\x12"  # of RangeResponse.kvs
+_WITHOUT_VALUE: Final = b"\x0a%b%b\x10%b\x18%b\x20%b"
 _ONE_BYTE_LENGTH: Final = 0x80
 
 
@@ -55,18 +58,20 @@ def encode_numbers(create_revision: int, mod_revision: int, version: int) -> byt
     return b"\x10%b\x18%b\x20%b\x2a" % (varint(create_revision), varint(mod_revision), varint(version))
 
 
-def encode_without_values(keys: Iterable[bytes], numbers: Iterable[tuple[int, int, int]]) -> list[bytes]:
-    """Returns serialized KeyValues without values and leases.
+def encode_without_values(
+    keys: list[bytes], create_revisions: list[int], mod_revisions: list[int], versions: list[int]
+) -> list[bytes]:
+    """Returns serialized KeyValues without values and leases."""
+    lengths = varints([*map(len, keys)])
+    fields = zip(
+        lengths, keys, varints(create_revisions), varints(mod_revisions), varints(versions), strict=True
+    )
+    return [*map(_WITHOUT_VALUE.__mod__, fields)]
 
-    `numbers` are the (mod revision, create revision, version) of each key.
-    """
-    pairs = []
-    for key, (mod_revision, create_revision, version) in zip(keys, numbers, strict=True):
-        mod = varint(mod_revision)
-        create = mod if create_revision == mod_revision else varint(create_revision)
-        parts = (_KEY_TAG, varint(len(key)), key, b"\x10", create, b"\x18", mod, b"\x20", varint(version))
-        pairs.append(b"".join(parts))
-    return pairs
+
+def decode_pairs(pairs: Sequence[bytes]) -> list[KeyValue]:
+    """Decodes many pairs. As the parts of one message, they take half the time."""
+    return RangeResponse.FromString(repeated(_KVS_TAG, pairs)).kvs[:]
 
 
 def encode_tombstone(key: bytes) -> bytes:

@@ -2,8 +2,8 @@
 
 For a key that was put at revisions 2 and 3, deleted at 4, and put again at 5 and 6, the index contains
 
-    newest    6, created at 5, version 2      only if the key exists
-    older     2  3  4 deleted  5              only if there are earlier revisions or the key is deleted
+    newest    6, created at 5, version 2, size    only if the key exists
+    older     2  3  4 deleted  5                  only if there are earlier revisions or the key is deleted
 
 A read at revision 3 finds the pair that was put at 3; a read at 4 finds none. A compaction keeps the
 revisions that later reads need: at revision 3 it drops 2; at revision 5 it drops 2, 3 and 4.
@@ -15,8 +15,9 @@ tables by their last byte, because resizing a single large table would take as l
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from itertools import chain, islice
+import sys
+from array import array
+from itertools import chain, compress, islice
 from struct import Struct
 from typing import TYPE_CHECKING, Final, TypeAlias
 
@@ -39,14 +40,20 @@ if TYPE_CHECKING:
 
     from miniraft.storage.steps import Steps
 
-# The index entry of a pair: its place (its key in the store), and for the newest pair of a key also a zero
-# byte, the create revision and the version.
+# The index entry of a pair: its place (its key in the store). That of a key's newest pair is complete: it
+# also has a zero byte, about the size of key and value, the create revision and the version.
 Entry: TypeAlias = bytes
-_ENTRY: Final = Struct(">QcQxQQ")
-_MAIN_BYTES: Final = 8
+_ENTRY: Final = Struct(">QcQ3xIQQ")
+_ENTRY_BYTES: Final = _ENTRY.size
 _PLACE_BYTES: Final = 17
-_AFTER_PLACE: Final = Struct(">xQQ")
-_FIRST: Final = (1).to_bytes(8, "big")  # version
+_AFTER_PLACE: Final = Struct(">3xIQQ")
+_NUMBERS: Final = Struct(">Q16xQQ")
+# A number of each of many entries, which are joined to an array: its type code, and the positions in it
+Column: TypeAlias = tuple[str, slice]
+MOD: Final[Column] = "Q", slice(0, None, 5)
+SIZE: Final[Column] = "I", slice(5, None, 10)
+CREATE: Final[Column] = "Q", slice(3, None, 5)
+VERSION: Final[Column] = "Q", slice(4, None, 5)
 PLACE: Final = slice(_PLACE_BYTES)
 
 # Keys, and the entry of each one's pair.
@@ -63,10 +70,27 @@ _TABLES: Final = 256
 
 def numbers_of(entry: Entry) -> tuple[int, int, int] | None:
     """Returns (mod revision, create revision, version) of an entry, or None if it is only a place."""
-    if len(entry) < _ENTRY.size:
-        return None
-    mod, _, _, create, version = _ENTRY.unpack(entry)
-    return mod, create, version
+    return _NUMBERS.unpack(entry) if len(entry) == _ENTRY_BYTES else None
+
+
+def column(entries: Sequence[Entry], number: Column) -> list[int]:
+    """Returns one of MOD, CREATE, VERSION and SIZE for each of some complete entries."""
+    numbers = array(number[0], b"".join(entries))[number[1]]
+    if sys.byteorder == "little":
+        numbers.byteswap()
+    return numbers.tolist()
+
+
+def only_places(entries: Sequence[Entry]) -> list[int]:
+    """Returns the positions of the entries that are not complete."""
+    if sum(map(len, entries)) == len(entries) * _ENTRY_BYTES:
+        return []
+    return [position for position, entry in enumerate(entries) if len(entry) < _ENTRY_BYTES]
+
+
+def entry_of(place: bytes, pair: KeyValue, size_bytes: int) -> Entry:
+    """Returns the complete entry of a stored pair."""
+    return place + _AFTER_PLACE.pack(size_bytes, pair.create_revision, pair.version)
 
 
 class KeyIndex:
@@ -109,13 +133,12 @@ class KeyIndex:
                 changes[place] = key
                 continue
             if may_be_incomplete:
-                decoded = KeyValue.FromString(pair)
-                entry = place + after_place(decoded.create_revision, decoded.version)
+                entry = entry_of(place, KeyValue.FromString(pair), len(pair))
             elif before is None:
-                entry = b"%b\0%b%b" % (place, place[:_MAIN_BYTES], _FIRST)
+                entry = place + after_place(len(pair), main_of(place), 1)
             else:
-                _, _, _, create_revision, version = _ENTRY.unpack(before)
-                entry = place + after_place(create_revision, version + 1)
+                _, create_revision, version = _NUMBERS.unpack(before)
+                entry = place + after_place(len(pair), create_revision, version + 1)
             newest[key] = entry
             if before is None:
                 changes[entry] = key
@@ -130,13 +153,13 @@ class KeyIndex:
         self.revision = revision
 
     # Writing ----------------------------------------------------------------------------------
-    def put(self, key: bytes, main: int, sub: int) -> tuple[bytes, int, int]:
+    def put(self, key: bytes, main: int, sub: int, size_bytes: int) -> tuple[bytes, int, int]:
         """Records a put; returns the pair's place in the store, its create revision and its version."""
         self.revision = main
         newest = self.newest[key[-1]]
         before = newest.get(key)
         if before is None:
-            entry = newest[key] = _ENTRY.pack(main, b"_", sub, main, 1)
+            entry = newest[key] = _ENTRY.pack(main, b"_", sub, size_bytes, main, 1)
             self.existing.add(key)
             self._lifetimes.add(entry, key)
             return entry[PLACE], main, 1
@@ -144,13 +167,13 @@ class KeyIndex:
         if older is None:
             older = self._history(key)
         older += before[_RECORD]
-        _, _, _, create_revision, version = _ENTRY.unpack(before)
+        _, create_revision, version = _NUMBERS.unpack(before)
         version += 1
-        entry = newest[key] = _ENTRY.pack(main, b"_", sub, create_revision, version)
+        entry = newest[key] = _ENTRY.pack(main, b"_", sub, size_bytes, create_revision, version)
         return entry[PLACE], create_revision, version
 
     def put_all(
-        self, keys: Sequence[bytes], main: int, sub: int
+        self, keys: Sequence[bytes], sizes: Sequence[int], main: int, sub: int
     ) -> tuple[list[bytes], dict[int, tuple[int, int]]]:
         """Records up to STEP_KEYS puts of one revision, with consecutive sub revisions from `sub` on.
 
@@ -158,16 +181,15 @@ class KeyIndex:
         create revision and the version, by position.
         """
         places = revision_keys(main, sub, len(keys))
-        tables, first = self.newest, _AFTER_PLACE.pack(main, 1)
+        tables, after_place = self.newest, _AFTER_PLACE.pack
         created: dict[Entry, bytes] = {}
         updated: dict[int, tuple[int, int]] = {}
-        for key, place in zip(keys, places, strict=True):
+        for position, (key, place, size_bytes) in enumerate(zip(keys, places, sizes, strict=True)):
             newest = tables[key[-1]]
             if key in newest:
-                _, create_revision, version = self.put(key, main, sub + len(created) + len(updated))
-                updated[len(created) + len(updated)] = create_revision, version
+                updated[position] = self.put(key, main, sub + position, size_bytes)[1:]
             else:
-                entry = newest[key] = place + first
+                entry = newest[key] = place + after_place(size_bytes, main, 1)
                 created[entry] = key
         self.revision = main
         self.existing.update(created.values())
@@ -202,11 +224,27 @@ class KeyIndex:
         bound = revision_key(revision + 1)
         if entry is not None and entry < bound:
             return entry
+        return self._older_than(key, bound)
+
+    def _older_than(self, key: bytes, bound: bytes) -> Entry | None:
+        table = key[-1] if key else 0
         older = self._older[table].get(key) or self._compacting[table].get(key)
         if older is None:
             return None
         start = _first_at(older, bound) - _RECORD_BYTES
         return None if start < 0 or older[start + _MARK] else bytes(older[start : start + _MARK])
+
+    def find_all(self, keys: list[bytes], revision: int) -> Found:
+        """Like `find`, for keys that exist now or did then. Leaves out those that did not exist then."""
+        newest = self.newest
+        if self.revision <= revision:
+            return keys, [newest[key[-1]][key] for key in keys]
+        bound, older_than = revision_key(revision + 1), self._older_than
+        entries = [
+            entry if (entry := newest[key[-1]].get(key, bound)) < bound else older_than(key, bound)
+            for key in keys
+        ]
+        return [*compress(keys, entries)], [*filter(None, entries)]
 
     def count(self, key: bytes, end: bytes | None) -> int:
         """Returns the number of existing keys in the range."""
@@ -215,6 +253,18 @@ class KeyIndex:
     def keys(self, key: bytes, end: bytes | None, limit: int) -> list[bytes]:
         """Returns the first existing keys in the range, up to `limit`."""
         return list(islice(self.existing.irange(key, end, (True, False)), limit))
+
+    def all_keys(self, key: bytes, end: bytes | None, revision: int, most: int) -> list[bytes] | None:
+        """Returns the keys of a range for `find_all`, or None if they are over `most` or need steps."""
+        keys = self.keys(key, end, most + 1)
+        if self.revision > revision and len(keys) <= most:
+            past = self.past_keys(revision)
+            if not past.update_if_near():
+                return None
+            if past.deleted:
+                keys += islice(past.deleted.irange(key, end, (True, False)), most + 1)
+                keys.sort()
+        return keys if len(keys) <= most else None
 
     def past_keys(self, revision: int) -> PastKeys:
         """Returns the difference to the keys of an earlier revision. Call `update` on it before use."""
@@ -311,15 +361,9 @@ class KeyCursor:
         limit = min(limit, STEP_KEYS)
         while not self._is_done:
             past = yield from self._difference()
-            keys = self._next_keys(limit, past)
-            if past is None:
-                newest = self._index.newest
-                return keys, [newest[key[-1]][key] for key in keys]
-            find, revision = self._index.find, self._revision
-            entries = [find(key, revision) for key in keys]
-            if any(entries):
-                found = [(key, entry) for key, entry in zip(keys, entries, strict=True) if entry is not None]
-                return [key for key, _ in found], [entry for _, entry in found]
+            found = self._index.find_all(self._next_keys(limit, past), self._revision)
+            if past is None or found[0]:
+                return found
             yield PAUSE  # all of these keys were created later
         return [], []
 
@@ -359,8 +403,15 @@ def _count(keys: SortedList[bytes], key: bytes, end: bytes | None) -> int:
 
 def _first_at(older: bytearray, bound: bytes) -> int:
     """Returns the offset of the first record that is not lower than `bound`, or the end."""
-    records = range(0, len(older), _RECORD_BYTES)
-    return _RECORD_BYTES * bisect_left(records, bound, key=lambda start: bytes(older[start : start + _MARK]))
+    low, high = 0, len(older) // _RECORD_BYTES
+    while low < high:
+        middle = (low + high) // 2
+        start = middle * _RECORD_BYTES
+        if older[start : start + _MARK] < bound:
+            low = middle + 1
+        else:
+            high = middle
+    return low * _RECORD_BYTES
 
 
 def _place(record: bytearray) -> bytes:

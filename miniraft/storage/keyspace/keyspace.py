@@ -26,7 +26,7 @@ from miniraft.storage.keyspace.ranges import with_pairs
 from miniraft.storage.keyspace.results import Change, CompactionResult, PutResult, RangeResult
 from miniraft.storage.keyspace.transaction import Transaction
 from miniraft.storage.leases import Lessor
-from miniraft.storage.steps import SMALL_RESPONSE_BYTES, STEP_BYTES, STEP_KEYS, run
+from miniraft.storage.steps import PAUSE, SMALL_RESPONSE_BYTES, STEP_BYTES, STEP_KEYS, Pace, run
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -132,18 +132,16 @@ class Keyspace:
 
     def range(self, request: RangeRequest) -> RangeResult:
         """Reads a range. Revisions of 0 or less mean the current one. Raises Compacted, FutureRevision."""
-        return self._short_range(request) or run(with_pairs(self._range(request)))
+        return self.range_if_small(request) or run(with_pairs(self._range(request)))
 
     def range_if_small(self, request: RangeRequest) -> RangeResult | None:
         """Like `range`; returns None if the request needs `range_in_steps`."""
-        result = self._short_range(request)
-        if result is None and (not request.range_end or self.is_small(request)):
-            return self.range(request)
-        return result
-
-    def _short_range(self, request: RangeRequest) -> RangeResult | None:
-        pairs = self._pairs
-        result = pairs.short_range(request, self.revision)
+        revision, current, pairs = request.revision, self.revision, self._pairs
+        if revision <= 0:
+            revision = current
+        elif not self.compact_revision <= revision <= current:
+            return None  # the steps raise the error
+        result = pairs.short_range(request, revision, current)
         pairs.counters.ranges += result is not None
         return result
 
@@ -158,31 +156,36 @@ class Keyspace:
             raise FutureRevision if revision > current else Compacted
         return (yield from self._pairs.range(request, revision if revision > 0 else current, current))
 
-    def preview_in_steps(self, request: RangeRequest) -> Steps[RangeResult]:
-        """Like `range_in_steps`, to learn the size of a response: it is not counted in the metrics, and reads
-        the current revision instead of one that does not exist."""
-        current = self.revision
-        revision = (
-            request.revision if max(1, self.compact_revision) <= request.revision < current else current
-        )
-        return self.pinned(lambda: self._pairs.range(request, revision, current, is_counted=False))
-
     def preview(self, ranges: Sequence[RangeRequest]) -> tuple[int, int] | None:
-        """Returns the size and the number of the pairs in some ranges, or None if that needs steps.
-
-        Not counted in the metrics. Single keys are not even read while all pairs are small.
-        """
-        pairs, size_bytes, count = self._pairs, 0, 0
-        are_small = len(ranges) * pairs.largest_bytes <= SMALL_RESPONSE_BYTES // 2
+        """Returns bounds on the size and number of the pairs in some ranges, if their limits are small."""
+        count = 0
         for request in ranges:
-            if are_small and not request.range_end:
-                size_bytes, count = size_bytes + pairs.largest_bytes, count + 1
-            elif (result := pairs.short_range(request, self.revision)) is None:
+            limit = request.limit if request.range_end else 1
+            if limit <= 0:
                 return None
+            count += limit
+        size_bytes = count * self._pairs.largest_bytes
+        return (size_bytes, count) if size_bytes <= SMALL_RESPONSE_BYTES // 2 else None
+
+    def preview_in_steps(self, ranges: Sequence[RangeRequest]) -> Steps[tuple[int, int]]:
+        """Returns about the size and the number of the pairs in some ranges, by the index.
+
+        Not counted in the metrics. It looks at the current revision instead of one that does not exist.
+        """
+        return self.pinned(lambda: self._preview(ranges))
+
+    def _preview(self, ranges: Sequence[RangeRequest]) -> Steps[tuple[int, int]]:
+        pairs, current, oldest = self._pairs, self.revision, max(1, self.compact_revision)
+        size_bytes, count, pace = 0, 0, Pace()
+        for request in ranges:
+            revision = request.revision if oldest <= request.revision < current else current
+            if request.range_end:
+                found_bytes, found = yield from pairs.measure(request, revision, pace)
             else:
-                size_bytes, count = size_bytes + sum(map(len, result.kvs)), count + len(result.kvs)
-            if size_bytes > STEP_BYTES or count > STEP_KEYS:
-                return None
+                found_bytes, found = pairs.size_of(request.key, revision), 1
+            size_bytes, count = size_bytes + found_bytes, count + found
+            if pace.ends_step(1, 0 if revision == current else found_bytes):  # an old pair may have been read
+                yield PAUSE
         return size_bytes, count
 
     def read_only_txn(self, request: TxnRequest) -> TxnResult:

@@ -8,10 +8,25 @@ from typing import TYPE_CHECKING, Final
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest, TxnRequest
 from miniraft.storage.keyspace.encoding import encode_numbers, encode_pair, encode_tombstone, main_of
-from miniraft.storage.keyspace.key_index import PLACE, KeyCursor, KeyIndex
+from miniraft.storage.keyspace.key_index import (
+    PLACE,
+    SIZE,
+    KeyCursor,
+    KeyIndex,
+    column,
+    numbers_of,
+    only_places,
+)
 from miniraft.storage.keyspace.key_ranges import upper_bound
 from miniraft.storage.keyspace.plain_puts import put_bytes
-from miniraft.storage.keyspace.ranges import RangeReader, has_bounds, is_in_key_order
+from miniraft.storage.keyspace.ranges import (
+    NUMBERS_BYTES,
+    RangeReader,
+    complete,
+    has_bounds,
+    is_in_key_order,
+    keys_needed,
+)
 from miniraft.storage.keyspace.results import OperationCounters, RangeResult
 from miniraft.storage.steps import STEP_BYTES, STEP_KEYS
 from miniraft.storage.store import Bucket
@@ -23,13 +38,14 @@ if TYPE_CHECKING:
     from miniraft.storage.keyspace.key_index import Entry
     from miniraft.storage.keyspace.plain_puts import PlainPut
     from miniraft.storage.leases import Lessor
-    from miniraft.storage.steps import Steps
+    from miniraft.storage.steps import Pace, Steps
     from miniraft.storage.store import Store
 
 _OF_ONE_KEY: Final = ("request_put", None)  # operations on one key; None: an empty RequestOp
 _RESTORED_AT_ONCE: Final = 128
 _LEASE_TAG: Final = b"\x30"  # of a serialized pair's last field, a number of up to ten bytes
 _MAX_LEASE_BYTES: Final = 11
+_BY_VALUE: Final = RangeRequest.VALUE
 _KEY: Final = Bucket.KEY  # a constant, because access to an enum member is slow
 
 
@@ -95,42 +111,91 @@ class Pairs:
             raise self.store.damaged(f"revision {main_of(entry)} is missing")
         return pair
 
-    def short_range(self, request: RangeRequest, current: int) -> RangeResult | None:
-        """Reads one key, or the whole pairs of a step's worth of keys in their order, as of `current`.
-
-        Returns None for any other request. The read is not counted.
-        """
-        if request.revision or request.count_only or request.keys_only or has_bounds(request):
-            return None
+    def short_range(self, request: RangeRequest, revision: int, current: int) -> RangeResult | None:
+        """Like `range`, if one step is enough; otherwise returns None. The read is not counted."""
         index, key, range_end = self.index, request.key, request.range_end
+        is_plain = not (request.count_only or request.keys_only or has_bounds(request))
         if not range_end:
-            entry = index.find(key, current)
+            entry = index.find(key, revision)
             if entry is None:
                 return RangeResult(current, (), False, 0)
-            return RangeResult(current, (self.read(entry),), False, 1)
-        if index.revision > current or not is_in_key_order(request):
+            if is_plain:
+                return RangeResult(current, (self.read(entry),), False, 1)
+            return self._select(request, [key], [entry], current, 1)
+        end, limit, is_current = upper_bound(key, range_end), request.limit, index.revision <= revision
+        if is_current and request.count_only:
+            return RangeResult(current, (), False, index.count(key, end))
+        if is_current and 0 < limit <= STEP_KEYS and keys_needed(request):  # a page of a range of any length
+            keys, entries = index.find_all(index.keys(key, end, limit + 1), revision)
+            count = index.count(key, end) if len(keys) > limit else len(keys)
+        elif (candidates := index.all_keys(key, end, revision, STEP_KEYS)) is None:
             return None
-        end, limit = upper_bound(key, range_end), request.limit
-        most = min(STEP_KEYS, STEP_BYTES // (self.largest_bytes or 1))
-        is_limited = 0 < limit <= most
-        keys = index.keys(key, end, (limit if is_limited else most) + 1)
-        count = len(keys)
-        if is_limited and count > limit:
-            count = index.count(key, end)
-            del keys[limit:]
-        elif count > most:
+        else:
+            keys, entries = index.find_all(candidates, revision)
+            count = len(keys)
+        if not (entries and is_plain and is_in_key_order(request)):
+            return self._select(request, keys, entries, current, count)
+        if limit > 0:
+            del entries[limit:]
+        if len(entries) * self.largest_bytes > STEP_BYTES and not self._fit_a_step(entries):
             return None
-        elif not keys:
-            return RangeResult(current, (), False, 0)
-        newest = index.newest
-        places = [newest[name[-1]][name][PLACE] for name in keys]
-        return RangeResult(current, self.store.get_all(_KEY, places), count > len(keys), count)
+        pairs = self.store.get_all(_KEY, [entry[PLACE] for entry in entries])
+        return RangeResult(current, pairs, count > len(pairs), count)
 
-    def range(
-        self, request: RangeRequest, revision: int, current: int, *, is_counted: bool = True
-    ) -> Steps[RangeResult]:
+    def _select(
+        self, request: RangeRequest, keys: list[bytes], entries: list[Entry], current: int, count: int
+    ) -> RangeResult | None:
+        """Applies the options of a request to the keys that it needs, of a range of `count`."""
+        if request.count_only or not keys:
+            return RangeResult(current, (), False, count)
+        if not self._complete(entries):
+            return None
+        read_count = len(keys)
+        if request.sort_target != _BY_VALUE:
+            read_count = 0 if request.keys_only else min(max(request.limit, 0) or read_count, read_count)
+        if read_count > 1 and read_count * self.largest_bytes > STEP_BYTES and not self._fit_a_step(entries):
+            return None
+        return RangeResult(current, *RangeReader(self.store, request).read_at_once(keys, entries), count)
+
+    def _complete(self, entries: list[Entry]) -> bool:
+        """Completes the entries, as far as one step allows. Returns whether all are complete."""
+        if not only_places(entries):
+            return True
+        next(complete(self.store, entries))
+        return not only_places(entries)
+
+    def _fit_a_step(self, entries: list[Entry]) -> bool:
+        """Whether the pairs are known to be small enough for one step."""
+        return not only_places(entries) and sum(column(entries, SIZE)) <= STEP_BYTES
+
+    def work_of(self, request: RangeRequest, result: RangeResult) -> tuple[int, int]:
+        """Returns at most how many keys and bytes `short_range` has handled for a result."""
+        if request.sort_target == _BY_VALUE or request.revision:  # it may have read more than it returns
+            return min(result.count, STEP_KEYS) or 1, result.count * self.largest_bytes
+        return min(result.count, STEP_KEYS) or 1, sum(map(len, result.kvs))
+
+    def size_of(self, key: bytes, revision: int) -> int:
+        """Returns about the size of a key's pair as of a revision; 0 if there is none."""
+        entry = self.index.find(key, revision)
+        if entry is None:
+            return 0
+        return (
+            len(self.read(entry)) if numbers_of(entry) is None else NUMBERS_BYTES + column([entry], SIZE)[0]
+        )
+
+    def measure(self, request: RangeRequest, revision: int, pace: Pace) -> Steps[tuple[int, int]]:
+        """Returns about the size of the pairs that `range` would yield, and their number."""
+        key, limit = request.key, request.limit
+        end = upper_bound(key, request.range_end)
+        if 0 < limit * self.largest_bytes <= STEP_BYTES and self.index.count(key, end) > STEP_KEYS:
+            return limit * self.largest_bytes, limit  # a better estimate is not worth a second search
+        reader = RangeReader(self.store, request)
+        keys = KeyCursor(self.index, key, end, revision, reverse=reader.reads_backwards)
+        return (yield from reader.measure(keys, pace))
+
+    def range(self, request: RangeRequest, revision: int, current: int) -> Steps[RangeResult]:
         """Reads a range as of `revision`. Yields the pairs; the result has the revision `current`."""
-        self.counters.ranges += is_counted
+        self.counters.ranges += 1
         key = request.key
         end = upper_bound(key, request.range_end)
         count = yield from KeyCursor(self.index, key, end, revision).count()
@@ -171,7 +236,7 @@ class Pairs:
     # Writing ----------------------------------------------------------------------------------
     def put(self, key: bytes, value: bytes, lease: int, main: int, sub: int) -> bytes:
         """Writes a pair at the revision (main, sub); returns it serialized."""
-        place, create_revision, version = self.index.put(key, main, sub)
+        place, create_revision, version = self.index.put(key, main, sub, len(key) + len(value))
         pair = encode_pair(key, create_revision, main, version, value, lease)
         self.store.put(_KEY, place, pair)
         if lease or self._lease_of:
@@ -187,7 +252,7 @@ class Pairs:
         """Writes pairs in consecutive revisions from `main` on; returns them serialized."""
         put, places, pairs = self.index.put, [], []
         for revision, (key, head, value) in enumerate(puts, main):
-            place, create_revision, version = put(key, revision, 0)
+            place, create_revision, version = put(key, revision, 0, len(head) + len(value))
             places.append(place)
             pairs.append(head + encode_numbers(create_revision, revision, version) + value)
         self._store(places, puts, pairs)
@@ -195,7 +260,8 @@ class Pairs:
 
     def put_all(self, puts: Sequence[PlainPut], main: int, sub: int) -> list[bytes]:
         """Writes up to STEP_KEYS pairs of one revision, the first at (main, sub); returns them serialized."""
-        places, updated = self.index.put_all([key for key, _, _ in puts], main, sub)
+        sizes = [len(head) + len(value) for _, head, value in puts]
+        places, updated = self.index.put_all([key for key, _, _ in puts], sizes, main, sub)
         numbers = encode_numbers(main, main, 1)
         pairs = [head + numbers + value for _, head, value in puts]
         for position, (create_revision, version) in updated.items():

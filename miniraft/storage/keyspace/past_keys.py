@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from sortedcontainers import SortedList
 
 from miniraft.storage.keyspace.encoding import is_tombstone, main_of, revision_key
-from miniraft.storage.steps import PAUSE, STEP_KEYS
+from miniraft.storage.steps import PAUSE, STEP_KEYS, run
 
 if TYPE_CHECKING:
     from miniraft.storage.steps import Steps
@@ -61,11 +61,14 @@ class KeyLifetimes:
         before = bisect_left(list(self._segments[position - 1]), bound)
         return self._first_number + (position - 1) * _SEGMENT_CHANGES + before
 
+    @property
+    def end(self) -> int:
+        """The number of the next change."""
+        return self._first_number + (len(self._segments) - 1) * _SEGMENT_CHANGES + len(self._last)
+
     def changes_from(self, number: int) -> list[tuple[bytes, bytes]]:
-        """Returns up to _SEGMENT_CHANGES changes from `number` on, as (entry, key); none only at the end."""
+        """Returns up to _SEGMENT_CHANGES changes from `number` on, as (entry, key). There must be one."""
         position, skipped = divmod(number - self._first_number, _SEGMENT_CHANGES)
-        if position == len(self._segments):
-            return []
         return list(islice(self._segments[position].items(), skipped, None))
 
     def forget(self, revision: int) -> bool:
@@ -97,10 +100,18 @@ class PastKeys:
         self._lifetimes = lifetimes
         self._next = lifetimes.number_after(revision)
 
+    def update_if_near(self) -> bool:
+        """Like `update`, if one step is enough for that. Returns whether it was."""
+        missed = self._lifetimes.end - self._next
+        if 0 < missed <= STEP_KEYS:
+            run(self.update())
+        return missed <= STEP_KEYS
+
     def update(self) -> Steps[None]:
         """Updates the difference with all changes since the last call."""
         done = 0
-        while changes := self._lifetimes.changes_from(self._next):
+        while self._next < self._lifetimes.end:
+            changes = self._lifetimes.changes_from(self._next)
             for entry, key in changes:
                 reverted, added = self.created, self.deleted
                 if not is_tombstone(entry):

@@ -1,30 +1,50 @@
-"""Executes range requests on many keys: filtering, sorting, the limit, and `keys_only`.
+"""Executes range requests: filtering, sorting, the limit, and `keys_only`.
 
-Pairs are read from the store only if the index does not contain the requested data.
+Pairs are read from the store only if the index does not contain the requested data. Keys are handled a batch
+at a time, by functions that loop in C: a Python call for each key would cost more than the rest.
 """
 
 from __future__ import annotations
 
-from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from itertools import compress, islice
+from operator import attrgetter, itemgetter
+from typing import TYPE_CHECKING, Any, Final
 
-from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import RangeRequest
-from miniraft.storage.keyspace.encoding import encode_without_values
-from miniraft.storage.keyspace.key_index import PLACE, numbers_of
+from miniraft.storage.keyspace.encoding import decode_pairs, encode_without_values
+from miniraft.storage.keyspace.key_index import (
+    CREATE,
+    MOD,
+    PLACE,
+    SIZE,
+    VERSION,
+    column,
+    entry_of,
+    only_places,
+)
 from miniraft.storage.steps import PAUSE, STEP_BYTES, STEP_KEYS, Sorting, batches
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from collections.abc import Iterator, Sequence
 
-    from miniraft.storage.keyspace.key_index import Entry, KeyCursor
+    from miniraft.pb.kv_pb2 import KeyValue
+    from miniraft.storage.keyspace.key_index import Entry, Found, KeyCursor
     from miniraft.storage.keyspace.results import RangeResult
-    from miniraft.storage.steps import Steps
+    from miniraft.storage.steps import Pace, Steps
     from miniraft.storage.store import Store
 
-Item = TypeVar("Item")
-_Found: TypeAlias = "tuple[bytes, Entry]"  # a key and the index entry of its pair
+# Constants, because access to a message's class is slow
+_BY_KEY, _BY_VALUE = RangeRequest.KEY, RangeRequest.VALUE
+_UNORDERED, _DESCEND = RangeRequest.NONE, RangeRequest.DESCEND
+_COLUMNS: Final = {RangeRequest.MOD: MOD, RangeRequest.CREATE: CREATE, RangeRequest.VERSION: VERSION}
+_NO_LIMIT: Final = 1 << 48  # more keys than can exist
+_NO_BOUND: Final = 1 << 63
+NUMBERS_BYTES: Final = 24  # about what a pair has besides its key and value
+
+_Row = tuple[Any, ...]  # what it is sorted by; then its key and entry, or its pair if that is the value
+_FIRST, _SECOND, _THIRD = itemgetter(0), itemgetter(1), itemgetter(2)
+_VALUE: Final = attrgetter("value")
 
 
 def has_bounds(request: RangeRequest) -> bool:
@@ -42,10 +62,15 @@ def is_in_key_order(request: RangeRequest) -> bool:
     return request.sort_target == _BY_KEY and request.sort_order != _DESCEND
 
 
-_BY_KEY, _DESCEND = RangeRequest.KEY, RangeRequest.DESCEND  # access to a message's class is slow
-_NO_LIMIT: Final = 1 << 48  # more keys than can exist
-# The position of each sort target in the result of `numbers_of`.
-_NUMBERS: Final = {RangeRequest.MOD: 0, RangeRequest.CREATE: 1, RangeRequest.VERSION: 2}
+def keys_needed(request: RangeRequest) -> int:
+    """Returns how many of the range's first keys decide the response, or 0 if all do.
+
+    A quirk of etcd: if no sort order is requested, the limit is applied before sorting.
+    """
+    limit = request.limit
+    if limit <= 0 or has_bounds(request):
+        return 0
+    return limit + 1 if request.sort_order == _UNORDERED or is_in_key_order(request) else 0
 
 
 def with_pairs(steps: Steps[RangeResult]) -> Steps[RangeResult]:
@@ -72,33 +97,59 @@ def read_pairs(store: Store, entries: Sequence[Entry]) -> Iterator[list[bytes]]:
         del places[: len(pairs)]
 
 
+def complete(store: Store, entries: list[Entry]) -> Iterator[list[bytes]]:
+    """Replaces the entries that are only places with whole ones. Yields the pairs that it reads for that."""
+    positions = only_places(entries)
+    unread = iter(positions)
+    for pairs in read_pairs(store, [entries[position] for position in positions]):
+        for pair, decoded, position in zip(pairs, decode_pairs(pairs), unread, strict=False):
+            entries[position] = entry_of(entries[position], decoded, len(pair))
+        yield pairs
+
+
 class RangeReader:
     """Reads the pairs for one Range request."""
+
+    __slots__ = ("_has_bounds", "_limit", "_request", "_store", "_target")
 
     def __init__(self, store: Store, request: RangeRequest) -> None:
         self._store = store
         self._request = request
-        self._limit = request.limit if 0 < request.limit < _NO_LIMIT else _NO_LIMIT
+        limit = request.limit
+        self._limit = limit if 0 < limit < _NO_LIMIT else _NO_LIMIT
         self._has_bounds = has_bounds(request)
+        self._target = request.sort_target
 
     @property
     def reads_backwards(self) -> bool:
         """Whether the keys must be read in descending order."""
-        request = self._request
-        return request.sort_target == RangeRequest.KEY and request.sort_order == RangeRequest.DESCEND
+        return self._target == _BY_KEY and self._request.sort_order == _DESCEND
+
+    def read_at_once(self, keys: list[bytes], entries: list[Entry]) -> tuple[list[bytes], bool]:
+        """Returns the pairs of a short range, and whether the limit excluded any.
+
+        The keys are in ascending order: all, or `keys_needed`. Their entries are complete.
+        """
+        limit, target = self._limit, self._target
+        if self._has_bounds:
+            keys, entries = self._within_bounds(keys, entries)
+        if not keys:
+            return [], False
+        has_more, is_descending = len(keys) > limit, self._request.sort_order == _DESCEND
+        if target == _BY_KEY:
+            if is_descending:
+                keys, entries = keys[::-1], entries[::-1]
+            return self._pairs(keys[:limit], entries[:limit]), has_more
+        entries = entries[: keys_needed(self._request) or None]
+        if target == _BY_VALUE:
+            return [*map(_SECOND, self._rows_by_value(self._read(entries))[:limit])], has_more
+        order = self._order(column(entries, _COLUMNS[target]))[:limit]
+        return self._pairs([keys[at] for at in order], [entries[at] for at in order]), has_more
 
     def read(self, keys: KeyCursor, count: int) -> Steps[bool]:
         """Yields the pairs of `count` keys in batches; returns whether the limit excluded any."""
-        target = self._request.sort_target
-        if target == RangeRequest.VALUE:
-            pairs = yield from self._sort(keys, _value_of, self._read_pairs)
-            return (yield from self._up_to_limit(pairs, self._without_values))
-        if target != RangeRequest.KEY:
-            number = _NUMBERS[target]
-            found = yield from self._sort(
-                keys, lambda one: self._numbers(one)[number], lambda found: (found,)
-            )
-            return (yield from self._up_to_limit(found, self._pairs))
+        if self._target != _BY_KEY:
+            return (yield from self._up_to_limit((yield from self._sort(keys))))
         if self._has_bounds or self._request.keys_only:
             return (yield from self._read_selected(keys))
         left = min(self._limit, count)
@@ -107,100 +158,122 @@ class RangeReader:
             left -= len(entries)
         return self._limit < count
 
+    def measure(self, keys: KeyCursor, pace: Pace) -> Steps[tuple[int, int]]:
+        """Returns about the size of the pairs that `read` would yield, and their number.
+
+        It does not sort, so of a limited range in another order than by key it assumes the largest pairs.
+        """
+        size_bytes = count = largest_bytes = 0
+        left = self._limit if self._target == _BY_KEY else _NO_LIMIT
+        while left > 0 and (found := (yield from self._take(keys, left)))[0]:
+            names, entries = found[0][:left], found[1][:left]
+            sizes = [*map(len, names)] if self._request.keys_only else column(entries, SIZE)
+            size_bytes, count, left = size_bytes + sum(sizes), count + len(sizes), left - len(sizes)
+            largest_bytes = max(largest_bytes, *sizes)
+            if pace.ends_step(len(sizes)):
+                yield PAUSE
+        count = min(count, self._limit)
+        return min(size_bytes, count * largest_bytes) + count * NUMBERS_BYTES, count
+
     # Keys -------------------------------------------------------------------------------------
     def _read_selected(self, keys: KeyCursor) -> Steps[bool]:
         """Reads in key order, filtered by the revision bounds."""
         left = self._limit
-        while found := (yield from self._take(keys, left + 1)):
-            yield from self._pairs(found[:left])
-            if len(found) > left:
+        while (found := (yield from self._take(keys, left + 1)))[0]:
+            yield from self._pairs_in_batches(found[0][:left], found[1][:left])
+            if len(found[0]) > left:
                 return True
-            left -= len(found)
+            left -= len(found[0])
         return False
 
-    def _take(self, keys: KeyCursor, wanted: int) -> Steps[list[_Found]]:
+    def _take(self, cursor: KeyCursor, wanted: int) -> Steps[Found]:
         """Returns the next keys within the bounds, about `wanted` at most; none only at the end."""
         while True:
-            found = list(zip(*(yield from keys.take(STEP_KEYS if self._has_bounds else wanted)), strict=True))
-            if not found or not self._has_bounds:
-                return found
-            if within := [one for one in found if self._is_within_bounds(one)]:
+            keys, entries = yield from cursor.take(STEP_KEYS if self._has_bounds else wanted)
+            for _ in complete(self._store, entries):
+                yield PAUSE
+            if not keys or not self._has_bounds:
+                return keys, entries
+            if (within := self._within_bounds(keys, entries))[0]:
                 return within
             yield PAUSE
 
-    def _is_within_bounds(self, found: _Found) -> bool:
+    def _within_bounds(self, keys: list[bytes], entries: list[Entry]) -> Found:
         request = self._request
-        mod_revision, create_revision, _ = self._numbers(found)
-        return (
-            (not request.max_mod_revision or mod_revision <= request.max_mod_revision)
-            and (not request.min_mod_revision or mod_revision >= request.min_mod_revision)
-            and (not request.max_create_revision or create_revision <= request.max_create_revision)
-            and (not request.min_create_revision or create_revision >= request.min_create_revision)
-        )
-
-    def _numbers(self, found: _Found) -> tuple[int, int, int]:
-        """Returns mod revision, create revision and version."""
-        numbers = numbers_of(found[1])
-        if numbers is None:
-            (data,) = self._store.get_many(Bucket.KEY, [found[1][PLACE]], 0)
-            pair = KeyValue.FromString(data)
-            numbers = pair.mod_revision, pair.create_revision, pair.version
-        return numbers
+        for number, lowest, highest in (
+            (MOD, request.min_mod_revision, request.max_mod_revision),
+            (CREATE, request.min_create_revision, request.max_create_revision),
+        ):
+            if lowest or highest:
+                top = highest or _NO_BOUND
+                kept = [lowest <= revision <= top for revision in column(entries, number)]
+                keys, entries = [*compress(keys, kept)], [*compress(entries, kept)]
+        return keys, entries
 
     # Order ------------------------------------------------------------------------------------
-    def _sort(
-        self,
-        keys: KeyCursor,
-        sort_key: Callable[[Item], Any],
-        items_of: Callable[[list[_Found]], Iterable[list[Item]]],
-    ) -> Steps[Iterator[Item]]:
-        """Returns the items in the requested order: all of them, or one more than the limit."""
-        order, most = self._request.sort_order, self._limit + 1
-        sorting = Sorting(sort_key, reverse=order == RangeRequest.DESCEND, limit=most)
-        # A quirk of etcd: if no sort order is requested, the limit is applied before sorting.
-        left = most if order == RangeRequest.NONE and not self._has_bounds else _NO_LIMIT
-        while left and (found := (yield from self._take(keys, left))):
-            for items in items_of(found):
-                yield from sorting.add(items)
+    def _sort(self, cursor: KeyCursor) -> Steps[Iterator[_Row]]:
+        """Returns the rows in the requested order: all of them, or one more than the limit."""
+        is_descending = self._request.sort_order == _DESCEND
+        sorting: Sorting[_Row] = Sorting(_FIRST, reverse=is_descending, limit=self._limit + 1)
+        left = keys_needed(self._request) or _NO_LIMIT
+        while left and (found := (yield from self._take(cursor, left)))[0]:
+            keys, entries = found
+            if self._target == _BY_VALUE:
+                for pairs in read_pairs(self._store, entries):
+                    yield from sorting.add(self._rows_by_value(pairs))
+                    yield PAUSE
+            else:
+                numbers = column(entries, _COLUMNS[self._target])
+                yield from sorting.add([(numbers[at], keys[at], entries[at]) for at in self._order(numbers)])
                 yield PAUSE
-            left -= len(found)
+            left -= len(keys)
         return sorting.result()
 
-    def _up_to_limit(
-        self, items: Iterator[Item], pairs_of: Callable[[list[Item]], Iterable[list[bytes]]]
-    ) -> Steps[bool]:
-        """Yields the pairs of the items up to the limit; returns whether the limit excluded any."""
+    def _order(self, targets: Sequence[Any]) -> list[int]:
+        """Returns the positions of the first sort targets in their order, up to one more than the limit."""
+        is_descending = self._request.sort_order == _DESCEND
+        return sorted(range(len(targets)), key=targets.__getitem__, reverse=is_descending)[: self._limit + 1]
+
+    def _rows_by_value(self, pairs: list[bytes]) -> list[_Row]:
+        decoded = decode_pairs(pairs)
+        values = [*map(_VALUE, decoded)]
+        if self._request.keys_only:
+            return [(values[at], _without_value(decoded[at])) for at in self._order(values)]
+        return [(values[at], pairs[at]) for at in self._order(values)]
+
+    def _up_to_limit(self, rows: Iterator[_Row]) -> Steps[bool]:
+        """Yields the pairs of the rows up to the limit; returns whether the limit excluded any."""
         left = self._limit
-        while batch := list(islice(items, min(left, STEP_KEYS))):
-            yield from pairs_of(batch)
+        while batch := [*islice(rows, min(left, STEP_KEYS))]:
+            if self._target == _BY_VALUE:
+                yield from batches([*map(_SECOND, batch)])
+            else:
+                yield from self._pairs_in_batches([*map(_SECOND, batch)], [*map(_THIRD, batch)])
             left -= len(batch)
-        return next(items, None) is not None
+        return next(rows, None) is not None
 
     # Pairs ------------------------------------------------------------------------------------
-    def _pairs(self, found: list[_Found]) -> Iterator[list[bytes]]:
+    def _pairs_in_batches(self, keys: list[bytes], entries: list[Entry]) -> Iterator[list[bytes]]:
+        if self._request.keys_only:
+            return iter([self._pairs(keys, entries)])
+        return read_pairs(self._store, entries)
+
+    def _pairs(self, keys: list[bytes], entries: list[Entry]) -> list[bytes]:
         if not self._request.keys_only:
-            return self._read_pairs(found)
-        numbers = (numbers_of(one[1]) or self._numbers(one) for one in found)
-        return iter([encode_without_values([key for key, _ in found], numbers)])
+            return self._read(entries)
+        return encode_without_values(
+            keys, column(entries, CREATE), column(entries, MOD), column(entries, VERSION)
+        )
 
-    def _read_pairs(self, found: list[_Found]) -> Iterator[list[bytes]]:
-        return read_pairs(self._store, [entry for _, entry in found])
-
-    def _without_values(self, pairs: list[bytes]) -> Iterator[list[bytes]]:
-        for batch in batches(pairs):
-            yield list(map(_without_value, batch) if self._request.keys_only else batch)
+    def _read(self, entries: list[Entry]) -> list[bytes]:
+        return self._store.get_all(Bucket.KEY, [entry[PLACE] for entry in entries])
 
 
-def _value_of(pair: bytes) -> bytes:
-    return KeyValue.FromString(pair).value
-
-
-def _without_value(data: bytes) -> bytes:
+def _without_value(pair: KeyValue) -> bytes:
     """Removes the value but keeps the lease.
 
     Since 3.7, etcd answers keys_only from its index, which has no leases, unless it must sort by value. Only
     then does the response include the lease.
     """
-    pair = KeyValue.FromString(data)
-    pair.ClearField("value")
+    pair.value = b""
     return pair.SerializeToString()

@@ -10,8 +10,15 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from miniraft.errors import Compacted, FutureRevision, KeyNotFound, LeaseNotFound
 from miniraft.pb.kv_pb2 import KeyValue
-from miniraft.storage.keyspace.conditions import holds_for_entry, holds_for_missing, holds_for_pair
-from miniraft.storage.keyspace.key_index import KeyCursor
+from miniraft.storage.keyspace.conditions import (
+    holds_for_entries,
+    holds_for_entry,
+    holds_for_missing,
+    holds_for_pair,
+    holds_for_pairs,
+    is_in_index,
+)
+from miniraft.storage.keyspace.key_index import KeyCursor, only_places
 from miniraft.storage.keyspace.key_ranges import upper_bound
 from miniraft.storage.keyspace.plain_puts import plain_puts
 from miniraft.storage.keyspace.ranges import read_pairs, with_pairs
@@ -21,7 +28,7 @@ from miniraft.storage.steps import PAUSE, STEP_KEYS, Pace, batches
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from miniraft.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
+    from miniraft.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, TxnRequest
     from miniraft.storage.keyspace.pairs import Pairs
     from miniraft.storage.keyspace.plain_puts import PlainPut
     from miniraft.storage.steps import Steps
@@ -111,7 +118,8 @@ class Transaction:
                 entry = pairs.index.find(compare.key, self.revision - 1)
                 holds = holds_for_entry(compare, entry)
                 if holds is None and entry is not None:
-                    holds, read_bytes = holds_for_pair(compare, pairs.read(entry)), pairs.largest_bytes
+                    pair = pairs.read(entry)
+                    holds, read_bytes = holds_for_pair(compare, pair), len(pair)
             if self._pace.ends_step(1, read_bytes):
                 yield PAUSE
             if not holds:
@@ -137,10 +145,17 @@ class Transaction:
         if not entries:
             return holds_for_missing(compare)
         while entries:
-            for batch in read_pairs(pairs.store, entries):
-                if not all(holds_for_pair(compare, pair) for pair in batch):
+            if is_in_index(compare) and not only_places(entries):
+                if not holds_for_entries(compare, entries):
                     return False
-                yield PAUSE
+                if self._pace.ends_step(len(entries)):
+                    yield PAUSE
+            else:
+                for batch in read_pairs(pairs.store, entries):
+                    if not holds_for_pairs(compare, batch):
+                        return False
+                    if self._pace.ends_step(len(batch), sum(map(len, batch))):
+                        yield PAUSE
             _, entries = yield from keys.take(STEP_KEYS)
         return True
 
@@ -189,13 +204,17 @@ class Transaction:
             elif kind == "request_range":
                 if not self._is_awaited:
                     self._pairs.counters.ranges += 1
-                elif (found := self._pairs.short_range(request, self.seen_revision)) is None:
-                    responses.append((yield from self._range(request)))
                 else:
-                    self._pairs.counters.ranges += 1
+                    current = self.seen_revision
+                    revision = request.revision if request.revision > 0 else current
+                    found = self._pairs.short_range(request, revision, current)
+                    if found is None:
+                        found = yield from with_pairs(self._pairs.range(request, revision, current))
+                    else:
+                        self._pairs.counters.ranges += 1
+                        got += found.kvs
+                        keys, read_bytes = self._pairs.work_of(request, found)
                     responses.append(found)
-                    got += found.kvs
-                    keys, read_bytes = len(found.kvs) or 1, sum(map(len, found.kvs))
             elif kind == "request_txn":
                 # etcd leaves the revision in a nested transaction's header unset.
                 responses.append(TxnResult(0, request[0], (yield from self._run_all(request[1]))))
@@ -206,11 +225,6 @@ class Transaction:
                 yield got
                 got = []
         return responses if self._is_awaited else []
-
-    def _range(self, request: RangeRequest) -> Steps[RangeResult]:
-        current = self.seen_revision
-        revision = request.revision if request.revision > 0 else current
-        return (yield from with_pairs(self._pairs.range(request, revision, current)))
 
     def put(self, request: PutRequest) -> bytes | None:
         """Writes one key; returns the previous pair if that had to be read."""
@@ -274,7 +288,8 @@ class Transaction:
         find = self._pairs.index.find
         for batch in batches(list(keys)):  # a copy, because a deleted key is removed from those of its lease
             self._delete([key for key in batch if find(key, self.revision)])
-            yield PAUSE
+            if self._pace.ends_step(len(batch)):
+                yield PAUSE
         self._pairs.counters.deletes += self.change_count
         self._pairs.counters.transactions += self.change_count > 1
         return DeleteRangeResult(self.seen_revision, self.change_count, ())
