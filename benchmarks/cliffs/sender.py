@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import select
 import time
-from functools import cache
 from typing import TYPE_CHECKING
 
 from benchmarks.http2_client import END_STREAM, OK, Connection, framed, header_block
@@ -22,7 +21,6 @@ _FRAME_BYTES = 16_384  # the largest that every server accepts
 _SILENCE_SECONDS = 60.0
 
 
-@cache
 def path_of(request: type[Message]) -> str:
     """Returns the path of the RPC that takes this kind of request."""
     return next(

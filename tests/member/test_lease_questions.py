@@ -1,5 +1,7 @@
 """A follower forwards questions about leases to the leader."""
 
+import pytest
+
 from miniraft.api.operations import COMMANDS
 from miniraft.errors import EtcdError, LeaderReplaced, TimedOut
 from miniraft.member.lease_deadlines import LeaseTimes
