@@ -28,4 +28,4 @@ def test_windows_installs_without_the_servers_event_loop():
         return {one.name for one in needed if not one.marker or one.marker.evaluate({"sys_platform": system})}
 
     assert names("linux") == names("darwin")
-    assert names("linux") - names("win32") == {"lmdb", "uvloop"}
+    assert names("linux") - names("win32") == {"lmdb", "lz4", "uvloop"}

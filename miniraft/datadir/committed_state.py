@@ -12,12 +12,17 @@ from google_crc32c import extend
 
 from miniraft import system
 from miniraft.datadir.disk import FILE_MODE, sync_folder
-from miniraft.datadir.lmdb_file import CHECKSUM_BYTES, as_os_error, checked_runs
+from miniraft.datadir.lmdb_file import CHECKSUM_BYTES, as_os_error
+from miniraft.datadir.packing import plain_runs
 from miniraft.member.position import APPLIED_INDEX_KEY, TERM_KEY
 from miniraft.storage.store import BUCKET_NAMES, Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterator
+
+    from miniraft.datadir.lmdb_file import Tables
+
+    Runs = Iterator[tuple[Bucket, tuple[list[bytes], list[bytes]]]]
 
 Result = TypeVar("Result")
 
@@ -27,11 +32,9 @@ _LOG_POSITION_KEYS = frozenset((APPLIED_INDEX_KEY, TERM_KEY))  # in the table `m
 class CommittedState:
     """A store as of one commit. Can be used once, in any thread; LMDB keeps its pages until then."""
 
-    def __init__(
-        self, environment: Any, databases: Sequence[Any], name: str, *, unsafe_no_fsync: bool
-    ) -> None:
+    def __init__(self, environment: Any, tables: Tables, name: str, *, unsafe_no_fsync: bool) -> None:
         self._environment = environment
-        self._databases = databases
+        self._tables = tables
         self._name = name
         self._unsafe_no_fsync = unsafe_no_fsync
         try:
@@ -67,6 +70,10 @@ class CommittedState:
         compute it differently. Raises StoreDamaged.
         """
         return self._use(self._hash)
+
+    def read(self, consume: Callable[[Runs], None]) -> None:
+        """Passes all pairs, verified, to a function such as `LmdbStore.load`. Blocks. Raises StoreDamaged."""
+        self._use(lambda: consume(self._runs()))
 
     def abandon(self) -> None:
         """Ends the use of the state. Waits for a thread that is using it."""
@@ -104,12 +111,20 @@ class CommittedState:
         finally:
             os.close(descriptor)
 
+    def _runs(self) -> Runs:
+        try:
+            for bucket in Bucket:
+                for keys, stored, _ in plain_runs(self._transaction, self._tables, bucket, self._name):
+                    yield bucket, (keys, [value[:-CHECKSUM_BYTES] for value in stored])
+        except lmdb.Error as error:
+            raise as_os_error(error, Path(self._name)) from error
+
     def _hash(self) -> int:
         checksum: int = 0
         try:
-            for bucket, database in zip(Bucket, self._databases, strict=True):
+            for bucket in Bucket:
                 checksum = extend(checksum, BUCKET_NAMES[bucket])
-                for keys, stored, _ in checked_runs(self._transaction, database, bucket, self._name):
+                for keys, stored, _ in plain_runs(self._transaction, self._tables, bucket, self._name):
                     counted = stored
                     if bucket is Bucket.META:
                         pairs = zip(keys, stored, strict=True)

@@ -67,6 +67,7 @@ _LEFTOVERS = (
     f"*{TRANSFER_SUFFIX}",
     "db.tmp",
     "*.defragmented.tmp",
+    "*.tmp.tmp",
     "*-lock",
 )  # beside the keyspace
 

@@ -12,6 +12,7 @@ member/snap/db.defragmented.tmp           a defragmented keyspace, being written
 member/snap/incoming-*.snapshot.tmp       another member's keyspace, being received
 member/snap/received-<index>-<term>.db    another member's keyspace, being installed
 member/snap/outgoing-*.snapshot.tmp       a copy, being sent
+member/snap/*.tmp.tmp                     a defragmented keyspace or a copy, being created
 member/{snap,wal}/upgrading.tmp/          the keyspace and the log in a newer format (upgrade.py)
 fixtures/client/, fixtures/peer/          self-signed certificates
 restoring.tmp/, restored.tmp/             a whole new directory: being built, being put in place
@@ -25,7 +26,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from pathlib import Path
 
-FORMAT = "miniraft 4\n"
+FORMAT = "miniraft 5\n"
 INCOMING_PREFIX = "incoming-"
 OUTGOING_PREFIX = "outgoing-"
 TRANSFER_SUFFIX = ".snapshot.tmp"

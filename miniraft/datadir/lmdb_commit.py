@@ -17,12 +17,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
 
-from miniraft.datadir.lmdb_file import with_checksum
-from miniraft.storage.store import Commit
+from miniraft.datadir.packing import Packer, storing
+from miniraft.storage.store import Bucket, Commit
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
+    from miniraft.datadir.lmdb_file import Tables
     from miniraft.datadir.lmdb_store import LmdbStore
     from miniraft.datadir.uncommitted import Changes
 
@@ -120,42 +121,72 @@ class LmdbCommit(Commit):
             self._transaction = None
 
 
-def make_changes(transaction: Any, databases: Sequence[Any], layers: Sequence[Layer]) -> Iterator[None]:
+def make_changes(transaction: Any, tables: Tables, layers: Sequence[Layer]) -> Iterator[None]:
     """Makes the changes in a write transaction, oldest layer first; yields after every small part."""
+    packer = Packer(transaction, tables)
     for layer in layers:
-        for database, changes in zip(databases, layer, strict=True):
+        for bucket, database, changes in zip(Bucket, tables.buckets, layer, strict=True):
             in_order = changes.between(b"", None)
             if in_order is None:
                 continue
             with transaction.cursor(database) as cursor:
-                for puts, deletes in _in_parts(in_order):
-                    for key in deletes:
-                        if cursor.set_key(key):
-                            cursor.delete()
-                    if puts:
-                        # Appending after the last key needs no search, and fills pages completely.
-                        append = not cursor.last() or puts[0][0] > cursor.key()
-                        consumed, _ = cursor.putmulti(puts, dupdata=False, append=append)
-                        if consumed != len(puts):
-                            raise lmdb.Error(f"only {consumed} of {len(puts)} changes were taken")
+                for keys, values, deletes in _in_parts(in_order):
+                    yield from _make_part(
+                        cursor, packer if bucket is Bucket.KEY else None, keys, values, deletes
+                    )
                     yield
+    packer.finish()
+
+
+def _make_part(
+    cursor: Any, packer: Packer | None, keys: list[bytes], values: list[bytes], deletes: list[bytes]
+) -> Iterator[None]:
+    yield from _delete(cursor, packer, deletes)
+    if not keys:
+        return
+    # Appending after the last key needs no search, and fills pages completely.
+    append = not cursor.last() or keys[0] > cursor.key()
+    if packer is not None and not append:
+        yield from _delete(cursor, packer, keys)
+    puts = list(zip(keys, map(storing(packer, values), keys, values), strict=True))
+    consumed, _ = cursor.putmulti(puts, dupdata=False, append=append)
+    if consumed != len(puts):
+        raise lmdb.Error(f"only {consumed} of {len(puts)} changes were taken")
+
+
+def _delete(cursor: Any, packer: Packer | None, keys: list[bytes]) -> Iterator[None]:
+    """Yields in between if it has to read large values, to see whether they are packed."""
+    read_bytes = 0
+    for key in keys:
+        if not cursor.set_key(key):
+            continue
+        if packer is not None and packer.count:
+            stored = cursor.value()
+            packer.remove(key, stored)
+            read_bytes += len(stored)
+        cursor.delete()
+        if read_bytes >= _PART_BYTES:
+            read_bytes = 0
+            yield
 
 
 def _in_parts(
     changes: Iterator[tuple[bytes, bytes | None]],
-) -> Iterator[tuple[list[tuple[bytes, bytes]], list[bytes]]]:
-    """Splits the changes into parts of limited size; yields the puts and deletes of each."""
-    puts: list[tuple[bytes, bytes]] = []
+) -> Iterator[tuple[list[bytes], list[bytes], list[bytes]]]:
+    """Splits the changes into parts of limited size; yields the keys and values to put, and the deletes."""
+    keys: list[bytes] = []
+    values: list[bytes] = []
     deletes: list[bytes] = []
     part_bytes = 0
     for key, value in changes:
         if value is None:
             deletes.append(key)
         else:
-            puts.append((key, with_checksum(key, value)))
+            keys.append(key)
+            values.append(value)
             part_bytes += len(value)
-        if len(puts) + len(deletes) >= _PART_OPERATIONS or part_bytes >= _PART_BYTES:
-            yield puts, deletes
-            puts, deletes, part_bytes = [], [], 0
-    if puts or deletes:
-        yield puts, deletes
+        if len(keys) + len(deletes) >= _PART_OPERATIONS or part_bytes >= _PART_BYTES:
+            yield keys, values, deletes
+            keys, values, deletes, part_bytes = [], [], [], 0
+    if keys or deletes:
+        yield keys, values, deletes

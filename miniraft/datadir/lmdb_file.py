@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from itertools import chain, islice, pairwise
 from operator import lt
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import lmdb
 from google_crc32c import extend
@@ -23,6 +23,11 @@ from miniraft.storage.store import BUCKET_NAMES, MAX_KEY_BYTES, Bucket, StoreDam
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+
+    CheckedRun = tuple[list[bytes], list[bytes], bytes]  # see `checked_runs`
+
+_PACKING_NAMES = (b"key.halves", b"key.pages", b"key.totals")  # see packing.py
+TABLE_COUNT = len(Bucket) + len(_PACKING_NAMES)
 
 # Address space, not memory or disk: 32 times the default quota, 8 times the largest recommended one.
 # Doubled when the file approaches it.
@@ -90,7 +95,7 @@ def create_file(path: Path) -> None:
     environment, _ = open_file(unfinished, SMALLEST_MAP_BYTES, unsafe_no_fsync=False)
     try:
         with environment.begin(write=True) as transaction:
-            for name in BUCKET_NAMES.values():
+            for name in (*BUCKET_NAMES.values(), *_PACKING_NAMES):
                 environment.open_db(name, txn=transaction)
     except lmdb.Error as error:
         raise as_os_error(error, path) from error
@@ -122,7 +127,7 @@ def open_file(path: Path, map_bytes: int, *, unsafe_no_fsync: bool) -> tuple[Any
                     sync=not unsafe_no_fsync,
                     metasync=not unsafe_no_fsync,
                     mode=FILE_MODE,
-                    max_dbs=len(Bucket),
+                    max_dbs=TABLE_COUNT,
                     lock=True,
                     **options,
                 )
@@ -200,19 +205,40 @@ def _write_locks(locks: Path) -> None:
     locks.write_bytes(bytes(_LOCKS_BYTES))
 
 
-def open_buckets(environment: Any, path: Path) -> list[Any]:
-    """Returns the handles of all buckets, in the order of Bucket. Raises StoreDamaged."""
-    handles: list[Any] = []
-    with environment.begin(write=True) as transaction:  # only a commit makes the handles valid
-        for bucket in Bucket:
-            name = BUCKET_NAMES[bucket]
-            try:
-                handles.append(environment.open_db(name, txn=transaction, create=False))
-            except lmdb.Error as error:
-                raise StoreDamaged(
-                    str(path), f"it has no readable table {name.decode()} ({error})"
-                ) from error
-    return handles
+class Tables(NamedTuple):
+    """The handles of a file's tables."""
+
+    buckets: list[Any]  # in the order of Bucket
+    packing: list[Any]  # none in a file of a release before 0.3.0
+
+
+def find_tables(environment: Any, transaction: Any, path: Path) -> Tables:
+    """Returns the tables that a file has. Raises StoreDamaged."""
+
+    def find(name: bytes) -> Any:
+        try:
+            return environment.open_db(name, txn=transaction, create=False)
+        except lmdb.Error as error:
+            raise StoreDamaged(str(path), f"it has no readable table {name.decode()} ({error})") from error
+
+    buckets = [find(BUCKET_NAMES[bucket]) for bucket in Bucket]
+    try:
+        is_earlier = all(transaction.get(name) is None for name in _PACKING_NAMES)
+    except lmdb.Error as error:
+        raise as_os_error(error, path) from error
+    return Tables(buckets, [] if is_earlier else [*map(find, _PACKING_NAMES)])
+
+
+def open_tables(environment: Any, path: Path) -> Tables:
+    """Returns all tables, and adds those that an earlier release lacked. Raises OSError, StoreDamaged."""
+    try:
+        with environment.begin(write=True) as transaction:  # only a commit makes the handles valid
+            buckets, packing = find_tables(environment, transaction, path)
+            return Tables(
+                buckets, packing or [environment.open_db(one, transaction) for one in _PACKING_NAMES]
+            )
+    except lmdb.Error as error:
+        raise as_os_error(error, path) from error
 
 
 def check_length(environment: Any, path: Path) -> None:
@@ -226,7 +252,7 @@ def check_length(environment: Any, path: Path) -> None:
 
 def checked_runs(
     transaction: Any, database: Any, bucket: Bucket, name: str, start: bytes = b""
-) -> Iterator[tuple[list[bytes], list[bytes], bytes]]:
+) -> Iterator[CheckedRun]:
     """Yields the verified pairs of a table from `start` on, in runs of limited size.
 
     Each run has its keys, its values with their checksums, and the concatenation of both (key, value,

@@ -9,6 +9,9 @@ Power loss. LMDB syncs the pages of a commit before it writes the meta page that
 then syncs that page. So a crash leaves the last commit or the one before, never a mix
 (tests/datadir/test_power_loss.py). With syncing off it can leave a mix, which is corrupt.
 
+Room. Large values of the bucket KEY are compressed and cut up in the file (packing.py). Callers never see
+that: only `size_bytes` and `size_in_use_bytes` count the packed bytes.
+
 Damage. Every value is stored with a checksum over key and value, verified on every read. A store that
 is found to be damaged refuses further use: see server/keyspace_replacement.py.
 """
@@ -16,7 +19,9 @@ is found to be damaged refuses further use: see server/keyspace_replacement.py.
 from __future__ import annotations
 
 import errno
+import sys
 from bisect import bisect_left
+from contextlib import closing
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, Final
 
@@ -24,6 +29,7 @@ import lmdb
 from google_crc32c import extend
 from google_crc32c import value as crc32c
 
+from miniraft import system
 from miniraft.datadir.committed_state import CommittedState
 from miniraft.datadir.lmdb_commit import LmdbCommit, make_changes
 from miniraft.datadir.lmdb_file import (
@@ -35,10 +41,10 @@ from miniraft.datadir.lmdb_file import (
     check_length,
     checked_runs,
     create_file,
-    open_buckets,
     open_file,
-    with_checksum,
+    open_tables,
 )
+from miniraft.datadir.packing import MARKER, PackedValues, Packer, storing
 from miniraft.datadir.room import NoRoomError, has_address_space, is_address_space_limited, no_address_space
 from miniraft.datadir.uncommitted import Changes, merge
 from miniraft.storage.store import BUCKET_NAMES, MAX_KEY_BYTES, Bucket, CheckedStore, StoreDamaged
@@ -48,12 +54,16 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from miniraft.datadir.lmdb_commit import Layer
+    from miniraft.datadir.lmdb_file import Tables
+
+    Runs = Iterator[tuple[Bucket, tuple[Sequence[bytes], Sequence[bytes]]]]
 
 MAX_LAYER_OPERATIONS: Final = 16_384
 _VALUES_AT_ONCE = 64
 _LARGE_VALUES_AT_ONCE = 8  # each may have a megabyte or more
 _WITHOUT_CHECKSUM = slice(-CHECKSUM_BYTES)
 _LOAD_BYTES = 32 << 20
+_REWRITTEN_SHARE = 0.25  # of a store: a defragmentation rewrites it if large values take this much
 _OPERATION_OVERHEAD_BYTES = 150  # the approximate memory of a change, without key and value
 _SPARE_ADDRESS_BYTES = 256 << 20  # not given to the map, so that requests still find memory
 
@@ -78,7 +88,8 @@ class LmdbStore(CheckedStore):
         self._environment, self._map_bytes = open_file(path, map_bytes, unsafe_no_fsync=unsafe_no_fsync)
         try:
             check_length(self._environment, path)
-            self._databases = open_buckets(self._environment, path)
+            self._tables = open_tables(self._environment, path)
+            self._begin_reader()
         except Exception:
             self._environment.close()
             raise
@@ -93,8 +104,7 @@ class LmdbStore(CheckedStore):
         self._states: list[CommittedState] = []  # handed out
         # A defragmented file that has replaced the old one but is not in use yet: environment, map size and
         # tables.
-        self._defragmented: tuple[Any, int, list[Any]] | None = None
-        self._begin_reader()
+        self._defragmented: tuple[Any, int, Tables] | None = None
 
     # Reads --------------------------------------------------------------------------------
     def get(self, bucket: Bucket, key: bytes) -> bytes | None:
@@ -113,41 +123,67 @@ class LmdbStore(CheckedStore):
             return None
         if extend(crc32c(key), stored):
             raise self.wrong_checksum(bucket, key)
+        if self._has_packed[bucket] and stored[0] == MARKER:
+            try:
+                stored = self._packed.unpack(key, stored)
+            except lmdb.Error as error:
+                raise self.fail(error) from error
         return stored[:-CHECKSUM_BYTES]
 
     def get_many(self, bucket: Bucket, keys: Sequence[bytes], max_bytes: int) -> list[bytes]:
         at_once = _LARGE_VALUES_AT_ONCE if self._has_large[bucket] else _VALUES_AT_ONCE
         found: list[bytes] = []
         for first in range(0, len(keys), at_once):
-            values = self.get_all(bucket, keys[first : first + at_once])
+            values = self.get_all(bucket, keys[first : first + at_once], max_bytes)
             found += values
             max_bytes -= sum(map(len, values))
             if max_bytes <= 0:
                 break
         return found
 
-    def get_all(self, bucket: Bucket, keys: Sequence[bytes]) -> list[bytes]:
-        """See `Store.get_all`. Committed keys need only C functions, as long ranges are read here."""
+    def get_all(self, bucket: Bucket, keys: Sequence[bytes], max_bytes: int = sys.maxsize) -> list[bytes]:
+        """See `Store.get_all`. Committed plain values need only C functions, as long ranges are read here.
+
+        May stop early once the values exceed `max_bytes`.
+        """
         if self.failure is not None:
             raise self.refusal()
         for values in self._values[bucket]:
             if values and not values.keys().isdisjoint(keys):
-                return self._read_each(bucket, keys)
+                return self._read_each(bucket, keys, max_bytes)
         try:
             stored = list(map(self._reader.get, keys, repeat(None), repeat(self._databases[bucket])))
         except lmdb.Error as error:
             raise self.fail(error) from error
         if None in stored or crc32c(b"".join(chain.from_iterable(zip(keys, stored, strict=True)))):
-            return self._read_each(bucket, keys)  # finds the damaged value and raises
+            return self._read_each(bucket, keys, max_bytes)  # finds the damaged value and raises
+        if self._has_packed[bucket] and stored and max(stored)[0] == MARKER:
+            return self._unpack_each(keys, stored, max_bytes)
         return [value[_WITHOUT_CHECKSUM] for value in stored]
 
-    def _read_each(self, bucket: Bucket, keys: Sequence[bytes]) -> list[bytes]:
+    def _unpack_each(self, keys: Sequence[bytes], stored: list[bytes], max_bytes: int) -> list[bytes]:
+        found, unpack = [], self._packed.unpack
+        try:
+            for key, one in zip(keys, stored, strict=True):
+                value = (unpack(key, one) if one[0] == MARKER else one)[_WITHOUT_CHECKSUM]
+                found.append(value)
+                max_bytes -= len(value)
+                if max_bytes < 0:
+                    break
+        except lmdb.Error as error:
+            raise self.fail(error) from error
+        return found
+
+    def _read_each(self, bucket: Bucket, keys: Sequence[bytes], max_bytes: int) -> list[bytes]:
         found = []
         for key in keys:
             value = self.get(bucket, key)
             if value is None:
                 raise self.damaged(f"{key.hex()} is missing in {bucket.name}")
             found.append(value)
+            max_bytes -= len(value)
+            if max_bytes < 0:
+                break
         return found
 
     def scan(
@@ -167,7 +203,7 @@ class LmdbStore(CheckedStore):
     ) -> Iterator[Iterable[tuple[bytes, bytes]]]:
         try:
             runs = checked_runs(self._reader, self._databases[bucket], bucket, self.name, start)
-            for keys, stored, _ in runs:
+            for keys, stored, _ in self._packed.unpacked(runs) if self._has_packed[bucket] else runs:
                 values = [value[:-CHECKSUM_BYTES] for value in stored]
                 if keys[0] < start:  # the scan began at a prefix of `start`, which is longer than any key
                     del keys[0], values[0]
@@ -248,7 +284,7 @@ class LmdbStore(CheckedStore):
     def begin_write(self, layers: Sequence[Layer]) -> tuple[Any, Iterator[None]]:
         """Begins a transaction; returns it and an iterator that makes the changes, one part per step."""
         transaction = self._environment.begin(write=True)
-        return transaction, make_changes(transaction, self._databases, layers)
+        return transaction, make_changes(transaction, self._tables, layers)
 
     def finish_commit(self, commit: LmdbCommit) -> None:
         """Implements `Commit.finish`."""
@@ -290,7 +326,7 @@ class LmdbStore(CheckedStore):
             commit.write()
             commit.finish()
 
-    def load(self, runs: Iterator[tuple[Bucket, tuple[Sequence[bytes], Sequence[bytes]]]]) -> None:
+    def load(self, runs: Runs, *, packs: bool = True) -> None:
         """Writes many pairs to a new store, given as runs of keys and values in ascending order per bucket.
 
         Twice as fast as `put`, because it does not hold the changes in memory. Blocks. Uses several
@@ -301,19 +337,20 @@ class LmdbStore(CheckedStore):
             self._make_room(2 * _LOAD_BYTES)
             try:
                 with self._environment.begin(write=True) as transaction:
-                    is_over = self._load_some(transaction, runs)
+                    packer = Packer(transaction, self._tables)
+                    is_over = self._load_some(transaction, runs, packer if packs else None)
+                    packer.finish()
             except lmdb.Error as error:
                 raise self.fail(error) from error
             self._reader.abort()
             self._begin_reader()
 
-    def _load_some(
-        self, transaction: Any, runs: Iterator[tuple[Bucket, tuple[Sequence[bytes], Sequence[bytes]]]]
-    ) -> bool:
+    def _load_some(self, transaction: Any, runs: Runs, packer: Packer | None) -> bool:
         """Writes about _LOAD_BYTES; returns whether everything has been written."""
         written_bytes = 0
         for bucket, (keys, values) in runs:
-            pairs = list(zip(keys, map(with_checksum, keys, values), strict=True))
+            stored_form = storing(packer if bucket is Bucket.KEY else None, values)
+            pairs = list(zip(keys, map(stored_form, keys, values), strict=True))
             with transaction.cursor(self._databases[bucket]) as cursor:
                 _, added = cursor.putmulti(pairs, dupdata=False, append=True)
             if added != len(pairs):
@@ -336,10 +373,18 @@ class LmdbStore(CheckedStore):
         return converted
 
     def _begin_reader(self) -> None:
+        """Raises StoreDamaged."""
         self._reader: Any = self._environment.begin()
+        self._databases = self._tables.buckets
+        try:
+            self._packed = PackedValues(self._reader, self._tables)
+        except lmdb.Error as error:
+            raise self.fail(error) from error
         page_bytes = self._environment.stat()["psize"]
-        stats = [self._reader.stat(database) for database in self._databases]
-        self._has_large = [stat["overflow_pages"] > 0 for stat in stats]  # values larger than a page
+        stats = [self._reader.stat(database) for database in (*self._databases, *self._tables.packing)]
+        self._has_large = [stat["overflow_pages"] > 0 for stat in stats]  # plain values larger than a page
+        self._has_packed = [bucket is Bucket.KEY and self._packed.count > 0 for bucket in Bucket]
+        self._key_stat = stats[Bucket.KEY]
         in_use = 2  # the meta pages
         for stat in (self._environment.stat(), *stats):
             in_use += stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
@@ -379,6 +424,15 @@ class LmdbStore(CheckedStore):
         """See `Store.size_in_use_bytes`. As of the last finished commit."""
         return self._size_in_use_bytes
 
+    @property
+    def has_packed_values(self) -> bool:
+        """Whether the last commit has values that a release before 0.3.0 cannot read."""
+        return self._packed.count > 0
+
+    def unpacked_bytes(self) -> int:
+        """Returns at least the size of all committed data, as callers see it: about that of a snapshot."""
+        return self._size_in_use_bytes + self._packed.added_bytes
+
     def committed_state(self) -> CommittedState:
         """Returns the last committed state, for a thread to use while commits continue.
 
@@ -389,7 +443,7 @@ class LmdbStore(CheckedStore):
         if self._commit is not None:
             raise ValueError("the last committed state is not known while a commit is running")
         state = CommittedState(
-            self._environment, self._databases, self.name, unsafe_no_fsync=self._unsafe_no_fsync
+            self._environment, self._tables, self.name, unsafe_no_fsync=self._unsafe_no_fsync
         )
         self._states.append(state)
         return state
@@ -405,13 +459,29 @@ class LmdbStore(CheckedStore):
         Runs in a thread while no commit is running; none begins before `use_defragmented` or
         `drop_defragmented`. In between, the caller renames the copy to this store's name.
         """
-        self.committed_state().copy_to(copy)
+        if not self._is_worth_rewriting():
+            self.committed_state().copy_to(copy)
+        else:
+            try:
+                rewrite(self.committed_state(), copy, sync=not self._unsafe_no_fsync)
+            except StoreDamaged as error:
+                self.failure = error
+                raise
         environment, map_bytes = open_file(copy, self._map_bytes, unsafe_no_fsync=self._unsafe_no_fsync)
         try:
-            self._defragmented = environment, map_bytes, open_buckets(environment, copy)
+            self._defragmented = environment, map_bytes, open_tables(environment, copy)
         except BaseException:
             environment.close()
             raise
+
+    def _is_worth_rewriting(self) -> bool:
+        """LMDB's own copy is much faster for small values, but keeps each page as it is.
+
+        Only rewriting packs the values of earlier releases, and closes the gaps that removed parts have left.
+        """
+        stat = self._key_stat
+        large_bytes: int = stat["overflow_pages"] * stat["psize"] + self._packed.added_bytes
+        return large_bytes >= _REWRITTEN_SHARE * self._size_in_use_bytes and not is_address_space_limited()
 
     def drop_defragmented(self) -> None:
         """Closes a copy that will not be used, if there is one."""
@@ -425,7 +495,7 @@ class LmdbStore(CheckedStore):
             raise ValueError("the new file has not been written")
         self._reader.abort()
         old = self._environment
-        self._environment, self._map_bytes, self._databases = self._defragmented
+        self._environment, self._map_bytes, self._tables = self._defragmented
         self._defragmented = None
         self._begin_reader()
         return old
@@ -441,3 +511,20 @@ class LmdbStore(CheckedStore):
         self._reader.abort()
         self._environment.close()
         self.drop_defragmented()
+
+
+def rewrite(state: CommittedState, path: Path, *, packs: bool = True, sync: bool = False) -> None:
+    """Writes a state to a new file, pair by pair. Without `packs`, releases before 0.3.0 can read it.
+
+    Blocks. Raises OSError, including StoreDamaged; no file is left then.
+    """
+    try:
+        with closing(LmdbStore(path, unsafe_no_fsync=True)) as store:
+            state.read(lambda runs: store.load(runs, packs=packs))
+        if sync:
+            with path.open("rb") as file:
+                system.sync(file.fileno())
+    except BaseException:
+        state.abandon()
+        path.unlink(missing_ok=True)
+        raise

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from miniraft.datadir.lmdb_store import rewrite
 from miniraft.datadir.room import NoRoomError, require_disk
 from miniraft.member.figures import StorageFigures
 from miniraft.storage.store import StoreDamaged
@@ -136,19 +137,24 @@ class StoreCommitter:
             self._timer.cancel()
             self._timer = None
 
-    async def copy_to(self, path: Path, *, check: bool = False) -> SnapshotMetadata:
+    async def copy_to(self, path: Path, *, check: bool = False, is_plain: bool = False) -> SnapshotMetadata:
         """Copies the last committed state to a new file, to be sent; returns its log position.
 
-        `check`: see `CommittedState.copy_to`. Commits continue meanwhile. Raises OSError.
+        `check`: see `CommittedState.copy_to`. `is_plain`: without packed values, for a member of a release
+        before 0.3.0. Commits continue meanwhile. Raises OSError.
         """
-        require_disk(path.parent, self.store.size_in_use_bytes(), "a copy of the keyspace")
-        state, committed = await self._committed_state()
-        await self._read(lambda: self._copy(state, path, check=check))
+        size_bytes = self.store.unpacked_bytes() if is_plain else self.store.size_in_use_bytes()
+        require_disk(path.parent, size_bytes, "a copy of the keyspace")
+        async with self.exclusive():
+            state, committed = self.store.committed_state(), self.committed
+            unpacks = is_plain and self.store.has_packed_values
+        await self._read(lambda: self._copy(state, path, check=check, unpacks=unpacks))
         return committed
 
     async def hash(self) -> int:
         """Returns the hash of the last committed state. Commits continue meanwhile. Raises OSError."""
-        state, _ = await self._committed_state()
+        async with self.exclusive():
+            state = self.store.committed_state()
         return await self._read(state.hash)
 
     async def _read(self, work: Callable[[], Result]) -> Result:
@@ -166,10 +172,6 @@ class StoreCommitter:
 
     async def _wait_for_reads(self) -> None:
         await asyncio.gather(*self._reads, return_exceptions=True)
-
-    async def _committed_state(self) -> tuple[CommittedState, SnapshotMetadata]:
-        async with self.exclusive():
-            return self.store.committed_state(), self.committed
 
     @asynccontextmanager
     async def exclusive(self) -> AsyncIterator[None]:
@@ -283,7 +285,10 @@ class StoreCommitter:
         commit.write()
         self._figures.commit_seconds.observe(perf_counter() - started)
 
-    def _copy(self, state: CommittedState, path: Path, *, check: bool) -> None:
+    def _copy(self, state: CommittedState, path: Path, *, check: bool, unpacks: bool) -> None:
         started = perf_counter()
-        state.copy_to(path, check=check, sync=False)
+        if unpacks:
+            rewrite(state, path, packs=False)
+        else:
+            state.copy_to(path, check=check, sync=False)
         self._figures.copy_seconds.observe(perf_counter() - started)

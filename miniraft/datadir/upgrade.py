@@ -38,7 +38,10 @@ def _remove_marker(root: Path, _wal: Path, _log: Log) -> None:
 
 
 def _keep_all(_root: Path, _wal: Path, _log: Log) -> None:
-    """In format 4 the identity may say `catching_up`. An earlier release would overlook that, and vote."""
+    """For a format that only allows something new, which an earlier release would misread.
+
+    In format 4 the identity may say `catching_up`. In format 5 the keyspace may hold packed values.
+    """
 
 
 # What member/format says -> the step from there, and what it says afterwards. Rows are never removed.
@@ -49,6 +52,7 @@ STEPS: dict[str, tuple[Step, str]] = {
     "miniraft 2\n": (_add_identity, "miniraft 2 to 3, identity added\n"),
     "miniraft 2 to 3, identity added\n": (_remove_marker, "miniraft 3\n"),
     "miniraft 3\n": (_keep_all, "miniraft 4\n"),
+    "miniraft 4\n": (_keep_all, "miniraft 5\n"),
 }
 
 

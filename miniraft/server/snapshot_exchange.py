@@ -76,8 +76,9 @@ class SnapshotExchange:
     async def _copy_and_send(self, message: InstallSnapshot) -> asyncio.Task[bool] | None:
         """Starts to send a copy of the store; returns the running transfer, or None if there is no copy."""
         path = self._folder.next_outgoing_file()
+        is_plain = not self.transport.statistics_of(message.receiver).reads_packed_values
         try:
-            copied = await self._committer.copy_to(path, check=True)
+            copied = await self._committer.copy_to(path, check=True, is_plain=is_plain)
         except (OSError, ValueError) as error:
             log.event("error", "cannot copy the keyspace for another member", error=str(error))
             return None

@@ -50,7 +50,7 @@ async def snapshot_blobs(
     """Yields (blob, remaining bytes) for each SnapshotResponse; all work is done off the event loop.
 
     The snapshot includes all previous writes. `export` is the path of a temporary file on the disk of the
-    data directory, which may become slightly larger than the store. It is removed when the generator ends:
+    data directory, which becomes as large as the unpacked data. It is removed when the generator ends:
     use `contextlib.aclosing`, because a client may disconnect during the transfer.
 
     As in etcd, the last blob is the SHA-256 hash of the others and is not included in the remaining bytes.
@@ -61,7 +61,7 @@ async def snapshot_blobs(
         slot = resources.enter_context(contextlib.ExitStack())  # given back once the process has ended
         await committer.export_slots.acquire()
         slot.callback(committer.export_slots.release)
-        needed_bytes = (MAX_READERS + 1) * committer.store.size_in_use_bytes() + _SPARE_BYTES
+        needed_bytes = (MAX_READERS + 1) * committer.store.unpacked_bytes() + _SPARE_BYTES
         if free_disk_bytes(export.parent) >= needed_bytes:
             resources.push_async_callback(asyncio.to_thread, export.unlink, missing_ok=True)  # may be slow
             process = _Export(await _start(committer.store.name, export), slot.close)

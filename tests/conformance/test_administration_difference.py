@@ -8,6 +8,7 @@ from miniraft.errors import Code
 from miniraft.pb import rpc_pb2 as rpc
 from tests.conformance.server import GRPC, JSON, both_running
 from tests.support.auth_client import Failure
+from tests.support.values import incompressible
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.programs
@@ -167,7 +168,7 @@ def test_manual_alarms(servers):
 
 
 def test_exceeding_the_quota_and_recovering(servers):
-    big = rpc.PutRequest(key=b"big", value=b"x" * 100_000)
+    big = rpc.PutRequest(key=b"big", value=incompressible(100_000))
     full = rpc.AlarmRequest(alarm=1)
     for server in servers:
         accepted, answer = 0, server.ask(big)

@@ -8,8 +8,9 @@ from miniraft.datadir.directory import DataDirectory
 from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.storage.store import Bucket
 from tests.support.store_commits import commit_all
+from tests.support.values import incompressible
 
-BIG = b"x" * 4000
+BIG = incompressible(4000)
 
 
 @pytest.fixture

@@ -14,6 +14,7 @@ from miniraft.storage.store import Bucket
 from tests.storage.log.log_building import BOOTSTRAP, METADATA, entries
 from tests.support.small_disks import fill, mounted_disk
 from tests.support.store_commits import commit_all
+from tests.support.values import incompressible
 
 DISK_BYTES = 4 << 20
 
@@ -81,7 +82,7 @@ def test_no_space_for_a_commit_or_a_copy(small_disk):
     path = small_disk / "db"
     store = LmdbStore(path)
     for number in range(100):
-        store.put(Bucket.KEY, number.to_bytes(8, "big"), b"v" * 5000)
+        store.put(Bucket.KEY, number.to_bytes(8, "big"), incompressible(5000))
     commit_all(store)
     before = list(store.scan(Bucket.KEY))
     fill(small_disk, 300_000)
@@ -90,7 +91,7 @@ def test_no_space_for_a_commit_or_a_copy(small_disk):
     assert raised.value.errno == errno.ENOSPC
     assert list(store.scan(Bucket.KEY)) == before  # the store is still usable after a failed copy
     for number in range(100, 300):
-        store.put(Bucket.KEY, number.to_bytes(8, "big"), b"v" * 5000)
+        store.put(Bucket.KEY, number.to_bytes(8, "big"), incompressible(5000))
     commit = store.begin_commit()
     with pytest.raises(NoRoomError, match="No space left") as raised:
         commit.write()
@@ -109,7 +110,7 @@ def test_a_commit_without_space_can_be_repeated(small_disk):
     fill(small_disk, 0)
     expected = {}
     for attempt in range(20):
-        store.put(Bucket.KEY, b"%02d" % attempt, bytes(20_000))
+        store.put(Bucket.KEY, b"%02d" % attempt, incompressible(20_000))
         commit = store.begin_commit()
         store.put(Bucket.KEY, b"%02d" % attempt, b"meanwhile")
         store.delete(Bucket.KEY, b"%02d" % (attempt - 2))

@@ -23,6 +23,7 @@ from miniraft.storage.store import Bucket, StoreDamaged
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import needs_linux
 from tests.support.store_commits import commit_all
+from tests.support.values import incompressible
 
 PAGE_BYTES = 4096
 
@@ -103,7 +104,7 @@ def test_the_map_grows_before_it_is_full(tmp_path, monkeypatch):
     monkeypatch.setattr(lmdb_store, "SMALLEST_MAP_BYTES", 1 << 20)
     store = LmdbStore(tmp_path / "db", map_bytes=1 << 20, unsafe_no_fsync=True)
     for number in range(200):
-        store.put(Bucket.KEY, number.to_bytes(8, "big"), bytes(50_000))
+        store.put(Bucket.KEY, number.to_bytes(8, "big"), incompressible(50_000))
         if number % 20 == 19:
             commit_all(store)
     assert store.size_bytes() > 10_000_000

@@ -147,7 +147,7 @@ def test_with_syncing_off_a_power_failure_can_break_the_file(tmp_path):
 
 
 TRACED = """
-import sys, threading
+import os, sys, threading
 from pathlib import Path
 from miniraft.storage.store import Bucket
 from miniraft.datadir.lmdb_store import LmdbStore
@@ -155,7 +155,7 @@ from miniraft.datadir.lmdb_store import LmdbStore
 store = LmdbStore(Path(sys.argv[1]), unsafe_no_fsync=sys.argv[2] == "unsafe")
 for number in range(4):
     for key in range(20):
-        store.put(Bucket.KEY, b"%d-%d" % (number, key), bytes(3000))
+        store.put(Bucket.KEY, b"%d-%d" % (number, key), os.urandom(3000))
     commit = store.begin_commit()
     thread = threading.Thread(target=commit.write)
     thread.start()

@@ -15,6 +15,7 @@ from miniraft.datadir.lmdb_commit import LmdbCommit
 from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import MAX_KEY_BYTES, Bucket, Store
+from tests.support.values import incompressible
 
 
 class MemoryKind:
@@ -235,7 +236,7 @@ def test_size_grows_with_puts_and_size_in_use_shrinks_with_deletes(store):
 
 
 def test_pending_bytes_counts_large_values(store):
-    store.put(Bucket.KEY, b"a", b"v" * 1_000_000)
+    store.put(Bucket.KEY, b"a", incompressible(1_000_000))
     assert 1_000_000 < store.pending_bytes() < 1_001_000
 
 
@@ -283,7 +284,7 @@ KEYS = st.one_of(
     st.sampled_from([b"a", b"ab", b"b", b"\0", b"\xff" * 9, b"m" * MAX_KEY_BYTES]),
     st.binary(min_size=1, max_size=3),
 )
-VALUES = st.one_of(st.binary(max_size=8), st.just(b"x" * 5000))
+VALUES = st.one_of(st.binary(max_size=8), st.sampled_from([b"x" * 5000, incompressible(7000), b"\xff" * 20]))
 BUCKETS = st.sampled_from([Bucket.KEY, Bucket.META, Bucket.AUTH_USERS])
 
 

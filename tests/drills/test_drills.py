@@ -130,7 +130,7 @@ def test_quota(tmp_path):
         learner.etcdctl("alarm disarm")
         learner.told("old revisions", "compacted")
         cp1 = learner.nodes["cp1"]
-        put = f"{learner.drill('solution').splitlines()[1]}; head -c 900000 /dev/zero | etcdctl put more"
+        put = f"{learner.drill('solution').splitlines()[1]}; head -c 900000 /dev/urandom | etcdctl put more"
         learner.shell(put, refused="database space exceeded")
         until(lambda: "NOSPACE" in learner.etcdctl("alarm list"))
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from miniraft.client import NoSpaceError
 from tests.e2e.test_auto_defragment import AUTO, DONE, MINIRAFT, events
 from tests.support.doctor import Patient
+from tests.support.values import incompressible
 
 QUOTA_BYTES = 16 << 20
 FLAGS = (AUTO, "--auto-compaction-retention=10s", f"--quota-backend-bytes={QUOTA_BYTES}", "--log-format=json")
@@ -31,7 +32,7 @@ def rewrite(client, seconds):
         now = time.monotonic()
         if now >= began + seconds and refused_since is None:
             break
-        key, value = f"key/{number % 20}", str(number).encode().ljust(300_000 if now >= burst_at else 20_000)
+        key, value = f"key/{number % 20}", incompressible(300_000 if now >= burst_at else 20_000, number)
         try:
             client.idempotent().put(key, value)
         except NoSpaceError:

@@ -10,6 +10,7 @@ from miniraft.client import NoSpaceError
 from tests.promises.releases import export, launcher
 from tests.promises.test_rolling_upgrade import PREVIOUS_RELEASE
 from tests.support.doctor import Patient, make_certificates
+from tests.support.values import incompressible
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -34,7 +35,7 @@ def fill(client):
     """Rewrites a key until NOSPACE; returns the last revision."""
     with suppress(NoSpaceError):
         for _ in range(1000):
-            client.put("key", bytes(100_000))
+            client.put("key", incompressible(100_000))
     return client.get_range("none").revision
 
 

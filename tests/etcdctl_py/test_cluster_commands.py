@@ -10,6 +10,7 @@ from miniraft.errors import NoOlderVersion
 from tests.support.etcdctl import Outcome, as_in_3_5, post, run_ours, run_real
 from tests.support.free_ports import free_port
 from tests.support.server_under_test import running_server
+from tests.support.values import incompressible
 from tests.support.waiting import until
 
 _TOOK = re.compile(rb"\d+(\.\d+)?(ns|\xc2\xb5s|ms|s)")
@@ -248,7 +249,7 @@ def test_alarms(program, tmp_path):
 def fill(address):
     """Puts until the quota is reached; returns the refused put."""
     for index in range(100):
-        ours = run_ours("--endpoints", address, "put", f"fill{index}", stdin=b"x" * 20_000)
+        ours = run_ours("--endpoints", address, "put", f"fill{index}", stdin=incompressible(20_000))
         if ours.code != 0:
             return ours
     raise AssertionError("the quota was never reached")

@@ -28,6 +28,7 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import MINIRAFT, launch
 from tests.support.requirements import require
 from tests.support.server_under_test import PROGRAMS
+from tests.support.values import incompressible
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -313,7 +314,7 @@ def test_mixed_versions(program, tmp_path):
 def fill(patient, share):
     """Rewrites one key until every member's file has this share of the quota."""
     while min(patient.status(one).db_size for one in patient.members) < share * QUOTA_BYTES:
-        patient.client.put("large", b"x" * 50_000)
+        patient.client.put("large", incompressible(50_000))
 
 
 @pytest.fixture

@@ -15,6 +15,7 @@ from miniraft.pb import kv_pb2
 from miniraft.storage.keyspace.encoding import is_tombstone
 from tests.support.etcdctl import run_ours
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, running_server
+from tests.support.values import incompressible
 
 REAL = [pytest.param(kind, marks=pytest.mark.programs) for kind in ("etcd", "etcd-3.4")]
 
@@ -83,10 +84,10 @@ def test_it_agrees_with_the_snapshot_before_and_after_a_compaction(client, tmp_p
 
 
 def test_the_estimate_finds_a_small_key_that_is_rewritten_and_the_printed_commands_free_its_room(client):
-    client.put("/blobs/large", bytes(100_000))
+    client.put("/blobs/large", incompressible(100_000))
     client.put("/gone/old", "value")
     for number in range(310):
-        written = client.put("/locks/leader", bytes(5000))
+        written = client.put("/locks/leader", incompressible(5000))
         if number == 9:
             client.compact(written.revision, physical=True)
     client.delete(prefix("/gone/"))
@@ -106,6 +107,15 @@ def test_the_estimate_finds_a_small_key_that_is_rewritten_and_the_printed_comman
         assert run_ours(*shlex.split(line)[1:]).code == 0
     assert client.maintenance.status().db_size < before / 4
     assert "To make it smaller" not in du(client)
+
+
+def test_live_data_and_history_keep_their_shares_of_a_file_that_is_compressed(client):
+    for _ in range(4):
+        client.put("/blobs/zeros", bytes(500_000))
+    client.maintenance.defragment()  # commits, so that the file has all writes
+    parts = du(client, "-w=json")["file_bytes"]
+    assert parts["history"] == pytest.approx(3 * parts["live"], rel=0.01)
+    assert sum(parts.values()) == client.maintenance.status().db_size
 
 
 def test_a_user_sees_the_prefix_that_it_may_read_and_keys_stay_text(client):

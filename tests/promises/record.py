@@ -24,6 +24,7 @@ from pathlib import Path
 from tests.promises.contents import PASSWORDS, Caller, data_of, membership_of, url_when_up
 from tests.promises.stored import DATA
 from tests.support.member_processes import Processes, initial_cluster
+from tests.support.values import incompressible
 from tests.support.waiting import until
 
 _FLAGS = ("--bcrypt-cost=4", "--snapshot-count=20", "--snapshot-catchup-entries=5")
@@ -75,8 +76,10 @@ def _change_keys(ask, prefix, lease):
     puts = [{"request_put": {"key": prefix + name, "value": name}} for name in (b"0", b"in a transaction")]
     ask("kv/txn", compare=[{"key": prefix + b"0", "target": "VERSION", "version": 0}], success=puts)
     ask("kv/put", key=prefix + b"large", value=b"larger than a page " * 300)
+    for size_bytes in (2500, 4200, 6500):  # packed into each combination of parts
+        ask("kv/put", key=prefix + b"random %d" % size_bytes, value=incompressible(size_bytes))
     revision = int(ask("kv/deleterange", key=prefix + b"3")["header"]["revision"])
-    ask("kv/compaction", revision=revision - 8)
+    ask("kv/compaction", revision=revision - 11)
 
 
 def _describe(url, file):

@@ -1,4 +1,4 @@
-"""A cluster of the previous release is upgraded one member at a time, while it serves."""
+"""A cluster of the previous releases is upgraded one member at a time, while it serves."""
 
 import sys
 
@@ -9,15 +9,19 @@ from miniraft.pb.rpc_pb2 import HashRequest, HashResponse, MoveLeaderRequest, Mo
 from tests.promises.releases import assert_local_cluster_continues, export, launcher
 from tests.support.member_processes import Processes, Writer, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.values import incompressible
 from tests.support.waiting import retry_until, until
 
 pytestmark = pytest.mark.programs
 
-PREVIOUS_RELEASE = "8ce5d93"
+PREVIOUS_RELEASE = "b5d33a54"
+RELEASE_BEFORE = "8ce5d93"
 TODAY = (sys.executable,)
 # A member that misses 60 writes needs a snapshot.
 FLAGS = ("--snapshot-count=20", "--snapshot-catchup-entries=5")
 INSTALLED = "installed the snapshot from the leader"
+# Today's members keep these plain, compressed, and cut into parts; the earlier ones know only the first.
+PADDINGS = (b"", b"repeated " * 1000, incompressible(6500))
 
 
 @pytest.fixture(scope="module")
@@ -26,6 +30,8 @@ def old(tmp_path_factory):
 
 
 def test_members_are_upgraded_one_at_a_time_under_writes(old, tmp_path):
+    """Each of the two releases sends a snapshot to today's, and receives one."""
+    older = launcher(export(RELEASE_BEFORE, tmp_path / "release"))
     with Processes(tmp_path) as processes:
         members = first, second, third = [processes.new(name) for name in ("n1", "n2", "n3")]
 
@@ -61,12 +67,13 @@ def test_members_are_upgraded_one_at_a_time_under_writes(old, tmp_path):
             wait_for_writes(5)
             writer.members = members
 
-        for member in members:
-            start(member, old)
+        for member, release in ((first, older), (second, older), (third, old)):
+            start(member, release)
         wait_for_leader(members)
-        with Writer(members) as writer:
+        with Writer(members, paddings=PADDINGS) as writer:
             restart(first, TODAY, leader=second)
-            restart(second, old, leader=first)
+            restart(second, older, leader=first)
+            restart(third, old, leader=first)
             restart(second, TODAY, leader=third)
             restart(third, TODAY, leader=first)
             restart(first, TODAY, leader=third)
@@ -77,6 +84,12 @@ def test_members_are_upgraded_one_at_a_time_under_writes(old, tmp_path):
             retry_until(lambda member=member: writer.assert_nothing_lost(member) is None, member.log)
             assert (member.data / "member" / "format").read_text() == FORMAT
             assert "Traceback" not in member.log()
+            assert "damaged" not in member.log()
+
+        first.kill()
+        start(first, old)
+        assert first.process.wait(PATIENCE_SECONDS) != 0
+        assert f"has the layout {FORMAT.strip()!r}" in first.log()
 
 
 def test_a_local_cluster_of_the_previous_release_continues(old, tmp_path):

@@ -20,26 +20,27 @@ from miniraft.pb.rpc_pb2 import (
 )
 from tests.support.member_processes import Processes, Writer, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.values import incompressible
 from tests.support.waiting import retry_until
 
-VALUE = b"x" * 100_000
+VALUE = incompressible(100_000)
 OVERWRITTEN = 40
 
 # Starts a member that kills itself at {step}.
 PROGRAM = """
 import os, pathlib, runpy, signal, time
-from miniraft.datadir.committed_state import CommittedState
+from miniraft.datadir.lmdb_store import LmdbStore
 
 def die():
     time.sleep(0.3)  # writes acknowledged meanwhile are only in the log
     os.kill(os.getpid(), signal.SIGKILL)
 
-def copy_to(state, path, real=CommittedState.copy_to):
+def prepare(store, path, real=LmdbStore.prepare_defragmented):
     if {step!r} == "half a copy":
-        real(state, path)
+        real(store, path)
         os.truncate(path, path.stat().st_size // 2)
         die()
-    real(state, path)
+    real(store, path)
 
 def replace(path, target, real=pathlib.Path.replace):
     if not path.name.endswith(".defragmented.tmp"):
@@ -49,7 +50,7 @@ def replace(path, target, real=pathlib.Path.replace):
     real(path, target)
     die()
 
-CommittedState.copy_to = copy_to
+LmdbStore.prepare_defragmented = prepare
 pathlib.Path.replace = replace
 runpy.run_module("miniraft", run_name="__main__", alter_sys=True)
 """

@@ -25,9 +25,10 @@ from miniraft.storage.keyspace.hashes import RevisionHash
 from miniraft.tasks import Future
 from tests.support.damage import corrupt_revision
 from tests.support.servers import TestCluster, as_asyncio, get, put, single_config, start_server
+from tests.support.values import incompressible
 from tests.support.waiting import eventually, run_with_timeout
 
-BIG = "x" * 20_000
+BIG = incompressible(20_000).decode()
 
 
 async def compact(server):

@@ -19,9 +19,10 @@ from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import as_asyncio, put, single_config
 from tests.support.small_disks import fill, mounted_disk
+from tests.support.values import incompressible
 from tests.support.waiting import eventually, retry_until, run_with_timeout
 
-MEGABYTE = bytes(1_000_000)
+MEGABYTE = incompressible(1_000_000)
 
 
 def write(member, key, value=MEGABYTE):
@@ -152,7 +153,7 @@ def test_a_keyspace_that_outgrows_the_address_space_can_still_be_backed_up(tmp_p
 def test_more_hashes_at_once_than_lmdb_has_readers(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
-        await put(server, "a", "v" * 1_000_000)
+        await put(server, "a", MEGABYTE.decode())
         hashes = [as_asyncio(server.node.hash_store()) for _ in range(400)]
         assert len(set(await asyncio.gather(*hashes))) <= 2  # the cluster version may be set meanwhile
         await put(server, "a", "2")
@@ -195,4 +196,4 @@ def test_without_disk_a_backup_that_is_not_read_is_cut_off(tmp_path, monkeypatch
                 async for _ in blobs:
                     pass
 
-    run(tmp_path, scenario, keys=3000, value=bytes(2000))
+    run(tmp_path, scenario, keys=3000, value=incompressible(2000))

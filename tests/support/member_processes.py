@@ -150,7 +150,9 @@ def wait_for_leader(members):
 class Writer:
     """Keeps putting new keys through the members in turn, and records the acknowledged writes."""
 
-    def __init__(self, members, prefix=b"key"):
+    def __init__(self, members, prefix=b"key", paddings=(b"",)):
+        """The values end with each of `paddings` in turn."""
+        self._paddings = paddings
         self.members = list(members)
         self.prefix = prefix
         self.acknowledged = {}
@@ -171,6 +173,7 @@ class Writer:
             number += 1
             member = self.members[number % len(self.members)]
             key, value = b"%s-%06d" % (self.prefix, number), b"value-%d" % number
+            value += self._paddings[number % len(self._paddings)]
             put = member.channel.unary_unary("/etcdserverpb.KV/Put")
             try:
                 put(PutRequest(key=key, value=value).SerializeToString(), timeout=2)

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from miniraft.migrate.snapshot.restore import Restored, RestoreRequest
 
 _MIN_VERSION = (3, 5)
+_ETCDS_QUOTA_BYTES = 2 << 30  # its default
 _LOCK_INTERVAL_SECONDS = 0.1
 _DATA_DIR = string("data-dir", "required: the data directory of a member that is not running")
 
@@ -197,7 +198,17 @@ def export(call: Invocation) -> None:
         f"Wrote {target} ({size_bytes} bytes). Restore it with "
         f"`etcdutl-py snapshot restore {shlex.quote(str(target))}`, or with etcdutl for an etcd member."
     )
+    _warn_of_etcds_quota(call, size_bytes)
     _warn_of_etcds_log(call, source)
+
+
+def _warn_of_etcds_quota(call: Invocation, size_bytes: int) -> None:
+    """A snapshot is not compressed, so it may exceed a quota that the member was far from."""
+    if size_bytes > _ETCDS_QUOTA_BYTES * 0.8:
+        call.console.error_line(
+            f"etcd's database will be as large as this file, {size_bytes / _ETCDS_QUOTA_BYTES:.0%} of its "
+            f"default quota. Start etcd with --quota-backend-bytes={2 * size_bytes} or more."
+        )
 
 
 def _entries_not_applied(folder: Path, contents: Contents) -> int:

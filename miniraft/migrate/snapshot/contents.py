@@ -21,21 +21,24 @@ from miniraft.datadir.disk import FolderLock
 from miniraft.datadir.layout import is_own_directory, keyspace_file, received_files
 from miniraft.datadir.lmdb_file import (
     CHECKSUM_BYTES,
-    checked_runs,
+    TABLE_COUNT,
+    find_tables,
     lacks_checksums,
     unchecked_runs,
     verify_store,
     with_checksum,
 )
+from miniraft.datadir.packing import PackedValues, plain_runs
 from miniraft.migrate.bolt.pages import LEAF_ELEMENT
 from miniraft.migrate.bolt.reader import Database
 from miniraft.migrate.bolt.writer import Packed, packed, pages_needed
-from miniraft.storage.store import BUCKET_NAMES, Bucket, StoreDamaged
+from miniraft.storage.store import BUCKET_NAMES, StoreDamaged
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+    from miniraft.datadir.lmdb_file import Tables
     from miniraft.migrate.bolt.pages import Run
     from miniraft.progress import OnProgress
 
@@ -244,7 +247,7 @@ class StoreContents(Contents):
         file_bytes = path.stat().st_size
         try:
             self._environment = lmdb.open(
-                str(path), readonly=True, lock=False, subdir=False, max_dbs=len(Bucket), map_size=file_bytes
+                str(path), readonly=True, lock=False, subdir=False, max_dbs=TABLE_COUNT, map_size=file_bytes
             )
         except lmdb.Error as error:
             raise _not_a_store(path, str(error)) from error
@@ -253,7 +256,8 @@ class StoreContents(Contents):
             page_count = self._environment.info()["last_pgno"] + 1
             self._size_bytes: int = page_count * self._environment.stat()["psize"]
             _check_length(path, file_bytes, self._size_bytes)
-            self._databases = {name: self._open(name) for name in sorted(BUCKET_NAMES.values())}
+            self._tables = self._find_tables()
+            self._databases = {name: self._tables.buckets[BUCKETS[name]] for name in sorted(BUCKETS)}
         except BaseException:
             self._environment.close()
             raise
@@ -264,7 +268,10 @@ class StoreContents(Contents):
 
     def page_count(self) -> int:
         """Assumes that all pages are full, since LMDB reports only their number."""
-        total = 0
+        try:
+            total = PackedValues(self._transaction, self._tables).added_bytes
+        except lmdb.Error as error:
+            raise _not_a_store(self.path, str(error)) from error
         for database in self._databases.values():
             stat = self._transaction.stat(database)
             total += (stat["leaf_pages"] + stat["overflow_pages"]) * stat["psize"]
@@ -298,13 +305,13 @@ class StoreContents(Contents):
         self._environment.close()
 
     def _checked(self, bucket: bytes) -> Iterator[tuple[list[bytes], list[bytes], bytes]]:
-        """Yields the pairs of a bucket as `checked_runs` does."""
+        """Yields the pairs of a bucket as `plain_runs` does."""
         database = self._databases.get(bucket)
         if database is None:
             return
         try:
             if not lacks_checksums(self._transaction, self._databases[b"meta"]):
-                yield from checked_runs(self._transaction, database, BUCKETS[bucket], str(self.path))
+                yield from plain_runs(self._transaction, self._tables, BUCKETS[bucket], str(self.path))
                 return
             for keys, values in unchecked_runs(self._transaction, database):
                 stored = [*map(with_checksum, keys, values)]
@@ -312,11 +319,11 @@ class StoreContents(Contents):
         except lmdb.Error as error:
             raise _not_a_store(self.path, str(error)) from error
 
-    def _open(self, name: bytes) -> Any:
+    def _find_tables(self) -> Tables:
         try:
-            return self._environment.open_db(name, txn=self._transaction, create=False)
-        except lmdb.Error as error:
-            raise _not_a_store(self.path, f"it has no readable table {name.decode()} ({error})") from error
+            return find_tables(self._environment, self._transaction, self.path)
+        except StoreDamaged as error:
+            raise _not_a_store(self.path, error.reason) from error
 
 
 def _as_stored(keys: list[bytes], stored: list[bytes], joined: bytes) -> Packed:

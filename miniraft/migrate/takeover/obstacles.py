@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 _REFUSED_SHARE = 0.9  # of the quota
 _ADVISED_SHARE = 0.8  # a member warns from here on
-_GROWTH = 2  # a value just over half a page, or over a whole one, takes twice its size
+_GROWTH = 2  # with its revisions, and in a leaf that is not full, a pair may take twice its entry
 
 
 def check_movable(root: Path, wal: Path) -> None:

@@ -150,6 +150,7 @@ class LocalMember:
             call_key=call_key,
             introduction=self.introduction(receiver_id),
             public_key=self.address_book.public_key(self.peer_urls),
+            reads_packed_values=True,
         )
 
     @contextmanager

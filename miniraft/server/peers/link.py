@@ -281,6 +281,7 @@ class PeerLink:
                 answer = peer_pb2.MessageStreamReply.FromString(reply)
                 await self._recognise(answer.hello, connection, url)
                 self.statistics.server_version = answer.hello.server_version
+                self.statistics.reads_packed_values = answer.hello.reads_packed_values
                 if url in self._listed_urls:
                     contact = Contact(url, connection.remote.host, answer.hello.public_key)
                     self._local.address_book.note(self.peer.id, contact, self._local.peers)

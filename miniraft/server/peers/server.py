@@ -207,6 +207,7 @@ class PeerServer(Application):
         name = describe_member(sender, hello.member_name)
         with self._replacing_earlier(MESSAGES, sender, call):
             statistics.server_version = hello.server_version
+            statistics.reads_packed_values = hello.reads_packed_values
             log.event("debug", "a peer opened its stream", logger="peer", peer=name)
             reply = peer_pb2.MessageStreamReply(hello=local.hello(sender))
             call.send_message(reply.SerializeToString())

@@ -129,6 +129,14 @@ def test_export_warns_about_unapplied_log_entries(data_dir, tmp_path):
     assert "has 2 more entries than its store" in err
 
 
+def test_export_names_the_quota_that_etcd_needs_if_the_default_is_too_small(data_dir, tmp_path, monkeypatch):
+    assert "--quota" not in run("snapshot", "export", data_dir, tmp_path / "first.db")[2]
+    size_bytes = (tmp_path / "first.db").stat().st_size
+    monkeypatch.setattr("miniraft.migrate.etcdutl.commands._ETCDS_QUOTA_BYTES", size_bytes)
+    _, _, err = run("snapshot", "export", data_dir, tmp_path / "second.db")
+    assert f"100% of its default quota. Start etcd with --quota-backend-bytes={2 * size_bytes} " in err
+
+
 def test_status_checks_the_hash(tmp_path):
     snapshot = exported_snapshot(tmp_path)
     data = bytearray(snapshot.read_bytes())

@@ -29,6 +29,7 @@ from tests.migrate.bolt.bolt_file import bolt_file
 from tests.migrate.snapshot.own_store import exported_snapshot, filled_store
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, as_asyncio, get, put
+from tests.support.values import incompressible
 from tests.support.waiting import eventually
 
 
@@ -206,7 +207,7 @@ def test_a_concurrent_restore_is_refused(tmp_path):
 
 
 def test_a_large_snapshot_is_imported_in_many_steps(tmp_path):
-    snapshot = exported_snapshot(tmp_path, keys=600, value=bytes(100_000))
+    snapshot = exported_snapshot(tmp_path, keys=600, value=incompressible(100_000))
     steps = []
     request = RestoreRequest(snapshot=snapshot, data_dir=tmp_path / "data")
     restore_snapshot(request, importing=lambda done, total: steps.append((done, total)))

@@ -27,6 +27,7 @@ from tests.migrate.takeover.etcds import (
 from tests.support.free_ports import free_ports
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.requirements import require
+from tests.support.values import incompressible
 
 CHEAP_PASSWORDS = ("--bcrypt-cost", "4")
 
@@ -278,11 +279,12 @@ def test_a_keyspace_that_would_fill_the_quota_is_refused_with_the_quota_it_needs
     etcd(member).put(b"first")
     stop(member)
     first = shutil.copy(database, tmp_path)
-    call = etcd(member, "3.5", quota)
+    call = etcd(member, "3.5")
+    value = incompressible(4200 if source == "log" else 7600)  # entries count twice, for what they may take
     for number in range(5):
-        puts = [pb.PutRequest(key=b"%d/%d" % (number, one), value=bytes(4200)) for one in range(100)]
+        puts = [pb.PutRequest(key=b"%d/%d" % (number, one), value=value) for one in range(100)]
         call.soon("KV/Txn", pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]))
-    call.put(b"etcd has room")
+    call.put(b"last")
     stop(member)
     if source == "log":
         shutil.copy(first, database)

@@ -9,7 +9,7 @@ import sys
 import time
 
 socket.socketpair = functools.partial(socket.socketpair, socket.AF_UNIX)  # Windows has an emulation
-for name in ("fcntl", "grp", "lmdb", "pty", "pwd", "resource", "termios", "tty", "uvloop"):
+for name in ("fcntl", "grp", "lmdb", "lz4", "pty", "pwd", "resource", "termios", "tty", "uvloop"):
     sys.modules[name] = None
 for module, names in {
     os: "fchmod fdatasync fork getuid geteuid killpg pread pwrite statvfs"

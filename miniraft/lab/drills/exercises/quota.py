@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import secrets
 
 from miniraft.client.errors import NoSpaceError
 from miniraft.lab.drills.drill import TROUBLESHOOTING, Drill
 from miniraft.lab.drills.judge import NotYet, Unsolved
 
 QUOTA_BYTES = 8 << 20
-_VALUE = "x" * (128 << 10)
+_VALUE_BYTES = 128 << 10
 
 
 class Quota(Drill):
@@ -25,9 +26,10 @@ class Quota(Drill):
         self.put_keys()
         self.progress("filling the database")
         client = self.judge.client(self.cp1).idempotent()
+        value = secrets.token_urlsafe(_VALUE_BYTES)[:_VALUE_BYTES]  # random, so that it cannot be compressed
         with contextlib.suppress(NoSpaceError):
             while True:
-                client.put("/reports/latest", _VALUE)
+                client.put("/reports/latest", value)
         self.judge.wait_for(self._expect_alarm)
         self.site.facts["revision"] = client.maintenance.status().revision
 

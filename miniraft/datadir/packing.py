@@ -1,0 +1,219 @@
+"""Packs the large values of the table `key`: compressed with LZ4, and cut into parts that fill LMDB's pages.
+
+LMDB keeps a value of up to half a page in a leaf, and rounds a larger one up to whole pages. So a packed
+value has up to three parts, all under the same key:
+
+| table        | part                                                                     |
+|--------------|--------------------------------------------------------------------------|
+| `key.pages`  | the first bytes, as many as fill whole pages                             |
+| `key.halves` | the next half page; two of these fill a leaf                             |
+| `key`        | the head: a marker, flags, the unpacked size, the last bytes, a checksum |
+
+A value is packed together with its checksum. Unpacking therefore gives the bytes of a plain value, which
+verify all parts, and a store's hash does not depend on what is packed. Values that would gain little stay
+plain, as are all that a release before 0.3.0 wrote: they are protobuf, which never begins with the marker.
+
+Damage is raised as lmdb.CorruptedError, like that which LMDB finds.
+"""
+
+from __future__ import annotations
+
+import struct
+from itertools import chain
+from typing import TYPE_CHECKING, Any, Final
+
+import lmdb
+from google_crc32c import extend
+from google_crc32c import value as crc32c
+from lz4.block import LZ4BlockError, compress, decompress
+
+from miniraft.datadir.lmdb_file import CHECKSUM_BYTES, checked_runs, with_checksum
+from miniraft.storage.store import Bucket
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from miniraft.datadir.lmdb_file import CheckedRun, Tables
+
+MARKER: Final = 0xFF
+_MARKED = bytes([MARKER])  # every value that begins otherwise is less
+_HEADER = struct.Struct("<BBI")  # the marker, flags, and the unpacked size
+_IS_COMPRESSED, _HAS_PAGES, _HAS_HALF = 1, 2, 4
+_LAST_BYTES = slice(_HEADER.size, -CHECKSUM_BYTES)
+_TOTALS = struct.Struct("<Qq")  # `count` and `added_bytes`
+_TOTALS_KEY = b"totals"
+
+# A third of a page. Kubernetes's smaller objects shrink by only a fifth, and the plain path is much faster.
+SMALLEST_BYTES: Final = 1330
+_COMPRESSION_GAIN = 8  # compression must save this part of a value: an eighth
+_ROUNDING_LOSS = 32  # and rounding to pages may waste this part
+_LONG_KEY_BYTES = 512
+_RUN_BYTES = 256 << 10
+_PAGE_HEADER_BYTES, _NODE_BYTES = 16, 10  # LMDB's overhead for a page, and for a pair in a leaf
+
+
+class PackedValues:
+    """Reads the packed values that a transaction sees. Raises lmdb.Error."""
+
+    def __init__(self, transaction: Any, tables: Tables) -> None:
+        self.count = 0
+        self.added_bytes = 0  # by how much the table `key` would grow if all values were plain
+        self._transaction = transaction
+        self._get = transaction.get
+        if tables.packing:
+            self._halves, self._pages, self._totals = tables.packing
+            totals = transaction.get(_TOTALS_KEY, b"", self._totals)
+            if totals or transaction.stat(self._totals)["entries"]:
+                if len(totals) != _TOTALS.size + CHECKSUM_BYTES or extend(crc32c(_TOTALS_KEY), totals):
+                    raise lmdb.CorruptedError("the checksum of the table key.totals is wrong")
+                self.count, self.added_bytes = _TOTALS.unpack_from(totals)
+
+    def unpack(self, key: bytes, head: bytes) -> bytes:
+        """Returns the verified value, with its checksum, for a verified one that begins with the marker."""
+        if len(head) == CHECKSUM_BYTES:  # an empty value: the marker is a byte of its checksum
+            return head
+        _, flags, size_bytes = _HEADER.unpack_from(head)
+        stored = head[_LAST_BYTES]
+        if flags & _HAS_HALF:
+            stored = self._get(key, b"", self._halves) + stored
+        if flags & _HAS_PAGES:
+            stored = self._get(key, b"", self._pages) + stored
+        if flags & _IS_COMPRESSED:
+            try:
+                stored = decompress(stored, size_bytes)  # never more than that
+            except LZ4BlockError:
+                raise _wrong_checksum(key) from None
+        if len(stored) != size_bytes or extend(crc32c(key), stored):
+            raise _wrong_checksum(key)
+        return stored
+
+    def unpacked(self, runs: Iterator[CheckedRun]) -> Iterator[CheckedRun]:
+        """Returns the runs of the table `key` as if all values were plain; their size stays limited."""
+        return chain.from_iterable(map(self._unpack_run, runs)) if self.count else runs
+
+    def _unpack_run(self, run: CheckedRun) -> Iterator[CheckedRun]:
+        keys, stored, _ = run
+        positions = [position for position, value in enumerate(stored) if value[0] == MARKER]
+        if not positions:
+            yield run
+            return
+        first = run_bytes = 0
+        for position in positions:
+            if run_bytes >= _RUN_BYTES:
+                yield _as_run(keys[first:position], stored[first:position])
+                stored[first:position] = [b""] * (position - first)  # frees them
+                first, run_bytes = position, 0
+            value = stored[position] = self.unpack(keys[position], stored[position])
+            run_bytes += len(value)
+        yield _as_run(keys[first:], stored[first:])
+
+
+class Packer(PackedValues):
+    """Packs and removes values in a write transaction, which must end with `finish`. Raises lmdb.Error."""
+
+    def __init__(self, transaction: Any, tables: Tables) -> None:
+        super().__init__(transaction, tables)
+        self._page_bytes: int = transaction.stat(self._pages)["psize"]
+        self._written = self.count, self.added_bytes
+
+    def pack(self, key: bytes, value: bytes) -> bytes:
+        """Returns what the table `key` is to hold for a value, and writes the other parts."""
+        data = stored = with_checksum(key, value)
+        may_be_plain = not value or value[0] != MARKER
+        if len(value) < SMALLEST_BYTES and may_be_plain:
+            return stored
+        flags = 0
+        if not _has_long_key(value):
+            compressed = compress(stored, store_size=False)
+            if len(compressed) <= len(stored) - len(stored) // _COMPRESSION_GAIN:
+                data, flags, may_be_plain = compressed, _IS_COMPRESSED, False
+        half_bytes = (self._page_bytes - _PAGE_HEADER_BYTES) // 2 - _NODE_BYTES - len(key)
+        pages_end, half_end = self._cuts(len(data), half_bytes)
+        if may_be_plain and (len(data) <= half_bytes or pages_end == len(data)):
+            return stored
+        if pages_end:
+            flags |= _HAS_PAGES
+            self._add(self._pages, key, memoryview(data)[:pages_end])
+        if half_end > pages_end:
+            flags |= _HAS_HALF
+            self._add(self._halves, key, data[pages_end:half_end])
+        head = with_checksum(key, _HEADER.pack(MARKER, flags, len(stored)) + data[half_end:])
+        self.count += 1
+        self.added_bytes += len(stored) - len(head)
+        return head
+
+    def _cuts(self, size_bytes: int, half_bytes: int) -> tuple[int, int]:
+        """Returns where the whole pages end in data of this size, and where the half page ends."""
+        last_bytes = half_bytes - _HEADER.size - CHECKSUM_BYTES  # the most that a head holds
+        if size_bytes <= last_bytes:
+            return 0, 0
+        pages, used_bytes = divmod(size_bytes + _PAGE_HEADER_BYTES, self._page_bytes)
+        wasted_bytes = -used_bytes % self._page_bytes
+        # A half page and a head of more than a third would take a whole page too.
+        if wasted_bytes <= max(size_bytes // _ROUNDING_LOSS, self._page_bytes // 6):
+            return size_bytes, size_bytes
+        pages_end = size_bytes - used_bytes if pages else 0
+        if size_bytes - pages_end <= last_bytes:
+            return pages_end, pages_end
+        return pages_end, min(size_bytes, pages_end + half_bytes)
+
+    def _add(self, table: Any, key: bytes, part: bytes | memoryview) -> None:
+        put = self._transaction.put
+        if not put(key, part, append=True, db=table):  # appending fills the leaves completely
+            put(key, part, db=table)
+
+    def remove(self, key: bytes, stored: bytes) -> None:
+        """Removes the other parts of what the table `key` holds, if that is a head."""
+        if len(stored) <= CHECKSUM_BYTES or stored[0] != MARKER:
+            return
+        if extend(crc32c(key), stored):
+            raise _wrong_checksum(key)
+        _, flags, size_bytes = _HEADER.unpack_from(stored)
+        if flags & _HAS_HALF:
+            self._transaction.delete(key, b"", self._halves)
+        if flags & _HAS_PAGES:
+            self._transaction.delete(key, b"", self._pages)
+        self.count -= 1
+        self.added_bytes -= size_bytes - len(stored)
+
+    def finish(self) -> None:
+        """Records the totals, so that the size of a snapshot is known without reading the store."""
+        totals = self.count, self.added_bytes
+        if totals != self._written:
+            self._transaction.put(
+                _TOTALS_KEY, with_checksum(_TOTALS_KEY, _TOTALS.pack(*totals)), db=self._totals
+            )
+
+
+def plain_runs(transaction: Any, tables: Tables, bucket: Bucket, name: str) -> Iterator[CheckedRun]:
+    """Like `checked_runs` for a whole table, with all values unpacked."""
+    runs = checked_runs(transaction, tables.buckets[bucket], bucket, name)
+    return PackedValues(transaction, tables).unpacked(runs) if bucket is Bucket.KEY else runs
+
+
+def storing(packer: Packer | None, values: Sequence[bytes]) -> Callable[[bytes, bytes], bytes]:
+    """Returns the function that gives the stored form of these values, from key and value."""
+    if packer is None or (
+        max(map(len, values), default=0) < SMALLEST_BYTES and max(values, default=b"") < _MARKED
+    ):
+        return with_checksum
+    return packer.pack
+
+
+def _has_long_key(pair: bytes) -> bool:
+    """Such a pair is not compressed: the index keeps all keys in memory, and only the quota limits that."""
+    # A KeyValue begins with a tag and the length of the key, seven bits in each byte.
+    return (
+        len(pair) > _LONG_KEY_BYTES
+        and pair[0] == 0x0A
+        and pair[1] >= 0x80
+        and pair[2] >= _LONG_KEY_BYTES >> 7
+    )
+
+
+def _as_run(keys: list[bytes], stored: list[bytes]) -> CheckedRun:
+    return keys, stored, b"".join(chain.from_iterable(zip(keys, stored, strict=True)))
+
+
+def _wrong_checksum(key: bytes) -> lmdb.Error:
+    return lmdb.CorruptedError(f"the checksum of {key.hex()} in the table key is wrong")
