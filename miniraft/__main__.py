@@ -168,6 +168,7 @@ def _start(loaded: Loaded, words: list[str]) -> int:
 
     from miniraft.server.server import run_server
 
+    gc.freeze()  # or the collection before the first request would go through every imported object
     return int(uvloop.run(run_server(config)) or 0)
 
 

@@ -24,7 +24,7 @@ from miniraft.member import remedies
 from miniraft.member.identity import bootstrap_member_id, cluster_id, format_id
 from miniraft.member.introduction import Introduction
 from miniraft.member.membership import Cluster, MemberInfo, config_of, write_member
-from miniraft.member.position import load_position, store_config, store_position
+from miniraft.member.position import FIRST_TERM, load_position, store_config, store_position
 from miniraft.member.recognition import objection
 from miniraft.member.restore import check_fit
 from miniraft.pb.log_pb2 import ConfigChange
@@ -42,7 +42,6 @@ if TYPE_CHECKING:
 
 
 FIRST_INDEX = 1
-FIRST_TERM = 1
 # Where the log of a restored member begins: the same for all, and after that of a member started empty
 # beside them, which therefore receives their data.
 RESTORED_INDEX = 2

@@ -69,26 +69,30 @@ class Housekeeping:
         self._propose(RequestKind.COMPACT, CompactionRequest(revision=target).SerializeToString())
         return CompactionDue(target, keyspace.revision)
 
-    def tick(self, raft: Raft, cluster: Cluster, revision: int, now_ms: int) -> None:
-        """Makes the other proposals. Each is retried once per request timeout."""
+    def tick(self, raft: Raft, cluster: Cluster, revision: int, now_ms: int) -> bool:
+        """Makes the other proposals, each again after a request timeout. Returns whether it made any."""
         if not raft.leader:
-            return
+            return False
+        due: list[tuple[int, bytes]] = []
         retry_at_ms = now_ms + self._config.request_timeout_ms
         leads = raft.leader == raft.member_id
         if leads and cluster.version != self.common_version and now_ms >= self._version_at_ms:
             self._version_at_ms = retry_at_ms
             message = SetClusterVersion(version=self.common_version)
-            self._propose(RequestKind.SET_CLUSTER_VERSION, message.SerializeToString())
+            due.append((RequestKind.SET_CLUSTER_VERSION, message.SerializeToString()))
         own = cluster.member(raft.member_id)
         if own != self._own:
             self._own, self._own_since, self._publish_at_ms = own, (now_ms, revision), 0
         if now_ms >= self._publish_at_ms and self._needs_publishing(raft, revision, now_ms):
             self._publish_at_ms = retry_at_ms
-            self._propose(RequestKind.PUBLISH_MEMBER, self._publish_request(raft.applied))
+            due.append((RequestKind.PUBLISH_MEMBER, self._publish_request(raft.applied)))
         if self._pending_alarms and now_ms >= self._alarms_at_ms:
             self._alarms_at_ms = retry_at_ms
-            for alarm in sorted(self._pending_alarms):
-                self._propose(RequestKind.ALARM, alarm_request(raft.member_id, alarm))
+            alarms = sorted(self._pending_alarms)
+            due += [(RequestKind.ALARM, alarm_request(raft.member_id, alarm)) for alarm in alarms]
+        for kind, request in due:
+            self._propose(kind, request)
+        return bool(due)
 
     def _needs_publishing(self, raft: Raft, revision: int, now_ms: int) -> bool:
         config, own = self._config, self._own

@@ -17,7 +17,7 @@ from miniraft.member.effects import CompactionFinished, Effects, Persist, merge
 from miniraft.member.figures import MemberFigures
 from miniraft.member.housekeeping import Housekeeping
 from miniraft.member.membership import RemovalGracePeriod
-from miniraft.member.position import load_position
+from miniraft.member.position import FIRST_TERM, load_position
 from miniraft.member.recognition import Recognition
 from miniraft.member.requests import Requests
 from miniraft.raft.state import InvariantViolation, OtherHistory, SnapshotMetadata
@@ -25,7 +25,7 @@ from miniraft.storage.store import StoreDamaged
 from miniraft.storage.watch.hub import WatchHub
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Container, Iterator, Sequence
 
     from miniraft.member.alarms import Alarms
     from miniraft.member.config import MemberConfig
@@ -170,6 +170,18 @@ class Member:
         if not self._ticks_until_campaign and not self.raft.leader:
             self.raft.campaign()
 
+    def advance_start(self, now_ms: int) -> bool:
+        """Takes the steps to readiness that would wait for the next tick; returns whether to drain."""
+        if self._stopped or not self.is_caught_up:
+            return False
+        self.recognition.establish_if_all_heard()
+        return self.housekeeping.tick(self.raft, self.cluster, self.keyspace.revision, now_ms)
+
+    def campaign_if_new(self, connected: Container[int]) -> None:
+        """Starts the first election at once, if neither this member nor these peers know of one."""
+        if not self._stopped and self.raft.term == FIRST_TERM and not self.recognition.has_met_leader:
+            self.raft.campaign_first(connected)
+
     def receive(self, messages: Sequence[Message]) -> None:
         """Handles messages from peers."""
         if self._stopped:
@@ -235,6 +247,11 @@ class Member:
         if not self._stopped:
             self.requests.messages_lost(member_id)
             self.raft.report_unreachable(member_id)
+
+    def report_connected(self, member_id: int) -> None:
+        """Reports that messages reach this peer from now on."""
+        if not self._stopped:
+            self.raft.report_connected(member_id)
 
     def report_disconnected(self, member_id: int) -> None:
         """Reports that this peer closed its connection, most likely because its process has exited."""

@@ -16,6 +16,8 @@ from miniraft.storage.store import BUCKET_NAMES, Bucket
 if TYPE_CHECKING:
     from miniraft.storage.store import Store
 
+FIRST_TERM = 1  # of a new or restored cluster, until its first election
+
 # Keys in Bucket.META
 APPLIED_INDEX_KEY = b"consistent_index"
 TERM_KEY = b"term"

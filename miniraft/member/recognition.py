@@ -102,6 +102,7 @@ class Recognition:
         self.store_identity: Callable[[DirectoryIdentity], bool] = lambda _directory: True
         self.is_turned_away = False  # whether a verdict has stopped the member
         self.is_removed = False  # whether that verdict was that the cluster has removed the member
+        self.has_met_leader = False  # whether a listed peer has said that it has or is one
         self._cluster_id, self._member_id = ids
         self._name = name
         self._cluster = cluster
@@ -157,6 +158,7 @@ class Recognition:
         action = action_for(verdict.difference if verdict else None, facts)
         if is_listed:
             self._heard.add(listed_id)
+            self.has_met_leader |= peer.has_leader
             self._gone.pop(listed_id, None)
         reason = ""
         if action is Action.CATCH_UP:
@@ -235,9 +237,19 @@ class Recognition:
                 + remedies.replace_member(own.id, self._name, own.peer_urls, has_leader=True)
             )
         if not self.directory.is_established and now_ms >= self._first_tick_ms + self._wait_ms():
-            self.directory = self.directory._replace(is_established=True)
-            self.store_identity(self.directory)  # if the disk is full, the next start decides again
+            self._establish()
         return ""
+
+    def establish_if_all_heard(self) -> None:
+        """Does not wait for the next tick if the cluster has recorded the directory, and no peer is left."""
+        own = self._cluster.member(self._member_id)
+        is_recorded = own is not None and 0 != own.directory_id == self.directory.id
+        if is_recorded and not (self.directory.is_established or self.is_turned_away or self._wait_ms()):
+            self._establish()
+
+    def _establish(self) -> None:
+        self.directory = self.directory._replace(is_established=True)
+        self.store_identity(self.directory)  # if the disk is full, the next start decides again
 
     def _wait_ms(self) -> int:
         if self.may_be_expected:

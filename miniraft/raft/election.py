@@ -31,6 +31,8 @@ from miniraft.raft.quorum import is_quorum, majority, tally
 from miniraft.raft.state import NO_MEMBER, InvariantViolation, Role
 
 if TYPE_CHECKING:
+    from collections.abc import Container
+
     from miniraft.raft.message import TimeoutNow
     from miniraft.raft.raft import Raft
 
@@ -129,13 +131,26 @@ def may_campaign(raft: Raft) -> bool:
     )
 
 
-def campaign(raft: Raft, transfer: bool = False) -> None:
+def campaign_first(raft: Raft, connected: Container[int]) -> None:
+    """Starts a new cluster's first election without a timeout, if this member is the one to do so.
+
+    That is the lowest id among a connected majority, so that members that start together do not split the
+    votes. If it fails, the timeouts take over.
+    """
+    voters = raft.config.voters
+    present = [voter for voter in voters if voter == raft.member_id or voter in connected]
+    is_due = len(present) >= max(2, majority(len(voters))) and min(present) == raft.member_id
+    if is_due and raft.role == Role.FOLLOWER and raft.leader == NO_MEMBER:
+        campaign(raft, first=True)
+
+
+def campaign(raft: Raft, transfer: bool = False, *, first: bool = False) -> None:
     """Starts an election. A member that may not campaign only forgets its silent leader."""
     if not may_campaign(raft):
         set_leader(raft, NO_MEMBER)
         raft.election_elapsed = max(raft.election_elapsed, raft.election_timeout)  # retry on every tick
         return
-    raft.campaign_is_transfer = transfer
+    raft.campaign_is_transfer, raft.campaign_is_first = transfer, first
     # A member that recovers learns from the pre-votes which terms it may have led already.
     if raft.recovery is not None or (raft.settings.pre_vote and not transfer):
         _start(raft, Role.PRE_CANDIDATE, raft.term + 1)
@@ -161,6 +176,8 @@ def _become_candidate(raft: Raft) -> None:
 def _start(raft: Raft, role: str, term: int) -> None:
     pre_vote = role == Role.PRE_CANDIDATE
     reason = "transfer" if raft.campaign_is_transfer else "disconnected" if raft.leader_gone else "timeout"
+    if raft.campaign_is_first:
+        reason = "first"
     raft.observations.append(ElectionStarted(term, pre_vote, raft.ticks - raft.leader_heard_at, reason))
     raft.role = role
     raft.campaign_term = term

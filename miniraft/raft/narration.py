@@ -117,6 +117,8 @@ class Narrator:
             self._logged_silence_ms = silence_ms
         if seen.reason == "disconnected" and is_first:
             message = "the leader's connection closed: requesting pre-votes"
+        elif seen.reason == "first":
+            message = "a majority of the new cluster is connected: requesting pre-votes"
         elif silence_ms == 0:
             message = f"starting an election for term {seen.term}"
         else:

@@ -120,11 +120,15 @@ class Progress:
         self._match_at_heartbeat = self.match
         self._repeat_probe = True
 
+    def connected(self) -> None:
+        """Records a new connection: a probe that was sent before may be lost."""
+        self._repeat_probe = True
+
     # Replies ------------------------------------------------------------------------------
     def heartbeat_acked(self) -> bool:
         """Records that the follower is reachable; returns whether to repeat a probe that may be lost.
 
-        A probe is repeated at most once per heartbeat interval.
+        A probe is repeated at most once per heartbeat interval or new connection.
         """
         self.recently_active = True
         if self.state is not ProgressState.PROBE or not self._repeat_probe:

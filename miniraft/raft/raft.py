@@ -42,7 +42,7 @@ from miniraft.raft.state import NO_MEMBER, InvariantViolation, Role
 
 if TYPE_CHECKING:
     import random
-    from collections.abc import Callable, Collection, Sequence
+    from collections.abc import Callable, Collection, Container, Sequence
 
     from miniraft.raft.log import RestoredState
     from miniraft.raft.message import Message
@@ -157,6 +157,7 @@ class Raft:
         # Candidacy
         self.campaign_term = 0  # the term for which votes are requested
         self.campaign_is_transfer = False
+        self.campaign_is_first = False  # of a new cluster, and not after a timeout
         self.votes: dict[int, bool] = {}  # the first reply of each voter: granted or not
         self.recovering_voters: set[int] = set()  # those of them whose vote counts only if all agree
 
@@ -305,6 +306,13 @@ class Raft:
         elif member_id == self.leader:
             read_index.fail_forwarded(self)
 
+    def report_connected(self, member_id: int) -> None:
+        """Reports that messages reach this member from now on. A leader does not wait for its next tick."""
+        if member_id in self.followers:
+            self.idle = False
+            self.followers[member_id].connected()
+            self.heartbeat_due = True
+
     def report_disconnected(self, member_id: int) -> None:
         """Reports that this member closed its connection, most likely because its process ended.
 
@@ -333,6 +341,11 @@ class Raft:
         self.idle = False
         if self.role != Role.LEADER:
             election.campaign(self)
+
+    def campaign_first(self, connected: Container[int]) -> None:
+        """Like `campaign`, on one of the `connected` members of a cluster that has never had an election."""
+        self.idle = False
+        election.campaign_first(self, connected)
 
     def restart_election_timer(self) -> None:
         """Restarts the election timer with a new random timeout (section 5.2)."""

@@ -54,6 +54,7 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 
 _TICKS_BETWEEN_VERSIONS = 10
+_WAIT_FOR_PEERS_SECONDS = 5.0  # a peer that connects later does not shorten the first election timeout
 _WORKER_THREADS = 2  # for hashing passwords
 
 
@@ -127,6 +128,8 @@ class Node(Host, PeerEvents):
         self._compactor = CompactionPacer(self._loop, member, config, self.wake)
         self._ticks = 0
         self._ticker: Ticker | None = None
+        self._shorten_until = time.monotonic() + _WAIT_FOR_PEERS_SECONDS
+        self._drained: asyncio.Future[None] | None = None  # set while `next_events` waits
 
     # Life cycle ----------------------------------------------------------------------------
     def start(self, transport: PeerTransport) -> None:
@@ -181,6 +184,12 @@ class Node(Host, PeerEvents):
         self._snapshots.cancel()
         self.member.stop()
         _reply(self.member.drain().replies)
+
+    async def next_events(self, timeout_seconds: float) -> None:
+        """Waits until the member has handled more events, or has stopped. For one caller at a time."""
+        drained = self._drained = self._loop.create_future()
+        either: list[asyncio.Future[Any]] = [drained, self.stopped]
+        await asyncio.wait(either, timeout=timeout_seconds, return_when=asyncio.FIRST_COMPLETED)
 
     @property
     def damage(self) -> StoreDamaged | None:
@@ -255,6 +264,22 @@ class Node(Host, PeerEvents):
             self._flush_scheduled = True
             self._loop.call_soon(self._flush)
 
+    def on_connected(self, member_id: int) -> None:
+        member = self.member
+        member.report_connected(member_id)
+        if self._config.initial_election_tick_advance and member_id in member.raft.config.voters:
+            self._hasten_election()
+        self.wake()
+
+    def _hasten_election(self) -> None:
+        """Skips most of the first timeout after a start, as etcd does, and all of it in a new cluster."""
+        member, now = self.member, time.monotonic()
+        if now < self._shorten_until:
+            self._shorten_until = now
+            member.raft.shorten_first_timeout()
+        voters = member.raft.config.voters
+        member.campaign_if_new([voter for voter in voters if self.connected_since_ms(voter) is not None])
+
     def on_unreachable(self, member_id: int) -> None:
         self.member.report_unreachable(member_id)
         self.wake()
@@ -296,6 +321,9 @@ class Node(Host, PeerEvents):
 
     def _drain_and_carry_out(self) -> None:
         effects = self.member.drain()
+        if self._drained is not None:
+            self._drained.set_result(None)
+            self._drained = None
         if effects.install_snapshot is not None and not self._failed:
             self._snapshots.install(effects.install_snapshot)  # may fail
         if self._failed:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
@@ -23,12 +22,10 @@ if TYPE_CHECKING:
 
 
 MOVED = "the member list has another peer address for this member, at which the others look for it"
-_POLL_SECONDS = 0.01
 _FIRST_LOG_SECONDS, _MAX_LOG_PAUSE_SECONDS = 5.0, 600.0  # the same line is repeated less and less often
 _PATIENCE_SECONDS = 30.0  # until the console shows what to do about a lost majority, which is drastic
 # A member alone with a new directory waits this long for the call of a cluster that misses it.
 _ALONE_SECONDS = 2 * MAX_PAUSE_WHILE_DOWN_SECONDS
-_WAIT_FOR_PEERS_SECONDS = 5.0
 _PROMOTION_SECONDS = 10.0  # one that was added by hand may stay a learner
 
 
@@ -58,23 +55,27 @@ async def wait_until_ready(node: Node, config: ServerConfig, *, has_known_addres
     is_expected = has_known_address and node.member.recognition.may_be_expected
     ready_at = began + _ALONE_SECONDS * is_expected
     while not node.stopped.done():
-        if is_ready(node, config) and time.monotonic() >= ready_at:
+        if node.member.advance_start(node.now_ms()):
+            node.wake()
+        now = time.monotonic()
+        if is_ready(node, config) and now >= ready_at:
             return True
-        if (now := time.monotonic()) >= check_at:
+        if now >= check_at:
             check_at = now + _FIRST_LOG_SECONDS
             line = await _describe_wait(node, config, is_long=now - began >= _PATIENCE_SECONDS)
             if line != logged or now >= repeat_at:
                 logged, repeat_at = line, now + min(3 * (now - began), _MAX_LOG_PAUSE_SECONDS)
                 log.event(line.level, line.message, brief=line.brief, **line.fields)
-        await asyncio.sleep(_POLL_SECONDS)
+        else:
+            await node.next_events((ready_at if now < ready_at else check_at) - now)
     return False
 
 
 async def wait_for_promotion(node: Node) -> bool:
     """Lets the clients of a learner wait a while, instead of refusing them. Returns False if it stops."""
     until = time.monotonic() + _PROMOTION_SECONDS
-    while node.member.is_learner and time.monotonic() < until and not node.stopped.done():  # noqa: ASYNC110
-        await asyncio.sleep(_POLL_SECONDS)
+    while node.member.is_learner and time.monotonic() < until and not node.stopped.done():
+        await node.next_events(until - time.monotonic())
     return not node.stopped.done()
 
 
@@ -152,16 +153,3 @@ async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> 
     return log.LogEvent(
         "warn", message, {"connected": connected, "missing": missing, "leader": leader, **advice}, brief
     )
-
-
-async def shorten_first_election(node: Node) -> None:
-    """Skips most of the first election timeout after a start, once another member is connected.
-
-    This is what etcd does; before that, no other member could vote.
-    """
-    until = time.monotonic() + _WAIT_FOR_PEERS_SECONDS
-    while time.monotonic() < until and not node.member.raft.leader and not node.stopped.done():
-        if any(node.connected_since_ms(voter) is not None for voter in node.member.raft.config.voters):
-            node.member.raft.shorten_first_timeout()
-            return
-        await asyncio.sleep(_POLL_SECONDS)

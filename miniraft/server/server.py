@@ -54,7 +54,6 @@ from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.process import notify_systemd, process_metrics
 from miniraft.server.readiness import (
     find_own_move,
-    shorten_first_election,
     wait_for_promotion,
     wait_until_ready,
     warn_of_move,
@@ -218,8 +217,6 @@ class RunningServer:
             self._run_in_background(
                 run(check_periodically(node.service, period_ms, CompactionCheck(node.service).check))
             )
-        if config.initial_election_tick_advance:
-            self._run_in_background(shorten_first_election(node))
         await clients.start_monitoring(node.service, metrics)
         await clients.start(node.service, metrics, node.delays.request_blocked)
 

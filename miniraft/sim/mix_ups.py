@@ -15,8 +15,9 @@ from __future__ import annotations
 from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.member.bootstrap import FIRST_INDEX, FIRST_TERM, FirstState
+from miniraft.member.bootstrap import FIRST_INDEX, FirstState
 from miniraft.member.membership import Cluster, MemberInfo, config_of
+from miniraft.member.position import FIRST_TERM
 from miniraft.raft.quorum import majority
 from miniraft.raft.state import SnapshotMetadata
 from miniraft.sim.server import SimServer

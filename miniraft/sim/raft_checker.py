@@ -26,7 +26,8 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from miniraft.member.bootstrap import FIRST_INDEX, FIRST_TERM
+from miniraft.member.bootstrap import FIRST_INDEX
+from miniraft.member.position import FIRST_TERM
 from miniraft.raft.entry import EntryKind
 from miniraft.raft.observation import LeaderElected
 from miniraft.raft.state import NO_MEMBER, HardState

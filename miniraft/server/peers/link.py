@@ -326,6 +326,7 @@ class PeerLink:
         found = {} if route.is_by_name else {"found_at": route.connection.remote.host}
         self._log("info", "connected to peer", route.url, **found)
         self.flush()
+        self._events.on_connected(self.peer.id)
         measuring = asyncio.get_running_loop().create_task(self._measure(stream))
         try:
             await stream.read_into(self._on_reply)

@@ -50,6 +50,9 @@ class PeerEvents:
     def on_messages(self, messages: Sequence[Message]) -> None:
         """Called with messages from a member of this cluster, in the order in which they were sent."""
 
+    def on_connected(self, member_id: int) -> None:
+        """Called when the stream to a peer is open: both have accepted the other's introduction."""
+
     def on_unreachable(self, member_id: int) -> None:
         """Called when messages to a peer were lost: their buffer is full, or the stream broke."""
 

@@ -75,6 +75,7 @@ export function ballotsOf(moment, since) {
 function cause({ why, silenceMs }) {
   if (why === "disconnected") return "the leader's connection closed";
   if (why === "transfer") return "the leader asked it to take over";
+  if (why === "first") return "the cluster is new";
   if (why !== "timeout") return "";
   return `its timer ran out${silenceMs ? ` after ${seconds(silenceMs)} without a leader` : ""}`;
 }

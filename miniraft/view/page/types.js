@@ -60,7 +60,7 @@
  * @property {number | null} [pid]
  * @property {Report | null} [report]
  * @property {boolean} [heard] by another member, though the source cannot reach it
- * @property {string} [why] it last stood: "timeout", "disconnected" or "transfer"
+ * @property {string} [why] it last stood: "timeout", "disconnected", "transfer" or "first"
  * @property {number} [silenceMs] before it last stood
  * @property {Round} [cast]
  * @property {Round} [received]
