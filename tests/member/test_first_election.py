@@ -1,10 +1,11 @@
 """A new cluster elects its leader and gets ready by events alone: no test here needs a tick for that."""
 
 from itertools import combinations
+from random import Random
 
 import pytest
 
-from miniraft.member.identity import DirectoryIdentity
+from miniraft.member.identity import new_identity
 from miniraft.raft.observation import ElectionStarted
 from tests.member.harness import MemoryCluster
 
@@ -27,7 +28,10 @@ def elections(node):
 
 
 def advance(cluster):
-    while any([node.member.advance_start(0) for node in cluster.nodes]):  # noqa: C419 (each must be called)
+    """One round to publish, one to act on that."""
+    for _ in range(2):
+        for node in cluster.nodes:
+            node.member.advance_start(0)
         cluster.pump()
 
 
@@ -57,9 +61,7 @@ def test_if_that_election_fails_the_timeouts_take_over():
 
 
 def test_a_member_that_has_seen_an_election_waits_for_its_timeout():
-    cluster = MemoryCluster(
-        3,
-    )
+    cluster = MemoryCluster(3)
     lowest, leader, _ = by_id(cluster)
     cluster.elect(leader)
     lowest.member.raft.leader = 0  # as after a restart
@@ -90,7 +92,7 @@ def test_the_leader_does_not_keep_a_member_that_connects_waiting():
 
 
 def test_members_publish_themselves_once_each_and_only_when_caught_up():
-    cluster = MemoryCluster(3, directory=DirectoryIdentity(7, is_established=False))
+    cluster = MemoryCluster(3, directory=new_identity(Random(1)))
     assert not cluster.nodes[0].member.advance_start(0)
     connect(cluster, cluster.nodes)
     advance(cluster)
@@ -104,7 +106,7 @@ def test_members_publish_themselves_once_each_and_only_when_caught_up():
 
 
 def test_a_directory_is_established_early_only_if_it_is_recorded_and_every_peer_has_been_heard():
-    cluster = MemoryCluster(3, directory=DirectoryIdentity(7, is_established=False))
+    cluster = MemoryCluster(3, directory=new_identity(Random(1)))
     first, second, third = (node.member for node in cluster.nodes)
 
     def meet(member, peer):

@@ -85,6 +85,9 @@ class End:
         self.batches.append(messages)
         self.messages.extend(messages)
 
+    def on_connected(self, member_id):
+        pass
+
     def on_unreachable(self, member_id):
         self.unreachable.append(member_id)
 
