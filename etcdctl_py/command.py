@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from etcdctl_py.failure import CommandError, bad_arguments
 from etcdctl_py.flags import HELP, Flag, FlagError, FlagSet
+from miniraft.program import most_similar
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Mapping
@@ -148,7 +149,7 @@ class Context(NamedTuple):
         is_alone = any(word.partition("=")[0] == written for word in words)  # not the -r of -rev
         if is_client and is_alone and (former := former_flag(unknown)):
             return [*advice, f"{written} {former}"]
-        similar = _most_similar(unknown, [flag.long for flag in (*self.flags, HELP)])
+        similar = most_similar(unknown, [flag.long for flag in (*self.flags, HELP)], cutoff=0.6)
         return advice or ([f"Did you mean --{similar}?"] if similar else [])
 
 
@@ -178,16 +179,10 @@ def unknown_command(context: Context, name: str) -> CommandError:
     notes = [f"Run '{context.path} --help' for usage.", *former]
     if isinstance(group, Group) and not former:
         similar = [other for other in group.list_commands() if other.startswith(name)]
-        similar = similar or [found for found in [_most_similar(name, group.list_commands())] if found]
+        if not similar and (found := most_similar(name, group.list_commands(), cutoff=0.6)):
+            similar = [found]
         notes += [f"Did you mean {' or '.join(similar)}?"] if similar else []
     return CommandError(f'unknown command "{name}" for "{context.path}"', notes=tuple(notes))
-
-
-def _most_similar(word: str, words: list[str]) -> str:
-    """Returns the most similar of the words, or "" if none is similar."""
-    from difflib import get_close_matches
-
-    return next(iter(get_close_matches(word, words, n=1)), "")
 
 
 # One run -----------------------------------------------------------------------------------

@@ -10,7 +10,7 @@ import os
 import sys
 from typing import TYPE_CHECKING
 
-from miniraft.program import report_output_error
+from miniraft.program import most_similar, report_output_error
 from miniraft.system import exit_on_windows
 
 if TYPE_CHECKING:
@@ -85,12 +85,10 @@ def _run(words: list[str]) -> int:
 
 
 def _near_miss(word: str) -> str:
-    from difflib import get_close_matches
-
     meant = {name: f"{start} {name}" for start, names in _COMMANDS.items() for name in names.split()}
     meant |= _ALIASES
-    close = get_close_matches(word.lower(), meant, n=1, cutoff=0.75)
-    return f"did you mean '{meant[close[0]]}'?" if close else "miniraft --help lists the commands and flags"
+    close = most_similar(word.lower(), meant)
+    return f"did you mean '{meant[close]}'?" if close else "miniraft --help lists the commands and flags"
 
 
 def _run_member(words: list[str]) -> int:

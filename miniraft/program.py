@@ -7,7 +7,7 @@ import sys
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
     import click
 
@@ -43,6 +43,13 @@ def report_output_error(name: str, error: OSError) -> int:
         file = f"{error.filename}: " if error.filename else ""
         sys.stderr.write(f"{name}: {file}{error.strerror or error}\n")
     return 1
+
+
+def most_similar(word: str, known: Iterable[str], *, cutoff: float = 0.75) -> str:
+    """Returns the known word that was most likely meant, or "" if none is similar."""
+    from difflib import get_close_matches
+
+    return next(iter(get_close_matches(word, list(known), n=1, cutoff=cutoff)), "")
 
 
 def install_command(*arguments: str) -> str:

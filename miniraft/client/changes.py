@@ -161,7 +161,7 @@ class Changes(Feed[Mode, Event]):
         Only then are fragments asked for, which etcd is slow to make of many small events. They do not
         replace the limit: etcd sends events whole if they are ready before it has confirmed their watch.
         """
-        stream, endpoint, token = await connection.open_silently(WATCH)
+        stream, endpoint, token = await connection.open(WATCH)
         if isinstance(stream, LimitedStream):
             stream.max_message_bytes = self._max_response_bytes
         else:

@@ -161,18 +161,15 @@ class Connection(NamedTuple):
         elif delay:
             await self.sleep(delay)
 
-    async def open(self, rpc: Rpc[Answer], request: Message) -> tuple[Stream, str, str]:
-        """Opens a stream and sends its first message. Returns the stream, its endpoint and its token."""
-        stream, endpoint, token = await self.open_silently(rpc)
-        await stream.send(request.SerializeToString())
-        return stream, endpoint, token
-
-    async def open_silently(self, rpc: Rpc[Answer]) -> tuple[Stream, str, str]:
-        """Like `open`, without a first message."""
+    async def open(self, rpc: Rpc[Answer], request: Message | None = None) -> tuple[Stream, str, str]:
+        """Opens a stream and sends its first message, if any. Returns the stream, its endpoint and token."""
         self.check_open()
         token = await self.token()
         endpoint = self.endpoints.current
-        return self.transport.open(endpoint, rpc.path, _metadata(token, rpc.needs_leader)), endpoint, token
+        stream = self.transport.open(endpoint, rpc.path, _metadata(token, rpc.needs_leader))
+        if request is not None:
+            await stream.send(request.SerializeToString())
+        return stream, endpoint, token
 
     async def token(self) -> str:
         """Returns the user's token, or "" if the client or the cluster does not use authentication."""

@@ -125,12 +125,12 @@ class Healer:
         while True:
             committed = raft.committed
             await around.sleep(_BUSY_MS if around.now_ms() < busy_until_ms else _IDLE_MS)
-            if not service.leads:
-                self._silent_since_ms.clear()
             if service.leads:
                 if await self._lead(service, committed):
                     busy_until_ms = around.now_ms() + _BUSY_FOR_MS
-            elif service.ticks_without_leader < 2 * service.member.config.raft.election_ticks:
+                continue
+            self._silent_since_ms.clear()
+            if service.ticks_without_leader < 2 * service.member.config.raft.election_ticks:
                 self._report("")
             elif await self._is_disowned(service):
                 return "its cluster has a leader, and has gone on without this data directory"

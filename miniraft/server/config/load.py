@@ -13,6 +13,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from miniraft.program import most_similar
 from miniraft.server.config.checks import (
     ConfigError,
     InvalidValue,
@@ -27,7 +28,7 @@ from miniraft.server.config.settings import FLAGS, ServerConfig
 from miniraft.server.config.values import BOOLEAN, DEFAULT_FEATURES, IGNORED_GATES, TEXT, URLS, boolean
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
     from miniraft.server.config.values import Kind
     from miniraft.server.config.yaml_file import Setting
@@ -204,14 +205,8 @@ def _refuse_stray(words: Sequence[str], settings: Settings) -> None:
 def _suggestion(name: str) -> str:
     if name in REMOVED:
         return REMOVED[name]
-    close = _closest(name, (*FLAGS, *ALIASES, *GATE_ALIASES))
+    close = most_similar(name, (*FLAGS, *ALIASES, *GATE_ALIASES))
     return f"did you mean --{close}?" if close else "miniraft --help lists the flags"
-
-
-def _closest(name: str, known: Iterable[str]) -> str:
-    import difflib
-
-    return next(iter(difflib.get_close_matches(name, list(known), n=1, cutoff=0.75)), "")
 
 
 def read_environment(environment: Mapping[str, str], given: Settings, warnings: Warnings) -> Settings:
@@ -283,7 +278,7 @@ def _is_unset(name: str, value: Any) -> bool:
 
 def _warn_of_unknown_key(setting: Setting, file: str, warnings: Warnings) -> None:
     name = ".".join(setting.keys)
-    close = ".".join(_FLAT_KEYS.get(name, ())) or _closest(name, map(".".join, _PATHS))
+    close = ".".join(_FLAT_KEYS.get(name, ())) or most_similar(name, map(".".join, _PATHS))
     hint = f"did you mean {close}?" if close else "remove it"
     if name in FLAGS and not FLAGS[name].yaml_path:
         hint = f"--{name} exists only on the command line"
