@@ -12,8 +12,6 @@ from etcdctl_py.flags import FROM_KEY, PREFIX, number, string, switch
 from miniraft.client import key_range as range_from
 from miniraft.client import messages as pb
 from miniraft.client import prefix, rpcs
-from miniraft.client.expiring import send_with_ttl
-from miniraft.client.listing import folder_prefix
 from miniraft.gotext import NumberError, parse_int, quote_text
 
 if TYPE_CHECKING:
@@ -172,6 +170,8 @@ def list_folder(call: Invocation) -> None:
         raise bad_arguments("--separator is empty", "To list all keys: ls --recursive")
     if call.output.form != "simple":
         raise bad_arguments("ls is only for `--write-out=simple`", "Use: get --prefix --keys-only <folder>/")
+    from miniraft.client.listing import folder_prefix
+
     call.note_ignored(1)
     folder = to_bytes(call.arguments[0]) if call.arguments else b""
     with call.cluster.requesting() as client:
@@ -243,6 +243,8 @@ def put(call: Invocation) -> None:
 
 
 def _put_with_ttl(call: Invocation, request: pb.PutRequest) -> pb.PutResponse:
+    from miniraft.client.expiring import send_with_ttl
+
     text = call.flags["ttl"]
     if not re.fullmatch("0*[1-9][0-9]{0,17}", text):
         raise bad_arguments(f"bad TTL {quote_text(text)}", "Give whole seconds, at least 1: --ttl=60")

@@ -273,25 +273,35 @@ def test_an_interrupt_ends_quietly_with_130(tmp_path):
         connection.close()
 
 
-def test_a_command_imports_no_slow_modules(server):
+@pytest.mark.parametrize("words", [["put", "imports", "1"], ["get", "imports"]], ids=" ".join)
+def test_a_command_imports_no_slow_modules(server, words):
     """Scripts call etcdctl-py in loops, and imports are most of its run time."""
     script = "import sys; from etcdctl_py.cli import run; from etcdctl_py.console import Console; import io;"
-    script += f"run(['get', 'k', '--endpoints', '{server}'], Console(*(io.BytesIO() for _ in '012'), {{}}));"
-    script += "print(*sys.modules)"
-    loaded = subprocess.run([sys.executable, "-c", script], cwd=REPOSITORY, capture_output=True, text=True)
+    script += f"assert not run({[*words, '--endpoints', str(server)]}, "
+    script += "Console(*(io.BytesIO() for _ in '012'), {})); print(*sys.modules)"
+    done = subprocess.run([sys.executable, "-c", script], cwd=REPOSITORY, capture_output=True, text=True)
+    loaded = set(done.stdout.split())
     slow = {
         "aiohttp",
         "asyncio",
         "click",
         "cryptography",
         "dataclasses",
+        "decimal",
         "grpc",
+        "json",
+        "logging",
         "ssl",
         "urllib.parse",
         "yaml",
     }
-    assert "miniraft.client.sockets" in loaded.stdout
-    assert not slow & set(loaded.stdout.split())
+    assert "miniraft.client.sockets" in loaded, done.stderr
+    assert not slow & loaded
+    assert {name for name in loaded if name.startswith("etcdctl_py.commands.")} == {
+        "etcdctl_py.commands.keys"
+    }
+    ours = sorted(name for name in loaded if name.startswith(("miniraft", "etcdctl_py")))
+    assert len(ours) <= 54, f"import what only other commands need in their functions: {ours}"
 
 
 def test_hints_follow_the_error_and_are_indented():

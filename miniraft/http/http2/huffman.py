@@ -6,7 +6,10 @@ first needed, and cached.
 
 from __future__ import annotations
 
-from typing import Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 # Appendix B: the code length in bits for each byte value, then for the end-of-string symbol.
 # fmt: off
@@ -38,24 +41,17 @@ class _Node:
 
     __slots__ = ("children", "is_padding", "steps", "symbol")
 
-    def __init__(self) -> None:
-        self.children: list[_Node | None] = [None, None]  # by the next bit
-        self.symbol = -1  # of a leaf
+    def __init__(self, children: Sequence[_Node] = (), symbol: int = -1) -> None:
+        self.children = children  # by the next bit
+        self.symbol = symbol  # of a leaf
         self.is_padding = False  # a string may end here: up to 7 bits of end-of-string as padding
         self.steps: list[_Step | None] = []  # by input byte; allocated when the node is first reached
-
-    def child(self, bit: int) -> _Node:
-        """Returns the child for a bit, and creates it if necessary."""
-        node = self.children[bit]
-        if node is None:
-            node = self.children[bit] = _Node()
-        return node
 
     def find_step(self, byte: int) -> _Step:
         """Computes and caches the transition for a byte. Raises HuffmanError."""
         node, text = self, bytearray()
         for shift in range(7, -1, -1):
-            node = node.child(byte >> shift & 1)
+            node = node.children[byte >> shift & 1]
             if node.symbol == _END_OF_STRING:
                 raise HuffmanError("a string contains the end-of-string symbol")
             if node.symbol >= 0:
@@ -67,29 +63,20 @@ class _Node:
         return step
 
 
-def _codes() -> list[tuple[int, int, int]]:
-    """Returns (symbol, code, bits), sorted by code length, then by symbol: a canonical code."""
-    codes = []
-    code = last_bits = 0
-    for bits, symbol in sorted((bits, symbol) for symbol, bits in enumerate(_CODE_BITS)):
-        code <<= bits - last_bits
-        codes.append((symbol, code, bits))
-        code, last_bits = code + 1, bits
-    return codes
-
-
 def _code_tree() -> _Node:
-    root = _Node()
-    for symbol, code, bits in _codes():
-        node = root
-        for shift in range(bits - 1, -1, -1):
-            node = node.child(code >> shift & 1)
-        node.symbol = symbol
+    """Builds the tree from its deepest level. The code is canonical: a level begins with its leaves."""
+    leaves: list[list[_Node]] = [[] for _ in range(max(_CODE_BITS) + 1)]  # by depth
+    for symbol, bits in enumerate(_CODE_BITS):
+        leaves[bits].append(_Node(symbol=symbol))
+    level: list[_Node] = []
+    for first in reversed(leaves):
+        level = first + [_Node(level[at : at + 2]) for at in range(0, len(level), 2)]
+    (root,) = level
     root.steps = [None] * 256
     node = root
     for _ in range(8):  # the end-of-string symbol starts with ones
         node.is_padding = True
-        node = node.child(1)
+        node = node.children[1]
     return root
 
 

@@ -120,10 +120,9 @@ _decode_timeout: Final = lru_cache(maxsize=1024)(decode_huffman)
 # HPACK indexes count back from the newest entry. `_ENTRY_NUMBERS[inserted % _ONE_BYTE_ENTRIES]` is a table
 # for bytes.translate that maps them to entry numbers, modulo _ONE_BYTE_ENTRIES, which do not change when
 # entries are inserted. Other bytes stay the same.
+_OTHER_BYTES, _NUMBERS = bytes(range(_NEWEST)), bytes(range(_NEWEST, 0xFF))
 _ENTRY_NUMBERS: Final = tuple(
-    bytes(range(_NEWEST))
-    + bytes(_NEWEST + (inserted - ago) % _ONE_BYTE_ENTRIES for ago in range(_ONE_BYTE_ENTRIES))
-    + b"\xff"
+    _OTHER_BYTES + _NUMBERS[inserted::-1] + _NUMBERS[:inserted:-1] + b"\xff"
     for inserted in range(_ONE_BYTE_ENTRIES)
 )
 
