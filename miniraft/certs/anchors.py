@@ -12,7 +12,6 @@ from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from cryptography import x509
-from cryptography.hazmat.primitives.serialization import Encoding
 
 from miniraft.certs.chains import CLIENT, SERVER, UNREADABLE, extension, find_chain
 
@@ -35,10 +34,12 @@ def find_anchor(presented: Sequence[bytes], trusted: Sequence[bytes], *, of_clie
         sent = [x509.load_der_x509_certificate(presented[0]), *_readable(presented[1:])]
         names = {one.issuer.public_bytes() for one in sent}
         # A system has more than a hundred authorities: parse only those that can matter.
-        authorities = _readable(one for one in trusted if any(name in one for name in names))
+        relevant = [one for one in trusted if any(name in one for name in names)]
+        authorities = _readable(relevant)
         chain = find_chain(sent, authorities, usage, datetime.now(UTC))
         if chain and (anchor := _anchor(chain, [*sent, *authorities], usage)):
-            return anchor.public_bytes(Encoding.DER)
+            # Not `public_bytes`: the module with its argument is slow to import.
+            return next(one for one in (*presented, *relevant) if anchor in _readable([one]))
     return None
 
 

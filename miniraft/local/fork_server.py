@@ -28,12 +28,13 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 MINIRAFT = (sys.executable, "-m", "miniraft")
-# Imported before forking. Members would otherwise import the first three only on first use.
+# Imported before forking. Members would otherwise import some of them only if their flags need them.
 _MEMBER_NEEDS = (
     "cryptography.x509",
     "cryptography.hazmat.primitives.serialization",
     "encodings.idna",
     "miniraft.server.config.load",
+    "miniraft.server.self_heal",
     "miniraft.server.server",
     "uvloop",
 )

@@ -38,7 +38,6 @@ from miniraft.member.bootstrap import (
     seed_store,
     was_added_again,
 )
-from miniraft.member.healing import Holding, Sighting
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity import DirectoryIdentity, forced_identity, format_id, new_identity
 from miniraft.member.position import load_position
@@ -49,7 +48,6 @@ from miniraft.server.discovery import DiscoveryError
 from miniraft.server.names import await_match, describe_unresolved, find_match
 from miniraft.server.peers import introductions
 from miniraft.server.peers.questions import describe_peer
-from miniraft.server.self_heal import DisownedError
 from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
 
@@ -73,6 +71,14 @@ _DESCRIBE_TIMEOUT_MS = 1000
 _MAX_DESCRIBE_TIMEOUT_MS = 10_000  # as in etcd; reached by doubling, so that a silent member delays little
 _JOIN_SECONDS = 30.0
 _JOIN_PAUSE_SECONDS = 0.5
+
+
+class DisownedError(Exception):
+    """The start has ended because the data directory has to be set aside, which needs it closed."""
+
+    def __init__(self, *, has_data: bool) -> None:
+        super().__init__()
+        self.has_data = has_data
 
 
 @dataclass(slots=True)
@@ -151,6 +157,8 @@ async def _restart(
         if config.force_new_cluster:
             await _force(config, folder, started, tls)
         elif self_heal is not None:
+            from miniraft.member.healing import Holding  # loaded with --self-heal only
+
             place = await self_heal.find_place(Holding.on_disk(recovered, store, identity))
             started.assumed_members = place.cluster.members
         elif not load_position(store).index:
@@ -188,7 +196,8 @@ async def _take_place(
     config: ServerConfig, folder: DataDirectory, store: LmdbStore, place: Place
 ) -> BootstrapResult:
     if place.member is not None:
-        return await _join_as(folder, store, place.member, place.cluster)
+        seen = place.cluster
+        return await _join_as(folder, store, place.member, seen.cluster_id, seen.lineage, seen.members)
     random = SystemRandom()
     # New ids, so that no volume left over from an earlier cluster at these addresses passes for a member's.
     token = f"{config.initial_cluster_token} {random.getrandbits(64)}"
@@ -238,25 +247,29 @@ async def _join_cluster(
     if match.position is not None:
         urls = members[match.position].peer_urls
     own = find_own_member(members, config.name, urls, has_leader=peer.has_leader)
-    cluster = Sighting(cluster_id=description.cluster_id, lineage=peer.directory.lineage, members=members)
-    return await _join_as(folder, store, own, cluster)
+    return await _join_as(folder, store, own, description.cluster_id, peer.directory.lineage, members)
 
 
 async def _join_as(
-    folder: DataDirectory, store: LmdbStore, own: MemberInfo, cluster: Sighting
+    folder: DataDirectory,
+    store: LmdbStore,
+    own: MemberInfo,
+    cluster_id: int,
+    lineage: int,
+    members: tuple[MemberInfo, ...],
 ) -> BootstrapResult:
-    identity = new_identity(SystemRandom(), cluster.lineage)
-    metadata = WalMetadata(cluster.cluster_id, own.id)
+    identity = new_identity(SystemRandom(), lineage)
+    metadata = WalMetadata(cluster_id, own.id)
     wal = await asyncio.to_thread(folder.create_log, metadata, NOTHING, identity)
     log.event(
         "info",
         "joining an existing cluster",
-        cluster_id=format_id(cluster.cluster_id),
+        cluster_id=format_id(cluster_id),
         member_id=format_id(own.id),
         learner=own.is_learner,
     )
     recovered = RecoveredLog(metadata, HardState(0, NO_MEMBER, 0), NOTHING, [])
-    return BootstrapResult(cluster.cluster_id, own.id, wal, recovered, store, identity, cluster.members)
+    return BootstrapResult(cluster_id, own.id, wal, recovered, store, identity, members)
 
 
 # Queries to peers ---------------------------------------------------------------------------

@@ -16,6 +16,7 @@ from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity import format_id
 from miniraft.member.member import REMOVED
 from miniraft.server import log
+from miniraft.server.bootstrap import DisownedError
 from miniraft.server.bridge import Background, run
 from miniraft.server.peers import introductions
 from miniraft.server.peers.questions import describe_peer
@@ -34,14 +35,6 @@ _DESCRIBE_TIMEOUT_MS = 2_000
 _LOOK_SECONDS = 3.0  # with the lookup of the name, which goes on and is kept if it takes longer
 _REPEAT_SECONDS = 300.0  # between two equal warnings
 _PATIENCE_SECONDS = 10.0  # until an address that does not answer is a warning
-
-
-class DisownedError(Exception):
-    """The start has ended because the data directory has to be set aside, which needs it closed."""
-
-    def __init__(self, *, has_data: bool) -> None:
-        super().__init__()
-        self.has_data = has_data
 
 
 class SelfHeal(Surroundings):

@@ -38,7 +38,7 @@ from miniraft.member.restore import RestoreError, restore_member
 from miniraft.pb import peer_pb2
 from miniraft.raft.state import InvariantViolation
 from miniraft.server import assembly, log, upkeep
-from miniraft.server.bootstrap import bootstrap, store_identity
+from miniraft.server.bootstrap import DisownedError, bootstrap, store_identity
 from miniraft.server.bridge import run
 from miniraft.server.client_listeners import ClientListeners
 from miniraft.server.descriptors import Shares, descriptor_limit, raise_descriptor_limit
@@ -59,7 +59,6 @@ from miniraft.server.readiness import (
     warn_of_move,
 )
 from miniraft.server.remedies import with_remedy
-from miniraft.server.self_heal import DisownedError, SelfHeal
 from miniraft.server.signals import StopSignals
 from miniraft.server.sockets import ListenError
 from miniraft.storage.log.records import WalError
@@ -73,6 +72,7 @@ if TYPE_CHECKING:
     from miniraft.member.member import Member
     from miniraft.server.bootstrap import BootstrapResult
     from miniraft.server.config.settings import ServerConfig
+    from miniraft.server.self_heal import SelfHeal
     from miniraft.server.tls.context import TlsOptions
 
 _MAX_REPLACEMENTS = 3  # of the keyspace in one start, in case the disk damages every copy
@@ -420,7 +420,11 @@ async def run_server(config: ServerConfig) -> int:
 
 
 def _self_heal_for(config: ServerConfig) -> SelfHeal | None:
-    return SelfHeal(config) if config.self_heal or config.statefulset else None
+    if not (config.self_heal or config.statefulset):
+        return None
+    from miniraft.server.self_heal import SelfHeal  # slow to import
+
+    return SelfHeal(config)
 
 
 async def _serve_until_stopped(server: RunningServer, stop_requested: asyncio.Event) -> int | None:

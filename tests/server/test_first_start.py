@@ -1,10 +1,14 @@
 """What a start does not wait for."""
 
 import asyncio
+import re
+import sys
 
 import pytest
 
+from tests.support.certificates import Authority
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.server_under_test import Tls, running_server
 from tests.support.servers import TestCluster, put
 
 NO_TICKS = {"heartbeat_interval_ms": 3_600_000, "election_timeout_ms": 36_000_000}
@@ -41,3 +45,34 @@ def test_a_restarted_follower_serves_before_the_next_tick_and_starts_no_election
                 assert (cluster.leader(), raft.term, raft.campaign_term) == (leader, term, 0)
 
     asyncio.run(scenario())
+
+
+# Slow to import, and of no use to a member without the flags that need them
+RARELY_NEEDED = {
+    "aiohttp",
+    "bcrypt",
+    "click",
+    "cryptography.hazmat.primitives.serialization",
+    "dns",
+    "grpc",
+    "http.client",
+    "jwt",
+    "miniraft.client.client",
+    "miniraft.member.healing",
+    "miniraft.migrate",
+    "yaml",
+}
+
+
+@pytest.mark.parametrize("has_tls", [False, True])
+def test_a_member_imports_only_what_its_flags_need_and_all_of_it_before_it_serves(tmp_path, has_tls):
+    issued = Authority(tmp_path / "ca").issue("m1")
+    tls = Tls(issued.cert_file, issued.key_file) if has_tls else None
+    program = (sys.executable, "-X", "importtime", "-m", "miniraft")
+    with running_server(tmp_path, program=program, tls=tls, own_flags=("--unsafe-no-fsync",)):
+        before, after = (tmp_path / "server.log").read_text().split("ready to serve client requests")
+    loaded = set(re.findall(r"^import time:.*\| +(\S+)$", before, re.MULTILINE))
+    assert "miniraft.server.node" in loaded
+    assert not RARELY_NEEDED & loaded
+    assert ("cryptography" in loaded) == has_tls
+    assert "import time:" not in after

@@ -97,7 +97,9 @@ class ServerConfig:
     )
     heartbeat_interval_ms: int = flag(COUNT, 100, "Milliseconds between two heartbeats.")
     election_timeout_ms: int = flag(COUNT, 1000, "Milliseconds without a leader before an election.")
-    initial_election_tick_advance: bool = flag(BOOLEAN, True, "Shorten the first election timeout at boot.")
+    initial_election_tick_advance: bool = flag(
+        BOOLEAN, True, "Shorten the first election timeout at boot; a new cluster skips it."
+    )
     listen_peer_urls: tuple[str, ...] = flag(
         URLS, DEFAULT_PEER_URLS, "URLs to listen on for the other members."
     )
