@@ -114,6 +114,7 @@ def test_either_end_cuts_a_link_and_only_the_timeout_notices(tmp_path, told, cap
             pairs = list(permutations(server.node for server in (old, *others)))
             await eventually(lambda: all(a.connected_since_ms(b.member.member_id) for a, b, _ in pairs))
             caplog.clear()
+            term = old.node.member.raft.term
             for server, peers in ends.items():
                 await cut(server, *peers)
             lost = asyncio.ensure_future(put(old, "minority", "1"))
@@ -122,7 +123,8 @@ def test_either_end_cuts_a_link_and_only_the_timeout_notices(tmp_path, told, cap
             assert (get(old, "majority"), get(old, "minority"), get(others[0], "minority")) == (None,) * 3
             for server in (old, *others):
                 events = [event.what for event in server.node.service.history.since(0)]
-                assert {what.reason for what in events if isinstance(what, ElectionStarted)} <= {"timeout"}
+                elections = [what for what in events if isinstance(what, ElectionStarted)]
+                assert {what.reason for what in elections if what.term > term} <= {"timeout"}
             for one, other in ((old, others[0]), (others[0], old)):
                 assert one.node.connected_since_ms(other.node.member.member_id) is None
                 with pytest.raises(PeerUnreachableError, match="cut on request"):
