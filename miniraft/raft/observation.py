@@ -15,9 +15,7 @@ class ElectionStarted(NamedTuple):
     term: int  # the term it campaigns for
     pre_vote: bool
     ticks_without_leader: int
-    reason: (
-        str  # "timeout", "transfer", "disconnected" (from the leader) or "first" (of a new cluster)
-    )
+    reason: str  # "timeout", "transfer", "disconnected" (from the leader) or "first" (of a new cluster)
 
 
 class VoteCast(NamedTuple):
