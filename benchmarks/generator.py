@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
     from benchmarks.http2_client import Stream
 
-TIMEOUT_SECONDS = 30.0  # before the warm-up, and after the measurement
+TIMEOUT_SECONDS = 120.0  # before and after the measurement, while 500 contenders take a turn each
 OBJECT = objects.value(0, 512)  # about the size of a small Kubernetes object
 MAX_PENDING_PUTS = 10  # puts whose event has not reached all watchers yet
 LEASE_TTL_SECONDS = 3600  # longer than a run, so that later rounds can reuse the leases

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from benchmarks.clusters import Cluster
     from benchmarks.loads import Load
 
-OVERTIME_SECONDS = 60.0  # for startup and shutdown of a load generator
+OVERTIME_SECONDS = 300.0  # for startup and shutdown of a load generator
 QUIET = 0.2  # share of one processor that all members may use when the next load starts
 QUIET_TIMEOUT_SECONDS = 10.0
 
