@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from miniraft.http.exchange import Caller
     from miniraft.member.host import Host
     from miniraft.member.service import Service
+    from miniraft.pb.kv_pb2 import KeyValue
     from miniraft.storage.watch.stream import WatchStream
 
 _OK: Final = Code.OK  # in Python 3.11, accessing the enum member takes ten times as long
@@ -164,6 +165,8 @@ class Context:
         self.max_message_bytes = service.member.limits.max_request_bytes + _GRPC_OVERHEAD_BYTES
         self.watch_responses = WatchResponses(self.headers, self.max_message_bytes)
         self.renewals = SharedRenewals(service, self.headers)
+        # The last result of `KeyQueue.first_after_event`: a prefix, a revision, and the first key then
+        self.first_in_queue: tuple[bytes, int, KeyValue | None] = (b"", 0, None)
         self.progress_interval_ms = progress_interval_ms
         self.deadlines = Deadlines(service.host)
         self.waiting: dict[Call, int] = {}  # the waiting calls, with the time (ms) since which they wait

@@ -148,7 +148,14 @@ class KeyQueue:
     async def first_after_event(self) -> tuple[int, KeyValue | None]:
         """Like `first`, for a caller that follows `events`: as current as these, without a read index."""
         await self._service.host.sleep(0)  # an event arrives while its write is being applied
-        return await self._read(self._first_request())
+        await self._call.require_read(self._prefix, self._end)
+        # All observers of an election ask at the same time, so the first one reads for the others.
+        context = self._call.context
+        prefix, revision, pair = context.first_in_queue
+        if (prefix, revision) != (self._prefix, self._service.revision):
+            revision, pair = await self._read(self._first_request())
+            context.first_in_queue = self._prefix, revision, pair
+        return revision, pair
 
     async def wait_for_turn(self, place: Place) -> int | None:
         """Waits until all keys before this place have been deleted.

@@ -185,6 +185,25 @@ def test_unread_responses_are_bounded(client):
     assert [error.message for error in client.errors] == ["etcdserver: server stopped"]
 
 
+def test_observers_of_one_election_share_the_search_for_its_next_leader(client):
+    for key in (b"e/1", b"e/2", b"e/3", b"e/4", b"f/1", b"f/2"):
+        client.put(key)
+    observers = [client.stream(OBSERVE, LeaderRequest(name=n), LeaderResponse) for n in (b"e", b"e", b"f")]
+    counters = client.service.member.keyspace.counters
+    before = counters.ranges
+    client.call(DELETE, DeleteRangeRequest(key=b"e/1"))
+    client.call(DELETE, DeleteRangeRequest(key=b"f/1"))
+    client.host.pass_time(0)
+    assert counters.ranges == before + 2
+    for key in (b"e/2", b"e/3"):
+        client.call(DELETE, DeleteRangeRequest(key=key))
+        client.host.pass_time(0)
+    leaders = [b" ".join(response.kv.key for response in responses) for _, responses in observers]
+    assert leaders == [b"e/1 e/2 e/3 e/4", b"e/1 e/2 e/3 e/4", b"f/1 f/2"]
+    for stream, _ in observers:
+        stream.cancel()
+
+
 def test_an_observer_gets_a_leader_only_once_across_a_compaction(client):
     client.put(b"e/1", b"one")
     client.put(b"e/2", b"two")
