@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING, NamedTuple
 
+from benchmarks import objects
 from miniraft.pb.rpc_pb2 import LeaseGrantRequest, PutRequest, TxnRequest
 
 if TYPE_CHECKING:
@@ -63,8 +64,8 @@ class Revisions(NamedTuple):
 
 
 def value(chance: random.Random, size_bytes: int) -> bytes:
-    """Returns a value that compresses to about half, like a real one."""
-    return chance.randbytes(size_bytes).hex().encode()[:size_bytes]
+    """Returns a value that compresses like a real one."""
+    return objects.value(chance.randrange(objects.VARIANTS), size_bytes)
 
 
 def leases(folders: Sequence[Folder]) -> list[LeaseGrantRequest]:

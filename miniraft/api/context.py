@@ -53,7 +53,7 @@ class Endpoint:
     __slots__ = (
         "handled",
         "handling_seconds",
-        "is_timed",
+        "is_observed",
         "is_unary",
         "messages_received",
         "messages_sent",
@@ -76,7 +76,7 @@ class Endpoint:
         self.messages_received = 0
         self.messages_sent = 0
         self.handling_seconds: Histogram | None = None  # only with extensive metrics
-        self.is_timed = False  # for those, or because every call is logged or a sample runs
+        self.is_observed = False  # for those, or because every call is logged or a sample runs
         self.request_seconds: list[list[Histogram]] = []  # by [is a read][has succeeded]
         if self.is_unary and (operation.service in _TIMED_SERVICES or operation.method in _TIMED_METHODS):
             self.request_seconds = [[Histogram(_REQUEST_SECONDS) for _ in range(2)] for _ in range(2)]
@@ -85,11 +85,13 @@ class Endpoint:
     def ended(self, code: Code, call: Call, response_bytes: int = 0) -> None:
         """Counts a call that has ended."""
         self.handled[code] += 1
+        if not (self.request_seconds or self.is_observed):
+            return
         context = call.route.context
         seconds = context.seconds() - call.began
         if self.request_seconds:
             self.request_seconds[call.is_read][code is _OK].observe(seconds)
-        if self.is_timed:
+        if self.is_observed:
             if self.handling_seconds is not None:
                 self.handling_seconds.observe(seconds)
             if context.logs_calls:
@@ -212,7 +214,9 @@ class Context:
 
     def _time_calls(self) -> None:
         for endpoint in self.endpoints.values():
-            endpoint.is_timed = self.logs_calls or bool(self.tallies) or endpoint.handling_seconds is not None
+            endpoint.is_observed = (
+                self.logs_calls or bool(self.tallies) or endpoint.handling_seconds is not None
+            )
 
     def stream_sent(self, call: StreamCall, size_bytes: int) -> None:
         """Counts the bytes of a stream's responses."""

@@ -76,4 +76,4 @@ def test_samples_are_bounded_and_counting_ends_with_the_last():
     for call in calls:
         call.cancel()
     assert not api.tallies
-    assert not any(endpoint.is_timed for endpoint in api.endpoints.values())
+    assert not any(endpoint.is_observed for endpoint in api.endpoints.values())

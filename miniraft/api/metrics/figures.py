@@ -68,7 +68,7 @@ class Metrics:
         self.apis.append(context)
         if self.is_extensive:
             for endpoint in context.endpoints.values():
-                endpoint.handling_seconds, endpoint.is_timed = Histogram(_GRPC_SECONDS), True
+                endpoint.handling_seconds, endpoint.is_observed = Histogram(_GRPC_SECONDS), True
 
     def count_health_check(self, kind: str, name: str, *, succeeded: bool) -> None:
         """Counts the result of a check of /livez or /readyz."""

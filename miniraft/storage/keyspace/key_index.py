@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import sys
 from array import array
-from itertools import chain, compress, islice
+from itertools import chain, compress, filterfalse, islice
 from struct import Struct
 from typing import TYPE_CHECKING, Final, TypeAlias
 
@@ -83,7 +83,7 @@ def column(entries: Sequence[Entry], number: Column) -> list[int]:
 
 def only_places(entries: Sequence[Entry]) -> list[int]:
     """Returns the positions of the entries that are not complete."""
-    if sum(map(len, entries)) == len(entries) * _ENTRY_BYTES:
+    if len(b"".join(entries)) == len(entries) * _ENTRY_BYTES:
         return []
     return [position for position, entry in enumerate(entries) if len(entry) < _ENTRY_BYTES]
 
@@ -255,12 +255,17 @@ class KeyIndex:
         return list(islice(self.existing.irange(key, end, (True, False)), limit))
 
     def all_keys(self, key: bytes, end: bytes | None, revision: int, most: int) -> list[bytes] | None:
-        """Returns the keys of a range for `find_all`, or None if they are over `most` or need steps."""
+        """Returns the keys of a range as of a revision, or None if there are over `most`, then or now.
+
+        Also returns None if so much has changed since that a `KeyCursor` is needed.
+        """
         keys = self.keys(key, end, most + 1)
         if self.revision > revision and len(keys) <= most:
             past = self.past_keys(revision)
             if not past.update_if_near():
                 return None
+            if past.created and (created := {*past.created.irange(key, end, (True, False))}):
+                keys = [*filterfalse(created.__contains__, keys)]
             if past.deleted:
                 keys += islice(past.deleted.irange(key, end, (True, False)), most + 1)
                 keys.sort()

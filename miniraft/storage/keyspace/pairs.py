@@ -49,6 +49,10 @@ _BY_VALUE: Final = RangeRequest.VALUE
 _KEY: Final = Bucket.KEY  # a constant, because access to an enum member is slow
 
 
+def _fit_a_step(entries: list[Entry]) -> bool:
+    return sum(column(entries, SIZE)) <= STEP_BYTES
+
+
 class Pairs:
     """Reads and writes single pairs, and reads ranges of them.
 
@@ -125,35 +129,45 @@ class Pairs:
         end, limit, is_current = upper_bound(key, range_end), request.limit, index.revision <= revision
         if is_current and request.count_only:
             return RangeResult(current, (), False, index.count(key, end))
-        if is_current and 0 < limit <= STEP_KEYS and keys_needed(request):  # a page of a range of any length
-            keys, entries = index.find_all(index.keys(key, end, limit + 1), revision)
-            count = index.count(key, end) if len(keys) > limit else len(keys)
-        elif (candidates := index.all_keys(key, end, revision, STEP_KEYS)) is None:
+        needed = keys_needed(request) if limit else 0
+        if is_current and 0 < needed <= STEP_KEYS + 1:  # a page of a range of any length
+            keys = index.keys(key, end, needed)
+            count = index.count(key, end) if len(keys) == needed else len(keys)
+        elif (found := index.all_keys(key, end, revision, STEP_KEYS)) is None:
             return None
         else:
-            keys, entries = index.find_all(candidates, revision)
-            count = len(keys)
-        if not (entries and is_plain and is_in_key_order(request)):
+            keys, count = found[: needed or None], len(found)
+        if not keys or request.count_only:
+            return RangeResult(current, (), False, count)
+        keys, entries = index.find_all(keys, revision)
+        if not (is_plain and is_in_key_order(request)):
             return self._select(request, keys, entries, current, count)
         if limit > 0:
             del entries[limit:]
-        if len(entries) * self.largest_bytes > STEP_BYTES and not self._fit_a_step(entries):
-            return None
-        pairs = self.store.get_all(_KEY, [entry[PLACE] for entry in entries])
-        return RangeResult(current, pairs, count > len(pairs), count)
+        pairs = self._read_in_one_step(entries)
+        return None if pairs is None else RangeResult(current, pairs, count > len(pairs), count)
+
+    def _read_in_one_step(self, entries: list[Entry]) -> list[bytes] | None:
+        places = [entry[PLACE] for entry in entries]
+        if len(places) * self.largest_bytes <= STEP_BYTES:
+            return self.store.get_all(_KEY, places)
+        if not only_places(entries):
+            return self.store.get_all(_KEY, places) if _fit_a_step(entries) else None
+        pairs = self.store.get_many(_KEY, places, STEP_BYTES)  # the index has no sizes of old pairs
+        return pairs if len(pairs) == len(places) else None
 
     def _select(
         self, request: RangeRequest, keys: list[bytes], entries: list[Entry], current: int, count: int
     ) -> RangeResult | None:
         """Applies the options of a request to the keys that it needs, of a range of `count`."""
-        if request.count_only or not keys:
+        if request.count_only:
             return RangeResult(current, (), False, count)
         if not self._complete(entries):
             return None
         read_count = len(keys)
         if request.sort_target != _BY_VALUE:
             read_count = 0 if request.keys_only else min(max(request.limit, 0) or read_count, read_count)
-        if read_count > 1 and read_count * self.largest_bytes > STEP_BYTES and not self._fit_a_step(entries):
+        if read_count > 1 and read_count * self.largest_bytes > STEP_BYTES and not _fit_a_step(entries):
             return None
         return RangeResult(current, *RangeReader(self.store, request).read_at_once(keys, entries), count)
 
@@ -164,12 +178,10 @@ class Pairs:
         next(complete(self.store, entries))
         return not only_places(entries)
 
-    def _fit_a_step(self, entries: list[Entry]) -> bool:
-        """Whether the pairs are known to be small enough for one step."""
-        return not only_places(entries) and sum(column(entries, SIZE)) <= STEP_BYTES
-
     def work_of(self, request: RangeRequest, result: RangeResult) -> tuple[int, int]:
         """Returns at most how many keys and bytes `short_range` has handled for a result."""
+        if not request.range_end:
+            return 1, len(result.kvs[0]) if result.kvs else 0
         if request.sort_target == _BY_VALUE or request.revision:  # it may have read more than it returns
             return min(result.count, STEP_KEYS) or 1, result.count * self.largest_bytes
         return min(result.count, STEP_KEYS) or 1, sum(map(len, result.kvs))
