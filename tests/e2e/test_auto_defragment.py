@@ -8,7 +8,6 @@ import pytest
 
 from miniraft.client import NoSpaceError
 from tests.promises.releases import export, launcher
-from tests.promises.test_rolling_upgrade import PREVIOUS_RELEASE
 from tests.support.doctor import Patient, make_certificates
 from tests.support.values import incompressible
 from tests.support.waiting import until
@@ -16,6 +15,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.slow
 
 MINIRAFT = (sys.executable, "-m", "miniraft")
+BEFORE_AUTO_DEFRAGMENT = "8ce5d93"  # the last release that does not tell its size
 QUOTA_BYTES = 4 << 20
 # Without elections, so that "the leader" is one member.
 FLAGS = (f"--quota-backend-bytes={QUOTA_BYTES}", "--log-format=json", "--election-timeout=5000")
@@ -98,7 +98,7 @@ def test_beside_a_leader_that_does_not_take_part(tmp_path, other):
     plain, automatic = cluster.members
     automatic.flags.append(AUTO)
     if other == "old":
-        plain.program = (*launcher(export(PREVIOUS_RELEASE, tmp_path / "release")), "-m", "miniraft")
+        plain.program = (*launcher(export(BEFORE_AUTO_DEFRAGMENT, tmp_path / "release")), "-m", "miniraft")
     with cluster:
         client = cluster.client
         client.at(cluster.by_role()[0].url).cluster.move_leader(cluster.status(plain).member_id)

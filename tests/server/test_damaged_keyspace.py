@@ -11,6 +11,7 @@ from tests.storage.keyspace.helpers import put_operation
 from tests.support.damage import damage_value
 from tests.support.member_processes import Processes, Writer, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.values import incompressible
 from tests.support.waiting import retry_until
 
 KEYS = 200
@@ -96,6 +97,24 @@ def test_damage_found_by_a_read_is_repaired_while_the_others_serve(cluster, role
     assert_consistent(cluster)
     assert len(re.findall("replacing it with another member's", member.log())) == 1
     assert "fatal" not in member.log()
+
+
+def test_damage_in_a_compressed_value_is_repaired_with_a_copy_that_is_still_compressed(cluster):
+    member, mark = cluster[0], b"in the first of its pages"
+    value = mark + incompressible(10_000) + bytes(1_000_000)
+    member.call("KV/Put", PutRequest(key=b"k999", value=value), PutResponse)
+    for one in cluster:
+        retry_until(lambda: mark in file_of(one).read_bytes(), f"it is in the file of {one.name}")  # noqa: B023
+    damage_value(file_of(member), mark)
+
+    def is_repaired():
+        found = read(member, 999)
+        assert found in (value, grpc.StatusCode.UNAVAILABLE)
+        return found == value and "the damaged keyspace has been replaced" in member.log()
+
+    retry_until(is_repaired, member.log)
+    assert file_of(member).stat().st_size < 500_000
+    assert_consistent(cluster)
 
 
 def damaged_value(member):
