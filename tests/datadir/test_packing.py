@@ -194,6 +194,20 @@ def test_a_flipped_bit_in_any_part_is_found_by_every_reader(tmp_path):
     assert [one.name for one in tmp_path.iterdir()] == ["db"]
 
 
+def test_a_damaged_head_is_found_when_it_is_deleted_and_by_a_defragmentation(tmp_path):
+    path, key = tmp_path / "db", revision_key(1)
+    with opened(path) as store:
+        write(store, {key: bytes(1_000_000)})
+    head = raw_tables(path)[b"key"][key]
+    path.write_bytes(path.read_bytes().replace(head, head[:5] + b"\x7f" + head[6:]))  # a size of 2 GB
+    for use in (commit_all, lambda store: store.prepare_defragmented(tmp_path / "copy")):
+        with opened(path) as store:
+            store.delete(KEY, key)
+            with pytest.raises(StoreDamaged, match="checksum"):
+                use(store)
+            assert isinstance(store.failure, StoreDamaged)
+
+
 @pytest.mark.parametrize("table", [b"key.halves", b"key.pages", b"key.totals"])
 @pytest.mark.parametrize("loss", ["a value", "the table"])
 def test_what_is_lost_of_the_parts_is_found(tmp_path, table, loss):
