@@ -68,7 +68,11 @@ def unpack(commit: str, folder: Path) -> tuple[str, list[str]]:
     """
     git = ("git", "-C", str(REPOSITORY))
     name = _output(*git, "rev-parse", "--short", "--verify", "--end-of-options", f"{commit}^{{commit}}")
-    archive = subprocess.run([*git, "archive", name, "miniraft"], capture_output=True) if name else None
+    archive = (
+        subprocess.run([*git, "archive", name, "miniraft", "etcdctl_py"], capture_output=True)
+        if name
+        else None
+    )
     if archive is None or archive.returncode:
         raise ValueError(f"{REPOSITORY} has no commit {commit!r} with the package miniraft; see `git log`")
     folder.mkdir()
