@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from miniraft.errors import EtcdError
 from miniraft.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
+from miniraft.storage.keyspace.ranges import keys_needed
 from miniraft.storage.keyspace.results import RangeResult
 from miniraft.storage.steps import PAUSE, SMALL_RESPONSE_BYTES, STEP_BYTES, STEP_KEYS
 
@@ -100,9 +101,11 @@ def _range_of(request: Returning) -> RangeRequest:
         return RangeRequest(key=request.key, range_end=getattr(request, "range_end", b""))
     if request.sort_target != _BY_VALUE:
         return request
-    kept = RangeRequest(key=request.key, range_end=request.range_end, revision=request.revision)
-    if 0 < request.limit < STEP_KEYS:  # the others are dropped at once; these may be any
-        kept.limit, kept.sort_target = request.limit + 1, _BY_VALUE
+    kept = RangeRequest()
+    kept.CopyFrom(request)
+    kept.keys_only = False
+    if request.limit >= STEP_KEYS and not keys_needed(request):
+        kept.limit = 0  # with a small limit, the sort drops the other pairs at once
     return kept
 
 

@@ -164,7 +164,7 @@ class RangeReader:
         It does not sort, so of a limited range in another order than by key it assumes the largest pairs.
         """
         size_bytes = count = largest_bytes = 0
-        left = self._limit if self._target == _BY_KEY else _NO_LIMIT
+        left = self._limit if self._target == _BY_KEY else keys_needed(self._request) or _NO_LIMIT
         while left > 0 and (found := (yield from self._take(keys, left)))[0]:
             names, entries = found[0][:left], found[1][:left]
             sizes = [*map(len, names)] if self._request.keys_only else column(entries, SIZE)
