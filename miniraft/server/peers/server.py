@@ -138,13 +138,12 @@ class PeerServer(Application):
         except DecodeError as error:
             raise EtcdError(Code.INVALID_ARGUMENT, f"invalid Hello: {error}") from None
         hello = cast("peer_pb2.Hello", getattr(opening, "hello", opening))
-        transport, member_id = self.transport, hello.member_id
-        if transport is None:
-            raise Refused(RefusalKind.NOT_READY, "this member is still finding its cluster; try again")
+        transport, member_id = self._ready(), hello.member_id
         transport.note_call(hello, call.connection.caller.host)
         try:
             await self._check_certificate(call)
-            await transport.admit(hello)
+            await self._ready(transport).admit(hello)
+            self._ready(transport)  # `stop` has not ended this call, which is not registered yet
         except Refused as refusal:
             if member_id in transport.local.peers:
                 transport.statistics_of(member_id).received_failures += 1
@@ -153,6 +152,12 @@ class PeerServer(Application):
         call.connection.session = member_id
         call.connection.allow_messages(MEMBER_MESSAGE_BYTES)
         return transport, opening
+
+    def _ready(self, expected: PeerTransport | None = None) -> PeerTransport:
+        """Returns the transport. Raises Refused if there is none, or if it is no longer the expected one."""
+        if self.transport is None or expected not in (None, self.transport):
+            raise Refused(RefusalKind.NOT_READY, "this member is still finding its cluster; try again")
+        return self.transport
 
     async def _check_certificate(self, call: ServedCall) -> None:
         caller = call.connection.caller
@@ -280,9 +285,7 @@ class PeerServer(Application):
             challenge = peer_pb2.ProveRequest.FromString(await call.read() or b"").challenge
         except DecodeError as error:
             raise EtcdError(Code.INVALID_ARGUMENT, f"invalid request: {error}") from None
-        if self.transport is None:
-            raise Refused(RefusalKind.NOT_READY, "this member is still finding its cluster; try again")
-        local = self.transport.local
+        local = self._ready().local
         claim = Claim(local.cluster_id, local.member_id, call.connection.caller.local_host, challenge)
         call.send_message(peer_pb2.ProveReply(signature=local.address_book.sign(claim)).SerializeToString())
 
