@@ -11,6 +11,7 @@ from miniraft.raft.entry import Entry
 from miniraft.raft.message import AppendEntries, AppendEntriesReply
 from miniraft.server.peers import link
 from miniraft.server.peers.dialing import PEER_HTTP2
+from miniraft.server.peers.transport import PeerTransport
 from tests.support.peer_ends import End, connected, member, pair
 from tests.support.waiting import eventually
 
@@ -32,6 +33,31 @@ def test_messages_arrive_in_order_in_both_directions(tmp_path):
             assert two.messages == sent
             assert one.messages == [AppendEntriesReply(2, 1, 1, 7)]
             assert one.unreachable == []
+
+    asyncio.run(scenario())
+
+
+def test_a_stream_that_was_being_admitted_does_not_stay_with_a_replaced_transport(tmp_path):
+    """A member changes its transport when it has replaced its damaged keyspace."""
+
+    async def scenario():
+        async with End(tmp_path / "1", 1) as one, End(tmp_path / "2", 2) as two:
+            first, members = two.transport, [one.member, two.member]
+            admit = first.admit
+
+            async def admit_while_replaced(hello):
+                await admit(hello)
+                await first.close()
+                two.server.stop()
+                two.transport = PeerTransport(two.local, two, two.tls, two.server, two.folder)
+                two.transport.set_members(members)
+
+            first.admit, first.received = admit_while_replaced, lambda _sender, _messages: None
+            for end in one, two:
+                end.transport.set_members(members)
+            await eventually(lambda: two.transport is not first and connected(one, two))
+            one.transport.send([append(1, 2, 1)])
+            await eventually(lambda: two.messages)
 
     asyncio.run(scenario())
 
