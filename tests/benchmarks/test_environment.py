@@ -51,7 +51,9 @@ def test_an_earlier_commit_runs_its_own_code(tmp_path, monkeypatch):
     require_program("git")
     package = tmp_path / "repository" / "miniraft"
     package.mkdir(parents=True)
-    (package / "__init__.py").touch()
+    (package / "__init__.py").write_text("import etcdctl_py")
+    (package.parent / "etcdctl_py").mkdir()
+    (package.parent / "etcdctl_py" / "__init__.py").write_text("print('client')")
     (package / "__main__.py").write_text("print('earlier')")
     git = ["git", "-C", package.parent, "-c", "user.name=a", "-c", "user.email=a@example.org"]
     for arguments in (["init"], ["add", "."], ["commit", "--no-gpg-sign", "-m", "first"]):
@@ -63,4 +65,4 @@ def test_an_earlier_commit_runs_its_own_code(tmp_path, monkeypatch):
         unpack("HEAD~1", tmp_path / "copy")
     name, command = unpack("HEAD", tmp_path / "copy")
     assert subprocess.check_output([*git, "rev-parse", "HEAD"], text=True).startswith(name)
-    assert spawn(command, stdout=subprocess.PIPE).communicate()[0] == "earlier\n"
+    assert spawn(command, stdout=subprocess.PIPE).communicate()[0] == "client\nearlier\n"

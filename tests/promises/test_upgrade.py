@@ -149,7 +149,7 @@ def small_disk(tmp_path, other_programs):
     subprocess.run(["umount", "-l", folder], check=True)
 
 
-@pytest.mark.parametrize("free_kib", [0, 1024, 65536, 65536 + 16, 65536 + 64, 65536 + 128])
+@pytest.mark.parametrize("free_kib", [0, 1024, 65536, 65536 + 16, 65536 + 32, 65536 + 64])
 def test_a_full_disk_changes_nothing_and_the_advice_works(free_kib, small_disk, tmp_path):
     root = unpack(1, small_disk) / "joined"
     before, space = files_in(root), os.statvfs(small_disk)

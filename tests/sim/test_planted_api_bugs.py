@@ -86,13 +86,13 @@ def test_a_refused_grant_that_is_proposed_anyway(monkeypatch):
 
 
 def test_reads_of_old_revisions_that_see_the_newest(monkeypatch):
-    read = Keyspace.range
+    read = Keyspace.range_if_small
 
     def newest(self, request):
         request.revision = min(request.revision, 0)
         return read(self, request)
 
-    monkeypatch.setattr(Keyspace, "range", newest)
+    monkeypatch.setattr(Keyspace, "range_if_small", newest)
     expect_violation("but the model has")
 
 
