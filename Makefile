@@ -22,6 +22,8 @@ unexport PYTHONDONTWRITEBYTECODE
 export PIP_NO_CACHE_DIR = 1
 # The markers of the tests that only `make test-all` runs
 LONG := slow or programs
+# Chromium drops its requests whenever a container's network comes or goes, so these run apart from Docker's tests.
+WITH_BROWSER := tests/cluster tests/playground tests/view/test_keys.py
 # Tests of the packages that do no I/O
 WITHOUT_IO := tests/test_architecture.py tests/raft tests/storage tests/member tests/http
 
@@ -62,7 +64,8 @@ test: $(VENV)/installed-dev
 # A control plane needs the processors for itself, so its tests run by themselves, one at a time.
 test-all: test test-chart
 	$(BIN)/python -m tests.check_javascript
-	$(PYTEST) -m '$(LONG)' --ignore tests/kubernetes --ignore tests/chart
+	$(PYTEST) -m '$(LONG)' $(addprefix --ignore ,tests/kubernetes tests/chart $(WITH_BROWSER))
+	$(PYTEST) -m '$(LONG)' $(WITH_BROWSER)
 	$(BIN)/pytest -m '$(LONG)' tests/kubernetes
 	$(MAKE) --no-print-directory test-lowest
 
