@@ -51,7 +51,7 @@ def test_a_deleted_namespace_comes_back(tmp_path, program):
         reader.back_up()
         kubectl("create secret generic database -n shop --from-literal=password=hunter2")
         listing = "get deployments,configmaps,secrets,pods -n shop -o jsonpath={..uid}{..data}"
-        before = kubectl(listing)
+        before, pods_before = kubectl(listing), set(kubectl("get pods -n shop -o name").split())
         kubectl("delete namespace shop")
         kubectl("create namespace meanwhile")
         reader.compact()
@@ -59,6 +59,8 @@ def test_a_deleted_namespace_comes_back(tmp_path, program):
         reader.follow("1.")
         assert "is compacted" in reader.follow("2.")
         reader.follow("3.")
+        manager.kill()
+        manager.wait()
         shown = reader.follow("Kubernetes")
         assert "+ /registry/deployments/shop/web  Deployment shop/web [app=web]" in shown
         assert "Warning" not in shown
@@ -69,8 +71,10 @@ def test_a_deleted_namespace_comes_back(tmp_path, program):
         assert "hunter2" not in shown
 
         until(lambda: sorted(kubectl(listing).split()) == sorted(before.split()), "the API server's cache")
+        manager = run("next-manager", node.controller_manager(programs, leader_elect=False))
         assert base64.b64encode(b"hunter2").decode() in before
         kubectl("scale deployment web -n shop --replicas=3")
         wait_for_pods(3)
+        assert pods_before < set(kubectl("get pods -n shop -o name").split())
         assert kubectl("get namespaces shop meanwhile").count("Active") == 2
         assert (api_server.poll(), manager.poll()) == (None, None)
