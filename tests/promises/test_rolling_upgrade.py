@@ -14,7 +14,8 @@ from tests.support.waiting import retry_until, until
 
 pytestmark = pytest.mark.programs
 
-PREVIOUS_RELEASE = "b5d33a54"
+SAME_FORMAT = "6b634f15"
+PREVIOUS_RELEASE = "b5d33a54"  # the last with an earlier format
 RELEASE_BEFORE = "8ce5d93"
 TODAY = (sys.executable,)
 # A member that misses 60 writes needs a snapshot.
@@ -94,3 +95,8 @@ def test_members_are_upgraded_one_at_a_time_under_writes(old, tmp_path):
 
 def test_a_local_cluster_of_the_previous_release_continues(old, tmp_path):
     assert_local_cluster_continues(old, tmp_path)
+
+
+def test_a_local_cluster_of_a_release_with_the_same_format_continues(tmp_path_factory, tmp_path):
+    release = export(SAME_FORMAT, tmp_path_factory.mktemp("same") / "release")
+    assert_local_cluster_continues(launcher(release), tmp_path)
