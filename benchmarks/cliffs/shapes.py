@@ -156,7 +156,7 @@ class _Drawing:
             "CREATE": {"create_revision": -1},
             "MOD": {"mod_revision": -1},
             "LEASE": {"lease": -1},
-            "VALUE": {"value": b"!"},
+            "VALUE": {"value": b"\0"},  # less than every value
         }
         result = self._chance.choice(("GREATER", "NOT_EQUAL") if holds else ("LESS", "EQUAL"))
         compare = rpc.Compare(key=key, range_end=end, target=target, result=result, **operands[target])
@@ -178,7 +178,13 @@ class _Drawing:
         request = rpc.TxnRequest(compare=[compare for _, compare in compares])
         getattr(request, branch).extend(operation for _, operation in operations)
         conditions = f"if {_listed(compares)} {'then' if holds else 'else'} " if compares else ""
-        return f"txn({conditions}{_listed(operations)})", request
+        not_run = ""
+        if compares and self.maybe(0.4):
+            keys = self.keys
+            text, other = self._operation(depth, may_write=may_write, is_one_of_many=False)
+            (request.failure if holds else request.success).append(other)
+            self.keys, not_run = keys, f", but not {text}"
+        return f"txn({conditions}{_listed(operations)}{not_run})", request
 
     def _operation(self, depth: int, *, may_write: bool, is_one_of_many: bool) -> tuple[str, rpc.RequestOp]:
         kind = self._chance.choices(("put", "delete", "txn", "get"), (5, 1, 1, 4))[0] if may_write else "get"

@@ -35,6 +35,7 @@ def test_a_hundred_shapes_use_the_options_of_the_api():
         "as a user",
         "follower",
         "else",
+        "but not get",
         "then txn(",
         "100000×64",
         " of 500×",

@@ -24,9 +24,10 @@ from miniraft.storage.keyspace.hashes import HashWork
 from miniraft.storage.keyspace.pairs import Pairs
 from miniraft.storage.keyspace.ranges import with_pairs
 from miniraft.storage.keyspace.results import Change, CompactionResult, PutResult, RangeResult
+from miniraft.storage.keyspace.sizes import Sizes
 from miniraft.storage.keyspace.transaction import Transaction
 from miniraft.storage.leases import Lessor
-from miniraft.storage.steps import PAUSE, SMALL_RESPONSE_BYTES, STEP_BYTES, STEP_KEYS, Pace, run
+from miniraft.storage.steps import STEP_BYTES, STEP_KEYS, run
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -76,6 +77,7 @@ class Keyspace:
         self.compaction_hashes: dict[int, RevisionHash] = {}  # of the last compactions, by revision
         self.on_changes: ChangeListener | None = None  # called after every write
         self._pairs = Pairs(store, self.leases)
+        self._sizes = Sizes(self._pairs)
         self._writing: Transaction | None = None  # the write in steps that is in progress
         self._pins: dict[int, int] = {}  # compact revision when a read started -> number of such reads
         # An interrupted compaction may have removed the revisions of the last writes. The current revision
@@ -114,7 +116,7 @@ class Keyspace:
     def counters(self, counters: OperationCounters) -> None:
         self._pairs.counters = counters
 
-    def is_small(self, request: RangeRequest | PutRequest | DeleteRangeRequest | TxnRequest) -> bool:
+    def is_small(self, request: RangeRequest | DeleteRangeRequest | TxnRequest) -> bool:
         """Returns whether the request is short enough for a call without steps. A conservative estimate."""
         keys = self._pairs.keys_of(request)
         if self._writing is not None:  # the index has its changes already, and a read has to undo them
@@ -158,35 +160,14 @@ class Keyspace:
 
     def preview(self, ranges: Sequence[RangeRequest]) -> tuple[int, int] | None:
         """Returns bounds on the size and number of the pairs in some ranges, if their limits are small."""
-        count = 0
-        for request in ranges:
-            limit = request.limit if request.range_end else 1
-            if limit <= 0:
-                return None
-            count += limit
-        size_bytes = count * self._pairs.largest_bytes
-        return (size_bytes, count) if size_bytes <= SMALL_RESPONSE_BYTES // 2 else None
+        return self._sizes.at_once(ranges)
 
     def preview_in_steps(self, ranges: Sequence[RangeRequest]) -> Steps[tuple[int, int]]:
         """Returns about the size and the number of the pairs in some ranges, by the index.
 
         Not counted in the metrics. It looks at the current revision instead of one that does not exist.
         """
-        return self.pinned(lambda: self._preview(ranges))
-
-    def _preview(self, ranges: Sequence[RangeRequest]) -> Steps[tuple[int, int]]:
-        pairs, current, oldest = self._pairs, self.revision, max(1, self.compact_revision)
-        size_bytes, count, pace = 0, 0, Pace()
-        for request in ranges:
-            revision = request.revision if oldest <= request.revision < current else current
-            if request.range_end:
-                found_bytes, found = yield from pairs.measure(request, revision, pace)
-            else:
-                found_bytes, found = pairs.size_of(request.key, revision), 1
-            size_bytes, count = size_bytes + found_bytes, count + found
-            if pace.ends_step(1, 0 if revision == current else found_bytes):  # an old pair may have been read
-                yield PAUSE
-        return size_bytes, count
+        return self.pinned(lambda: self._sizes.in_steps(ranges, max(1, self.compact_revision), self.revision))
 
     def read_only_txn(self, request: TxnRequest) -> TxnResult:
         """Runs a transaction whose branches contain only ranges.

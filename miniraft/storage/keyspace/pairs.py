@@ -6,7 +6,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from miniraft.pb.kv_pb2 import KeyValue
-from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest, TxnRequest
+from miniraft.pb.rpc_pb2 import RangeRequest, TxnRequest
 from miniraft.storage.keyspace.encoding import encode_numbers, encode_pair, encode_tombstone, main_of
 from miniraft.storage.keyspace.key_index import (
     PLACE,
@@ -14,13 +14,11 @@ from miniraft.storage.keyspace.key_index import (
     KeyCursor,
     KeyIndex,
     column,
-    numbers_of,
     only_places,
 )
 from miniraft.storage.keyspace.key_ranges import upper_bound
 from miniraft.storage.keyspace.plain_puts import put_bytes
 from miniraft.storage.keyspace.ranges import (
-    NUMBERS_BYTES,
     RangeReader,
     complete,
     has_bounds,
@@ -38,7 +36,7 @@ if TYPE_CHECKING:
     from miniraft.storage.keyspace.key_index import Entry
     from miniraft.storage.keyspace.plain_puts import PlainPut
     from miniraft.storage.leases import Lessor
-    from miniraft.storage.steps import Pace, Steps
+    from miniraft.storage.steps import Steps
     from miniraft.storage.store import Store
 
 _OF_ONE_KEY: Final = ("request_put", None)  # operations on one key; None: an empty RequestOp
@@ -66,6 +64,7 @@ class Pairs:
         self.leases = leases
         self.counters = OperationCounters()
         self.largest_bytes = 0  # the largest pair since the start
+        self.deleted_keys = 0  # since the start
         self._lease_of: dict[bytes, int] = {}  # only for keys attached to an existing lease
 
     def restore(self, compact_revision: int) -> int:
@@ -186,25 +185,6 @@ class Pairs:
             return min(result.count, STEP_KEYS) or 1, result.count * self.largest_bytes
         return min(result.count, STEP_KEYS) or 1, sum(map(len, result.kvs))
 
-    def size_of(self, key: bytes, revision: int) -> int:
-        """Returns about the size of a key's pair as of a revision; 0 if there is none."""
-        entry = self.index.find(key, revision)
-        if entry is None:
-            return 0
-        return (
-            len(self.read(entry)) if numbers_of(entry) is None else NUMBERS_BYTES + column([entry], SIZE)[0]
-        )
-
-    def measure(self, request: RangeRequest, revision: int, pace: Pace) -> Steps[tuple[int, int]]:
-        """Returns about the size of the pairs that `range` would yield, and their number."""
-        key, limit = request.key, request.limit
-        end = upper_bound(key, request.range_end)
-        if 0 < limit * self.largest_bytes <= STEP_BYTES and self.index.count(key, end) > STEP_KEYS:
-            return limit * self.largest_bytes, limit  # a better estimate is not worth a second search
-        reader = RangeReader(self.store, request)
-        keys = KeyCursor(self.index, key, end, revision, reverse=reader.reads_backwards)
-        return (yield from reader.measure(keys, pace))
-
     def range(self, request: RangeRequest, revision: int, current: int) -> Steps[RangeResult]:
         """Reads a range as of `revision`. Yields the pairs; the result has the revision `current`."""
         self.counters.ranges += 1
@@ -218,10 +198,8 @@ class Pairs:
         more = yield from reader.read(keys, count)
         return RangeResult(current, (), more, count)
 
-    def keys_of(self, request: RangeRequest | PutRequest | DeleteRangeRequest | TxnRequest) -> int:
+    def keys_of(self, request: RangeRequest | DeleteRangeRequest | TxnRequest) -> int:
         """Returns an upper estimate of the number of keys that a request accesses."""
-        if isinstance(request, PutRequest):
-            return 1
         if isinstance(request, TxnRequest):
             return self._keys_of_txn(request)
         if isinstance(request, RangeRequest):
@@ -295,6 +273,7 @@ class Pairs:
     def delete(self, key: bytes, main: int, sub: int) -> bytes:
         """Writes a tombstone for an existing key; returns the stored value."""
         pair = encode_tombstone(key)
+        self.deleted_keys += 1
         self.store.put(_KEY, self.index.delete(key, main, sub), pair)
         if self._lease_of:
             self._attach(key, 0)

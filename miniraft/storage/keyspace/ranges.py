@@ -16,7 +16,6 @@ from miniraft.storage.keyspace.key_index import (
     CREATE,
     MOD,
     PLACE,
-    SIZE,
     VERSION,
     column,
     entry_of,
@@ -31,16 +30,15 @@ if TYPE_CHECKING:
     from miniraft.pb.kv_pb2 import KeyValue
     from miniraft.storage.keyspace.key_index import Entry, Found, KeyCursor
     from miniraft.storage.keyspace.results import RangeResult
-    from miniraft.storage.steps import Pace, Steps
+    from miniraft.storage.steps import Steps
     from miniraft.storage.store import Store
 
 # Constants, because access to a message's class is slow
 _BY_KEY, _BY_VALUE = RangeRequest.KEY, RangeRequest.VALUE
 _UNORDERED, _DESCEND = RangeRequest.NONE, RangeRequest.DESCEND
 _COLUMNS: Final = {RangeRequest.MOD: MOD, RangeRequest.CREATE: CREATE, RangeRequest.VERSION: VERSION}
-_NO_LIMIT: Final = 1 << 48  # more keys than can exist
+NO_LIMIT: Final = 1 << 48  # more keys than can exist
 _NO_BOUND: Final = 1 << 63
-NUMBERS_BYTES: Final = 24  # about what a pair has besides its key and value
 
 _Row = tuple[Any, ...]  # what it is sorted by; then its key and entry, or its pair if that is the value
 _FIRST, _SECOND, _THIRD = itemgetter(0), itemgetter(1), itemgetter(2)
@@ -110,13 +108,13 @@ def complete(store: Store, entries: list[Entry]) -> Iterator[list[bytes]]:
 class RangeReader:
     """Reads the pairs for one Range request."""
 
-    __slots__ = ("_has_bounds", "_limit", "_request", "_store", "_target")
+    __slots__ = ("_has_bounds", "_request", "_store", "_target", "limit")
 
     def __init__(self, store: Store, request: RangeRequest) -> None:
         self._store = store
         self._request = request
         limit = request.limit
-        self._limit = limit if 0 < limit < _NO_LIMIT else _NO_LIMIT
+        self.limit = limit if 0 < limit < NO_LIMIT else NO_LIMIT
         self._has_bounds = has_bounds(request)
         self._target = request.sort_target
 
@@ -130,7 +128,7 @@ class RangeReader:
 
         The keys are in ascending order: all, or `keys_needed`. Their entries are complete.
         """
-        limit, target = self._limit, self._target
+        limit, target = self.limit, self._target
         if self._has_bounds:
             keys, entries = self._within_bounds(keys, entries)
         if not keys:
@@ -152,41 +150,24 @@ class RangeReader:
             return (yield from self._up_to_limit((yield from self._sort(keys))))
         if self._has_bounds or self._request.keys_only:
             return (yield from self._read_selected(keys))
-        left = min(self._limit, count)
+        left = min(self.limit, count)
         while left > 0 and (entries := (yield from keys.take(left))[1]):
             yield from read_pairs(self._store, entries)
             left -= len(entries)
-        return self._limit < count
-
-    def measure(self, keys: KeyCursor, pace: Pace) -> Steps[tuple[int, int]]:
-        """Returns about the size of the pairs that `read` would yield, and their number.
-
-        It does not sort, so of a limited range in another order than by key it assumes the largest pairs.
-        """
-        size_bytes = count = largest_bytes = 0
-        left = self._limit if self._target == _BY_KEY else keys_needed(self._request) or _NO_LIMIT
-        while left > 0 and (found := (yield from self._take(keys, left)))[0]:
-            names, entries = found[0][:left], found[1][:left]
-            sizes = [*map(len, names)] if self._request.keys_only else column(entries, SIZE)
-            size_bytes, count, left = size_bytes + sum(sizes), count + len(sizes), left - len(sizes)
-            largest_bytes = max(largest_bytes, *sizes)
-            if pace.ends_step(len(sizes)):
-                yield PAUSE
-        count = min(count, self._limit)
-        return min(size_bytes, count * largest_bytes) + count * NUMBERS_BYTES, count
+        return self.limit < count
 
     # Keys -------------------------------------------------------------------------------------
     def _read_selected(self, keys: KeyCursor) -> Steps[bool]:
         """Reads in key order, filtered by the revision bounds."""
-        left = self._limit
-        while (found := (yield from self._take(keys, left + 1)))[0]:
+        left = self.limit
+        while (found := (yield from self.take(keys, left + 1)))[0]:
             yield from self._pairs_in_batches(found[0][:left], found[1][:left])
             if len(found[0]) > left:
                 return True
             left -= len(found[0])
         return False
 
-    def _take(self, cursor: KeyCursor, wanted: int) -> Steps[Found]:
+    def take(self, cursor: KeyCursor, wanted: int) -> Steps[Found]:
         """Returns the next keys within the bounds, about `wanted` at most; none only at the end."""
         while True:
             keys, entries = yield from cursor.take(STEP_KEYS if self._has_bounds else wanted)
@@ -214,9 +195,9 @@ class RangeReader:
     def _sort(self, cursor: KeyCursor) -> Steps[Iterator[_Row]]:
         """Returns the rows in the requested order: all of them, or one more than the limit."""
         is_descending = self._request.sort_order == _DESCEND
-        sorting: Sorting[_Row] = Sorting(_FIRST, reverse=is_descending, limit=self._limit + 1)
-        left = keys_needed(self._request) or _NO_LIMIT
-        while left and (found := (yield from self._take(cursor, left)))[0]:
+        sorting: Sorting[_Row] = Sorting(_FIRST, reverse=is_descending, limit=self.limit + 1)
+        left = keys_needed(self._request) or NO_LIMIT
+        while left and (found := (yield from self.take(cursor, left)))[0]:
             keys, entries = found
             if self._target == _BY_VALUE:
                 for pairs in read_pairs(self._store, entries):
@@ -232,7 +213,7 @@ class RangeReader:
     def _order(self, targets: Sequence[Any]) -> list[int]:
         """Returns the positions of the first sort targets in their order, up to one more than the limit."""
         is_descending = self._request.sort_order == _DESCEND
-        return sorted(range(len(targets)), key=targets.__getitem__, reverse=is_descending)[: self._limit + 1]
+        return sorted(range(len(targets)), key=targets.__getitem__, reverse=is_descending)[: self.limit + 1]
 
     def _rows_by_value(self, pairs: list[bytes]) -> list[_Row]:
         decoded = decode_pairs(pairs)
@@ -243,7 +224,7 @@ class RangeReader:
 
     def _up_to_limit(self, rows: Iterator[_Row]) -> Steps[bool]:
         """Yields the pairs of the rows up to the limit; returns whether the limit excluded any."""
-        left = self._limit
+        left = self.limit
         while batch := [*islice(rows, min(left, STEP_KEYS))]:
             if self._target == _BY_VALUE:
                 yield from batches([*map(_SECOND, batch)])

@@ -333,7 +333,6 @@ def test_which_requests_need_no_steps():
         rpc.RangeRequest(**few),
         rpc.RangeRequest(**all_keys, count_only=True),
         rpc.DeleteRangeRequest(**few),
-        rpc.PutRequest(key=b"a"),
         rpc.TxnRequest(compare=[rpc.Compare(key=b"a")], success=[put_operation(b"a")] * 100),
     ):
         assert keyspace.is_small(small)
