@@ -70,9 +70,10 @@ def batches(values: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
     """Yields the values in batches that end at STEP_KEYS, or with the value that reaches STEP_BYTES."""
     first = 0
     while batch := values[first : first + STEP_KEYS]:
-        count = bisect_left(list(accumulate(map(len, batch))), STEP_BYTES) + 1
-        yield batch[:count]
-        first += min(count, len(batch))
+        if sum(map(len, batch)) > STEP_BYTES:
+            batch = batch[: bisect_left([*accumulate(map(len, batch))], STEP_BYTES) + 1]
+        yield batch
+        first += len(batch)
 
 
 class Sorting(Generic[Item]):

@@ -14,6 +14,7 @@ from miniraft.storage.keyspace.key_index import (
     KeyCursor,
     KeyIndex,
     column,
+    numbers_of,
     only_places,
 )
 from miniraft.storage.keyspace.key_ranges import upper_bound
@@ -23,7 +24,10 @@ from miniraft.storage.keyspace.ranges import (
     complete,
     has_bounds,
     is_in_key_order,
+    is_within_bounds,
     keys_needed,
+    without_value,
+    without_values,
 )
 from miniraft.storage.keyspace.results import OperationCounters, RangeResult
 from miniraft.storage.steps import STEP_BYTES, STEP_KEYS
@@ -117,14 +121,13 @@ class Pairs:
     def short_range(self, request: RangeRequest, revision: int, current: int) -> RangeResult | None:
         """Like `range`, if one step is enough; otherwise returns None. The read is not counted."""
         index, key, range_end = self.index, request.key, request.range_end
-        is_plain = not (request.count_only or request.keys_only or has_bounds(request))
         if not range_end:
             entry = index.find(key, revision)
             if entry is None:
                 return RangeResult(current, (), False, 0)
-            if is_plain:
+            if not (request.count_only or request.keys_only or has_bounds(request)):
                 return RangeResult(current, (self.read(entry),), False, 1)
-            return self._select(request, [key], [entry], current, 1)
+            return RangeResult(current, self._select_one(request, entry), False, 1)
         end, limit, is_current = upper_bound(key, range_end), request.limit, index.revision <= revision
         if is_current and request.count_only:
             return RangeResult(current, (), False, index.count(key, end))
@@ -139,7 +142,7 @@ class Pairs:
         if not keys or request.count_only:
             return RangeResult(current, (), False, count)
         keys, entries = index.find_all(keys, revision)
-        if not (is_plain and is_in_key_order(request)):
+        if request.keys_only or has_bounds(request) or not is_in_key_order(request):
             return self._select(request, keys, entries, current, count)
         if limit > 0:
             del entries[limit:]
@@ -148,34 +151,50 @@ class Pairs:
 
     def _read_in_one_step(self, entries: list[Entry]) -> list[bytes] | None:
         places = [entry[PLACE] for entry in entries]
-        if len(places) * self.largest_bytes <= STEP_BYTES:
+        if len(places) <= 1 or len(places) * self.largest_bytes <= STEP_BYTES:
             return self.store.get_all(_KEY, places)
         if not only_places(entries):
             return self.store.get_all(_KEY, places) if _fit_a_step(entries) else None
         pairs = self.store.get_many(_KEY, places, STEP_BYTES)  # the index has no sizes of old pairs
         return pairs if len(pairs) == len(places) else None
 
+    def _select_one(self, request: RangeRequest, entry: Entry) -> Sequence[bytes]:
+        """Applies the options of a request for one key."""
+        if request.count_only:
+            return ()
+        numbers = numbers_of(entry)
+        if numbers is None:
+            old = KeyValue.FromString(self.read(entry))
+            numbers = old.mod_revision, old.create_revision, old.version
+        mod_revision, create_revision, version = numbers
+        if not is_within_bounds(request, mod_revision, create_revision):
+            return ()
+        if not request.keys_only:
+            return (self.read(entry),)
+        if request.sort_target == _BY_VALUE:
+            return (without_value(KeyValue.FromString(self.read(entry))),)
+        return (encode_pair(request.key, create_revision, mod_revision, version, b"", 0),)
+
     def _select(
         self, request: RangeRequest, keys: list[bytes], entries: list[Entry], current: int, count: int
     ) -> RangeResult | None:
         """Applies the options of a request to the keys that it needs, of a range of `count`."""
-        if request.count_only:
-            return RangeResult(current, (), False, count)
-        if not self._complete(entries):
+        reader = RangeReader(self.store, request)
+        if reader.needs_numbers and not self._complete(entries):
             return None
-        read_count = len(keys)
-        if request.sort_target != _BY_VALUE:
-            read_count = 0 if request.keys_only else min(max(request.limit, 0) or read_count, read_count)
-        if read_count > 1 and read_count * self.largest_bytes > STEP_BYTES and not _fit_a_step(entries):
-            return None
-        return RangeResult(current, *RangeReader(self.store, request).read_at_once(keys, entries), count)
+        keys, entries = reader.within_bounds(keys, entries)
+        has_more = len(keys) > reader.limit
+        if request.sort_target == _BY_VALUE:
+            pairs = self._read_in_one_step(entries)
+            return None if pairs is None else RangeResult(current, reader.by_value(pairs), has_more, count)
+        keys, entries = reader.first(keys, entries)
+        pairs = without_values(keys, entries) if request.keys_only else self._read_in_one_step(entries)
+        return None if pairs is None else RangeResult(current, pairs, has_more, count)
 
     def _complete(self, entries: list[Entry]) -> bool:
         """Completes the entries, as far as one step allows. Returns whether all are complete."""
-        if not only_places(entries):
-            return True
-        next(complete(self.store, entries))
-        return not only_places(entries)
+        positions = only_places(entries)
+        return not positions or len(next(complete(self.store, entries, positions))) == len(positions)
 
     def work_of(self, request: RangeRequest, result: RangeResult) -> tuple[int, int]:
         """Returns at most how many keys and bytes `short_range` has handled for a result."""

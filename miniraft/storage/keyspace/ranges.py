@@ -55,6 +55,13 @@ def has_bounds(request: RangeRequest) -> bool:
     )
 
 
+def is_within_bounds(request: RangeRequest, mod_revision: int, create_revision: int) -> bool:
+    """Returns whether the request admits the revisions of one pair."""
+    if not request.min_mod_revision <= mod_revision <= (request.max_mod_revision or _NO_BOUND):
+        return False
+    return request.min_create_revision <= create_revision <= (request.max_create_revision or _NO_BOUND)
+
+
 def is_in_key_order(request: RangeRequest) -> bool:
     """Returns whether the pairs are wanted in ascending order of their keys."""
     return request.sort_target == _BY_KEY and request.sort_order != _DESCEND
@@ -95,9 +102,8 @@ def read_pairs(store: Store, entries: Sequence[Entry]) -> Iterator[list[bytes]]:
         del places[: len(pairs)]
 
 
-def complete(store: Store, entries: list[Entry]) -> Iterator[list[bytes]]:
-    """Replaces the entries that are only places with whole ones. Yields the pairs that it reads for that."""
-    positions = only_places(entries)
+def complete(store: Store, entries: list[Entry], positions: list[int]) -> Iterator[list[bytes]]:
+    """Completes the entries at these positions, which are only places. Yields the pairs that it reads."""
     unread = iter(positions)
     for pairs in read_pairs(store, [entries[position] for position in positions]):
         for pair, decoded, position in zip(pairs, decode_pairs(pairs), unread, strict=False):
@@ -108,7 +114,7 @@ def complete(store: Store, entries: list[Entry]) -> Iterator[list[bytes]]:
 class RangeReader:
     """Reads the pairs for one Range request."""
 
-    __slots__ = ("_has_bounds", "_request", "_store", "_target", "limit")
+    __slots__ = ("_has_bounds", "_is_descending", "_request", "_store", "_target", "limit", "needs_numbers")
 
     def __init__(self, store: Store, request: RangeRequest) -> None:
         self._store = store
@@ -116,33 +122,29 @@ class RangeReader:
         limit = request.limit
         self.limit = limit if 0 < limit < NO_LIMIT else NO_LIMIT
         self._has_bounds = has_bounds(request)
-        self._target = request.sort_target
+        self._target = target = request.sort_target
+        self._is_descending = request.sort_order == _DESCEND
+        # Whether entries must be complete. Those of old pairs are not, and completing them costs a read.
+        self.needs_numbers = (
+            self._has_bounds or target in _COLUMNS or (request.keys_only and target != _BY_VALUE)
+        )
 
     @property
     def reads_backwards(self) -> bool:
         """Whether the keys must be read in descending order."""
-        return self._target == _BY_KEY and self._request.sort_order == _DESCEND
+        return self._target == _BY_KEY and self._is_descending
 
-    def read_at_once(self, keys: list[bytes], entries: list[Entry]) -> tuple[list[bytes], bool]:
-        """Returns the pairs of a short range, and whether the limit excluded any.
+    def first(self, keys: list[bytes], entries: list[Entry]) -> Found:
+        """Sorts a short range, not by value, and applies the limit. The keys are in ascending order."""
+        if self._target == _BY_KEY:
+            step = -1 if self._is_descending else 1
+            return keys[::step][: self.limit], entries[::step][: self.limit]
+        order = self._order(column(entries, _COLUMNS[self._target]), self.limit)
+        return [keys[at] for at in order], [entries[at] for at in order]
 
-        The keys are in ascending order: all, or `keys_needed`. Their entries are complete.
-        """
-        limit, target = self.limit, self._target
-        if self._has_bounds:
-            keys, entries = self._within_bounds(keys, entries)
-        if not keys:
-            return [], False
-        has_more, is_descending = len(keys) > limit, self._request.sort_order == _DESCEND
-        if target == _BY_KEY:
-            if is_descending:
-                keys, entries = keys[::-1], entries[::-1]
-            return self._pairs(keys[:limit], entries[:limit]), has_more
-        entries = entries[: keys_needed(self._request) or None]
-        if target == _BY_VALUE:
-            return [*map(_SECOND, self._rows_by_value(self._read(entries))[:limit])], has_more
-        order = self._order(column(entries, _COLUMNS[target]))[:limit]
-        return self._pairs([keys[at] for at in order], [entries[at] for at in order]), has_more
+    def by_value(self, pairs: list[bytes]) -> list[bytes]:
+        """Sorts the pairs of a short range by value, and applies the limit."""
+        return [*map(_SECOND, self._rows_by_value(pairs, self.limit))]
 
     def read(self, keys: KeyCursor, count: int) -> Steps[bool]:
         """Yields the pairs of `count` keys in batches; returns whether the limit excluded any."""
@@ -171,15 +173,16 @@ class RangeReader:
         """Returns the next keys within the bounds, about `wanted` at most; none only at the end."""
         while True:
             keys, entries = yield from cursor.take(STEP_KEYS if self._has_bounds else wanted)
-            for _ in complete(self._store, entries):
+            for _ in complete(self._store, entries, only_places(entries) if self.needs_numbers else []):
                 yield PAUSE
-            if not keys or not self._has_bounds:
-                return keys, entries
-            if (within := self._within_bounds(keys, entries))[0]:
+            if (within := self.within_bounds(keys, entries))[0] or not keys:
                 return within
             yield PAUSE
 
-    def _within_bounds(self, keys: list[bytes], entries: list[Entry]) -> Found:
+    def within_bounds(self, keys: list[bytes], entries: list[Entry]) -> Found:
+        """Returns the keys whose revisions the request admits."""
+        if not self._has_bounds:
+            return keys, entries
         request = self._request
         for number, lowest, highest in (
             (MOD, request.min_mod_revision, request.max_mod_revision),
@@ -194,33 +197,36 @@ class RangeReader:
     # Order ------------------------------------------------------------------------------------
     def _sort(self, cursor: KeyCursor) -> Steps[Iterator[_Row]]:
         """Returns the rows in the requested order: all of them, or one more than the limit."""
-        is_descending = self._request.sort_order == _DESCEND
-        sorting: Sorting[_Row] = Sorting(_FIRST, reverse=is_descending, limit=self.limit + 1)
+        count = self.limit + 1
+        sorting: Sorting[_Row] = Sorting(_FIRST, reverse=self._is_descending, limit=count)
         left = keys_needed(self._request) or NO_LIMIT
         while left and (found := (yield from self.take(cursor, left)))[0]:
             keys, entries = found
             if self._target == _BY_VALUE:
                 for pairs in read_pairs(self._store, entries):
-                    yield from sorting.add(self._rows_by_value(pairs))
+                    yield from sorting.add(self._rows_by_value(pairs, count))
                     yield PAUSE
             else:
                 numbers = column(entries, _COLUMNS[self._target])
-                yield from sorting.add([(numbers[at], keys[at], entries[at]) for at in self._order(numbers)])
+                order = self._order(numbers, count)  # so that only these need a row
+                yield from sorting.add([(numbers[at], keys[at], entries[at]) for at in order])
                 yield PAUSE
             left -= len(keys)
         return sorting.result()
 
-    def _order(self, targets: Sequence[Any]) -> list[int]:
-        """Returns the positions of the first sort targets in their order, up to one more than the limit."""
-        is_descending = self._request.sort_order == _DESCEND
-        return sorted(range(len(targets)), key=targets.__getitem__, reverse=is_descending)[: self.limit + 1]
+    def _order(self, targets: Sequence[Any], count: int) -> list[int]:
+        """Returns the positions of the first `count` sort targets, in their order."""
+        positions, target = range(len(targets)), targets.__getitem__
+        if count == 1 and targets:
+            return [(max if self._is_descending else min)(positions, key=target)]
+        return sorted(positions, key=target, reverse=self._is_descending)[:count]
 
-    def _rows_by_value(self, pairs: list[bytes]) -> list[_Row]:
+    def _rows_by_value(self, pairs: list[bytes], count: int) -> list[_Row]:
         decoded = decode_pairs(pairs)
         values = [*map(_VALUE, decoded)]
         if self._request.keys_only:
-            return [(values[at], _without_value(decoded[at])) for at in self._order(values)]
-        return [(values[at], pairs[at]) for at in self._order(values)]
+            return [(values[at], without_value(decoded[at])) for at in self._order(values, count)]
+        return [(values[at], pairs[at]) for at in self._order(values, count)]
 
     def _up_to_limit(self, rows: Iterator[_Row]) -> Steps[bool]:
         """Yields the pairs of the rows up to the limit; returns whether the limit excluded any."""
@@ -236,21 +242,17 @@ class RangeReader:
     # Pairs ------------------------------------------------------------------------------------
     def _pairs_in_batches(self, keys: list[bytes], entries: list[Entry]) -> Iterator[list[bytes]]:
         if self._request.keys_only:
-            return iter([self._pairs(keys, entries)])
+            return iter([without_values(keys, entries)])
         return read_pairs(self._store, entries)
 
-    def _pairs(self, keys: list[bytes], entries: list[Entry]) -> list[bytes]:
-        if not self._request.keys_only:
-            return self._read(entries)
-        return encode_without_values(
-            keys, column(entries, CREATE), column(entries, MOD), column(entries, VERSION)
-        )
 
-    def _read(self, entries: list[Entry]) -> list[bytes]:
-        return self._store.get_all(Bucket.KEY, [entry[PLACE] for entry in entries])
+def without_values(keys: list[bytes], entries: list[Entry]) -> list[bytes]:
+    """Returns the pairs of complete entries as `keys_only` has them."""
+    numbers = column(entries, CREATE), column(entries, MOD), column(entries, VERSION)
+    return encode_without_values(keys, *numbers)
 
 
-def _without_value(pair: KeyValue) -> bytes:
+def without_value(pair: KeyValue) -> bytes:
     """Removes the value but keeps the lease.
 
     Since 3.7, etcd answers keys_only from its index, which has no leases, unless it must sort by value. Only

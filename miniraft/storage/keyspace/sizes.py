@@ -116,6 +116,7 @@ class Sizes:
         reader, key = RangeReader(self._pairs.store, request), request.key
         end = upper_bound(key, request.range_end)
         cursor = KeyCursor(self._pairs.index, key, end, revision, reverse=reader.reads_backwards)
+        reader.needs_numbers |= not request.keys_only  # the size is one of them
         size_bytes = count = largest_bytes = 0
         left = reader.limit if request.sort_target == _BY_KEY else keys_needed(request) or NO_LIMIT
         while left > 0 and (found := (yield from reader.take(cursor, left)))[0]:

@@ -126,7 +126,8 @@ class Transaction:
                 succeeded = False
                 break
         unions = request.success if succeeded else request.failure
-        if succeeded and len(unions) >= _BATCH_PUTS and (puts := plain_puts(request)):
+        may_be_batch = succeeded and len(unions) >= _BATCH_PUTS and unions[0].HasField("request_put")
+        if may_be_batch and (puts := plain_puts(request)):
             return True, [("batch", puts)]
         operations: list[Operation] = []
         for union in unions[:]:

@@ -95,3 +95,14 @@ def test_a_few_huge_values_take_steps(options, revision):
     for key in (b"lock/a", b"lock/b", b"lock/c") * 2:
         put(keyspace, key, bytes(STEP_BYTES))
     assert keyspace.range_if_small(rpc.RangeRequest(**QUEUE, revision=revision, **options)) is None
+
+
+@pytest.mark.parametrize("count", [20, 3 * STEP_KEYS])
+def test_a_sort_by_value_reads_old_pairs_once(count):
+    store, keyspace = filled(count)
+    revision = keyspace.revision
+    for number in range(count):
+        put(keyspace, b"lock/%05d" % number, b"new")
+    store.take_counts()
+    found = keyspace.range(rpc.RangeRequest(**QUEUE, sort_target="VALUE", revision=revision))
+    assert len(found.kvs) == store.take_counts()[0] == count
