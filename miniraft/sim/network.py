@@ -314,7 +314,9 @@ class Connections:
                 if not (self._meet(other, is_listed=True) and is_accepted):
                     answer = None
             if answer is Handshake.ACCEPTED:
-                connected.setdefault(member_id, self._world.scheduler.now_us)
+                if member_id not in connected:
+                    connected[member_id] = self._world.scheduler.now_us
+                    self._process.peer_connected(member_id)
             elif answer is not Handshake.NO_RESPONSE:
                 connected.pop(member_id, None)
             is_rejected = answer is Handshake.REMOVED and network.rejects_removed

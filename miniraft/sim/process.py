@@ -180,6 +180,13 @@ class Process(Host):
             for observer in self._world.observers:
                 observer.received(self._server, message, before, raft)
 
+    def peer_connected(self, member_id: int) -> None:
+        """Reports to the member that messages reach a peer from now on."""
+        if self._world.options.quick_start:
+            self.member.report_connected(member_id)
+            self.member.campaign_if_new(self.connections.connected_at_us)
+            self.wake()
+
     def peer_disconnected(self, member_id: int) -> None:
         """Reports to the member that a peer's connection has closed."""
         if member_id == self.member.raft.leader:
@@ -227,7 +234,8 @@ class Process(Host):
             server.exit_removed(effects.stop_reason)
             return
         server.persistence.submit(effects)
-        if effects.is_unfinished:
+        is_starting = self._world.options.quick_start and not self.member.recognition.directory.is_established
+        if (is_starting and self.member.advance_start(self.now_ms())) or effects.is_unfinished:
             self.wake()
 
     def _reply(self, effects: Effects) -> None:

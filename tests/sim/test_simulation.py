@@ -121,6 +121,17 @@ def test_a_member_that_stays_alone(seed, seen):
     run_and_count(seed, seen, nodes=1, operators=0)
 
 
+def test_a_first_election_without_a_timeout():
+    """In some runs a fault comes first, and the timeouts take over."""
+    lines = []
+    for seed in range(1, 7):
+        options = replace(draw_options(seed), nodes=3 + 2 * (seed % 2), safety_ms=3_000, quick_start=True)
+        simulation = Simulation(seed, options)
+        simulation.run()
+        lines += simulation.trace.lines
+    assert any("a majority of the new cluster is connected" in line for line in lines)
+
+
 def test_the_runs_covered_every_kind_of_event(seen):
     """The runs prove little unless all of these events occur."""
     expected = [
