@@ -1,5 +1,7 @@
 """Random histories against the naive model, with restarts and crashes in between."""
 
+from itertools import product
+
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -74,6 +76,22 @@ def test_same_answers_as_the_model(requests, restart_every):
             endpoint = restart(endpoint)
     assert_same_everywhere(endpoint, model)
     assert_same_everywhere(restart(endpoint), model)
+
+
+def test_every_option_on_one_key():
+    endpoint, model = KeyspaceEndpoint(), NaiveKeyspace(LEASES)
+    endpoint.grant_lease(LEASES[0])
+    for value in b"2", b"3", b"4":
+        put = rpc.PutRequest(key=b"a", value=value, lease=LEASES[0])
+        assert endpoint.call(put) == ask_model(model, put)
+    bounds = [f"{end}_{kind}_revision" for end in ("min", "max") for kind in ("mod", "create")]
+    for bound, number, revision, target, flag in product(
+        bounds, range(-1, 6), (0, 3), ("MOD", "VALUE"), ("serializable", "keys_only", "count_only")
+    ):
+        request = rpc.RangeRequest(
+            key=b"a", revision=revision, sort_target=target, **{bound: number, flag: True}
+        )
+        assert endpoint.call(request) == ask_model(model, request), request
 
 
 def write(keyspace, request, is_awaited):
