@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 _BAR_CHARACTERS = 20
 _MAX_DEPTH = 100
 _SHOWN_KEYS = 5
+_SHRUNK_SHARE = 0.99  # of the counted bytes; more than rounding can explain
 _WORTH_MENDING_BYTES = 1_000_000
 
 
@@ -137,6 +138,13 @@ def _file_lines(call: Invocation, usage: Usage, size_bytes: int) -> Iterator[str
         share = part_bytes / max(size_bytes, 1)
         bar = "█" * round(share * _BAR_CHARACTERS)
         yield f"{humanize_bytes(part_bytes):>9} {share:4.0%}  {bar:{_BAR_CHARACTERS}}  {names[part]}"
+    total = usage.total()
+    counted_bytes, stored_bytes = total.live_bytes + total.history_bytes, parts["live"] + parts["history"]
+    if stored_bytes < counted_bytes * _SHRUNK_SHARE:
+        yield (
+            f"Live data and history take less than the table's {humanize_bytes(counted_bytes)}: "
+            "large values are compressed, or the last writes are not stored yet."
+        )
     worth_bytes = max(size_bytes / 4, _WORTH_MENDING_BYTES)
     steps = [["defrag", "--cluster"]]
     if parts["history"] > worth_bytes:

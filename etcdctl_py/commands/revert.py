@@ -184,6 +184,8 @@ def _warnings(
         yield from _namespace_warnings(call, name, plan, client, source)
     if not plan.steps:
         return
+    if name and any(step.action == "create" for step in plan.steps):
+        yield "Stop the controller managers meanwhile, or their garbage collector may delete objects again."
     if any(step.action == "delete" for step in plan.steps) and not call.flags["yes"]:
         yield "To leave all keys alone that exist now, add --only-deleted."
     if not plan.is_source_confirmed:

@@ -116,6 +116,8 @@ def test_live_data_and_history_keep_their_shares_of_a_file_that_is_compressed(cl
     parts = du(client, "-w=json")["file_bytes"]
     assert parts["history"] == pytest.approx(3 * parts["live"], rel=0.01)
     assert sum(parts.values()) == client.maintenance.status().db_size
+    is_explained = "take less than the table's 2.0 MB: large values are compressed" in du(client)
+    assert is_explained == (parts["live"] < 500_000)  # only miniraft compresses
 
 
 def test_a_user_sees_the_prefix_that_it_may_read_and_keys_stay_text(client):

@@ -156,6 +156,7 @@ def test_a_namespace(operator):
         assert "hunter2" not in out
         assert base64.b64encode(secret("hunter2")).decode() not in out
         assert "hunter2" in operator.run(*words, "--show-secrets")[0]
+    assert "Stop the controller managers" in operator.run(*plan, str(past))[1]
     assert "Reverted 3 keys." in operator.run("revert", "-n", "shop", "--to-rev", str(past), "-y")[0]
     assert [client.get(other) for other in others] == [None, None]
 
