@@ -48,6 +48,7 @@ _ENTRY_BYTES: Final = _ENTRY.size
 _PLACE_BYTES: Final = 17
 _AFTER_PLACE: Final = Struct(">3xIQQ")
 _NUMBERS: Final = Struct(">Q16xQQ")
+_SIZE_AND_NUMBERS: Final = Struct(">20xIQQ")
 # A number of each of many entries, which are joined to an array: its type code, and the positions in it
 Column: TypeAlias = tuple[str, slice]
 MOD: Final[Column] = "Q", slice(0, None, 5)
@@ -105,6 +106,8 @@ class KeyIndex:
 
     def __init__(self) -> None:
         self.revision = 0  # main revision of the last change
+        self.deleted_keys = 0  # since the start
+        self.replaced_bytes = 0  # the size of the pairs that were overwritten or deleted since the start
         self.existing: SortedList[bytes] = SortedList()  # read-only for other classes
         self.newest: list[dict[bytes, Entry]] = [{} for _ in range(_TABLES)]  # read-only for other classes
         self._older: list[dict[bytes, bytearray]] = [{} for _ in range(_TABLES)]
@@ -167,7 +170,8 @@ class KeyIndex:
         if older is None:
             older = self._history(key)
         older += before[_RECORD]
-        _, create_revision, version = _NUMBERS.unpack(before)
+        replaced_bytes, create_revision, version = _SIZE_AND_NUMBERS.unpack(before)
+        self.replaced_bytes += replaced_bytes
         version += 1
         entry = newest[key] = _ENTRY.pack(main, b"_", sub, size_bytes, create_revision, version)
         return entry[PLACE], create_revision, version
@@ -201,7 +205,10 @@ class KeyIndex:
         self.revision = main
         place = tombstone_key(main, sub)
         older = self._history(key)
-        older += self.newest[key[-1]].pop(key)[_RECORD]
+        before = self.newest[key[-1]].pop(key)
+        self.deleted_keys += 1
+        self.replaced_bytes += _SIZE_AND_NUMBERS.unpack(before)[0]
+        older += before[_RECORD]
         older += place
         self.existing.remove(key)
         self._lifetimes.add(place, key)

@@ -68,7 +68,6 @@ class Pairs:
         self.leases = leases
         self.counters = OperationCounters()
         self.largest_bytes = 0  # the largest pair since the start
-        self.deleted_keys = 0  # since the start
         self._lease_of: dict[bytes, int] = {}  # only for keys attached to an existing lease
 
     def restore(self, compact_revision: int) -> int:
@@ -198,8 +197,8 @@ class Pairs:
 
     def work_of(self, request: RangeRequest, result: RangeResult) -> tuple[int, int]:
         """Returns at most how many keys and bytes `short_range` has handled for a result."""
-        if not request.range_end:
-            return 1, len(result.kvs[0]) if result.kvs else 0
+        if not request.range_end and result.kvs and not request.keys_only:
+            return 1, len(result.kvs[0])
         if request.sort_target == _BY_VALUE or request.revision:  # it may have read more than it returns
             return min(result.count, STEP_KEYS) or 1, result.count * self.largest_bytes
         return min(result.count, STEP_KEYS) or 1, sum(map(len, result.kvs))
@@ -292,7 +291,6 @@ class Pairs:
     def delete(self, key: bytes, main: int, sub: int) -> bytes:
         """Writes a tombstone for an existing key; returns the stored value."""
         pair = encode_tombstone(key)
-        self.deleted_keys += 1
         self.store.put(_KEY, self.index.delete(key, main, sub), pair)
         if self._lease_of:
             self._attach(key, 0)

@@ -39,6 +39,7 @@ class _Search(NamedTuple):
     puts: int
     put_bytes: int
     deleted_keys: int
+    replaced_bytes: int
 
 
 class Sizes:
@@ -83,7 +84,7 @@ class Sizes:
 
     def _of_range(self, request: RangeRequest, revision: int, current: int, pace: Pace) -> Steps[Size]:
         pairs, name, limit = self._pairs, request.SerializeToString(), request.limit
-        if (search := self._searches.pop(name, None)) and (size := self._with_changes(search, limit)):
+        if (search := self._searches.pop(name, None)) and (size := self._with_changes(search, request)):
             self._searches[name] = search
             return size
         searched = pairs.index.count(request.key, upper_bound(request.key, request.range_end))
@@ -92,7 +93,8 @@ class Sizes:
         searched = min(searched, keys_needed(request) or searched)
         if pairs.index.revision > current:  # the totals include a write that the search does not see
             return (yield from self._search(request, revision, pace))
-        totals = pairs.counters.puts, pairs.counters.put_bytes, pairs.deleted_keys
+        counters, index = pairs.counters, pairs.index
+        totals = counters.puts, counters.put_bytes, index.deleted_keys, index.replaced_bytes
         size = yield from self._search(request, revision, pace)
         if len(name) <= _KEPT_REQUEST_BYTES:
             self._searches[name] = _Search(size, searched * _SLACK_BYTES, *totals)
@@ -100,16 +102,19 @@ class Sizes:
                 del self._searches[next(iter(self._searches))]
         return size
 
-    def _with_changes(self, search: _Search, limit: int) -> Size | None:
-        """Assumes that every put since the search went to its range. Returns None if that is too much."""
-        pairs = self._pairs
-        puts, deleted = pairs.counters.puts - search.puts, pairs.deleted_keys - search.deleted_keys
+    def _with_changes(self, search: _Search, request: RangeRequest) -> Size | None:
+        """Assumes that every write since the search went to its range. Returns None if that is too much."""
+        pairs, (size_bytes, count), limit = self._pairs, search.size, request.limit
+        puts, deleted = pairs.counters.puts - search.puts, pairs.index.deleted_keys - search.deleted_keys
         added_bytes = pairs.counters.put_bytes - search.put_bytes + puts * _NUMBERS_BYTES
-        if limit > 0:  # any other pair can take the place of a deleted one
-            added_bytes += deleted * (pairs.largest_bytes + _NUMBERS_BYTES)
+        if limit > 0:  # any other pair can take the place of one that has left the result
+            left = deleted + (puts if request.max_mod_revision else 0)
+            added_bytes += left * (pairs.largest_bytes + _NUMBERS_BYTES)
         if added_bytes + (puts + deleted) * _CHANGE_BYTES > search.slack_bytes:
             return None
-        return search.size[0] + added_bytes, min(search.size[1] + puts, limit if limit > 0 else NO_LIMIT)
+        if pairs.index.replaced_bytes - search.replaced_bytes > search.slack_bytes:
+            return None
+        return size_bytes + added_bytes, min(count + puts, limit if limit > 0 else NO_LIMIT)
 
     def _search(self, request: RangeRequest, revision: int, pace: Pace) -> Steps[Size]:
         """Does not sort: of a limited range in another order than by key, it assumes the largest pairs."""

@@ -106,3 +106,19 @@ def test_a_sort_by_value_reads_old_pairs_once(count):
     store.take_counts()
     found = keyspace.range(rpc.RangeRequest(**QUEUE, sort_target="VALUE", revision=revision))
     assert len(found.kvs) == store.take_counts()[0] == count
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"keys_only": True, "revision": 2},
+        {"min_mod_revision": 9, "revision": 2},
+        {"keys_only": True, "sort_target": "VALUE"},
+    ],
+)
+def test_huge_values_that_are_read_but_not_returned_end_a_step(options):
+    keyspace = Keyspace(ReadCountingStore())
+    for _ in range(2):
+        put(keyspace, b"huge", bytes(STEP_BYTES))
+    request = rpc.TxnRequest(success=[range_operation(b"huge", **options)] * 5)
+    assert len(list(keyspace.read_only_txn_in_steps(request))) == 5

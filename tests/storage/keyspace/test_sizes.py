@@ -58,6 +58,24 @@ def test_large_pairs_that_move_up_to_the_limit_are_covered():
     assert run(keyspace.preview_in_steps([request]))[0] >= sum(map(len, keyspace.range(request).kvs))
 
 
+def test_so_are_those_that_move_up_because_others_were_modified():
+    keyspace = filled()
+    request = rpc.RangeRequest(**FOLDER, limit=KEYS // 2, max_mod_revision=keyspace.revision)
+    run(keyspace.preview_in_steps([request]))
+    for number in range(100):
+        put(keyspace, b"a/%05d" % number)
+    assert run(keyspace.preview_in_steps([request]))[0] >= sum(map(len, keyspace.range(request).kvs))
+
+
+@pytest.mark.parametrize("remove", [delete, put])
+def test_a_huge_value_that_is_gone_no_longer_counts(remove):
+    keyspace, request = filled(), rpc.RangeRequest(**FOLDER)
+    put(keyspace, b"a/huge", bytes(1_000_000))
+    with_it, _ = run(keyspace.preview_in_steps([request]))
+    remove(keyspace, b"a/huge")
+    assert run(keyspace.preview_in_steps([request]))[0] < with_it - 990_000
+
+
 def test_a_range_is_searched_again_only_after_many_writes():
     keyspace, request = filled(), rpc.RangeRequest(**FOLDER)
     searches = 0
