@@ -19,6 +19,7 @@ class Pace:
         self.is_stopped = False
         self.goal_us: int | None = None  # to be reached as fast as possible
         self.stop_us: int | None = None  # where time stops by itself
+        self.held: int | None = None  # the index of an action that is due, but waits until time goes on
         self._clock_ms = clock_ms
         self._quiet_steps = 0
 
@@ -44,6 +45,6 @@ class Pace:
         return self._quiet_steps > 0
 
     def _go_on(self, duration_us: int) -> None:
-        self.limit_us += duration_us
+        self.limit_us, self.held = self.limit_us + duration_us, None
         if self.stop_us is not None:
             self.limit_us = min(self.limit_us, self.stop_us)

@@ -17,7 +17,8 @@ Requests that are actions of the run (see `Run`): those of `view/web/session.py`
 Other requests:
 
 /pace {slowness}, /stop {on}, /step
-/seek {timeUs}                 goes back or forward; later actions stay until the user makes another
+/seek {timeUs} or {before}     goes to a time, or to just before the action with that index, which may share
+                               its time with others; later actions stay until the user makes another
 /new {members, seed}           starts a run
 /link, /open {link}            the run so far as text, and its replay
 """
@@ -140,11 +141,11 @@ class Page:
         else:
             self.run.act(path, body, partial(self._answer, number))
             self._reached_us = self.run.scheduler.now_us
-            self._replayed = self._pace.stop_us = None
+            self._replayed = self._pace.stop_us = self._pace.held = None
 
     def _step(self) -> bool:
         while not self._has_failed:
-            if self.run.step(self._pace.limit_us):
+            if self.run.step(self._pace.limit_us, self._pace.held):
                 return True
             if not self._pace.extend_step(is_quiet=self._is_quiet()):
                 break
@@ -166,7 +167,7 @@ class Page:
             pace.goal_us = None
         if pace.goal_us is None:
             self._send_records()
-        if self._replayed is not None and now_us == self._replayed.end_us:
+        if self._replayed is not None and now_us == self._replayed.end_us and pace.held is None:
             is_same = run.cluster.network.fingerprint == self._replayed.fingerprint
             self._notice(
                 "The link ends here, and the replay was exact. Go on, or go back and decide otherwise."
@@ -245,9 +246,14 @@ class Page:
         self._pace.is_stopped = read_field(body, "on") is True
 
     def _seek(self, body: str) -> None:
-        goal_us = read_number(body, "timeUs", 0, self._reached_us)
-        self._pace.is_stopped, self._pace.goal_us = True, goal_us
-        if goal_us < self.run.scheduler.now_us or self._has_failed:
+        if read_field(body, "before") is None:
+            held, goal_us = None, read_number(body, "timeUs", 0, self._reached_us)
+        else:
+            held = read_number(body, "before", 0, len(self.run.actions) - 1)
+            goal_us = self.run.actions[held].time_us
+        self._pace.is_stopped, self._pace.goal_us, self._pace.held = True, goal_us, held
+        is_past = goal_us < self.run.scheduler.now_us or (held is not None and held < self.run.done)
+        if is_past or self._has_failed:
             self._wanted = self.run.script(with_future=True)
         else:
             self.run.cluster.quiet_until_us = goal_us - _DETAILED_US
@@ -271,7 +277,7 @@ class Page:
     def _start(self, script: Script, goal_us: int) -> None:
         pace = self._pace
         self._wanted, self._reached_us, self._replayed = script, script.end_us, None
-        pace.is_stopped, pace.goal_us, pace.stop_us = False, goal_us, None
+        pace.is_stopped, pace.goal_us, pace.stop_us, pace.held = False, goal_us, None, None
 
     def _replace_run(self, script: Script) -> None:
         for number in sorted(self._unanswered):

@@ -53,8 +53,11 @@ class Run:
         self.actions[self.done :] = [Action(self.scheduler.now_us, path, body)]
         self._answered[self.done] = answered
 
-    def step(self, limit_us: int) -> bool:
-        """Runs the cluster's next instant or the next action. If neither is due, goes to `limit_us`."""
+    def step(self, limit_us: int, held: int | None = None) -> bool:
+        """Runs the cluster's next instant or the next action. If neither is due, goes to `limit_us`.
+
+        It stops before the action with the index `held`.
+        """
         action = self.actions[self.done] if self.done < len(self.actions) else None
         until_us = limit_us if action is None else min(limit_us, action.time_us)
         next_us = self.scheduler.next_us
@@ -62,7 +65,7 @@ class Run:
             self.scheduler.run_until(next_us)
             return True
         self.scheduler.run_until(until_us)
-        if action is None or action.time_us > limit_us:
+        if action is None or action.time_us > limit_us or self.done == held:
             return False
         answered = self._answered.pop(self.done, None)
         self.done += 1

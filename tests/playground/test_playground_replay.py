@@ -131,6 +131,30 @@ def test_going_back_keeps_the_future_until_one_decides_otherwise():
     assert tab.get(first)["text"] == "(no such key)"
 
 
+def test_one_can_go_between_actions_that_were_made_while_time_stood():
+    tab = Tab(members=5)
+    tab.leader()
+    tab.must("/stop", on=True)
+    for name in "n1", "n2", "n3":
+        tab.do("pause", name)
+    time_us = tab.time["nowUs"]
+
+    def go_before(index):
+        tab.must("/seek", before=index)
+        tab.until(lambda: tab.time["goalUs"] is None)
+        tab.advance(500)
+        assert (tab.time["nowUs"], tab.time["done"]) == (time_us, index)
+
+    for index in 2, 0, 1:
+        go_before(index)
+    tab.must("/step")
+    assert tab.time["done"] == 3
+    go_before(1)
+    tab.do("kill", "n4")
+    assert tab.actions == ["pause n1", "kill n4"]
+    assert not tab.ask("/seek", before=2)["ok"]
+
+
 def test_going_back_ends_a_running_command_and_answers_it():
     tab = Tab()
     tab.leader()

@@ -114,8 +114,8 @@ async function share() {
 
 /** @param {{actions: {timeUs: number, words: string}[]}} message */
 function listActions(message) {
-  const rows = message.actions.map(({ timeUs, words }) => {
-    const onclick = () => ask("/seek", { timeUs: Math.max(timeUs - 1, 0) });
+  const rows = message.actions.map(({ timeUs, words }, index) => {
+    const onclick = () => ask("/seek", { before: index });
     const go = html("button", { type: "button", onclick, title: "Goes to just before this" }, seconds(timeUs));
     return html("li", {}, go, html("bdi", {}, words));
   });
