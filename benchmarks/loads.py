@@ -26,6 +26,9 @@ if TYPE_CHECKING:
 
 KEY = b"benchmark-key"
 VALUE = objects.value(0, 64)
+# A busy member begins one TLS handshake in each turn of its loop, and h2load never stops a connection whose
+# handshake ends after the run. So the warm-up allows this much for each.
+_HANDSHAKE_SECONDS = 0.02
 
 
 class LoadError(Exception):
@@ -98,10 +101,11 @@ class H2load(Load):
         body = folder / "body"
         body.write_bytes(b"\0" + len(self.message).to_bytes(4, "big") + self.message)
         origin = f"https://127.0.0.1:{ports.tls}" if self.tls else f"http://127.0.0.1:{ports.grpc}"
+        warm_up = max(warm_up_seconds(seconds), self.tls * self.connections * _HANDSHAKE_SECONDS)
         return [
             "h2load",
             f"-D{round(seconds * 1000)}ms",
-            f"--warm-up-time={round(warm_up_seconds(seconds) * 1000)}ms",
+            f"--warm-up-time={round(warm_up * 1000)}ms",
             f"-c{self.connections}",
             f"-m{self.streams}",
             f"-d{body}",
