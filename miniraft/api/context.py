@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from miniraft.api.memory import ResponseMemory
@@ -10,7 +11,7 @@ from miniraft.api.renewals import SharedRenewals
 from miniraft.api.request_log import request_fields
 from miniraft.api.responses import HeaderWriter, WatchResponses
 from miniraft.errors import Code, DeadlineExceeded, EtcdError, KnownError, NoLeader, ServerStopped
-from miniraft.histogram import Histogram, exponential
+from miniraft.histogram import BatchedHistogram, Histogram, exponential
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -30,6 +31,7 @@ _RANGE_SECONDS: Final = exponential(0.0001, 2, 20)
 # What etcd_server_request_duration_seconds times
 _TIMED_SERVICES: Final = ("etcdserverpb.KV", "etcdserverpb.Auth")
 _TIMED_METHODS: Final = ("LeaseGrant", "LeaseRevoke", "Alarm")
+_SETTLED_CALLS: Final = 512  # after so many with the same outcome, their durations are sorted into buckets
 _OTHER_VERSIONS = b"other"
 _SLOW_CALL_QUIET_MS = 1000
 _GRPC_OVERHEAD_BYTES = 512 * 1024  # allowed in a gRPC message on top of the largest request, as in etcd
@@ -77,29 +79,34 @@ class Endpoint:
         self.messages_sent = 0
         self.handling_seconds: Histogram | None = None  # only with extensive metrics
         self.is_observed = False  # for those, or because every call is logged or a sample runs
-        self.request_seconds: list[list[Histogram]] = []  # by [is a read][has succeeded]
+        self.request_seconds: list[list[BatchedHistogram]] = []  # by [is a read][has succeeded]
         if self.is_unary and (operation.service in _TIMED_SERVICES or operation.method in _TIMED_METHODS):
-            self.request_seconds = [[Histogram(_REQUEST_SECONDS) for _ in range(2)] for _ in range(2)]
+            self.request_seconds = [[BatchedHistogram(_REQUEST_SECONDS) for _ in range(2)] for _ in range(2)]
         self.receive_failures = self.send_failures = 0  # of streams
 
     def ended(self, code: Code, call: Call, response_bytes: int = 0) -> None:
         """Counts a call that has ended."""
-        self.handled[code] += 1
-        if not (self.request_seconds or self.is_observed):
-            return
-        context = call.route.context
-        seconds = context.seconds() - call.began
+        count = self.handled[code] = self.handled[code] + 1
         if self.request_seconds:
+            seconds = call.route.context.seconds() - call.began
             self.request_seconds[call.is_read][code is _OK].observe(seconds)
         if self.is_observed:
-            if self.handling_seconds is not None:
-                self.handling_seconds.observe(seconds)
-            if context.logs_calls:
-                fields = request_fields(call, seconds, code, response_bytes)
-                context.service.host.log("debug", "request stats", **fields)
-            if self.is_unary:
-                for tally in context.tallies:
-                    tally.ended(call, response_bytes, has_failed=code is not _OK)
+            self._observe(code, call, response_bytes)
+        if not count % _SETTLED_CALLS:
+            for histogram in chain(call.route.context.range_seconds, *self.request_seconds):
+                histogram.settle()
+
+    def _observe(self, code: Code, call: Call, response_bytes: int) -> None:
+        context = call.route.context
+        seconds = context.seconds() - call.began
+        if self.handling_seconds is not None:
+            self.handling_seconds.observe(seconds)
+        if context.logs_calls:
+            fields = request_fields(call, seconds, code, response_bytes)
+            context.service.host.log("debug", "request stats", **fields)
+        if self.is_unary:
+            for tally in context.tallies:
+                tally.ended(call, response_bytes, has_failed=code is not _OK)
 
     def stream_failed(self, call: StreamCall, error: BaseException) -> None:
         """Counts a stream that ends because of a malformed or too large request."""
@@ -186,7 +193,7 @@ class Context:
         self.tallies: tuple[Tally, ...] = ()  # of the running calls of Observer.Sample; see `count_in`
         self.all_apis = [self]  # of this member
         self.seconds = service.member.figures.clock
-        self.range_seconds = [Histogram(_RANGE_SECONDS) for _ in range(2)]  # by [has succeeded]
+        self.range_seconds = [BatchedHistogram(_RANGE_SECONDS) for _ in range(2)]  # by [has succeeded]
         # Sizes of serialized messages without framing, as in etcd
         self.received_bytes = 0
         self.sent_bytes = 0
@@ -205,14 +212,14 @@ class Context:
     def log_calls(self, *, is_on: bool) -> None:
         """Sets whether every call is logged when it ends, at level debug."""
         self.logs_calls = is_on
-        self._time_calls()
+        self._mark_observed()
 
     def count_in(self, tallies: Iterable[Tally]) -> None:
         """Sets the tallies that count every call from now on."""
         self.tallies = tuple(tallies)
-        self._time_calls()
+        self._mark_observed()
 
-    def _time_calls(self) -> None:
+    def _mark_observed(self) -> None:
         for endpoint in self.endpoints.values():
             endpoint.is_observed = (
                 self.logs_calls or bool(self.tallies) or endpoint.handling_seconds is not None

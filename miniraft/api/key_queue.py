@@ -177,8 +177,8 @@ class KeyQueue:
         while True:
             # The first time, this member has just applied the write that took the place.
             revision, predecessor = await self._read(before)
-            own = _pair(self._service.member.keyspace.get(key))  # if it still exists, it did at `revision`
-            if own is None or own.create_revision != create_revision:
+            own = self._service.member.keyspace.get(key)  # if it still exists, it did at `revision`
+            if own is None or KeyValue.FromString(own).create_revision != create_revision:
                 return None
             if predecessor is None:
                 return revision

@@ -49,30 +49,28 @@ async def range_(call: Call, request: rpc.RangeRequest) -> bytes | list[bytes]:
     """Reads keys. A linearizable read needs a read index round; a serializable one is answered at once."""
     context = call.route.context
     service = context.service
-    applies = service.member.figures.applies
-    began = applies.clock()
-    reading_began: float | None = None
+    member, reading_began = service.member, None
     has_succeeded, call.is_read = True, True
     try:
         check_range(request)
         if not request.serializable and not call.is_repeated:
-            if service.member.is_learner:
+            if member.is_learner:
                 raise LearnerUnsupported
             await service.read_index()
         if service.authorization.enabled:
             await call.require_read(request.key, request.range_end)
 
-        reading_began = applies.clock()
-        result = service.member.keyspace.range_if_small(request)
+        reading_began = context.seconds()
+        result = member.keyspace.range_if_small(request)
         if result is None:
             return await _read_in_steps(call, request)
     except EtcdError:
         has_succeeded = False
         raise
     finally:
-        seconds = applies.read(READ, began)
+        seconds = member.figures.applies.read(READ, call.began)
         if reading_began is not None:
-            context.range_seconds[has_succeeded].observe(began + seconds - reading_began)
+            context.range_seconds[has_succeeded].observe(call.began + seconds - reading_began)
     return range_response(context.headers.field(result.revision), result)
 
 

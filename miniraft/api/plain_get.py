@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.api.responses import range_response
+from miniraft.api.responses import one_key_response
 
 if TYPE_CHECKING:
     from miniraft.api.call import Call
@@ -27,6 +27,7 @@ def serve_plain_get(call: Call, raw: bytes) -> bytes | None:
     if member.authorization.enabled:
         return None
     call.is_read = True
-    result = member.keyspace.get(raw[2:-2])
+    keyspace = member.keyspace
+    pair = keyspace.get(raw[2:-2])
     context.range_seconds[True].observe(member.figures.applies.read(READ, call.began))
-    return range_response(context.headers.field(result.revision), result)
+    return one_key_response(context.headers.field(keyspace.revision), pair)

@@ -78,6 +78,7 @@ _PREVIOUS_KVS = b"\x1a"  # DeleteRangeResponse.prev_kvs: field 3
 _SUCCEEDED = b"\x10\x01"  # TxnResponse.succeeded: field 2
 _RESPONSES = b"\x1a"  # TxnResponse.responses: field 3
 _MORE = b"\x18\x01"  # RangeResponse.more: field 3
+_COUNT_OF_ONE = b"\x20\x01"  # RangeResponse.count: field 4
 _EMPTY_HEADER = b"\x0a\x00"
 
 # The fields of ResponseOp
@@ -103,6 +104,14 @@ def range_response(header: bytes, result: RangeResult) -> bytes:
     if not kvs:
         return header + tail
     return header + repeated(_KVS, kvs) + tail
+
+
+def one_key_response(header: bytes, pair: bytes | None) -> bytes:
+    """Like `range_response`, for a get of one key without options."""
+    if pair is None:
+        return header
+    length = len(pair)
+    return header + (_KVS_PREFIX[length] if length < 512 else _KVS + varint(length)) + pair + _COUNT_OF_ONE
 
 
 def long_range_response(header: bytes, result: RangeResult, pace: Pace) -> Steps[list[bytes]]:

@@ -290,3 +290,14 @@ def test_a_member_catches_up_before_it_lists_the_keys_of_a_lease(client, is_revo
     caught_up.resolve(None)
     (response,) = map(LeaseTimeToLiveResponse.FromString, responses)
     assert (response.TTL, response.keys) == expected
+
+
+def test_durations_do_not_pile_up_until_they_are_scraped(client):
+    for _ in range(2000):
+        client.call(RANGE, RangeRequest(key=b"a", serializable=True))
+    histograms = (
+        client.context.range_seconds[True],
+        client.context.endpoints[RANGE].request_seconds[True][True],
+    )
+    assert [len(one._values) < 1000 for one in histograms] == [True, True]
+    assert [one.settle().count for one in histograms] == [2000, 2000]

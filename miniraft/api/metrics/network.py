@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.metrics.families import counter, gauge, histogram
 from miniraft.errors import Code
-from miniraft.histogram import Histogram
+from miniraft.histogram import BatchedHistogram, Histogram
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -63,11 +63,11 @@ def _request_type(endpoint: Endpoint, *, is_read: bool) -> str:
     return "ReadonlyTxn" if is_read and name == "Txn" else name
 
 
-def _by_success(pairs: Iterable[tuple[Labels, Sequence[Histogram]]]) -> list[tuple[Labels, Histogram]]:
+def _by_success(pairs: Iterable[tuple[Labels, Sequence[BatchedHistogram]]]) -> list[tuple[Labels, Histogram]]:
     """Adds up the histograms (failed, succeeded) that have the same labels; leaves out empty ones."""
     totals: dict[tuple[tuple[str, str], ...], Histogram] = {}
     for labels, pair in pairs:
-        for success, seconds in zip(("false", "true"), pair, strict=True):
+        for success, seconds in zip(("false", "true"), (one.settle() for one in pair), strict=True):
             if seconds.count:
                 totals.setdefault((*labels.items(), ("success", success)), Histogram(seconds.bounds)).add(
                     seconds

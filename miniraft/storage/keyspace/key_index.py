@@ -18,6 +18,7 @@ from __future__ import annotations
 import sys
 from array import array
 from itertools import chain, compress, filterfalse, islice
+from operator import itemgetter
 from struct import Struct
 from typing import TYPE_CHECKING, Final, TypeAlias
 
@@ -56,6 +57,7 @@ SIZE: Final[Column] = "I", slice(5, None, 10)
 CREATE: Final[Column] = "Q", slice(3, None, 5)
 VERSION: Final[Column] = "Q", slice(4, None, 5)
 PLACE: Final = slice(_PLACE_BYTES)
+_PLACE_OF: Final = itemgetter(PLACE)
 
 # Keys, and the entry of each one's pair.
 Found: TypeAlias = tuple[list[bytes], list[Entry]]
@@ -80,6 +82,11 @@ def column(entries: Sequence[Entry], number: Column) -> list[int]:
     if sys.byteorder == "little":
         numbers.byteswap()
     return numbers.tolist()
+
+
+def places_of(entries: Iterable[Entry]) -> list[bytes]:
+    """Returns the keys in the store of some entries' pairs."""
+    return [*map(_PLACE_OF, entries)]
 
 
 def only_places(entries: Sequence[Entry]) -> list[int]:

@@ -124,13 +124,9 @@ class Keyspace:
         return keys <= 1 or (keys <= STEP_KEYS and keys * self._pairs.largest_bytes <= STEP_BYTES)
 
     # Reading ----------------------------------------------------------------------------------
-    def get(self, key: bytes) -> RangeResult:
-        """Reads the current pair of one key. Equivalent to a Range for this key without options."""
-        revision = self.revision
-        pair = self._pairs.get(key, revision)
-        if pair is None:
-            return RangeResult(revision, (), False, 0)
-        return RangeResult(revision, (pair,), False, 1)
+    def get(self, key: bytes) -> bytes | None:
+        """Returns the current serialized pair of one key, or None. It counts as a range."""
+        return self._pairs.get(key, self.revision)
 
     def range(self, request: RangeRequest) -> RangeResult:
         """Reads a range. Revisions of 0 or less mean the current one. Raises Compacted, FutureRevision."""

@@ -16,6 +16,7 @@ from miniraft.storage.keyspace.key_index import (
     column,
     numbers_of,
     only_places,
+    places_of,
 )
 from miniraft.storage.keyspace.key_ranges import upper_bound
 from miniraft.storage.keyspace.plain_puts import put_bytes
@@ -149,7 +150,7 @@ class Pairs:
         return None if pairs is None else RangeResult(current, pairs, count > len(pairs), count)
 
     def _read_in_one_step(self, entries: list[Entry]) -> list[bytes] | None:
-        places = [entry[PLACE] for entry in entries]
+        places = places_of(entries)
         if len(places) <= 1 or len(places) * self.largest_bytes <= STEP_BYTES:
             return self.store.get_all(_KEY, places)
         if not only_places(entries):

@@ -15,11 +15,11 @@ from miniraft.storage.keyspace.encoding import decode_pairs, encode_without_valu
 from miniraft.storage.keyspace.key_index import (
     CREATE,
     MOD,
-    PLACE,
     VERSION,
     column,
     entry_of,
     only_places,
+    places_of,
 )
 from miniraft.storage.steps import PAUSE, STEP_BYTES, STEP_KEYS, Sorting, batches
 from miniraft.storage.store import Bucket
@@ -95,7 +95,7 @@ def with_pairs(steps: Steps[RangeResult]) -> Steps[RangeResult]:
 
 def read_pairs(store: Store, entries: Sequence[Entry]) -> Iterator[list[bytes]]:
     """Yields the serialized pairs of the entries, in batches of about STEP_BYTES."""
-    places = [entry[PLACE] for entry in entries]
+    places = places_of(entries)
     while places:
         pairs = store.get_many(Bucket.KEY, places, STEP_BYTES)
         yield pairs
