@@ -143,7 +143,7 @@ def _file_lines(call: Invocation, usage: Usage, size_bytes: int) -> Iterator[str
     if stored_bytes < counted_bytes * _SHRUNK_SHARE:
         yield (
             f"Live data and history take less than the table's {humanize_bytes(counted_bytes)}: "
-            "large values are compressed, or the last writes are not stored yet."
+            "large values are compressed, or the last writes are so far only in the log."
         )
     worth_bytes = max(size_bytes / 4, _WORTH_MENDING_BYTES)
     steps = [["defrag", "--cluster"]]
