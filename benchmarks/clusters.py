@@ -5,10 +5,8 @@ from __future__ import annotations
 import base64
 import json
 import os
-import random
 import re
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
@@ -18,12 +16,13 @@ from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
+from miniraft.testing.resources import HeldPorts
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
 READY_TIMEOUT_SECONDS = 60.0
 HANDLED = r'^grpc_server_handled_total{.*grpc_code="(\w+)".*} (\S+)$'  # in a member's metrics
-SERVER_PORTS = range(10_000, 32_768)  # below Linux's ephemeral ports
 REPOSITORY = Path(__file__).resolve().parent.parent
 
 
@@ -34,23 +33,6 @@ class Ports(NamedTuple):
     tls: int  # gRPC over TLS
     json: int
     peer: int
-
-
-def free_ports(count: int) -> list[int]:
-    """Returns currently free ports on 127.0.0.1, outside the range of ephemeral ports."""
-    sockets: list[socket.socket] = []
-    try:
-        while len(sockets) < count:
-            one = socket.socket()
-            sockets.append(one)
-            try:
-                one.bind(("127.0.0.1", random.choice(SERVER_PORTS)))
-            except OSError:
-                sockets.pop().close()
-        return [one.getsockname()[1] for one in sockets]
-    finally:
-        for one in sockets:
-            one.close()
 
 
 def make_certificate(folder: Path) -> Path:
@@ -97,7 +79,8 @@ class Cluster:
         self._certificate = certificate
         self._shared_ports = shared_ports
         self._flags = flags
-        numbers = iter(free_ports(12))
+        self._held = HeldPorts(12)
+        numbers = iter(self._held.numbers)
         self.ports = [Ports(next(numbers), next(numbers), next(numbers), next(numbers)) for _ in range(3)]
         if shared_ports:
             self.ports = [ports._replace(json=ports.grpc) for ports in self.ports]
@@ -292,4 +275,5 @@ class Cluster:
     def stop(self) -> None:
         """Kills all members and deletes their data."""
         self.kill()
+        self._held.close()
         shutil.rmtree(self.folder, ignore_errors=True)

@@ -15,15 +15,16 @@ import sys
 import tempfile
 import threading
 import time
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING
 
-from benchmarks.clusters import free_ports, spawn
+from benchmarks.clusters import spawn
 from benchmarks.environment import find_etcd, interrupt_on_signals, missing, print_progress
 from benchmarks.machine import process_seconds
 from miniraft.client import AsyncClient, Client, put
+from miniraft.testing.resources import HeldPorts
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -37,7 +38,8 @@ _SAMPLE_SECONDS = 0.02
 @contextmanager
 def running_etcd(etcd: Path, data: Path) -> Iterator[str]:
     """Yields the client URL of a single member that keeps its whole log."""
-    client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+    with closing(HeldPorts(2)) as ports:
+        client, peer = (f"http://127.0.0.1:{port}" for port in ports.numbers)
     flags = ["--unsafe-no-fsync", "--max-wals=0", f"--quota-backend-bytes={8 << 30}", f"--data-dir={data}"]
     flags += [
         f"--listen-client-urls={client}",
