@@ -142,7 +142,7 @@ class Usage:
             return {}
         total, (size_bytes, in_use_bytes) = self.total(), self.file
         # The file may hold less than was counted: miniraft compresses, and both lag behind the last writes.
-        counted = max(total.live_bytes + total.history_bytes, in_use_bytes, 1)
+        counted = max(total.total_bytes, in_use_bytes, 1)
         live, history = (part * in_use_bytes // counted for part in (total.live_bytes, total.history_bytes))
         other, free = in_use_bytes - live - history, max(size_bytes - in_use_bytes, 0)
         return {"live": live, "history": history, "other": other, "free": free}

@@ -138,8 +138,7 @@ def _file_lines(call: Invocation, usage: Usage, size_bytes: int) -> Iterator[str
         share = part_bytes / max(size_bytes, 1)
         bar = "█" * round(share * _BAR_CHARACTERS)
         yield f"{humanize_bytes(part_bytes):>9} {share:4.0%}  {bar:{_BAR_CHARACTERS}}  {names[part]}"
-    total = usage.total()
-    counted_bytes, stored_bytes = total.live_bytes + total.history_bytes, parts["live"] + parts["history"]
+    counted_bytes, stored_bytes = usage.total().total_bytes, parts["live"] + parts["history"]
     if stored_bytes < counted_bytes * _SHRUNK_SHARE:
         yield (
             f"Live data and history take less than the table's {humanize_bytes(counted_bytes)}: "
