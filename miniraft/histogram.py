@@ -46,7 +46,7 @@ class Histogram:
 
 
 class BatchedHistogram:
-    """For a value of each request: `observe` only appends it, which takes a quarter of the time.
+    """For a value of each request: `observe` only appends it, which more than halves the cost.
 
     The owner must call `settle` now and then, which bounds the memory. For one thread.
     """
