@@ -24,10 +24,10 @@ from miniraft.http.exchange import Caller
 from miniraft.http.http2 import Http2Settings
 from miniraft.http.http2.frames import DATA, END_HEADERS, END_STREAM, HEADERS, PREFACE, SETTINGS, frame_head
 from miniraft.http.http2.server import Http2Server
-from miniraft.member.bootstrap import new_cluster, seed_store
 from miniraft.member.config import MemberConfig
-from miniraft.member.restore import restore_member
 from miniraft.member.service import Service
+from miniraft.member.start.bootstrap import new_cluster, seed_store
+from miniraft.member.start.restore import restore_member
 from miniraft.pb.rpc_pb2 import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
 from miniraft.raft.entry import encode_entries
 from miniraft.raft.state import HardState, RaftConfig

@@ -7,6 +7,8 @@ Modules:
     cli          the table of commands, and the call object that each command gets
     commands/    one module for each subject, with a function for each command, under `@command`
     backups/     where `backup` keeps its files, and which ones
+    doctor/      the facts that `doctor` gathers, and its checks
+    du/          how `du` reads a keyspace and adds it up
     command      commands, groups, and one run from arguments to exit code; also used by etcdutl-py
     options      the global flags and the ETCDCTL_* variables
     endpoints    turns the endpoints as they were written into URLs

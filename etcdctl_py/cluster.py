@@ -12,8 +12,8 @@ from etcdctl_py.endpoints import url_of, urls_of
 from etcdctl_py.failure import CommandError, bad_arguments, server_error
 from etcdctl_py.options import DAY_SECONDS
 from miniraft.client import Client, EtcdError, OutcomeUnknownError, UnavailableError
-from miniraft.client.sockets import SETTINGS, SocketGrpc
-from miniraft.client.transport import ConnectionFailure
+from miniraft.client.transport.interfaces import ConnectionFailure
+from miniraft.client.transport.sockets import SETTINGS, SocketGrpc
 from miniraft.errors import Code
 
 if TYPE_CHECKING:
@@ -24,11 +24,11 @@ if TYPE_CHECKING:
 
     from etcdctl_py.console import Console
     from etcdctl_py.options import Options
-    from miniraft.client.certificates import TlsFiles
     from miniraft.client.connection import Answer
-    from miniraft.client.diagnosis import Cause
     from miniraft.client.rpcs import Rpc
-    from miniraft.client.transport import Transport
+    from miniraft.client.transport.certificates import TlsFiles
+    from miniraft.client.transport.diagnosis import Cause
+    from miniraft.client.transport.interfaces import Transport
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
@@ -176,7 +176,7 @@ def tls_files(options: Options) -> TlsFiles[ssl.SSLContext]:
 
     Raises CommandError (exit 128) for files that are missing or invalid.
     """
-    from miniraft.client.certificates import TlsFiles, make_context
+    from miniraft.client.transport.certificates import TlsFiles, make_context
 
     files = (options["cacert"], options["cert"], options["key"])
     try:
@@ -219,7 +219,7 @@ def _diagnose(urls: dict[str, str], options: Options, *, timed_out: bool) -> Unr
     `urls` maps each endpoint as the user wrote it to its URL. `timed_out`: the request failed by its timeout,
     not by an error.
     """
-    from miniraft.client.diagnosis import HEALTHY, Cause, find_cause
+    from miniraft.client.transport.diagnosis import HEALTHY, Cause, find_cause
 
     probe = partial(
         find_cause,

@@ -15,7 +15,7 @@ from miniraft.system import IS_WINDOWS, calling_after
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from miniraft.client.transport import Runtime, Transport
+    from miniraft.client.transport.interfaces import Runtime, Transport
 
 _NOTICE_AFTER_SECONDS = 1.0
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdctl_py.failure import CommandError, ExitCode
-from miniraft.client.endpoints import address, connect, uses_tls
+from miniraft.client.transport.endpoints import address, connect, uses_tls
 
 if TYPE_CHECKING:
     from etcdctl_py.console import Console

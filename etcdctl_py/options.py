@@ -159,7 +159,7 @@ def gather(given: Mapping[str, Any], console: Console) -> Options:
 def _discover(domain: str, suffix: str, is_insecure: bool) -> list[str]:
     import asyncio
 
-    from miniraft.client.srv import DiscoveryError, look_up
+    from miniraft.client.transport.srv import DiscoveryError, look_up
 
     try:
         targets = asyncio.run(look_up("etcd-client", suffix, domain))

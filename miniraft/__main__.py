@@ -93,9 +93,9 @@ def _near_miss(word: str) -> str:
 
 def _run_member(words: list[str]) -> int:
     gc.disable()  # until the member has started: startup creates hardly any garbage
-    from miniraft.server import log
     from miniraft.server.config.checks import ConfigError, InvalidValue, UsageError
     from miniraft.server.config.load import load
+    from miniraft.server.reporting import log
 
     log.configure()  # until the flags are known: checking them may wait for DNS
     try:
@@ -121,7 +121,7 @@ def _run_member(words: list[str]) -> int:
 
 
 def _one_line(message: str, fix: str) -> str:
-    from miniraft.server.log import LogEvent
+    from miniraft.server.reporting.log import LogEvent
 
     return f"{LogEvent('fatal', f'{message} ({fix})' if fix else message, {})}\n"
 
@@ -131,14 +131,14 @@ def _report(message: str, fix: str) -> None:
     if sys.stderr.isatty():
         sys.stderr.write(f"miniraft: {_one_line(message, fix)}")
         return
-    from miniraft.server import log
+    from miniraft.server.reporting import log
 
     fields = {"fix": fix} if fix else {}
     log.event("fatal", "failed to verify flags", error=message, **fields)
 
 
 def _start(loaded: Loaded, words: list[str]) -> int:
-    from miniraft.server import log
+    from miniraft.server.reporting import log
 
     config = loaded.config
     try:
@@ -156,7 +156,7 @@ def _start(loaded: Loaded, words: list[str]) -> int:
 
     from miniraft.datadir.layout import is_etcds_directory
 
-    if is_etcds_directory(Path(config.data_folder)):
+    if is_etcds_directory(Path(config.data_directory)):
         from miniraft.migrate.takeover.start import take_over_at_start
 
         if not take_over_at_start(config):

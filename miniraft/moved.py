@@ -13,9 +13,67 @@ if TYPE_CHECKING:
     from importlib.machinery import ModuleSpec
     from types import ModuleType
 
-# Earlier path: today's modules, and "earlier name=module:name" for what was renamed. All below `miniraft`.
+# Earlier path: today's modules, and "earlier name=module:name" for what was renamed.
+# A path is below `miniraft`, unless it begins with `etcdctl_py`.
 MOVED: dict[str, tuple[str, ...]] = {
-    "client.history": ("client.continuity", "History=client.continuity:Continuity"),
+    "api.access": ("api.web.browser_access",),
+    "api.auth": ("api.services.auth",),
+    "api.cluster": ("api.services.cluster",),
+    "api.election": ("api.services.election",),
+    "api.gateway": ("api.web.gateway",),
+    "api.health": ("api.services.health",),
+    "api.json_codec": ("api.web.json_codec",),
+    "api.key_queue": ("api.services.key_queue",),
+    "api.kv": ("api.services.kv",),
+    "api.lease": ("api.services.lease",),
+    "api.lock": ("api.services.lock",),
+    "api.maintenance": ("api.services.maintenance",),
+    "api.memory": ("api.responses.memory",),
+    "api.observer": ("api.services.observer",),
+    "api.pages": ("api.web.pages",),
+    "api.pieces": ("api.responses.pieces",),
+    "api.plain_get": ("api.services.plain_get",),
+    "api.range_stream": ("api.services.range_stream",),
+    "api.reflection": ("api.services.reflection",),
+    "api.renewals": ("api.services.renewals",),
+    "api.reservations": ("api.responses.reservations",),
+    "api.responses": ("api.responses.encoding",),
+    "api.traffic": ("api.metrics.traffic",),
+    "api.watch": ("api.services.watch",),
+    "client.async_sockets": ("client.transport.async_sockets",),
+    "client.asynchronous": ("client.runtime.asynchronous",),
+    "client.certificates": ("client.transport.certificates",),
+    "client.changes": ("client.undo.changes",),
+    "client.channels": ("client.transport.grpcio_channels",),
+    "client.continuity": ("client.watches.continuity",),
+    "client.diagnosis": ("client.transport.diagnosis",),
+    "client.endpoints": ("client.transport.endpoints",),
+    "client.errands": (
+        "client.runtime.short_timeouts",
+        "Errand=client.runtime.short_timeouts:BackgroundRequest",
+    ),
+    "client.expiring": ("client.leases.expiring",),
+    "client.forks": ("client.transport.forks",),
+    "client.history": ("client.watches.continuity", "History=client.watches.continuity:Continuity"),
+    "client.lease": ("client.leases.lease",),
+    "client.life": (
+        "client.leases.states",
+        "Event=client.leases.states:Occurrence",
+        "Life=client.leases.states:LeaseStates",
+    ),
+    "client.lock": ("client.leases.lock",),
+    "client.loop_thread": ("client.runtime.loop_thread",),
+    "client.mirror": ("client.watches.mirror",),
+    "client.past": ("client.undo.earlier_revisions",),
+    "client.proxies": ("client.transport.proxies",),
+    "client.revert": ("client.undo.revert",),
+    "client.sockets": ("client.transport.sockets",),
+    "client.srv": ("client.transport.srv",),
+    "client.sync_or_async": ("client.runtime.sync_or_async",),
+    "client.threads": ("client.runtime.threads",),
+    "client.transport": ("client.transport.interfaces", "Event=client.transport.interfaces:Signal"),
+    "client.waiting": ("client.runtime.waiting",),
+    "client.watch": ("client.watches.watch",),
     "cluster.elections": ("view.model.elections",),
     "cluster.events": ("local.logs", "view.model.events", "LogTail=local.logs:MemberLog"),
     "cluster.fork_server": ("local.fork_server",),
@@ -35,11 +93,62 @@ MOVED: dict[str, tuple[str, ...]] = {
     "cluster.web.records": ("view.model.records",),
     "cluster.web.requests": ("view.model.requests",),
     "cluster.web.server": ("view.web.server", "view.sources.member_client", "cluster.page"),
+    "etcdctl_py.survey": ("etcdctl_py.du.reading",),
+    "etcdctl_py.usage": ("etcdctl_py.du.totals",),
+    "lab.drills.plane": ("lab.drills.kubernetes", "Plane=lab.drills.kubernetes:DrillKubernetes"),
     "lab.launch": (),
     "lab.plan": ("lab.settings", "Plan=lab.settings:Settings"),
     "lab.plane": ("lab.installation", "Plane=lab.installation:Installation"),
     "lab.tail": ("local.logs",),
-    "server.log": ("Event=server.log:LogEvent",),
+    "member.alarms": ("member.maintenance.alarms",),
+    "member.bootstrap": ("member.start.bootstrap",),
+    "member.catch_up": ("member.start.catch_up",),
+    "member.compaction": ("member.maintenance.compaction",),
+    "member.comparison": ("member.maintenance.corruption_checks",),
+    "member.defragmentation": ("member.maintenance.defragmentation",),
+    "member.figures": ("member.monitoring.figures",),
+    "member.healer": ("member.healing.healer",),
+    "member.healing": ("member.healing.decisions",),
+    "member.history": ("member.monitoring.recent_events",),
+    "member.housekeeping": (
+        "member.maintenance.own_proposals",
+        "Housekeeping=member.maintenance.own_proposals:OwnProposals",
+    ),
+    "member.identity": ("member.identity.ids",),
+    "member.identity_rules": ("member.identity.rules",),
+    "member.introduction": ("member.identity.introduction",),
+    "member.last_words": ("member.identity.stop_messages",),
+    "member.lease_deadlines": ("member.leases.deadlines",),
+    "member.log_summary": ("member.identity.log_summary",),
+    "member.membership": ("member.membership.member_list",),
+    "member.membership_changes": ("member.membership.changes",),
+    "member.moving": ("member.identity.new_address",),
+    "member.primary_lessor": ("member.leases.primary_lessor",),
+    "member.recognition": ("member.identity.recognition",),
+    "member.remedies": ("member.identity.remedies",),
+    "member.report": ("member.monitoring.report",),
+    "member.restore": ("member.start.restore",),
+    "server.assembly": ("server.start.assembly",),
+    "server.bootstrap": ("server.start.bootstrap",),
+    "server.calls": ("server.network.calls",),
+    "server.client_listeners": ("server.network.client_listeners",),
+    "server.connections": ("server.network.connections",),
+    "server.delays": ("server.reporting.delays",),
+    "server.descriptors": ("server.network.descriptors",),
+    "server.keyspace_replacement": ("server.keyspace.replacement",),
+    "server.listener": ("server.network.listener",),
+    "server.log": ("server.reporting.log", "Event=server.reporting.log:LogEvent"),
+    "server.maintenance": ("server.keyspace.maintenance",),
+    "server.names": ("server.network.names",),
+    "server.narration": ("server.reporting.narration",),
+    "server.readiness": ("server.start.readiness",),
+    "server.remedies": ("server.start.remedies",),
+    "server.self_heal": ("server.start.self_heal",),
+    "server.shortage": ("server.keyspace.shortage",),
+    "server.snapshot_exchange": ("server.keyspace.snapshot_exchange",),
+    "server.snapshot_stream": ("server.keyspace.snapshot_stream",),
+    "server.sockets": ("server.network.sockets",),
+    "server.statefulset": ("server.start.statefulset",),
     "server.storage": (),
     "server.storage.committed_state": ("datadir.committed_state",),
     "server.storage.data_dir": (
@@ -52,10 +161,48 @@ MOVED: dict[str, tuple[str, ...]] = {
     "server.storage.lmdb_file": ("datadir.lmdb_file",),
     "server.storage.lmdb_store": ("datadir.lmdb_store", "datadir.lmdb_commit"),
     "server.storage.log_writer": ("datadir.log_writer",),
-    "server.storage.snapshots": ("server.snapshot_exchange",),
+    "server.storage.snapshots": ("server.keyspace.snapshot_exchange",),
     "server.storage.store_committer": ("datadir.store_committer",),
     "server.storage.syncs": ("datadir.syncs",),
     "server.storage.uncommitted": ("datadir.uncommitted",),
+    "server.upkeep": (
+        "server.reporting.early_warnings",
+        "Upkeep=server.reporting.early_warnings:EarlyWarnings",
+    ),
+    "sim.access": ("sim.checkers.access",),
+    "sim.administrators": ("sim.clients.administrators",),
+    "sim.aimed_faults": ("sim.faults.aimed_faults",),
+    "sim.answers": ("sim.checkers.answers",),
+    "sim.client_network": ("sim.programs.client_network",),
+    "sim.clients": ("sim.clients.client",),
+    "sim.credentials": ("sim.clients.credentials",),
+    "sim.disk": ("sim.cluster.disk",),
+    "sim.faults": ("sim.faults.random_faults",),
+    "sim.leases": ("sim.clients.leases",),
+    "sim.locks": ("sim.clients.locks",),
+    "sim.membership": ("sim.checkers.membership",),
+    "sim.message_rules": ("sim.checkers.message_rules",),
+    "sim.mix_ups": ("sim.faults.mix_ups",),
+    "sim.model": ("sim.checkers.model",),
+    "sim.network": ("sim.cluster.network",),
+    "sim.operators": ("sim.faults.operators",),
+    "sim.opportunists": ("sim.clients.opportunists",),
+    "sim.persistence": ("sim.cluster.persistence",),
+    "sim.pods": ("sim.cluster.pods",),
+    "sim.process": ("sim.cluster.process",),
+    "sim.programs": ("sim.programs.simulated_cluster",),
+    "sim.raft_checker": ("sim.checkers.raft_checker",),
+    "sim.server": ("sim.cluster.server",),
+    "sim.statefulset": ("sim.faults.statefulset",),
+    "sim.users": ("sim.checkers.users",),
+    "sim.virtual_thread": ("sim.programs.virtual_thread",),
+    "sim.virtual_time": ("sim.programs.virtual_time",),
+    "sim.watches": ("sim.clients.watches",),
+    "sim.workload": ("sim.clients.workload",),
+    "storage.keyspace.past_keys": (
+        "storage.keyspace.earlier_keys",
+        "PastKeys=storage.keyspace.earlier_keys:EarlierKeys",
+    ),
     "view.caller": ("view.sources.caller",),
     "view.counted_writes": ("view.sources.counted_writes",),
     "view.elections": ("view.model.elections",),
@@ -84,6 +231,11 @@ MOVED: dict[str, tuple[str, ...]] = {
 }
 
 
+def full_path(path: str) -> str:
+    """Returns the import path for a path in the table."""
+    return path if path.startswith("etcdctl_py.") else f"miniraft.{path}"
+
+
 def forward(path: str) -> Callable[[str], object]:
     """Returns the `__getattr__` for a module that is in the table and still exists, with other contents."""
 
@@ -108,7 +260,7 @@ def _contents(path: str) -> dict[str, object]:
     for row in reversed(MOVED[path.removeprefix("miniraft.")]):
         earlier, _, place = row.rpartition("=")
         home, _, name = place.partition(":")
-        found = vars(import_module(f"miniraft.{home}"))
+        found = vars(import_module(full_path(home)))
         names |= {earlier: found[name]} if earlier else found
     return {name: value for name, value in names.items() if not name.startswith("__")}
 
@@ -118,8 +270,8 @@ class Importer:
 
     def find_spec(self, path: str, *_where: object) -> ModuleSpec | None:
         """See `importlib.abc.MetaPathFinder`."""
-        package, _, below = path.partition(".")
-        if package != "miniraft" or below not in MOVED:
+        below = path.removeprefix("miniraft.")
+        if below not in MOVED or full_path(below) != path:
             return None
         from importlib.machinery import ModuleSpec
 

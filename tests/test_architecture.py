@@ -1,6 +1,7 @@
 """Enforces docs/architecture.md: imports go in one direction, and packages that make decisions do no I/O."""
 
 import ast
+import collections
 import functools
 import re
 from pathlib import Path
@@ -118,6 +119,18 @@ def test_every_folder_is_in_the_table():
     assert folders == set(ALLOWED)
 
 
+@pytest.mark.parametrize("package", ["member", "api", "server", "client", "sim"])
+def test_a_large_package_lists_its_folders(package):
+    contents = ast.get_docstring(ast.parse((MINIRAFT / package / "__init__.py").read_text()))
+    folders = {path.parent.name for path in (MINIRAFT / package).glob("*/*.py")}
+    assert set(re.findall(r"^    (\w+)/ ", contents, re.MULTILINE)) == folders
+
+
+def test_no_folder_has_more_than_20_modules_side_by_side():
+    counts = collections.Counter(path.parent for path in all_sources() if path.name != "__init__.py")
+    assert [str(folder.relative_to(ROOT)) for folder, count in counts.items() if count > 20] == []
+
+
 @pytest.mark.parametrize("package", ALLOWED)
 def test_imports_follow_the_table(package):
     assert list(wrong_imports(package)) == []
@@ -143,7 +156,7 @@ def test_only_local_starts_and_signals_processes():
     assert {str(path.relative_to(MINIRAFT)) for path in found} == {
         "local/fork_server.py",
         "local/detached.py",
-        "server/snapshot_stream.py",  # a member's own helper, with pipes
+        "server/keyspace/snapshot_stream.py",  # a member's own helper, with pipes
     }
 
 

@@ -64,7 +64,7 @@ def doctor(call: Invocation) -> None:
 
 def _settings(call: Invocation) -> Settings:
     from etcdctl_py.doctor import Settings, Tls
-    from miniraft.client.endpoints import address
+    from miniraft.client.transport.endpoints import address
 
     options = call.options
     if not 0 <= call.flags["sample"] <= _MAX_SAMPLE_SECONDS:

@@ -9,11 +9,11 @@ from etcdctl_py import values
 from etcdctl_py.command import command
 from etcdctl_py.command_lines import command_line
 from etcdctl_py.console import to_bytes
+from etcdctl_py.du.reading import survey
+from etcdctl_py.du.totals import DIRECT, FURTHER, MAX_GROUPS, Group, Usage, sum_of
 from etcdctl_py.failure import CommandError, bad_arguments
 from etcdctl_py.flags import number, switch
 from etcdctl_py.selection import counted, key_fields, progress_if_long, to_json, wants_json
-from etcdctl_py.survey import survey
-from etcdctl_py.usage import DIRECT, FURTHER, MAX_GROUPS, Group, Usage, sum_of
 from miniraft.client import CompactedError
 from miniraft.gotext import humanize_bytes
 

@@ -243,7 +243,7 @@ def put(call: Invocation) -> None:
 
 
 def _put_with_ttl(call: Invocation, request: pb.PutRequest) -> pb.PutResponse:
-    from miniraft.client.expiring import send_with_ttl
+    from miniraft.client.leases.expiring import send_with_ttl
 
     text = call.flags["ttl"]
     if not re.fullmatch("0*[1-9][0-9]{0,17}", text):

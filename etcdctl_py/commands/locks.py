@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from etcdctl_py.cli import Invocation
     from miniraft.client import Sync
-    from miniraft.client.lock import Place
+    from miniraft.client.leases.lock import Place
 
 _DEFAULT_TTL_SECONDS = 60
 

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from etcdctl_py.cli import Invocation
     from miniraft.client import Client, Sync
-    from miniraft.client.revert import RevertPlan, RevertResult, Step
+    from miniraft.client.undo.revert import RevertPlan, RevertResult, Step
 
 _SHOWN_KEYS = 20  # of each kind, unless all are asked for
 _SIGNS = {"create": "+", "change": "~", "delete": "-"}

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from etcdctl_py.cli import Invocation
     from etcdctl_py.output import Output
     from miniraft.client import Sync
-    from miniraft.client.watch import ResumingFeed, WatchResponses
+    from miniraft.client.watches.watch import ResumingFeed, WatchResponses
 
     Show = Callable[[pb.WatchResponse], None]
 

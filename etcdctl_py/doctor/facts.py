@@ -10,8 +10,8 @@ from etcdctl_py.doctor.report import Command, Unchecked
 if TYPE_CHECKING:
     from etcdctl_py.doctor.metrics import Metrics
     from miniraft.client import messages as pb
-    from miniraft.client.diagnosis import Cause
     from miniraft.client.inspection import Certificate
+    from miniraft.client.transport.diagnosis import Cause
 
 OPENED_PEER_URL = "http://miniraft-open.invalid:2380"  # of the one member that `miniraft open` lists
 

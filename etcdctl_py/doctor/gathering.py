@@ -15,7 +15,7 @@ from etcdctl_py.doctor.metrics import Metrics
 from etcdctl_py.doctor.report import Unchecked
 from miniraft.client import CompactedError, EtcdError, UnavailableError, rpcs
 from miniraft.client import messages as pb
-from miniraft.client.endpoints import address, host_and_port, uses_tls
+from miniraft.client.transport.endpoints import address, host_and_port, uses_tls
 from miniraft.gotext import humanize_bytes
 
 if TYPE_CHECKING:
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from miniraft.client import Client
-    from miniraft.client.certificates import File
-    from miniraft.client.diagnosis import Cause
+    from miniraft.client.transport.certificates import File
+    from miniraft.client.transport.diagnosis import Cause
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
@@ -164,7 +164,7 @@ class _Gatherer:
         facts.answering.sort(key=lambda one: one.name)
 
     def _failure(self, url: str, member_id: int, answer: pb.StatusResponse | EtcdError) -> Failure:
-        from miniraft.client.diagnosis import Cause
+        from miniraft.client.transport.diagnosis import Cause
 
         if not isinstance(answer, EtcdError):
             advice = "Correct its --advertise-client-urls, or give its address in --endpoints."
@@ -175,7 +175,7 @@ class _Gatherer:
         return failure if failure.is_silent else failure._replace(metrics=self._scrape(url))
 
     def _probe(self, url: str) -> Cause | None:
-        from miniraft.client.diagnosis import HEALTHY, find_cause
+        from miniraft.client.transport.diagnosis import HEALTHY, find_cause
 
         tls, timeout = self._settings.tls, self._settings.timeout_seconds
         if not self._settings.has_network:
@@ -204,7 +204,7 @@ class _Gatherer:
             return Metrics()
 
     def _make_context(self) -> ssl.SSLContext:
-        from miniraft.client.certificates import make_context
+        from miniraft.client.transport.certificates import make_context
 
         tls = self._settings.tls
         context = make_context(*tls[:3], verify=tls.verify, server_name=tls.server_name)

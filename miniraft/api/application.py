@@ -9,13 +9,13 @@ import logging
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from miniraft.api.access import ANY, FOREIGN_ORIGIN, AccessControl
 from miniraft.api.call import Route
 from miniraft.api.context import Context
-from miniraft.api.gateway import PLAIN_TEXT, Gateway, is_gateway_path
 from miniraft.api.grpc import GrpcStreamCall, GrpcUnaryCall
 from miniraft.api.operations import OPERATIONS
-from miniraft.api.pages import NOT_FOUND, Information, Monitoring, Response
+from miniraft.api.web.browser_access import ANY, FOREIGN_ORIGIN, AccessControl
+from miniraft.api.web.gateway import PLAIN_TEXT, Gateway, is_gateway_path
+from miniraft.api.web.pages import NOT_FOUND, Information, Monitoring, Response
 from miniraft.http.exchange import Receiver
 from miniraft.http.grpc import UnknownMethodCall, is_grpc
 from miniraft.http.http2 import Http2Exchange
@@ -24,9 +24,9 @@ from miniraft.tasks import Cancelled, Task
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Mapping, Sequence
 
-    from miniraft.api.memory import ResponseMemory
     from miniraft.api.metrics.figures import Metrics
     from miniraft.api.operation import Operation
+    from miniraft.api.responses.memory import ResponseMemory
     from miniraft.http.exchange import Caller, Exchange, Headers, RequestHead
     from miniraft.http.http2 import Http2Connection, Http2Stream
     from miniraft.member.service import Service

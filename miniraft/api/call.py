@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 from google.protobuf.message import DecodeError
 
 from miniraft.api.callers import common_name, token_of
-from miniraft.api.memory import Holder, NoRoomError
+from miniraft.api.responses.memory import Holder, NoRoomError
 from miniraft.errors import (
     Code,
     EtcdError,
@@ -30,9 +30,9 @@ from miniraft.errors import (
     ServerStopped,
 )
 from miniraft.http.grpc import parse_timeout_ms
-from miniraft.member.alarms import NOSPACE, alarm_request
 from miniraft.member.auth.users import ANONYMOUS, Caller
 from miniraft.member.commands import Request, RequestKind, Result
+from miniraft.member.maintenance.alarms import NOSPACE, alarm_request
 from miniraft.pb.log_pb2 import ProposalHeader
 from miniraft.storage.steps import SMALL_RESPONSE_BYTES
 from miniraft.tasks import Cancelled, Future, Signal, Task
@@ -92,7 +92,7 @@ class Call(Holder):
     task: Task | None = None
     end_reason: EtcdError | None = None  # set by `end`
     deadline: dict[Call, None] | None = None  # the calls that share this call's timer: see `Deadlines`
-    # Only used by calls with large responses: see `memory.py`
+    # Only used by calls with large responses: see `responses/memory.py`
     is_read = (
         False  # set by the operation: it changes nothing, so its response may be dropped and built again
     )
@@ -296,7 +296,7 @@ class UnaryCall(Call):
         raise NotImplementedError
 
     def respond_in_pieces(self, pieces: list[bytes]) -> None:
-        """Like `respond`, for a response that may be large: see `pieces.py`."""
+        """Like `respond`, for a response that may be large: see `responses/pieces.py`."""
         self.respond(b"".join(pieces))
 
     def begin(self, raw: bytes, request: Message | None = None) -> None:
@@ -483,7 +483,7 @@ class StreamCall(Call):
             await self.room.wait()
 
     def send_now(self, pieces: Sequence[bytes]) -> None:
-        """Sends a response without waiting, in pieces (see `pieces.py`). Check `has_room` first."""
+        """Sends a response without waiting, in pieces (see `responses/pieces.py`). Check `has_room` first."""
         size_bytes = sum(map(len, pieces))
         self.route.endpoint.messages_sent += 1
         self.route.context.stream_sent(self, size_bytes)

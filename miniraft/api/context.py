@@ -6,10 +6,10 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
-from miniraft.api.memory import ResponseMemory
-from miniraft.api.renewals import SharedRenewals
 from miniraft.api.request_log import request_fields
-from miniraft.api.responses import HeaderWriter, WatchResponses
+from miniraft.api.responses.encoding import HeaderWriter, WatchResponses
+from miniraft.api.responses.memory import ResponseMemory
+from miniraft.api.services.renewals import SharedRenewals
 from miniraft.errors import Code, DeadlineExceeded, EtcdError, KnownError, NoLeader, ServerStopped
 from miniraft.histogram import BatchedHistogram, Histogram, exponential
 
@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from miniraft.api.call import Call, StreamCall
+    from miniraft.api.metrics.traffic import Tally
     from miniraft.api.operation import Operation
-    from miniraft.api.traffic import Tally
     from miniraft.http.exchange import Caller
     from miniraft.member.host import Host
     from miniraft.member.service import Service

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from miniraft.api import (
+from miniraft.api.operation import Operation
+from miniraft.api.services import (
     auth,
     cluster,
     election,
@@ -15,9 +16,8 @@ from miniraft.api import (
     range_stream,
     watch,
 )
-from miniraft.api.auth import ASSIGN_TOKEN
-from miniraft.api.operation import Operation
-from miniraft.api.reflection import reflection_operations
+from miniraft.api.services.auth import ASSIGN_TOKEN
+from miniraft.api.services.reflection import reflection_operations
 from miniraft.pb import (
     election_pb2,
     health_pb2,

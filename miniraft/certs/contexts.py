@@ -73,7 +73,7 @@ class EtcdContext(ssl.SSLContext):
 
     sslobject_class = Connection
     sslsocket_class = _Socket
-    server_name = ""  # for `miniraft.client.certificates.secure`
+    server_name = ""  # for `miniraft.client.transport.certificates.secure`
     examines_chains = False
 
     def __new__(cls, protocol: int, _set_up: Callable[[ssl.SSLContext], None]) -> Self:

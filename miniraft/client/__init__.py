@@ -8,8 +8,14 @@
         for event in client.watch(prefix("stock/")):
             print(event.key, event.text)
 
-To learn how it works, start with `transport.py` (the interfaces to network and clock), then read
-`retry.py` (how failures are handled), `connection.py` (how a request is sent) and `watch.py`.
+The files at the top are the way of a request: `client.py` has the methods and `keyspace.py` their arguments.
+`connection.py` chooses a member, sends the request and reconnects, by the rules in `retry.py`.
+
+    leases/     leases, locks and elections
+    watches/    watches and mirrors
+    undo/       history and revert
+    transport/  endpoints, sockets, TLS and proxies
+    runtime/    one implementation for threads and asyncio
 """
 
 from typing import TYPE_CHECKING
@@ -52,8 +58,8 @@ if TYPE_CHECKING:
         put,
         transaction,
     )
-    from miniraft.client.sync_or_async import Async, Sync
-    from miniraft.client.watch import Event
+    from miniraft.client.runtime.sync_or_async import Async, Sync
+    from miniraft.client.watches.watch import Event
     from miniraft.errors import EtcdError
 
 __all__ = [
@@ -104,7 +110,7 @@ if not TYPE_CHECKING:
         if name in __all__:
             from importlib import import_module
 
-            for module in ("errors", "keyspace", "sync_or_async", "client", "watch"):
+            for module in ("errors", "keyspace", "runtime.sync_or_async", "client", "watches.watch"):
                 found = getattr(import_module(f"miniraft.client.{module}"), name, None)
                 if found is not None:
                     globals()[name] = found

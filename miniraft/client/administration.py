@@ -8,10 +8,10 @@ from miniraft import errors
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from miniraft.client.connection import Responses
-from miniraft.client.endpoints import Endpoints
 from miniraft.client.errors import RefusedError
 from miniraft.client.keyspace import Keys, Text, to_keys
-from miniraft.client.sync_or_async import Mode, Part, sync_or_async
+from miniraft.client.runtime.sync_or_async import Mode, Part, sync_or_async
+from miniraft.client.transport.endpoints import Endpoints
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

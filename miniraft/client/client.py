@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any, Literal, Self, SupportsInt, TypeVar, cast
 from miniraft.client import keyspace
 from miniraft.client import messages as pb
 from miniraft.client.connection import Connection, Login, Responses
-from miniraft.client.endpoints import Endpoints, address, uses_tls
 from miniraft.client.keyspace import Keep, Keys, PutResult, Text, to_bytes, to_keys
 from miniraft.client.rpcs import COMPACT
-from miniraft.client.sync_or_async import Async, Handle, Mode, OperationMethod, Sync, sync_or_async
-from miniraft.client.waiting import CleanUps, Flag
+from miniraft.client.runtime.sync_or_async import Async, Handle, Mode, OperationMethod, Sync, sync_or_async
+from miniraft.client.runtime.waiting import CleanUps, Flag
+from miniraft.client.transport.endpoints import Endpoints, address, uses_tls
 
 if TYPE_CHECKING:
     import os
@@ -22,17 +22,17 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from miniraft.client.administration import Auth, Cluster, Maintenance
-    from miniraft.client.certificates import Files, TlsFiles
-    from miniraft.client.changes import Changes
     from miniraft.client.connection import Answer
-    from miniraft.client.lease import Lease, Leases
+    from miniraft.client.leases.lease import Lease, Leases
+    from miniraft.client.leases.lock import Election, Lock
     from miniraft.client.listing import FolderListing, Scan
-    from miniraft.client.lock import Election, Lock
-    from miniraft.client.mirror import Mirror
-    from miniraft.client.revert import Planner, RevertPlan, RevertResult
     from miniraft.client.rpcs import Rpc
-    from miniraft.client.transport import Runtime, Transport
-    from miniraft.client.watch import Watch, WatchResponses
+    from miniraft.client.transport.certificates import Files, TlsFiles
+    from miniraft.client.transport.interfaces import Runtime, Transport
+    from miniraft.client.undo.changes import Changes
+    from miniraft.client.undo.revert import Planner, RevertPlan, RevertResult
+    from miniraft.client.watches.mirror import Mirror
+    from miniraft.client.watches.watch import Watch, WatchResponses
     from miniraft.progress import OnProgress
 
 _Self = TypeVar("_Self", bound="AnyClient[Any]")
@@ -97,8 +97,8 @@ class AnyClient(Handle[Mode]):
         `arguments` are those of the constructor, and take precedence. Raises ValueError, and DiscoveryError
         if ETCDCTL_DISCOVERY_SRV is set, whose records it looks up before it returns.
         """
-        from miniraft.client.certificates import TlsFiles, make_context
         from miniraft.client.environment import read_settings
+        from miniraft.client.transport.certificates import TlsFiles, make_context
 
         arguments, verify, server_name = read_settings(arguments)
         if (server_name or not verify) and arguments.get("ssl_context") is None:
@@ -141,7 +141,7 @@ class AnyClient(Handle[Mode]):
         operation = keyspace.put(name, value, lease=lease, previous=previous)
         if ttl is None:
             return await self._connection.perform(operation)
-        from miniraft.client.expiring import put_with_ttl
+        from miniraft.client.leases.expiring import put_with_ttl
 
         return operation.read(await put_with_ttl(self._connection, cast("Any", operation.request), ttl))
 
@@ -189,7 +189,7 @@ class AnyClient(Handle[Mode]):
         `previous` adds the previous pair to each event. `where` chooses among the keys. `progress` is called
         with the work that is done, and its total.
         """
-        from miniraft.client.changes import Changes
+        from miniraft.client.undo.changes import Changes
 
         return Changes(
             self._connection, to_keys(keys), start, previous=previous, where=where, progress=progress
@@ -247,7 +247,7 @@ class AnyClient(Handle[Mode]):
         *,
         allow_other_history: bool,
     ) -> Planner:
-        from miniraft.client.revert import Planner
+        from miniraft.client.undo.revert import Planner
 
         other = source._connection if source else None
         return Planner(
@@ -268,7 +268,7 @@ class AnyClient(Handle[Mode]):
 
         `previous` adds the previous pair to each event; `puts=False` or `deletes=False` leaves out one kind.
         """
-        from miniraft.client.watch import Watch
+        from miniraft.client.watches.watch import Watch
 
         return Watch(
             self._connection, to_keys(keys), start=start, previous=previous, puts=puts, deletes=deletes
@@ -276,13 +276,13 @@ class AnyClient(Handle[Mode]):
 
     def mirror(self, keys: Keys | Text) -> Mirror[Mode]:
         """Keeps a local copy of a range up to date. See `Mirror`."""
-        from miniraft.client.mirror import Mirror
+        from miniraft.client.watches.mirror import Mirror
 
         return Mirror(self._connection, to_keys(keys))
 
     def lease(self, ttl: int, lease_id: int = 0) -> Lease[Mode]:
         """Opens a lease of `ttl` seconds that is kept alive until it is closed. See `Lease`."""
-        from miniraft.client.lease import Lease
+        from miniraft.client.leases.lease import Lease
 
         return Lease(self._connection, ttl, lease_id)
 
@@ -291,13 +291,13 @@ class AnyClient(Handle[Mode]):
 
         If its holder dies, the lock is free after `ttl` seconds.
         """
-        from miniraft.client.lock import Lock
+        from miniraft.client.leases.lock import Lock
 
         return Lock(self._connection, name, ttl, timeout)
 
     def election(self, name: Text) -> Election[Mode]:
         """Returns an election, to campaign in or to observe. See `Election`."""
-        from miniraft.client.lock import Election
+        from miniraft.client.leases.lock import Election
 
         return Election(self._connection, name)
 
@@ -305,7 +305,7 @@ class AnyClient(Handle[Mode]):
     @property
     def leases(self) -> Leases[Mode]:
         """Leases by id."""
-        from miniraft.client.lease import Leases
+        from miniraft.client.leases.lease import Leases
 
         return Leases(self._connection)
 
@@ -362,7 +362,7 @@ class AnyClient(Handle[Mode]):
 
     def watch_responses(self, request: pb.WatchCreateRequest) -> WatchResponses[Mode]:
         """Sends any request for a watch, and yields the response messages."""
-        from miniraft.client.watch import WatchResponses
+        from miniraft.client.watches.watch import WatchResponses
 
         return WatchResponses(self._connection, request)
 
@@ -387,7 +387,7 @@ class AnyClient(Handle[Mode]):
         raise NotImplementedError
 
     def _choose_transport(self, name: str | None, files: Files, context: ssl.SSLContext | None) -> Transport:
-        from miniraft.client.certificates import TlsFiles, given_context, make_context
+        from miniraft.client.transport.certificates import TlsFiles, given_context, make_context
 
         if context is not None and any(files):
             raise ValueError("give either ssl_context=, or cacert=, cert= and key=")
@@ -405,13 +405,13 @@ class AnyClient(Handle[Mode]):
 
     @staticmethod
     def _make_grpcio(files: Files) -> Transport:
-        from miniraft.client.channels import Grpcio
+        from miniraft.client.transport.grpcio_channels import Grpcio
 
         return Grpcio(files)
 
 
 def _files(cacert: Any, cert: Any, key: Any) -> Files:
-    from miniraft.client.certificates import to_file
+    from miniraft.client.transport.certificates import to_file
 
     return to_file("cacert", cacert), to_file("cert", cert), to_file("key", key)
 
@@ -427,19 +427,19 @@ class Client(AnyClient[Sync]):
     """
 
     def _make_runtime(self) -> Runtime:
-        from miniraft.client.threads import Threads
+        from miniraft.client.runtime.threads import Threads
 
         return Threads()
 
     @staticmethod
     def _make_transport(tls: TlsFiles[ssl.SSLContext]) -> Transport:
-        from miniraft.client.sockets import SocketGrpc
+        from miniraft.client.transport.sockets import SocketGrpc
 
         return SocketGrpc(tls, with_diagnosis=True)
 
     @staticmethod
     def _make_grpcio(files: Files) -> Transport:
-        from miniraft.client.loop_thread import LoopThread
+        from miniraft.client.runtime.loop_thread import LoopThread
 
         return LoopThread(AnyClient._make_grpcio(files))
 
@@ -455,12 +455,12 @@ class AsyncClient(AnyClient[Async]):
     """
 
     def _make_runtime(self) -> Runtime:
-        from miniraft.client.asynchronous import EventLoop
+        from miniraft.client.runtime.asynchronous import EventLoop
 
         return EventLoop()
 
     @staticmethod
     def _make_transport(tls: TlsFiles[ssl.SSLContext]) -> Transport:
-        from miniraft.client.async_sockets import AsyncSocketGrpc
+        from miniraft.client.transport.async_sockets import AsyncSocketGrpc
 
         return AsyncSocketGrpc(tls)

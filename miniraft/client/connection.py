@@ -11,9 +11,9 @@ from miniraft.client import messages as pb
 from miniraft.client.errors import RefusedError, UnavailableError, client_closed, from_status
 from miniraft.client.retry import Retry, Verdict
 from miniraft.client.rpcs import AUTHENTICATE
-from miniraft.client.sync_or_async import Feed, Item, Mode
-from miniraft.client.transport import RpcFailure
-from miniraft.client.waiting import Flag
+from miniraft.client.runtime.sync_or_async import Feed, Item, Mode
+from miniraft.client.runtime.waiting import Flag
+from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.errors import Code
 
 if TYPE_CHECKING:
@@ -21,11 +21,11 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from miniraft.client.endpoints import Endpoints
     from miniraft.client.keyspace import Operation
     from miniraft.client.rpcs import Rpc
-    from miniraft.client.transport import Metadata, Runtime, Stream, Transport
-    from miniraft.client.waiting import CleanUps
+    from miniraft.client.runtime.waiting import CleanUps
+    from miniraft.client.transport.endpoints import Endpoints
+    from miniraft.client.transport.interfaces import Metadata, Runtime, Stream, Transport
 
 Answer = TypeVar("Answer", bound="Message")
 Result = TypeVar("Result")

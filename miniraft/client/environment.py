@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from miniraft.client.endpoints import address, uses_tls
+from miniraft.client.transport.endpoints import address, uses_tls
 from miniraft.gotext import parse_bool, parse_duration
 
 if TYPE_CHECKING:
@@ -87,7 +87,7 @@ def _discover(domain: str, *, only_tls: bool) -> list[str]:
     import asyncio
     from concurrent.futures import ThreadPoolExecutor
 
-    from miniraft.client.srv import DiscoveryError, look_up
+    from miniraft.client.transport.srv import DiscoveryError, look_up
 
     with ThreadPoolExecutor(1) as thread:  # this thread may be running an event loop
         lookup = thread.submit(asyncio.run, look_up("etcd-client", _text("DISCOVERY_SRV_NAME"), domain))

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.certs.contexts import certificates_in
 from miniraft.certs.hosts import CertificateNames
-from miniraft.client.certificates import Pem, make_context, secure
-from miniraft.client.endpoints import connect, uses_tls
+from miniraft.client.transport.certificates import Pem, make_context, secure
+from miniraft.client.transport.endpoints import connect, uses_tls
 
 if TYPE_CHECKING:
     import ssl
     from collections.abc import Callable
 
-    from miniraft.client.certificates import File
+    from miniraft.client.transport.certificates import File
 
 MAX_PAGE_BYTES = 16_000_000
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.client.errors import CompactedError, UnavailableError, explain
 from miniraft.client.keyspace import Keys, KeyValue, get_range, prefix
-from miniraft.client.sync_or_async import Feed, Item, Mode
+from miniraft.client.runtime.sync_or_async import Feed, Item, Mode
 
 if TYPE_CHECKING:
     from miniraft.client.connection import Connection

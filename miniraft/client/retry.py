@@ -27,8 +27,8 @@ from miniraft.errors import Code
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from miniraft.client.endpoints import Endpoints
-    from miniraft.client.transport import RpcFailure
+    from miniraft.client.transport.endpoints import Endpoints
+    from miniraft.client.transport.interfaces import RpcFailure
 
 _REFUSED = {
     error.message

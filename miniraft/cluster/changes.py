@@ -96,7 +96,7 @@ class ProcessOwner(Owner):
         if keeps_data:
             layouts.set_data_aside(layout, member, self._report)
         else:
-            shutil.rmtree(layout.data_folder(member), ignore_errors=True)
+            shutil.rmtree(layout.data_directory(member), ignore_errors=True)
 
     async def call(self, name: str, rpc: Rpc[Any], request: Message) -> None:
         await self._source.caller.call(self._source.view().member(name).client_url, rpc, request)

@@ -255,7 +255,7 @@ def env(context: click.Context, member: str | None, data_dir: str | None) -> Non
 def logs(context: click.Context, member: str, data_dir: str | None, follow: bool) -> None:
     """Print a member's log in readable form."""
     from miniraft.local.logs import Tail
-    from miniraft.server.log import readable
+    from miniraft.server.reporting.log import readable
 
     layout = _layout(_folder(context, data_dir))
     others = (extension.log_file(layout, member) for extension in _extensions(context))

@@ -36,7 +36,7 @@ def restore(
             _create_data(layout, member, snapshot, log, flags)
     except BaseException:  # also on Ctrl-C, because the copies may be large
         for member in layout.members:
-            shutil.rmtree(_new_data_folder(layout, member), ignore_errors=True)
+            shutil.rmtree(_new_data_directory(layout, member), ignore_errors=True)
         raise
     if not is_running(layout.folder):
         with locked(layout.folder):
@@ -63,7 +63,7 @@ def _create_data(
     flags: Sequence[str],
 ) -> None:
     """Runs etcdutl-py for one member."""
-    folder = as_typed(_new_data_folder(layout, member))
+    folder = as_typed(_new_data_directory(layout, member))
     shutil.rmtree(folder, ignore_errors=True)
     words = [
         *("snapshot", "restore", str(snapshot), f"--name={member.name}", f"--data-dir={folder}"),
@@ -83,14 +83,14 @@ def _replace_data(layout: ClusterLayout, log: Callable[[str], object]) -> None:
     try:
         with ExitStack() as undo:
             for member in layout.members:
-                data, made = layout.data_folder(member), _new_data_folder(layout, member)
-                old = next(folder for folder in layout.old_data_folders(member) if not folder.exists())
+                data, made = layout.data_directory(member), _new_data_directory(layout, member)
+                old = next(folder for folder in layout.old_data_directorys(member) if not folder.exists())
                 for source, target in ((data, old), (made, data)):
                     if source.exists():  # a member may never have been started
                         log(shlex.join(["mv", as_typed(source), as_typed(target)]))
                         source.rename(target)
                         undo.callback(target.rename, source)
-            system.sync_name(layout.data_folder(layout.members[0]))
+            system.sync_name(layout.data_directory(layout.members[0]))
             undo.pop_all()
     except OSError as error:
         raise ClusterError(
@@ -99,5 +99,5 @@ def _replace_data(layout: ClusterLayout, log: Callable[[str], object]) -> None:
         ) from None
 
 
-def _new_data_folder(layout: ClusterLayout, member: MemberLayout) -> Path:
+def _new_data_directory(layout: ClusterLayout, member: MemberLayout) -> Path:
     return layout.folder / f"{member.name}.restored"

@@ -147,8 +147,8 @@ def _wipe(folder: Path, extensions: Sequence[Extension]) -> None:
     for extension in extensions:
         extension.wipe(layout)
     for member in layout.places() if layout.has_changed else layout.members:
-        shutil.rmtree(layout.data_folder(member), ignore_errors=True)
-        for old in layout.existing_old_data_folders(member):
+        shutil.rmtree(layout.data_directory(member), ignore_errors=True)
+        for old in layout.existing_old_data_directorys(member):
             shutil.rmtree(old, ignore_errors=True)
         layout.log_file(member).unlink(missing_ok=True)
         layout.log_file(member).with_suffix(".log.old").unlink(missing_ok=True)

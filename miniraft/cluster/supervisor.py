@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from miniraft.certs import client_certificate
-from miniraft.client.certificates import TlsFiles, make_context
+from miniraft.client.transport.certificates import TlsFiles, make_context
 from miniraft.cluster.changes import ProcessOwner
 from miniraft.local.layout import DEFAULT_FOLDER, as_typed
 from miniraft.local.logs import MemberLog
@@ -240,7 +240,7 @@ class Supervisor:
                     f"miniraft cluster add {name}"
                 )
             layout, pid = self.cluster.layout, process.pid
-            had_data = layout.data_folder(layout.member(name)).exists()
+            had_data = layout.data_directory(layout.member(name)).exists()
             await process.carry_out(command)
         how = f"pid {process.pid}" if command == "restart" else f"kill -{_SIGNALS[command]} {pid}"
         done = f"{DONE[command]}: {how}"

@@ -43,9 +43,9 @@ from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.datadir.room import NoRoomError, require_disk
 from miniraft.datadir.staging import Staging
 from miniraft.datadir.upgrade import UpgradeError, upgrade
-from miniraft.member.identity import new_identity
+from miniraft.member.identity.ids import new_identity
 from miniraft.member.position import load_position
-from miniraft.member.restore import is_in_log, needs_received_snapshot
+from miniraft.member.start.restore import is_in_log, needs_received_snapshot
 from miniraft.storage.log.segment import segments_in
 from miniraft.storage.log.write_ahead_log import create_log, log_exists, open_log
 from miniraft.storage.store import StoreDamaged
@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from miniraft.member.identity import DirectoryIdentity
+    from miniraft.member.identity.ids import DirectoryIdentity
     from miniraft.raft.state import SnapshotMetadata
     from miniraft.storage.log.records import WalMetadata
     from miniraft.storage.log.recovery import RecoveredLog

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.datadir import layout
 from miniraft.datadir.disk import replace_file
-from miniraft.member.identity import DirectoryIdentity, directory_id_in, format_id, new_identity
+from miniraft.member.identity.ids import DirectoryIdentity, directory_id_in, format_id, new_identity
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -2,7 +2,7 @@
 
 lock                                      locked by the process that uses the directory
 member/format                             the program and version of the layout: `FORMAT`
-member/identity                           the directory's id and lineage: `member/recognition.py`
+member/identity                           the directory's id and lineage: `member/identity/recognition.py`
 member/peers                              last addresses, and keys: `server/peers/address_book.py`
 member/wal/                               the Raft log (or --wal-dir)
 member/snap/db                            the keyspace

@@ -13,7 +13,7 @@ Room. Large values of the bucket KEY are compressed and cut up in the file (pack
 that: only `size_bytes` and `size_in_use_bytes` count the packed bytes.
 
 Damage. Every value is stored with a checksum over key and value, verified on every read. A store that
-is found to be damaged refuses further use: see server/keyspace_replacement.py.
+is found to be damaged refuses further use: see server/keyspace/replacement.py.
 """
 
 from __future__ import annotations

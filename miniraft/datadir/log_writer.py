@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.datadir.syncs import Syncs, Worker
 from miniraft.member.effects import Persist, merge
-from miniraft.member.figures import StorageFigures
+from miniraft.member.monitoring.figures import StorageFigures
 
 if TYPE_CHECKING:
     from collections.abc import Callable

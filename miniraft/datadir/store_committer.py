@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from miniraft.datadir.lmdb_store import rewrite
 from miniraft.datadir.room import NoRoomError, require_disk
-from miniraft.member.figures import StorageFigures
+from miniraft.member.monitoring.figures import StorageFigures
 from miniraft.storage.store import StoreDamaged
 
 if TYPE_CHECKING:

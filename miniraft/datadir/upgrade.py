@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from miniraft.datadir import layout, upgrade_from_1
 from miniraft.datadir.disk import RealDisk, replace_file
 from miniraft.datadir.identity import write_identity
-from miniraft.member.identity import new_identity
+from miniraft.member.identity.ids import new_identity
 from miniraft.storage.log.records import WalError
 from miniraft.storage.log.recovery import read_log
 

@@ -125,17 +125,17 @@ class ClusterLayout(NamedTuple):
         """Returns the URL of a member for its peers."""
         return f"{self.scheme}://{HOST}:{member.peer_port}"
 
-    def data_folder(self, member: MemberLayout) -> Path:
+    def data_directory(self, member: MemberLayout) -> Path:
         """Returns the data directory of a member."""
         return self.folder / member.name
 
-    def old_data_folders(self, member: MemberLayout) -> Iterator[Path]:
+    def old_data_directorys(self, member: MemberLayout) -> Iterator[Path]:
         """Yields the folders for a member's data from before each restore: NAME.old, NAME.old2, and so on."""
         for number in count(1):
             yield self.folder / f"{member.name}.old{number if number > 1 else ''}"
 
-    def existing_old_data_folders(self, member: MemberLayout) -> list[Path]:
-        """Returns those of `old_data_folders` that exist. The user may have deleted any of them."""
+    def existing_old_data_directorys(self, member: MemberLayout) -> list[Path]:
+        """Returns those of `old_data_directorys` that exist. The user may have deleted any of them."""
         first = f"{member.name}.old"
         return [one for one in self.folder.glob(f"{first}*") if re.fullmatch(r"\d*", one.name[len(first) :])]
 
@@ -156,7 +156,7 @@ class ClusterLayout(NamedTuple):
         client, peer = self.client_url(member), self.peer_url(member)
         flags = [
             f"--name={member.name}",
-            f"--data-dir={self.data_folder(member)}",
+            f"--data-dir={self.data_directory(member)}",
             f"--listen-client-urls={client}",
             f"--advertise-client-urls={client}",
             f"--listen-peer-urls={peer}",
@@ -289,10 +289,10 @@ def why_taken(port: int) -> str:
 
 def set_data_aside(layout: ClusterLayout, member: MemberLayout, report: Callable[[str], object]) -> None:
     """Renames a member's data directory, if it has one, and reports the command. Raises ClusterError."""
-    data = layout.data_folder(member)
+    data = layout.data_directory(member)
     if not data.exists():
         return
-    old = next(folder for folder in layout.old_data_folders(member) if not folder.exists())
+    old = next(folder for folder in layout.old_data_directorys(member) if not folder.exists())
     report(shlex.join(["mv", as_typed(data), as_typed(old)]))
     try:
         data.rename(old)

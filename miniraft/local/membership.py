@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from miniraft import errors
 from miniraft.client import rpcs
-from miniraft.client.transport import RpcFailure
+from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.errors import Code
 from miniraft.local.partitions import link
 from miniraft.local.state import MAX_NODES, ClusterError, ProcessState

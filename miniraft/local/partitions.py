@@ -11,7 +11,7 @@ from miniraft.local.state import ClusterError
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 
-    from miniraft.client.transport import RpcFailure
+    from miniraft.client.transport.interfaces import RpcFailure
 
     # Tells each of some members the peers that it is cut off from. Returns the failures, by member.
     Tell = Callable[[Mapping[str, set[str]]], Awaitable[Mapping[str, RpcFailure]]]

@@ -12,10 +12,10 @@ from types import GeneratorType
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 from miniraft.errors import EtcdError, LeaderReplaced, NoSpace
-from miniraft.member.alarms import Alarms
 from miniraft.member.auth.users import ANONYMOUS, Caller
 from miniraft.member.commands import Command, RequestKind, by_kind
 from miniraft.member.effects import MembersChanged, Note, VersionAgreed
+from miniraft.member.maintenance.alarms import Alarms
 from miniraft.member.proposals import decode_plain_put, request_id_of, split_proposal
 from miniraft.pb.log_pb2 import ConfigChange, ProposalHeader, PublishMember, SetClusterVersion
 from miniraft.pb.rpc_pb2 import LeaseCheckpointRequest
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from miniraft.member.auth.authorization import Authorization
     from miniraft.member.config import Limits
-    from miniraft.member.membership import Cluster
+    from miniraft.member.membership.member_list import Cluster
     from miniraft.raft.entry import Entry
     from miniraft.storage.keyspace.keyspace import Keyspace
     from miniraft.storage.keyspace.plain_puts import PlainPut

@@ -14,10 +14,10 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from miniraft.member.alarms import Alarm
     from miniraft.member.apply import StateMachine
     from miniraft.member.auth.authorization import Authorization
     from miniraft.member.auth.users import Caller
+    from miniraft.member.maintenance.alarms import Alarm
     from miniraft.pb import rpc_pb2 as rpc
     from miniraft.pb.log_pb2 import AssignToken, PublishMember, SetClusterVersion
     from miniraft.storage.keyspace.results import (

@@ -6,7 +6,7 @@ from collections import deque
 from typing import TYPE_CHECKING
 
 from miniraft.member.apply import Applied, ApplyError
-from miniraft.member.compaction import LogCompactor
+from miniraft.member.maintenance.compaction import LogCompactor
 from miniraft.member.position import store_config, store_index, store_position
 from miniraft.member.proposals import KIND_AND_HEADER, PUT_WITHOUT_HEADER
 from miniraft.raft.entry import EntryKind
@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from miniraft.member.apply import StateMachine
-    from miniraft.member.compaction import LogCompaction
     from miniraft.member.config import MemberConfig
-    from miniraft.member.figures import ApplyFigures
+    from miniraft.member.maintenance.compaction import LogCompaction
+    from miniraft.member.monitoring.figures import ApplyFigures
     from miniraft.member.requests import Requests
     from miniraft.raft.entry import Entry
     from miniraft.raft.raft import Raft

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from miniraft.member.identity import DirectoryIdentity
+from miniraft.member.identity.ids import DirectoryIdentity
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

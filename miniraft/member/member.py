@@ -1,7 +1,8 @@
 """One cluster member: Raft, keyspace and membership as one synchronous object.
 
 Its parts have modules of their own: the `requests` of clients, the application of `committed` entries and
-what each of them does (`apply`), the member's own proposals (`housekeeping`), and the `recognition` of peers.
+what each of them does (`apply`), the member's own proposals (`own_proposals`), and the `recognition` of
+peers.
 """
 
 from __future__ import annotations
@@ -9,16 +10,16 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.member.alarms import NOSPACE, alarm_name
 from miniraft.member.apply import ApplyError, StateMachine
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.committed import CommittedEntries
 from miniraft.member.effects import CompactionFinished, Effects, Persist, merge
-from miniraft.member.figures import MemberFigures
-from miniraft.member.housekeeping import Housekeeping
-from miniraft.member.membership import RemovalGracePeriod
+from miniraft.member.identity.recognition import Recognition
+from miniraft.member.maintenance.alarms import NOSPACE, alarm_name
+from miniraft.member.maintenance.own_proposals import OwnProposals
+from miniraft.member.membership.member_list import RemovalGracePeriod
+from miniraft.member.monitoring.figures import MemberFigures
 from miniraft.member.position import FIRST_TERM, load_position
-from miniraft.member.recognition import Recognition
 from miniraft.member.requests import Requests
 from miniraft.raft.state import InvariantViolation, OtherHistory, SnapshotMetadata
 from miniraft.storage.store import StoreDamaged
@@ -27,9 +28,9 @@ from miniraft.storage.watch.hub import WatchHub
 if TYPE_CHECKING:
     from collections.abc import Container, Iterator, Sequence
 
-    from miniraft.member.alarms import Alarms
     from miniraft.member.config import MemberConfig
-    from miniraft.member.membership import Cluster
+    from miniraft.member.maintenance.alarms import Alarms
+    from miniraft.member.membership.member_list import Cluster
     from miniraft.raft.message import Message
     from miniraft.raft.raft import Raft
     from miniraft.raft.ready import Ready
@@ -108,7 +109,7 @@ class Member:
         )
         self.watches = WatchHub(keyspace)
         self.requests = Requests(config, raft, self._machine, first_request_id, self.figures)
-        self.housekeeping = Housekeeping(config, self.requests.writes, raft.log.last_index)
+        self.own_proposals = OwnProposals(config, self.requests.writes, raft.log.last_index)
         self.recognition = Recognition(
             (config.cluster_id, config.member_id),
             config.name,
@@ -155,8 +156,8 @@ class Member:
         if reason := self.recognition.tick(now_ms):
             self._stop_because(reason)
             return
-        self.housekeeping.tick(self.raft, self.cluster, self.keyspace.revision, now_ms)
-        if note := self.housekeeping.compact_if_due(self.raft, self.keyspace, now_ms):
+        self.own_proposals.tick(self.raft, self.cluster, self.keyspace.revision, now_ms)
+        if note := self.own_proposals.compact_if_due(self.raft, self.keyspace, now_ms):
             self._effects.notes.append(note)
         self.continue_compaction(self.config.compaction_batch_revisions)
         if self._removal_grace is not None and self._removal_grace.is_over(self.raft.leader):
@@ -175,7 +176,7 @@ class Member:
         if self._stopped or not self.is_caught_up:
             return False
         self.recognition.establish_if_all_heard()
-        return self.housekeeping.tick(self.raft, self.cluster, self.keyspace.revision, now_ms)
+        return self.own_proposals.tick(self.raft, self.cluster, self.keyspace.revision, now_ms)
 
     def campaign_if_new(self, connected: Container[int]) -> None:
         """Starts the first election at once, if neither this member nor these peers know of one."""
@@ -373,9 +374,9 @@ class Member:
             self.requests.lessor.changed(changes, machine.keyspace.leases, self.requests.now_ms)
         if machine.out_of_space:
             machine.out_of_space = False
-            self.housekeeping.raise_alarm(NOSPACE)
+            self.own_proposals.raise_alarm(NOSPACE)
         if machine.notes:
-            self.housekeeping.applied(machine.notes)
+            self.own_proposals.applied(machine.notes)
             self._effects.notes += machine.notes
             machine.notes = []
 

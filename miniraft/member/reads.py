@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Generic, NamedTuple, TypeAlias, TypeVar
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from miniraft.member.figures import MemberFigures
+    from miniraft.member.monitoring.figures import MemberFigures
     from miniraft.raft.raft import Raft
     from miniraft.raft.read_index import ReadState
 

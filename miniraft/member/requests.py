@@ -10,12 +10,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Unpack
 
 from miniraft.errors import NotPrimaryLessor, ServerStopped, TimedOut, TooManyRequests
-from miniraft.member.catch_up import CatchUp
 from miniraft.member.commands import Request, RequestKind, Result
 from miniraft.member.effects import Replies
 from miniraft.member.leadership import Connectivity, LeadershipTransfers
-from miniraft.member.primary_lessor import PrimaryLessor
+from miniraft.member.leases.primary_lessor import PrimaryLessor
 from miniraft.member.reads import ReadRequests
+from miniraft.member.start.catch_up import CatchUp
 from miniraft.member.writes import WriteRequests
 from miniraft.pb.rpc_pb2 import LeaseGrantRequest
 from miniraft.storage.keyspace.results import CompactionResult
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from miniraft.member.apply import Applied, StateMachine
     from miniraft.member.commands import Kind
     from miniraft.member.config import MemberConfig
-    from miniraft.member.figures import MemberFigures
-    from miniraft.member.membership import MemberInfo
-    from miniraft.member.primary_lessor import LeaseAnswers, LeaseFlags
+    from miniraft.member.leases.primary_lessor import LeaseAnswers, LeaseFlags
+    from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.member.monitoring.figures import MemberFigures
     from miniraft.raft.raft import Raft
     from miniraft.raft.read_index import ReadState
     from miniraft.storage.keyspace.results import LeaseGrantResult

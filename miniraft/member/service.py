@@ -22,12 +22,12 @@ from miniraft.errors import (
     error_from,
 )
 from miniraft.member.auth.credentials import Credentials, CredentialSettings
-from miniraft.member.comparison import answer_hash
-from miniraft.member.history import MAX_PEERS, History
 from miniraft.member.host import ASK_LEASES, CHECK_LEARNER, HASH_KEYSPACE, PeerUnreachableError
-from miniraft.member.lease_deadlines import LeaseTimes
-from miniraft.member.membership_changes import MembershipChanges
-from miniraft.member.primary_lessor import AWAITS_ENTRY
+from miniraft.member.leases.deadlines import LeaseTimes
+from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
+from miniraft.member.maintenance.corruption_checks import answer_hash
+from miniraft.member.membership.changes import MembershipChanges
+from miniraft.member.monitoring.recent_events import MAX_PEERS, History
 from miniraft.pb import peer_pb2
 from miniraft.storage.keyspace.ranges import with_pairs
 from miniraft.storage.steps import STEP_KEYS
@@ -38,9 +38,9 @@ if TYPE_CHECKING:
 
     from miniraft.member.commands import Kind, Request
     from miniraft.member.host import Host
+    from miniraft.member.leases.primary_lessor import LeaseAnswers, LeaseFlags
     from miniraft.member.member import Member
-    from miniraft.member.membership import MemberInfo
-    from miniraft.member.primary_lessor import LeaseAnswers, LeaseFlags
+    from miniraft.member.membership.member_list import MemberInfo
     from miniraft.pb.rpc_pb2 import RangeRequest
     from miniraft.storage.keyspace.keyspace import Keyspace
     from miniraft.storage.keyspace.results import LeaseGrantResult, RangeResult

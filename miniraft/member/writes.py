@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from miniraft.member.commands import Kind, Request, Result
     from miniraft.member.config import MemberConfig
     from miniraft.member.effects import Replies
-    from miniraft.member.figures import MemberFigures
     from miniraft.member.leadership import Connectivity
-    from miniraft.member.membership import MemberInfo
+    from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.member.monitoring.figures import MemberFigures
     from miniraft.raft.proposals import Refused
     from miniraft.raft.raft import Raft
     from miniraft.tasks import Future

@@ -148,9 +148,9 @@ def _open(request: OpenRequest, urls: Sequence[Url], hosts: Sequence[str], scrat
     from miniraft.datadir.directory import DataDirectory, DataDirectoryError
     from miniraft.past.opening import fill
     from miniraft.past.serving import frozen_member, serve, stop_signals
-    from miniraft.server import log
-    from miniraft.server.listener import Listener
-    from miniraft.server.sockets import ListenError
+    from miniraft.server.network.listener import Listener
+    from miniraft.server.network.sockets import ListenError
+    from miniraft.server.reporting import log
 
     os.umask(0o077)  # for a Unix socket, and the copies
     for number in stop_signals():

@@ -18,7 +18,7 @@ from google.protobuf.message import DecodeError
 
 from miniraft.datadir import layout, upgrade
 from miniraft.datadir.room import require_disk
-from miniraft.member.membership import decode_member
+from miniraft.member.membership.member_list import decode_member
 from miniraft.member.position import APPLIED_INDEX_KEY, TERM_KEY
 from miniraft.migrate.bolt.pages import BoltError
 from miniraft.migrate.snapshot.contents import BoltContents, SnapshotError, format_of, open_contents, value_of

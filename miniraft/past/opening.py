@@ -12,9 +12,9 @@ from google.protobuf.message import DecodeError
 from miniraft.datadir.layout import keyspace_file_in
 from miniraft.datadir.room import require_disk
 from miniraft.member.apply import ApplyError
-from miniraft.member.bootstrap import FIRST_INDEX
 from miniraft.member.position import FIRST_TERM
 from miniraft.member.proposals import request_id_of
+from miniraft.member.start.bootstrap import FIRST_INDEX
 from miniraft.migrate.snapshot.contents import MAX_REVISION, value_of
 from miniraft.migrate.takeover import UnusableError
 from miniraft.migrate.takeover.entries import ApplySettings, translate

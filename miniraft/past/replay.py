@@ -16,7 +16,7 @@ from miniraft.errors import (
 from miniraft.member.apply import Applied, StateMachine
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.config import Limits
-from miniraft.member.membership import Cluster
+from miniraft.member.membership.member_list import Cluster
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.storage.keyspace.encoding import revision_key
 from miniraft.storage.keyspace.keyspace import SCHEDULED_COMPACTION_KEY, Keyspace

@@ -19,15 +19,15 @@ from miniraft.api.metrics.figures import Metrics
 from miniraft.api.operations import COMMANDS, OPERATIONS
 from miniraft.datadir.store_committer import CommitPolicy, StoreCommitter
 from miniraft.errors import Code, EtcdError
-from miniraft.member.bootstrap import FIRST_INDEX, new_cluster, seed_store
 from miniraft.member.config import Limits, MemberConfig
 from miniraft.member.host import Host, PeerUnreachableError
-from miniraft.member.lease_deadlines import LeaseTimes
-from miniraft.member.restore import restore_member
+from miniraft.member.leases.deadlines import LeaseTimes
 from miniraft.member.service import Service
+from miniraft.member.start.bootstrap import FIRST_INDEX, new_cluster, seed_store
+from miniraft.member.start.restore import restore_member
 from miniraft.raft.state import NO_MEMBER, HardState, RaftConfig
-from miniraft.server import log
-from miniraft.server.maintenance import Maintenance
+from miniraft.server.keyspace.maintenance import Maintenance
+from miniraft.server.reporting import log
 from miniraft.server.timers import WatchReplayer
 from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from miniraft.datadir.lmdb_store import LmdbStore
     from miniraft.member.host import SnapshotFile
     from miniraft.member.member import Member
-    from miniraft.server.listener import Listener
+    from miniraft.server.network.listener import Listener
 
 NAME = "miniraft-open"
 _SERVED = {  # Txn and Alarm may write, too: `_ReadOnlyService` refuses that

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING
 
 from miniraft.local.membership import Change
 from miniraft.local.state import CHANGES, COMMANDS, DONE, ClusterError, ProcessState
-from miniraft.member.report import Report, election_timer
+from miniraft.member.monitoring.report import Report, election_timer
 from miniraft.playground.membership import SimulatedOwner
 from miniraft.playground.network import TabNetwork, message_record
-from miniraft.sim.client_network import ClientNetwork
+from miniraft.sim.cluster.server import Servers
 from miniraft.sim.options import CALM
-from miniraft.sim.server import Servers
+from miniraft.sim.programs.client_network import ClientNetwork
 from miniraft.sim.world import Observer, Trace, World
 from miniraft.tasks import Future
 from miniraft.view.model.model import Model
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from miniraft.member.member import Member
     from miniraft.member.service import Service
     from miniraft.playground.network import Flight
-    from miniraft.sim.server import SimServer
+    from miniraft.sim.cluster.server import SimServer
     from miniraft.sim.world import Scheduler
     from miniraft.view.model.records import Record
     from miniraft.view.model.requests import KeyAnswer, KeyRequest

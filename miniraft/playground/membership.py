@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft.local.membership import PATIENCE_SECONDS, RETRY_SECONDS, Owner
 from miniraft.local.state import ClusterError
-from miniraft.sim.server import peer_url as default_peer_url
+from miniraft.sim.cluster.server import peer_url as default_peer_url
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence

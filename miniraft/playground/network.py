@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft.local.state import ClusterError
 from miniraft.raft import message as raft
-from miniraft.sim.network import Network
+from miniraft.sim.cluster.network import Network
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from random import Random
 
-    from miniraft.sim.network import Connections, Urls
+    from miniraft.sim.cluster.network import Connections, Urls
     from miniraft.sim.options import Options
     from miniraft.sim.world import Scheduler
     from miniraft.view.model.records import Record

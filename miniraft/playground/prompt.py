@@ -12,7 +12,7 @@ from etcdctl_py.cli import run
 from etcdctl_py.console import Console, to_bytes, to_text
 from etcdctl_py.failure import ExitCode
 from miniraft.playground.rerun import MAX_ANSWERS, Program
-from miniraft.sim.client_network import ClientNetwork
+from miniraft.sim.programs.client_network import ClientNetwork
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -12,14 +12,14 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from miniraft.sim.virtual_thread import VirtualThread
+from miniraft.sim.programs.virtual_thread import VirtualThread
 from miniraft.sim.world import Scheduler
 from miniraft.tasks import Cancelled, Future, Task
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
-    from miniraft.client.transport import Metadata, Runtime, Stream, Transport
+    from miniraft.client.transport.interfaces import Metadata, Runtime, Stream, Transport
 
 Result = TypeVar("Result")
 

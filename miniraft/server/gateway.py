@@ -19,12 +19,13 @@ from urllib.parse import urlsplit
 import click
 
 from miniraft.gotext import parse_duration
-from miniraft.server import log, names
-from miniraft.server.descriptors import raise_descriptor_limit
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.discovery.srv import Target, look_up
+from miniraft.server.network import names
+from miniraft.server.network.descriptors import raise_descriptor_limit
+from miniraft.server.network.sockets import is_wildcard
 from miniraft.server.process import notify_systemd
-from miniraft.server.sockets import is_wildcard
+from miniraft.server.reporting import log
 from miniraft.server.tls.context import TlsError, TlsOptions, client_context
 
 if TYPE_CHECKING:

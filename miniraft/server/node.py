@@ -21,17 +21,18 @@ from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.datadir.log_writer import LogWriter
 from miniraft.datadir.store_committer import StoreCommitter
 from miniraft.errors import ServerStopped
-from miniraft.member.defragmentation import Defragmenter
 from miniraft.member.host import ASK_SPACE, SEND_KEYSPACE, Host
+from miniraft.member.maintenance.defragmentation import Defragmenter
 from miniraft.member.service import Service
 from miniraft.raft.message import InstallSnapshot
-from miniraft.server import assembly, log, narration
 from miniraft.server.bridge import Background, resolve_with, run
-from miniraft.server.delays import Delays
-from miniraft.server.maintenance import ClientSnapshot, Maintenance
+from miniraft.server.keyspace.maintenance import ClientSnapshot, Maintenance
+from miniraft.server.keyspace.shortage import ShortageWatch
+from miniraft.server.keyspace.snapshot_exchange import SnapshotExchange
 from miniraft.server.peers.transport import PeerEvents
-from miniraft.server.shortage import ShortageWatch
-from miniraft.server.snapshot_exchange import SnapshotExchange
+from miniraft.server.reporting import log, narration
+from miniraft.server.reporting.delays import Delays
+from miniraft.server.start import assembly
 from miniraft.server.timers import CompactionPacer, Ticker, WatchReplayer
 from miniraft.storage.store import StoreDamaged
 from miniraft.tasks import Future
@@ -43,8 +44,8 @@ if TYPE_CHECKING:
 
     from miniraft.datadir.directory import DataDirectory
     from miniraft.member.effects import Effects, Reply
-    from miniraft.member.figures import StorageFigures
     from miniraft.member.member import Member
+    from miniraft.member.monitoring.figures import StorageFigures
     from miniraft.raft.message import Message
     from miniraft.raft.state import SnapshotMetadata
     from miniraft.server.config.settings import ServerConfig
@@ -131,7 +132,7 @@ class Node(Host, PeerEvents):
         self._shorten_until = time.monotonic() + _WAIT_FOR_PEERS_SECONDS
         self._drained: asyncio.Future[None] | None = None  # set while `next_events` waits
 
-    # Life cycle ----------------------------------------------------------------------------
+    # LeaseStates cycle ----------------------------------------------------------------------------
     def start(self, transport: PeerTransport) -> None:
         """Starts the ticks and the communication with the peers."""
         self.transport = self._snapshots.transport = transport
@@ -396,7 +397,7 @@ class Node(Host, PeerEvents):
                     return
                 versions.add(version)
         try:
-            self.member.housekeeping.common_version = lowest_version(versions)
+            self.member.own_proposals.common_version = lowest_version(versions)
         except ValueError as error:
             log.event("warn", "a member reports an invalid version", error=str(error))
 

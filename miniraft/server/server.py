@@ -23,27 +23,26 @@ from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.datadir.layout import peers_file
 from miniraft.datadir.set_aside import set_aside
 from miniraft.errors import EtcdError
-from miniraft.member.bootstrap import BootstrapError
-from miniraft.member.comparison import (
+from miniraft.member.identity.remedies import add_member
+from miniraft.member.maintenance.corruption_checks import (
     CompactionCheck,
     CorruptDataError,
     check_before_serving,
     check_once,
     check_periodically,
 )
-from miniraft.member.figures import MemberFigures
 from miniraft.member.member import REMOVED
-from miniraft.member.remedies import add_member
-from miniraft.member.restore import RestoreError, restore_member
+from miniraft.member.monitoring.figures import MemberFigures
+from miniraft.member.start.bootstrap import BootstrapError
+from miniraft.member.start.restore import RestoreError, restore_member
 from miniraft.pb import peer_pb2
 from miniraft.raft.state import InvariantViolation
-from miniraft.server import assembly, log, upkeep
-from miniraft.server.bootstrap import DisownedError, bootstrap, store_identity
 from miniraft.server.bridge import run
-from miniraft.server.client_listeners import ClientListeners
-from miniraft.server.descriptors import Shares, descriptor_limit, raise_descriptor_limit
-from miniraft.server.keyspace_replacement import replace_keyspace
-from miniraft.server.listener import Listener, ListenerOptions
+from miniraft.server.keyspace.replacement import replace_keyspace
+from miniraft.server.network.client_listeners import ClientListeners
+from miniraft.server.network.descriptors import Shares, descriptor_limit, raise_descriptor_limit
+from miniraft.server.network.listener import Listener, ListenerOptions
+from miniraft.server.network.sockets import ListenError
 from miniraft.server.node import Node
 from miniraft.server.peers.address_book import AddressBook
 from miniraft.server.peers.dialing import PEER_HTTP2
@@ -52,15 +51,17 @@ from miniraft.server.peers.link import MAX_PAUSE_WHILE_DOWN_SECONDS
 from miniraft.server.peers.server import PeerServer
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.process import notify_systemd, process_metrics
-from miniraft.server.readiness import (
+from miniraft.server.reporting import early_warnings, log
+from miniraft.server.signals import StopSignals
+from miniraft.server.start import assembly
+from miniraft.server.start.bootstrap import DisownedError, bootstrap, store_identity
+from miniraft.server.start.readiness import (
     find_own_move,
     wait_for_promotion,
     wait_until_ready,
     warn_of_move,
 )
-from miniraft.server.remedies import with_remedy
-from miniraft.server.signals import StopSignals
-from miniraft.server.sockets import ListenError
+from miniraft.server.start.remedies import with_remedy
 from miniraft.storage.log.records import WalError
 from miniraft.storage.store import StoreDamaged
 from miniraft.version import RELEASE, SERVER_VERSION
@@ -70,9 +71,9 @@ if TYPE_CHECKING:
     from typing import Any
 
     from miniraft.member.member import Member
-    from miniraft.server.bootstrap import BootstrapResult
     from miniraft.server.config.settings import ServerConfig
-    from miniraft.server.self_heal import SelfHeal
+    from miniraft.server.start.bootstrap import BootstrapResult
+    from miniraft.server.start.self_heal import SelfHeal
     from miniraft.server.tls.context import TlsOptions
 
 _MAX_REPLACEMENTS = 3  # of the keyspace in one start, in case the disk damages every copy
@@ -130,7 +131,7 @@ class RunningServer:
             await self._prepare_healing()
         except _START_ERRORS as error:
             await self._resources.aclose()
-            raise StartError(with_remedy(error, self._config.data_folder, self._config.wal_dir)) from error
+            raise StartError(with_remedy(error, self._config.data_directory, self._config.wal_dir)) from error
         except BaseException:
             await self._resources.aclose()
             raise
@@ -163,16 +164,18 @@ class RunningServer:
         except DisownedError as error:
             await self._resources.aclose()
             wal = Path(config.wal_dir) if config.wal_dir else None
-            if kept := await asyncio.to_thread(set_aside, Path(config.data_folder), wal, keep=error.has_data):
+            if kept := await asyncio.to_thread(
+                set_aside, Path(config.data_directory), wal, keep=error.has_data
+            ):
                 log.event("info", "self-heal: the former data is set aside", folder=str(kept))
             self._config, self._damage = config, None
             await self._prepare()
 
     async def _prepare(self) -> None:
         config = self._config
-        wal_folder = Path(config.wal_dir) if config.wal_dir else None
+        wal_directory = Path(config.wal_dir) if config.wal_dir else None
         folder = DataDirectory(
-            Path(config.data_folder), wal_folder, unsafe_no_fsync=config.unsafe_no_fsync, log=log.event
+            Path(config.data_directory), wal_directory, unsafe_no_fsync=config.unsafe_no_fsync, log=log.event
         )
         self._resources.callback(folder.release)
         if config.auto_tls or config.peer_auto_tls:
@@ -186,7 +189,7 @@ class RunningServer:
         peer_server = await self._listen_to_peers(config)
         config = self._config = _with_real_ports(config, self.peer_urls, clients.urls)
         metrics = self._metrics
-        checks, started_at = upkeep.Upkeep(config), time.time()
+        checks, started_at = early_warnings.EarlyWarnings(config), time.time()
         metrics.process = lambda: (*process_metrics(started_at), *checks.metrics())
         if self.self_heal is not None:
             config = self._config = self.self_heal.configure(config, self._tls)
@@ -394,9 +397,9 @@ async def run_server(config: ServerConfig) -> int:
         version=SERVER_VERSION,
         miniraft_version=RELEASE,
         name=config.name,
-        data_dir=config.data_folder,
+        data_dir=config.data_directory,
     )
-    upkeep.warn_of_slow_checksums()
+    early_warnings.warn_of_slow_checksums()
     damage: StoreDamaged | None = None
     while True:
         server = RunningServer(config, damage, self_heal)
@@ -422,7 +425,7 @@ async def run_server(config: ServerConfig) -> int:
 def _self_heal_for(config: ServerConfig) -> SelfHeal | None:
     if not (config.self_heal or config.statefulset):
         return None
-    from miniraft.server.self_heal import SelfHeal  # slow to import
+    from miniraft.server.start.self_heal import SelfHeal  # slow to import
 
     return SelfHeal(config)
 

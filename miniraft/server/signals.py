@@ -6,7 +6,7 @@ import asyncio
 import signal
 from typing import TYPE_CHECKING
 
-from miniraft.server import log
+from miniraft.server.reporting import log
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -62,7 +62,7 @@ class Options:
     learner_share: float = 0.5  # of added members
     strict_share: float = 0.5  # members that run with --strict-reconfig-check
     accept_removed_peers: bool = False  # messages from removed members reach Raft
-    self_heal: bool = False  # the servers are `nodes` pods: see `statefulset.py`
+    self_heal: bool = False  # the servers are `nodes` pods: see `faults/statefulset.py`
     statefulset: bool = False  # and read their number, which changes
     # Faults
     lost_volume_rate: float = 0.0  # these four need `self_heal`
@@ -87,7 +87,7 @@ class Options:
     rollback_rate: float = 0.0  # a directory is copied, and soon replaced with that copy
     crash_in_install_share: float = 0.3  # snapshot installations that crash between log and store
     fault_ms: tuple[int, int] = (50, 4_000)  # duration of a fault
-    # Faults aimed at an event: see `aimed_faults.py`
+    # Faults aimed at an event: see `faults/aimed_faults.py`
     after_vote_share: float = 0.0
     after_election_share: float = 0.0
     after_change_share: float = 0.0

@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING
 from miniraft.errors import DeadlineExceeded
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
 from miniraft.raft.quorum import majority
-from miniraft.sim.answers import INDEFINITE_ERRORS
-from miniraft.sim.network import MAX_LATE_DELAY_US
+from miniraft.sim.checkers.answers import INDEFINITE_ERRORS
+from miniraft.sim.cluster.network import MAX_LATE_DELAY_US
 from miniraft.sim.world import Observer, Violation
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from miniraft.raft.state import SnapshotMetadata
-    from miniraft.sim.server import SimServer
+    from miniraft.sim.cluster.server import SimServer
     from miniraft.sim.simulation import Simulation
 
 _WRITERS = 3  # at each member

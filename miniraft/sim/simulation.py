@@ -8,34 +8,34 @@ from typing import TYPE_CHECKING
 
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import RangeRequest
-from miniraft.sim.access import AccessChecker
-from miniraft.sim.administrators import Administrators
-from miniraft.sim.aimed_faults import AimedFaults
-from miniraft.sim.answers import AnswerChecker
-from miniraft.sim.clients import Clients
-from miniraft.sim.faults import Faults
-from miniraft.sim.leases import LeaseChecker, LeaseClients
-from miniraft.sim.locks import LockChecker, LockClients
-from miniraft.sim.membership import MembershipChecker, MembershipModel, is_majority
-from miniraft.sim.message_rules import MessageRules
-from miniraft.sim.model import Model
-from miniraft.sim.network import Network
-from miniraft.sim.operators import Operators
-from miniraft.sim.opportunists import Opportunists
+from miniraft.sim.checkers.access import AccessChecker
+from miniraft.sim.checkers.answers import AnswerChecker
+from miniraft.sim.checkers.membership import MembershipChecker, MembershipModel, is_majority
+from miniraft.sim.checkers.message_rules import MessageRules
+from miniraft.sim.checkers.model import Model
+from miniraft.sim.checkers.raft_checker import RaftChecker
+from miniraft.sim.clients.administrators import Administrators
+from miniraft.sim.clients.client import Clients
+from miniraft.sim.clients.leases import LeaseChecker, LeaseClients
+from miniraft.sim.clients.locks import LockChecker, LockClients
+from miniraft.sim.clients.opportunists import Opportunists
+from miniraft.sim.clients.watches import WatchChecker, WatchClients
+from miniraft.sim.clients.workload import Workload
+from miniraft.sim.cluster.network import Network
+from miniraft.sim.cluster.server import Servers
+from miniraft.sim.faults.aimed_faults import AimedFaults
+from miniraft.sim.faults.operators import Operators
+from miniraft.sim.faults.random_faults import Faults
+from miniraft.sim.faults.statefulset import StatefulSet
 from miniraft.sim.options import Overrides, draw_options
-from miniraft.sim.raft_checker import RaftChecker
-from miniraft.sim.server import Servers
 from miniraft.sim.settling import LeaderLoss, Settling
-from miniraft.sim.statefulset import StatefulSet
-from miniraft.sim.watches import WatchChecker, WatchClients
-from miniraft.sim.workload import Workload
 from miniraft.sim.world import Scheduler, Trace, Violation, World
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from miniraft.sim.cluster.server import SimServer
     from miniraft.sim.options import Options
-    from miniraft.sim.server import SimServer
 
 _HASH_INTERVAL_US = 1_000_000  # the minimum
 _LEADER_CRASHES = 2  # at the end of a run, one after the other

@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from miniraft.raft.narration import Line
     from miniraft.raft.raft import Raft
     from miniraft.raft.state import HardState, SnapshotMetadata
-    from miniraft.sim.network import Network
+    from miniraft.sim.cluster.network import Network
+    from miniraft.sim.cluster.server import SimServer
     from miniraft.sim.options import Options
-    from miniraft.sim.server import SimServer
     from miniraft.storage.log.recovery import RecoveredLog
 
 

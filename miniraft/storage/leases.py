@@ -1,7 +1,7 @@
 """The replicated state of leases: their ids, TTLs and attached keys.
 
 It changes only when log entries are applied, and is stored in etcd's format. Only the leader knows when a
-lease expires (`member/lease_deadlines.py`).
+lease expires (`member/leases/deadlines.py`).
 """
 
 from __future__ import annotations

@@ -19,7 +19,7 @@ if not IS_WINDOWS:  # pytest imports this package in every run, on Windows too
     from miniraft.testing.etcd import Etcd
 
 if TYPE_CHECKING:
-    from miniraft.sim.programs import SimulatedCluster, SimulatedEtcd, simulate
+    from miniraft.sim.programs.simulated_cluster import SimulatedCluster, SimulatedEtcd, simulate
 
 EtcdError = ServerError  # its earlier name; the errors of requests are `miniraft.client.EtcdError`
 
@@ -32,7 +32,7 @@ if not TYPE_CHECKING:
         if name in ("Etcd", "EtcdCluster"):
             raise ServerError(f"miniraft.testing.{name} {NOT_ON_WINDOWS}")
         if name in __all__:
-            from miniraft.sim import programs
+            from miniraft.sim.programs import simulated_cluster
 
-            return getattr(programs, name)
+            return getattr(simulated_cluster, name)
         raise AttributeError(f"module 'miniraft.testing' has no attribute {name!r}")

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 from miniraft.certs import client_certificate
 from miniraft.client import Client, CompactedError, prefix, rpcs
 from miniraft.client.rpcs import Rpc
-from miniraft.client.threads import Threads
+from miniraft.client.runtime.threads import Threads
 from miniraft.errors import EtcdError
 from miniraft.local import partitions
 from miniraft.local.cluster import LocalCluster
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from miniraft.client.transport import RpcFailure
+    from miniraft.client.transport.interfaces import RpcFailure
     from miniraft.local.partitions import Links
     from miniraft.local.process import Process
     from miniraft.pb import observer_pb2, peer_pb2
@@ -284,7 +284,7 @@ class EtcdCluster:
                 if process.state.is_alive:
                     self.kill(name)
             for member in self._layout.members:
-                shutil.rmtree(self._layout.data_folder(member), ignore_errors=True)
+                shutil.rmtree(self._layout.data_directory(member), ignore_errors=True)
             self._start_missing()
 
     def close(self) -> None:

@@ -144,8 +144,8 @@ class Etcd:
         """Restarts the server empty: no keys, leases or users, and revision 1."""
         self._close_client()
         self.stop()
-        if self._data_folder.exists():
-            shutil.rmtree(self._data_folder)
+        if self._data_directory.exists():
+            shutil.rmtree(self._data_directory)
         self.start()
 
     def close(self) -> None:
@@ -162,14 +162,14 @@ class Etcd:
             self._client = None
 
     @property
-    def _data_folder(self) -> Path:
+    def _data_directory(self) -> Path:
         return self.folder / "default.etcd"
 
     def _own_flags(self) -> list[str]:
         flags = [
             "--heartbeat-interval=10",  # startup takes several ticks, so short ticks speed it up
             "--name=default",
-            f"--data-dir={self._data_folder}",
+            f"--data-dir={self._data_directory}",
             f"--listen-client-urls={self._client_url}",
             f"--advertise-client-urls={self._client_url}",
             f"--listen-peer-urls={self._peer_url}",

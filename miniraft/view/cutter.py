@@ -6,7 +6,7 @@ import asyncio
 import time
 from typing import TYPE_CHECKING
 
-from miniraft.client.transport import RpcFailure
+from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.local.partitions import Cutter, peers_of
 from miniraft.local.state import ClusterError
 from miniraft.pb.observer_pb2 import CutRequest

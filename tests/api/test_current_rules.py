@@ -7,7 +7,7 @@ from miniraft.errors import Code, EtcdError
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
 from miniraft.storage.steps import STEP_KEYS
-from tests.api.test_observer import Cluster, Viewer
+from tests.api.services.test_observer import Cluster, Viewer
 
 KEY = b"secret"
 READ_ALL = Permission(permType=Permission.READ, key=b"a", range_end=b"z")

@@ -8,11 +8,11 @@ import json
 import pytest
 
 from miniraft.api.direct import DirectStreamCall
-from miniraft.member import comparison
+from miniraft.member.maintenance import corruption_checks
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.election_pb2 import LeaderRequest
 from miniraft.pb.lock_pb2 import LockRequest
-from tests.api.test_long_requests import ALL, FEW, LISTING, SHORT_STEP, Filled
+from tests.api.responses.test_long_requests import ALL, FEW, LISTING, SHORT_STEP, Filled
 from tests.storage.keyspace.helpers import put
 from tests.support.short_steps import shorten_steps
 
@@ -20,7 +20,7 @@ from tests.support.short_steps import shorten_steps
 @pytest.fixture
 def member(monkeypatch):
     shorten_steps(monkeypatch, SHORT_STEP)
-    monkeypatch.setattr(comparison, "_STEP_REVISIONS", SHORT_STEP)
+    monkeypatch.setattr(corruption_checks, "_STEP_REVISIONS", SHORT_STEP)
     return Filled(FEW)
 
 

@@ -10,7 +10,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from miniraft.api.direct import DirectStreamCall, DirectUnaryCall
 from miniraft.api.operation import replicated, stream, unary
 from miniraft.api.operations import COMMANDS, OPERATIONS
-from miniraft.api.responses import put_response
+from miniraft.api.responses.encoding import put_response
 from miniraft.errors import EmptyKey
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.validation import check_put, put_cost

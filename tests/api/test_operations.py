@@ -11,8 +11,8 @@ import grpc
 import pytest
 
 import miniraft.pb
-from miniraft.api.gateway import PREFIX
 from miniraft.api.operations import OPERATIONS
+from miniraft.api.web.gateway import PREFIX
 from miniraft.errors import Code
 from miniraft.pb.election_pb2 import CampaignRequest, LeaderRequest
 from miniraft.pb.lock_pb2 import LockRequest

@@ -3,12 +3,12 @@
 import pytest
 
 from miniraft.api.direct import DirectUnaryCall
-from miniraft.api.observer import MAX_SAMPLES
-from miniraft.api.traffic import MAX_ROWS, MAX_TEXT_BYTES, prefix_of
+from miniraft.api.metrics.traffic import MAX_ROWS, MAX_TEXT_BYTES, prefix_of
+from miniraft.api.services.observer import MAX_SAMPLES
 from miniraft.errors import Code
 from miniraft.pb import observer_pb2 as pb
 from miniraft.pb import rpc_pb2 as rpc
-from tests.api.test_observer import Cluster
+from tests.api.services.test_observer import Cluster
 
 SAMPLE = "/miniraft.observer.Observer/Sample"
 

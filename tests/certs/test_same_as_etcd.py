@@ -12,13 +12,13 @@ import pytest
 from miniraft.api.application import ClientApi
 from miniraft.api.metrics.figures import Metrics
 from miniraft.client import Client, UnavailableError
-from miniraft.client.certificates import make_context
-from miniraft.server.calls import CallError
+from miniraft.client.transport.certificates import make_context
 from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import load
-from miniraft.server.listener import Listener
+from miniraft.server.network.calls import CallError
+from miniraft.server.network.listener import Listener
+from miniraft.server.network.sockets import ListenError
 from miniraft.server.peers.dialing import dial
-from miniraft.server.sockets import ListenError
 from miniraft.server.tls.context import TlsLimits, TlsOptions, server_context
 from tests.client.clusters import BlockingAsyncClient
 from tests.support import certificate_forms as forms

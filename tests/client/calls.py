@@ -14,8 +14,8 @@ import miniraft.client
 from miniraft.client import key, prefix, put, rpcs
 from miniraft.client import messages as pb
 from miniraft.client.administration import Alarm
-from miniraft.client.revert import RevertPlan, Step
-from miniraft.client.sync_or_async import Feed, Handle, OperationMethod, Part
+from miniraft.client.runtime.sync_or_async import Feed, Handle, OperationMethod, Part
+from miniraft.client.undo.revert import RevertPlan, Step
 
 TTL = 100_000  # seconds: what is left behind does not expire, and stays to be found
 _PROTOCOLS = {Handle: ("enter", "exit"), Feed: ("iterate",)}
@@ -26,8 +26,8 @@ _NOT_MADE = {"Part", "Handle", "Feed", "ResumingFeed", "Place", "Client", "Async
 def public_calls():
     """Returns the methods of a client and of what it returns: those that wait, and the others."""
     waiting, others = set(), set()
-    for module in pkgutil.iter_modules(miniraft.client.__path__):
-        for kind in vars(importlib.import_module(f"miniraft.client.{module.name}")).values():
+    for module in pkgutil.walk_packages(miniraft.client.__path__, "miniraft.client."):
+        for kind in vars(importlib.import_module(module.name)).values():
             if not (inspect.isclass(kind) and issubclass(kind, Part)) or kind.__name__[0] == "_":
                 continue
             owner = "AnyClient" if kind.__name__.endswith("Client") else kind.__name__

@@ -15,7 +15,7 @@ import pytest
 import uvloop
 
 from miniraft.client import AsyncClient, Client, EtcdError, UnavailableError, delete, prefix
-from miniraft.client.sync_or_async import Part
+from miniraft.client.runtime.sync_or_async import Part
 from tests.support import grpc_proxy
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS

@@ -3,7 +3,7 @@ import threading
 
 import pytest
 
-from miniraft.client import channels, sockets
+from miniraft.client.transport import grpcio_channels, sockets
 from tests.client.clusters import Cluster
 from tests.support import grpc_proxy
 from tests.support.server_under_test import PROGRAMS
@@ -48,7 +48,7 @@ def running_clusters(tmp_path_factory, programs):
     }
     with pytest.MonkeyPatch.context() as patch, contextlib.ExitStack() as running:
         # Make clients detect an unresponsive member quickly.
-        patch.setattr(channels, "OPTIONS", tuple({**dict(channels.OPTIONS), **quick}.items()))
+        patch.setattr(grpcio_channels, "OPTIONS", tuple({**dict(grpcio_channels.OPTIONS), **quick}.items()))
         patch.setattr(
             sockets, "SETTINGS", sockets.SETTINGS._replace(ping_interval_ms=500, ping_timeout_ms=500)
         )

@@ -31,12 +31,11 @@ from miniraft.client import (
     EtcdError,
     OutcomeUnknownError,
     UnavailableError,
-    async_sockets,
     prefix,
-    sockets,
-    threads,
 )
-from miniraft.client.sync_or_async import Feed, Handle
+from miniraft.client.runtime import threads
+from miniraft.client.runtime.sync_or_async import Feed, Handle
+from miniraft.client.transport import async_sockets, sockets
 from tests.client.calls import CALLS, OF_MANY_REQUESTS, SUBJECTS
 from tests.client.relay import Relay
 from tests.support.patience import PATIENCE_SECONDS

@@ -287,8 +287,8 @@ def test_a_forked_child_does_not_close_its_parents_connections(server):
         import os, sys, time
         from asyncio import run
         from threading import Thread
-        from miniraft.client.certificates import TlsFiles, make_context
-        from miniraft.client.sockets import SocketGrpc
+        from miniraft.client.transport.certificates import TlsFiles, make_context
+        from miniraft.client.transport.sockets import SocketGrpc
         from miniraft.pb.rpc_pb2 import WatchRequest, WatchResponse
 
         transport = SocketGrpc(TlsFiles((None, None, None), make_context))

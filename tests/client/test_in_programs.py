@@ -93,7 +93,7 @@ def test_every_result_can_be_pickled_and_copied(etcd):
 
 def result_classes():
     """The tuples that are defined beside public calls, other than those for internal use."""
-    for name in ("administration", "keyspace", "lease", "listing", "watch"):
+    for name in ("administration", "keyspace", "leases.lease", "listing", "watches.watch"):
         module = importlib.import_module(f"miniraft.client.{name}")
         for kind in vars(module).values():
             is_own = isinstance(kind, type) and issubclass(kind, tuple) and kind.__module__ == module.__name__
@@ -172,7 +172,7 @@ def test_green_threads(library, tls, etcd, secure, set_variables):
 
 WRONG_NAME = """
 import socket, sys
-from miniraft.client.certificates import make_context, secure
+from miniraft.client.transport.certificates import make_context, secure
 port, *files = sys.argv[1:]
 for name in ("good.test", "bad.test"):
     try:

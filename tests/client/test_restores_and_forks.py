@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from miniraft.client import Client, CompactedError, RestoredError, prefix
-from miniraft.client.continuity import reports_progress
+from miniraft.client.watches.continuity import reports_progress
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import start

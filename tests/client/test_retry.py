@@ -15,10 +15,10 @@ from miniraft.client import (
     UnavailableError,
 )
 from miniraft.client import messages as pb
-from miniraft.client.endpoints import Endpoints
 from miniraft.client.retry import Retry, Verdict, judge
 from miniraft.client.rpcs import AUTHENTICATE, PUT, RANGE
-from miniraft.client.transport import RpcFailure
+from miniraft.client.transport.endpoints import Endpoints
+from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.errors import Code
 from tests.client.virtual import ADDRESSES, client, run, unavailable
 

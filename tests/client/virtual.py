@@ -7,9 +7,9 @@ from miniraft import errors
 from miniraft.client import AsyncClient
 from miniraft.client import messages as pb
 from miniraft.client.rpcs import RANGE, STATUS, WATCH
-from miniraft.client.transport import RpcFailure
+from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.errors import Code
-from miniraft.sim.virtual_time import VirtualLoop, VirtualTasks
+from miniraft.sim.programs.virtual_time import VirtualLoop, VirtualTasks
 from miniraft.sim.world import Scheduler
 
 ADDRESSES = ("http://a:2379", "http://b:2379", "http://c:2379")

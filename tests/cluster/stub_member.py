@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 
 from miniraft.errors import Code, EtcdError
 from miniraft.pb.rpc_pb2 import Member, MemberListResponse, ResponseHeader, StatusResponse
-from miniraft.server.calls import ServedCall
-from miniraft.server.listener import Listener
+from miniraft.server.network.calls import ServedCall
+from miniraft.server.network.listener import Listener
 from miniraft.server.tls.context import TlsOptions
 
 FLAGS = dict(word.removeprefix("--").partition("=")[::2] for word in sys.argv[1:])

@@ -18,7 +18,7 @@ from miniraft.datadir.directory import DataDirectory, DataDirectoryError, new_di
 from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.datadir.staging import InDoubtError, NotEmptyError, Staging
 from miniraft.member.position import load_position, store_position
-from miniraft.member.restore import check_fit
+from miniraft.member.start.restore import check_fit
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.storage.log.log_building import METADATA

@@ -10,7 +10,7 @@ from miniraft.datadir.disk import RealDisk
 from miniraft.datadir.log_writer import _LARGE_BYTES, LogWriter, merge
 from miniraft.datadir.syncs import Syncs
 from miniraft.member.effects import Persist
-from miniraft.member.figures import StorageFigures
+from miniraft.member.monitoring.figures import StorageFigures
 from miniraft.raft.entry import Entry
 from miniraft.raft.state import HardState, SnapshotMetadata
 from miniraft.storage.log.write_ahead_log import create_log, open_log

@@ -4,7 +4,7 @@ import pytest
 
 from miniraft.datadir.directory import DataDirectory
 from miniraft.datadir.set_aside import set_aside
-from miniraft.member.bootstrap import NOTHING
+from miniraft.member.start.bootstrap import NOTHING
 from miniraft.storage.log.records import WalMetadata
 
 

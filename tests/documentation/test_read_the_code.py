@@ -60,7 +60,7 @@ def test_an_election_and_a_put_call_the_functions_that_the_page_names(tmp_path):
     rows = re.findall(r"\| (`[`\w, ]+`) \| \[[^]]+\]\(\.\./([^)]+)\)", PAGE)
     named = {(str(ROOT / file), name) for names, file in rows for name in re.findall(r"\w+", names)}
     assert (len(rows), named - called) == (22, set())
-    assert (str(ROOT / "miniraft" / "api" / "kv.py"), "put") not in called
+    assert (str(ROOT / "miniraft" / "api" / "services" / "kv.py"), "put") not in called
 
 
 def test_the_files_that_the_page_links_to_exist():

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from miniraft.member.healing import FORCE_FILE
+from miniraft.member.healing.decisions import FORCE_FILE
 from tests.support.statefulset import StatefulSet, Writer
 
 # A client may leave a socket to the collector when its pod is killed while it connects.

@@ -295,7 +295,7 @@ def test_a_command_imports_no_slow_modules(server, words):
         "urllib.parse",
         "yaml",
     }
-    assert "miniraft.client.sockets" in loaded, done.stderr
+    assert "miniraft.client.transport.sockets" in loaded, done.stderr
     assert not slow & loaded
     assert {name for name in loaded if name.startswith("etcdctl_py.commands.")} == {
         "etcdctl_py.commands.keys"

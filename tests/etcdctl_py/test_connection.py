@@ -191,7 +191,7 @@ def test_https_to_a_port_that_speaks_http(server, authority):
 
 
 def test_https_to_a_port_that_waits_for_http(monkeypatch):
-    monkeypatch.setattr("miniraft.client.diagnosis._ANSWER_TIMEOUT_SECONDS", PATIENCE_SECONDS)
+    monkeypatch.setattr("miniraft.client.transport.diagnosis._ANSWER_TIMEOUT_SECONDS", PATIENCE_SECONDS)
     with waiting_for_http() as address:
         flags = ("--dial-timeout", "300ms")
         stderr, took_seconds = failure("--endpoints", f"https://{address}", *flags, "get", "k")
@@ -348,8 +348,8 @@ def test_a_cacert_file_without_certificates(tls_server, tmp_path):
 
 
 def test_a_server_that_accepts_and_never_responds(monkeypatch):
-    monkeypatch.setattr("miniraft.client.diagnosis._PROBE_TIMEOUT_SECONDS", 0.2)
-    monkeypatch.setattr("miniraft.client.diagnosis._ANSWER_TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr("miniraft.client.transport.diagnosis._PROBE_TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr("miniraft.client.transport.diagnosis._ANSWER_TIMEOUT_SECONDS", 0.2)
     with listening() as address:
         stderr, _ = failure("--endpoints", address, "get", "k", "--command-timeout", "300ms")
         assert "does not answer" in stderr
@@ -358,7 +358,7 @@ def test_a_server_that_accepts_and_never_responds(monkeypatch):
 
 
 def test_silence_after_the_handshake_is_not_reported_as_a_handshake_failure(authority, monkeypatch):
-    monkeypatch.setattr("miniraft.client.diagnosis._ANSWER_TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr("miniraft.client.transport.diagnosis._ANSWER_TIMEOUT_SECONDS", 0.2)
     with handshake_only(authority.issue("silent")) as address:
         flags = ("--cacert", authority.cert_file, "--command-timeout", "300ms")
         stderr, _ = failure("--endpoints", address, *flags, "get", "k")
@@ -367,7 +367,7 @@ def test_silence_after_the_handshake_is_not_reported_as_a_handshake_failure(auth
 
 
 def test_a_host_that_drops_everything(monkeypatch):
-    monkeypatch.setattr("miniraft.client.diagnosis._PROBE_TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr("miniraft.client.transport.diagnosis._PROBE_TIMEOUT_SECONDS", 0.2)
     with black_hole() as address:
         stderr, _ = failure("--endpoints", address, "get", "k", "--dial-timeout", "300ms")
         assert "does not answer at all" in stderr

@@ -11,8 +11,8 @@ from etcdctl_py.doctor.facts import Answering, Facts, Failure, Hash, Look, Seen
 from etcdctl_py.doctor.metrics import Metrics, Timings
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
-from miniraft.client.diagnosis import Cause
 from miniraft.client.inspection import Certificate
+from miniraft.client.transport.diagnosis import Cause
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_port
 from tests.test_architecture import IO_MODULES, read

@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 
-from etcdctl_py import usage
-from etcdctl_py.usage import Usage, group_of
+from etcdctl_py.du import totals
+from etcdctl_py.du.totals import Usage, group_of
 from miniraft.client import Client, KeyValue, delete, prefix, put
 from miniraft.migrate.snapshot.contents import open_contents
 from miniraft.pb import kv_pb2
@@ -161,8 +161,8 @@ def test_groups(key, base, depth, group):
 
 
 def test_its_memory_is_bounded_and_the_total_and_the_culprit_stay(monkeypatch):
-    monkeypatch.setattr(usage, "MAX_GROUPS", 10)
-    monkeypatch.setattr(usage, "MAX_COUNTED_KEYS", 10)
+    monkeypatch.setattr(totals, "MAX_GROUPS", 10)
+    monkeypatch.setattr(totals, "MAX_COUNTED_KEYS", 10)
     found = Usage(b"", 1)
     for number in range(100):
         found.add_key(None, KeyValue(b"%02d/k" % number, b"v", 1, 1, 2, 0))
@@ -173,6 +173,6 @@ def test_its_memory_is_bounded_and_the_total_and_the_culprit_stay(monkeypatch):
 
 
 def test_many_changes_in_few_revisions_are_replayed_only_on_request(client, monkeypatch):
-    monkeypatch.setattr("etcdctl_py.survey.MAX_REPLAYED_CHANGES", 10)
+    monkeypatch.setattr("etcdctl_py.du.reading.MAX_REPLAYED_CHANGES", 10)
     client.transaction(then=[put(f"/many/{number}", "") for number in range(11)])
     assert [du(client, "-w=json", *words)["exact"] for words in ((), ("--exact",))] == [False, True]

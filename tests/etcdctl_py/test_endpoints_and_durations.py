@@ -7,7 +7,7 @@ import pytest
 
 from etcdctl_py.flags import DURATION
 from etcdctl_py.options import GLOBAL_FLAGS
-from miniraft.client.endpoints import address, connect
+from miniraft.client.transport.endpoints import address, connect
 from tests.support import server_under_test
 from tests.support.dns_server import dns_records
 from tests.support.etcdctl import run_ours, run_process, run_real

@@ -1,4 +1,4 @@
-"""`history` and `revert`. `tests/client/test_undo.py` tests what they stand on."""
+"""`history` and `revert`. `tests/client/undo/test_undo.py` tests what they stand on."""
 
 import base64
 import json

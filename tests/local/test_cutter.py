@@ -2,8 +2,8 @@
 
 import pytest
 
-from miniraft.client.threads import Threads
-from miniraft.client.transport import RpcFailure
+from miniraft.client.runtime.threads import Threads
+from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.errors import Code
 from miniraft.local.partitions import Cutter, between
 from miniraft.local.state import ClusterError

@@ -5,11 +5,11 @@ from __future__ import annotations
 from random import Random
 
 from miniraft.api.operations import COMMANDS
-from miniraft.member.bootstrap import NOTHING, new_cluster, seed_store
 from miniraft.member.commands import Kind, RequestKind
 from miniraft.member.config import MemberConfig
 from miniraft.member.position import load_position
-from miniraft.member.restore import restore_member
+from miniraft.member.start.bootstrap import NOTHING, new_cluster, seed_store
+from miniraft.member.start.restore import restore_member
 from miniraft.pb.rpc_pb2 import PutRequest
 from miniraft.raft.message import InstallSnapshot
 from miniraft.raft.state import HardState, ProposalDropped, RaftConfig

@@ -12,7 +12,7 @@ from miniraft.member.auth.authorization import Authorization
 from miniraft.member.auth.users import ANONYMOUS, Caller
 from miniraft.member.commands import RequestKind
 from miniraft.member.config import Limits
-from miniraft.member.membership import Cluster
+from miniraft.member.membership.member_list import Cluster
 from miniraft.member.proposals import encode_proposal
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission

@@ -9,7 +9,7 @@ from miniraft.member.commands import RequestKind
 from miniraft.member.member import REMOVED
 from miniraft.member.position import load_position
 from miniraft.member.proposals import encode_proposal
-from miniraft.member.restore import restore_member
+from miniraft.member.start.restore import restore_member
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.message import AppendEntries
 from miniraft.raft.state import HardState

@@ -8,7 +8,7 @@ from miniraft.histogram import Histogram, exponential
 from miniraft.member.apply import INTERNAL_COMMANDS
 from miniraft.member.commands import RequestKind, by_kind
 from miniraft.member.effects import CompactionFinished
-from miniraft.member.figures import ApplyFigures, CompactionFigures, MemberFigures
+from miniraft.member.monitoring.figures import ApplyFigures, CompactionFigures, MemberFigures
 from miniraft.member.reads import ReadRequests
 from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.raft.read_index import ReadState

@@ -5,8 +5,8 @@ import pytest
 from miniraft.member.commands import RequestKind
 from miniraft.member.config import MemberConfig
 from miniraft.member.effects import Replies
-from miniraft.member.figures import MemberFigures
 from miniraft.member.leadership import Connectivity
+from miniraft.member.monitoring.figures import MemberFigures
 from miniraft.member.proposals import ProposalBuffer
 from miniraft.member.reads import ReadRequests
 from miniraft.member.writes import WriteRequests

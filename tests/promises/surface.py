@@ -21,13 +21,18 @@ from pathlib import Path
 RECORDED = Path(__file__).with_name("public.txt")
 
 _PACKAGES = ("miniraft.client", "miniraft.testing")
-# Where the classes are that the packages' methods return
+# Where the classes are that the packages' methods return, today and in earlier releases
 _RETURNED_FROM = (
     *(
         f"miniraft.client.{name}"
         for name in ("administration", "keyspace", "lease", "lock", "mirror", "watch")
     ),
+    *(
+        f"miniraft.client.{name}"
+        for name in ("leases.lease", "leases.lock", "watches.mirror", "watches.watch")
+    ),
     "miniraft.sim.programs",
+    "miniraft.sim.programs.simulated_cluster",
 )
 _PROTOCOLS = {"__enter__", "__aenter__", "__iter__", "__aiter__", "__len__", "__getitem__", "__int__"}
 _MODULES = (

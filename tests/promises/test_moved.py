@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from miniraft.moved import MOVED
+from miniraft.moved import MOVED, full_path
 from tests.test_architecture import all_sources, read
 
 ROOT = Path(__file__).parents[2]
@@ -16,11 +16,11 @@ ROOT = Path(__file__).parents[2]
 
 @pytest.mark.parametrize("path", MOVED)
 def test_an_earlier_path_offers_what_its_row_names(path):
-    module = importlib.import_module(f"miniraft.{path}")
+    module = importlib.import_module(full_path(path))
     for row in MOVED[path]:
         earlier, _, place = row.rpartition("=")
         home, _, name = place.partition(":")
-        today = importlib.import_module(f"miniraft.{home}")
+        today = importlib.import_module(full_path(home))
         defined = [one for one, it in vars(today).items() if getattr(it, "__module__", "") == today.__name__]
         for old, new in [(earlier, name)] if earlier else zip(defined, defined, strict=True):
             assert getattr(module, old) is getattr(today, new)
@@ -47,7 +47,7 @@ def test_what_never_existed_is_not_found():
 
 
 def test_miniraft_itself_uses_no_earlier_path():
-    gone = {f"miniraft.{path}" for path in MOVED if not importlib.util.find_spec(f"miniraft.{path}").origin}
+    gone = {full_path(path) for path in MOVED if not importlib.util.find_spec(full_path(path)).origin}
     assert "miniraft.view.state" in gone
     used = [(file.name, module) for file in all_sources() for module, *_ in read(file).imports]
     assert [one for one in used if one[1] in gone] == []

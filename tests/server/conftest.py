@@ -2,7 +2,7 @@
 
 import pytest
 
-from miniraft.server import log
+from miniraft.server.reporting import log
 
 
 @pytest.fixture

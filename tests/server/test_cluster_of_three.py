@@ -7,12 +7,12 @@ import socket
 import grpc
 import pytest
 
-from miniraft.member.identity import added_member_id
+from miniraft.member.identity.ids import added_member_id
 from miniraft.member.member import REMOVED
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.pb.rpc_pb2 import PutRequest, PutResponse
 from miniraft.raft.message import AppendEntries, InstallSnapshot
-from miniraft.server import log
+from miniraft.server.reporting import log
 from miniraft.server.server import RunningServer, StartError
 from tests.support.certificates import Authority
 from tests.support.free_ports import free_ports

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from miniraft.sim import server
+from miniraft.sim.cluster import server
 from miniraft.sim.simulation import Simulation
 from miniraft.sim.world import Violation
 

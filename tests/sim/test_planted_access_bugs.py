@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from miniraft.api import watch
 from miniraft.api.call import Call
+from miniraft.api.services import watch
 from miniraft.member.member import Member
 from miniraft.sim.options import CALM, USERS
 from tests.sim.planted import expect_violation

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from miniraft.api.key_queue import KeyQueue
+from miniraft.api.services.key_queue import KeyQueue
 from miniraft.errors import TooManyRequests
 from miniraft.member.commands import RequestKind
 from miniraft.member.reads import ReadRequests, _ConfirmedRound

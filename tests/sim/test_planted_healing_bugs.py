@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from miniraft.member import healer, healing
+from miniraft.member.healing import decisions, healer
 from miniraft.sim.options import CALM, Overrides
 from miniraft.sim.simulation import Simulation, replay_command, run_one
 from tests.sim.planted import expect_violation
@@ -38,7 +38,7 @@ def test_a_run_with_pods_repeats_exactly():
 
 
 def test_a_cluster_that_is_founded_without_all_answers(monkeypatch):
-    monkeypatch.setattr(healing, "_why_not_found", lambda *_: "")
+    monkeypatch.setattr(decisions, "_why_not_found", lambda *_: "")
     expect_violation("second cluster", LOSSES)
 
 
@@ -46,7 +46,7 @@ def test_a_restart_that_is_taken_for_a_lost_volume(monkeypatch):
     def is_empty(name, now):
         return name not in now.sightings or now.sightings[name].is_empty
 
-    monkeypatch.setattr(healing, "_is_empty", is_empty)
+    monkeypatch.setattr(decisions, "_is_empty", is_empty)
     expect_violation("though it has its volume and is wanted", LOSSES)
 
 
@@ -56,5 +56,5 @@ def test_a_pod_that_leaves_before_it_is_removed(monkeypatch):
 
 
 def test_an_old_volume_that_is_never_set_aside(monkeypatch):
-    monkeypatch.setattr(healing, "is_disowned", lambda *_: False)
+    monkeypatch.setattr(decisions, "is_disowned", lambda *_: False)
     expect_violation("healing: ", SCALING)

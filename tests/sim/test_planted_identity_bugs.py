@@ -1,11 +1,11 @@
-"""The simulator finds each part of `member/recognition.py` when it is left out, or is too strict."""
+"""The simulator finds each part of `member/identity/recognition.py` when it is left out, or is too strict."""
 
 from dataclasses import replace
 
 import pytest
 
-from miniraft.member import identity_rules, introduction, recognition
-from miniraft.member.identity_rules import Action
+from miniraft.member.identity import introduction, recognition, rules
+from miniraft.member.identity.rules import Action
 from miniraft.raft import election, replication
 from miniraft.raft.message import RejectReason
 from miniraft.raft.quorum import majority_index
@@ -64,6 +64,6 @@ def test_a_lineage_that_is_not_compared(monkeypatch):
 
 def test_a_majority_that_stops_for_the_member_that_differs(monkeypatch):
     name = "a peer of another history is gone"
-    rule = identity_rules.RULES[name]._replace(action=Action.STOP_LEFT_OUT, when=identity_rules.Fact.LISTED)
-    monkeypatch.setitem(identity_rules.RULES, name, rule)
+    rule = rules.RULES[name]._replace(action=Action.STOP_LEFT_OUT, when=rules.Fact.LISTED)
+    monkeypatch.setitem(rules.RULES, name, rule)
     expect_violation("is turned away", MIX_UPS)

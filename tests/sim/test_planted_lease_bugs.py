@@ -5,8 +5,8 @@ import pytest
 from miniraft.errors import LeaseNotFound
 from miniraft.member.apply import StateMachine
 from miniraft.member.commands import RequestKind
-from miniraft.member.lease_deadlines import LeaseDeadlines
-from miniraft.member.primary_lessor import PrimaryLessor
+from miniraft.member.leases.deadlines import LeaseDeadlines
+from miniraft.member.leases.primary_lessor import PrimaryLessor
 from miniraft.pb.log_pb2 import ProposalHeader
 from miniraft.sim.options import Options
 from tests.sim.planted import expect_violation, plant_command

@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from miniraft.member import committed, membership_changes
+from miniraft.member import committed
 from miniraft.member.apply import StateMachine
-from miniraft.member.membership import Cluster, RemovalGracePeriod
+from miniraft.member.membership import changes
+from miniraft.member.membership.member_list import Cluster, RemovalGracePeriod
 from miniraft.raft import election, leadership, proposals, replication
 from miniraft.raft import ready as ready_module
 from miniraft.raft.entry import EntryKind
@@ -143,7 +144,7 @@ def test_a_learner_that_counts_as_a_voter(monkeypatch):
 
 
 def test_promoting_a_learner_that_lags(monkeypatch):
-    monkeypatch.setattr(membership_changes, "check_learner_ready", lambda raft, member_id: None)
+    monkeypatch.setattr(changes, "check_learner_ready", lambda raft, member_id: None)
     expect_violation("ready to vote", BUSY)
 
 
@@ -153,17 +154,17 @@ STRICT = replace(
 
 
 def test_adding_a_member_at_the_cost_of_the_quorum(monkeypatch):
-    monkeypatch.setattr(membership_changes, "check_addition", lambda members, is_learner, links: None)
+    monkeypatch.setattr(changes, "check_addition", lambda members, is_learner, links: None)
     expect_violation("accepts the change ADD_VOTER", STRICT)
 
 
 def test_removing_a_member_at_the_cost_of_the_quorum(monkeypatch):
-    monkeypatch.setattr(membership_changes, "check_removal", lambda members, member_id, links: None)
+    monkeypatch.setattr(changes, "check_removal", lambda members, member_id, links: None)
     expect_violation("accepts the change REMOVE", STRICT)
 
 
 def test_promoting_a_member_at_the_cost_of_the_quorum(monkeypatch):
-    monkeypatch.setattr(membership_changes, "check_promotion", lambda members, member_id, links: None)
+    monkeypatch.setattr(changes, "check_promotion", lambda members, member_id, links: None)
     cut_off = replace(
         CALM,
         nodes=1,

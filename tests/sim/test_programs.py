@@ -12,7 +12,7 @@ import pytest
 from etcdctl_py.cli import run
 from etcdctl_py.console import Console
 from miniraft.client import ClosedError, EtcdError, LeaseExpiredError, UnavailableError, prefix
-from miniraft.sim.raft_checker import RaftChecker
+from miniraft.sim.checkers.raft_checker import RaftChecker
 from miniraft.testing import SimulatedEtcd, simulate
 
 
@@ -49,7 +49,7 @@ def test_an_unknown_endpoint_refuses_connections(etcd):
 
 
 def test_an_endless_wait_times_out(etcd, monkeypatch):
-    monkeypatch.setattr("miniraft.sim.virtual_thread._MAX_WAIT_SECONDS", 100)
+    monkeypatch.setattr("miniraft.sim.programs.virtual_thread._MAX_WAIT_SECONDS", 100)
     with etcd.client.watch("key") as watch:
         with pytest.raises(TimeoutError, match="timed out after 100 virtual seconds"):
             watch.next()
@@ -137,7 +137,7 @@ def test_a_program_that_does_not_end_is_stopped_and_says_where_it_waits():
 
 
 def test_time_passes_for_a_program_that_polls_without_sleeping(monkeypatch):
-    monkeypatch.setattr("miniraft.sim.virtual_time._MAX_ITERATIONS", 100)
+    monkeypatch.setattr("miniraft.sim.programs.virtual_time._MAX_ITERATIONS", 100)
 
     async def wait_until(time):
         while asyncio.get_running_loop().time() < time:  # noqa: ASYNC110 (as programs do)

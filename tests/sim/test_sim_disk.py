@@ -2,7 +2,7 @@ from random import Random
 
 import pytest
 
-from miniraft.sim.disk import SECTOR_BYTES, SimDisk
+from miniraft.sim.cluster.disk import SECTOR_BYTES, SimDisk
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import Bucket
 

@@ -6,8 +6,8 @@ import pytest
 
 from miniraft.errors import LearnerNotReady
 from miniraft.pb.rpc_pb2 import MemberAddRequest, MemberPromoteRequest, MoveLeaderRequest
+from miniraft.sim.cluster.server import peer_url
 from miniraft.sim.options import CALM
-from miniraft.sim.server import peer_url
 from miniraft.sim.simulation import Simulation
 
 TIMEOUT_US = 60_000_000

@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 import grpc
 
-from miniraft.api.gateway import HTTP_STATUS, PREFIX
 from miniraft.api.operations import OPERATIONS
+from miniraft.api.web.gateway import HTTP_STATUS, PREFIX
 from miniraft.errors import Code
 from miniraft.pb import rpc_pb2 as rpc
 from tests.support.json_messages import read_message, read_stream_fault, spelled, spelled_otherwise

@@ -15,7 +15,7 @@ from miniraft.api.metrics.figures import Metrics
 from miniraft.api.operations import OPERATIONS
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
-from miniraft.server.listener import Listener, ListenerOptions
+from miniraft.server.network.listener import Listener, ListenerOptions
 from tests.support import http_client
 from tests.support.patience import PATIENCE_SECONDS
 

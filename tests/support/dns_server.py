@@ -10,7 +10,7 @@ import dns.message
 import dns.rcode
 import dns.rrset
 
-from miniraft.client import srv
+from miniraft.client.transport import srv
 from tests.support.patience import PATIENCE_SECONDS
 
 

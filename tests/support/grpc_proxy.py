@@ -1,7 +1,7 @@
 """The real `etcd grpc-proxy`.
 
 With MINIRAFT_BEHIND_PROXY=1, the tests' members without TLS are each reached through one. The tests that then
-fail show what the proxy cannot do; `tests/client/test_grpc_proxy.py` has the part that always runs.
+fail show what the proxy cannot do; `tests/client/transport/test_grpc_proxy.py` has the part that always runs.
 """
 
 import contextlib

@@ -7,7 +7,7 @@ from http import HTTPStatus
 from google.protobuf import json_format
 from google.protobuf.descriptor import FieldDescriptor
 
-from miniraft.api.gateway import HTTP_STATUS
+from miniraft.api.web.gateway import HTTP_STATUS
 from miniraft.errors import Code
 
 

@@ -14,17 +14,17 @@ from types import SimpleNamespace
 
 from miniraft.api.operations import COMMANDS
 from miniraft.errors import NotLeader
-from miniraft.member.alarms import alarm_request
 from miniraft.member.apply import Applied, StateMachine
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.auth.credentials import CredentialSettings
 from miniraft.member.commands import RequestKind
 from miniraft.member.config import Limits
-from miniraft.member.figures import MemberFigures
-from miniraft.member.lease_deadlines import LeaseTimes
+from miniraft.member.leases.deadlines import LeaseTimes
+from miniraft.member.leases.primary_lessor import LeaseCounters
+from miniraft.member.maintenance.alarms import alarm_request
 from miniraft.member.member import MemberStatus
-from miniraft.member.membership import Cluster, MemberInfo
-from miniraft.member.primary_lessor import LeaseCounters
+from miniraft.member.membership.member_list import Cluster, MemberInfo
+from miniraft.member.monitoring.figures import MemberFigures
 from miniraft.member.proposals import encode_proposal
 from miniraft.member.service import Service, ServiceSettings
 from miniraft.pb.rpc_pb2 import LeaseGrantRequest

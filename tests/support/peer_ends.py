@@ -4,14 +4,14 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from miniraft.member.membership import MemberInfo
+from miniraft.member.membership.member_list import MemberInfo
 from miniraft.pb import peer_pb2
-from miniraft.server import log
-from miniraft.server.listener import Listener, ListenerOptions
+from miniraft.server.network.listener import Listener, ListenerOptions
 from miniraft.server.peers.dialing import PEER_HTTP2
 from miniraft.server.peers.handshake import LocalMember
 from miniraft.server.peers.server import PeerServer
 from miniraft.server.peers.transport import PeerTransport
+from miniraft.server.reporting import log
 from miniraft.server.tls.context import TlsOptions
 from tests.support.waiting import eventually
 

@@ -3,7 +3,7 @@
 import socket
 
 from miniraft.certs.hosts import is_address
-from miniraft.server import names
+from miniraft.server.network import names
 
 
 class Resolver:

@@ -2,7 +2,7 @@
 
 import sys
 
-from miniraft.storage.keyspace import pairs, past_keys, transaction
+from miniraft.storage.keyspace import earlier_keys, pairs, transaction
 from miniraft.storage.watch import hub
 
 
@@ -11,7 +11,7 @@ def shorten_steps(monkeypatch, keys):
     for name, module in list(sys.modules.items()):
         if name.startswith("miniraft.") and "STEP_KEYS" in vars(module):
             monkeypatch.setattr(module, "STEP_KEYS", keys)
-    monkeypatch.setattr(past_keys, "_SEGMENT_CHANGES", keys + 1)
+    monkeypatch.setattr(earlier_keys, "_SEGMENT_CHANGES", keys + 1)
     monkeypatch.setattr(pairs, "_RESTORED_AT_ONCE", keys)  # must fit into a segment
     monkeypatch.setattr(transaction, "MAX_CHANGES", 4 * keys)
     monkeypatch.setattr(hub, "_MAX_EVENTS", 4 * keys)

@@ -19,7 +19,7 @@ import pytest
 
 from miniraft.client import Client, prefix, put, rpcs
 from miniraft.client import messages as pb
-from miniraft.client.certificates import TlsFiles, make_context
+from miniraft.client.transport.certificates import TlsFiles, make_context
 from miniraft.view.keys import reader, shown
 from miniraft.view.sources.caller import Access
 from miniraft.view.sources.live import LiveSource

@@ -8,8 +8,8 @@ import pytest
 
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
-from miniraft.client.threads import Threads
-from miniraft.client.transport import ConnectionFailure, RpcFailure
+from miniraft.client.runtime.threads import Threads
+from miniraft.client.transport.interfaces import ConnectionFailure, RpcFailure
 from miniraft.errors import Code
 from miniraft.view.model.requests import (
     BadRequest,

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from miniraft.histogram import Histogram, exponential
-from miniraft.member.figures import StorageFigures
+from miniraft.member.monitoring.figures import StorageFigures
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping

@@ -16,9 +16,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from miniraft.api.context import Context, Endpoint
-    from miniraft.api.memory import ResponseMemory
     from miniraft.api.metrics.families import Labels, Metric
     from miniraft.api.metrics.figures import PeerStatistics
+    from miniraft.api.responses.memory import ResponseMemory
 
 _STREAMS = {"/etcdserverpb.Watch/Watch": "watch", "/etcdserverpb.Lease/LeaseKeepAlive": "lease-keepalive"}
 

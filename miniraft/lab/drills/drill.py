@@ -12,7 +12,7 @@ from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, ClassVar
 
 from miniraft.lab.drills import control, exercises
-from miniraft.lab.drills.plane import Plane
+from miniraft.lab.drills.kubernetes import DrillKubernetes
 from miniraft.local.state import ClusterError
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ class Drill(ABC):
         self.progress = progress
         self.nodes = site.nodes
         self.cp1 = site.nodes[0]
-        self.plane = Plane(site, judge)
+        self.kubernetes = DrillKubernetes(site, judge)
 
     @abstractmethod
     def prepare(self) -> None:
@@ -95,7 +95,7 @@ class Drill(ABC):
         """Does on cp1 what `kubeadm init` does, and waits until all its static pods are ready."""
         self.start_cluster([self.cp1])
         self.progress("starting Kubernetes on cp1")
-        self.plane.start(self.cp1, balancer_url)
+        self.kubernetes.start(self.cp1, balancer_url)
 
     def edit(self, file: Path, *changes: tuple[str, str]) -> None:
         """Replaces texts in a manifest, and waits until the kubelet has acted on it."""

@@ -55,7 +55,7 @@ def join_node(drill: Drill, name: str) -> None:
         drill.progress("promoting the learner")
         drill.judge.wait_for(lambda: _promote(drill, node))
         drill.progress(f"starting Kubernetes on {name}")
-        drill.plane.start(node, f"https://{HOST}:{site.balancer_port}")
+        drill.kubernetes.start(node, f"https://{HOST}:{site.balancer_port}")
     except (Unsolved, EtcdError, CertificateError, OSError) as error:
         raise ClusterError(f"{name} has not joined: {error}") from None
 

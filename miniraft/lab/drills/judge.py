@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from miniraft.client import Client, prefix, rpcs
 from miniraft.client import messages as pb
-from miniraft.client.certificates import TlsFiles, make_context
-from miniraft.client.transport import RpcFailure
+from miniraft.client.transport.certificates import TlsFiles, make_context
+from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.errors import EtcdError
 from miniraft.lab.drills import control
 from miniraft.lab.drills.component_pod import read_static_pod

@@ -8,7 +8,7 @@ from itertools import dropwhile
 from typing import TYPE_CHECKING
 
 from miniraft.lab.drills.control import NOTE
-from miniraft.server.log import readable
+from miniraft.server.reporting.log import readable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

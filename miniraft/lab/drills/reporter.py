@@ -19,9 +19,9 @@ import aiohttp
 from aiohttp import web
 
 from miniraft.lab.drills import api_objects as objects
+from miniraft.lab.drills.kubernetes import api_context
 from miniraft.lab.drills.logs import last_run
 from miniraft.lab.drills.manifest import READINESS_PATHS
-from miniraft.lab.drills.plane import api_context
 from miniraft.lab.drills.site import API_SERVER, ETCD
 from miniraft.local.layout import HOST
 

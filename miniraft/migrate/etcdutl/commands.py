@@ -234,7 +234,7 @@ def _entries_not_applied(folder: Path, contents: Contents) -> int:
 def restore(call: Invocation) -> None:
     """Restore a snapshot into the data directory of a member of a new cluster."""
     from miniraft.migrate.snapshot.restore import RestoreRequest, restore_snapshot
-    from miniraft.server import log
+    from miniraft.server.reporting import log
 
     snapshot, flags = call.take_file(), call.flags
     if bool(flags["bump-revision"]) != flags["mark-compacted"]:
@@ -278,7 +278,7 @@ def _warn_of_etcds_log(call: Invocation, source: Path) -> None:
 
 
 def _report(request: RestoreRequest, restored: Restored) -> list[str]:
-    from miniraft.member.identity import format_id
+    from miniraft.member.identity.ids import format_id
 
     first = restored.first
     lines = [
@@ -352,11 +352,11 @@ def _defragment(root: Path, log: Callable[..., None]) -> tuple[int, int]:
     """Atomically replaces the store with a copy without free pages. Returns the old and new size."""
     from miniraft.datadir.directory import DataDirectory, DataDirectoryError
     from miniraft.datadir.layout import keyspace_file
-    from miniraft.migrate.snapshot.contents import is_own_data_folder
+    from miniraft.migrate.snapshot.contents import is_own_data_directory
 
     database = keyspace_file(root)
     before_bytes = database.stat().st_size
-    if not is_own_data_folder(root):
+    if not is_own_data_directory(root):
         raise DataDirectoryError("the database was written by etcd: use etcd's etcdutl")
     folder = DataDirectory(root, log=log)
     try:
@@ -379,7 +379,7 @@ def migrate(call: Invocation) -> None:
     miniraft's own data directories are upgraded when their member starts.
     """
     from miniraft.datadir.layout import keyspace_file
-    from miniraft.migrate.snapshot.contents import is_own_data_folder
+    from miniraft.migrate.snapshot.contents import is_own_data_directory
 
     call.require_flags("data-dir", "target-version")
     target = call.flags["target-version"]
@@ -390,7 +390,7 @@ def migrate(call: Invocation) -> None:
         raise bad_arguments(f'target version "{target}" not supported. Minimal "3.5"')
     root = Path(call.flags["data-dir"])
     keyspace_file(root).stat()
-    if not is_own_data_folder(root):
+    if not is_own_data_directory(root):
         raise CommandError(
             f"{root} is an etcd data directory: migrate it with etcd's etcdutl",
             notes=("To move to miniraft, start it on the directory, with etcd's flags.",),

@@ -120,7 +120,7 @@ def check_revisions(path: Path, stored_keys: list[bytes]) -> None:
 
 
 # Opening --------------------------------------------------------------------------------------
-def is_own_data_folder(folder: Path) -> bool:
+def is_own_data_directory(folder: Path) -> bool:
     """Whether the folder is a miniraft data directory."""
     return is_own_directory(folder)
 
@@ -144,7 +144,9 @@ def open_contents(path: Path) -> Iterator[Contents]:
             yield snapshot
         return
     folder = file.absolute().parent.parent.parent
-    lock = _lock(folder) if file.absolute() == keyspace_file(folder) and is_own_data_folder(folder) else None
+    lock = (
+        _lock(folder) if file.absolute() == keyspace_file(folder) and is_own_data_directory(folder) else None
+    )
     try:
         if lock is not None and (received := received_files(folder)):
             file = max([file, *received], key=_applied_index)  # all of them hold only committed entries

@@ -2,8 +2,8 @@
 
     python -m miniraft.migrate.snapshot.export STORE NEW_FILE|DESCRIPTOR
 
-is the subprocess that a running member uses (server/snapshot_stream.py). It prints `-1 0` when it is ready
-and waits for a line on stdin, followed by uncommitted changes in marshalled parts, and None. It then
+is the subprocess that a running member uses (server/keyspace/snapshot_stream.py). It prints `-1 0` when it is
+ready and waits for a line on stdin, followed by uncommitted changes in marshalled parts, and None. It then
 periodically prints the bytes written and the total.
 
 Buckets are copied unchanged, because the store uses etcd's names and encodings (`storage/store.py`). No

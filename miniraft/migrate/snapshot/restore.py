@@ -3,8 +3,8 @@
 As with etcdutl, all members are restored from the same snapshot with the same --initial-cluster and token, so
 they compute the same cluster and member ids.
 
-The restored data gets a lineage of its own, computed from its contents (`member/recognition.py`). So a
-restored member talks neither to one that was left out nor to one that was restored from other data.
+The restored data gets a lineage of its own, computed from its contents (`member/identity/recognition.py`). So
+a restored member talks neither to one that was left out nor to one that was restored from other data.
 
 A restore is atomic (`datadir.directory.new_directory`), and never overwrites anything.
 """
@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from miniraft.datadir.directory import DataDirectory, new_directory
 from miniraft.datadir.identity import restored_identity
 from miniraft.datadir.staging import NotEmptyError
-from miniraft.member.bootstrap import RESTORED_INDEX, FirstState, new_cluster, seed_store
 from miniraft.member.position import APPLIED_INDEX_KEY
+from miniraft.member.start.bootstrap import RESTORED_INDEX, FirstState, new_cluster, seed_store
 from miniraft.migrate.snapshot.contents import (
     BUCKETS,
     MAX_REVISION,

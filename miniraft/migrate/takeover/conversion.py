@@ -19,9 +19,9 @@ from __future__ import annotations
 from itertools import takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.member.bootstrap import NOTHING, RESTORED_INDEX
-from miniraft.member.membership import config_of
+from miniraft.member.membership.member_list import config_of
 from miniraft.member.position import FIRST_TERM
+from miniraft.member.start.bootstrap import NOTHING, RESTORED_INDEX
 from miniraft.migrate.takeover import UnusableError, membership
 from miniraft.migrate.takeover.entries import translate, writes_v2_key
 from miniraft.migrate.takeover.membership import Membership

@@ -18,7 +18,7 @@ from google.protobuf.message import DecodeError
 from google_crc32c import value as crc32c
 
 from miniraft.errors import EtcdError
-from miniraft.member.membership import Cluster, MemberInfo, decode_member, write_member
+from miniraft.member.membership.member_list import Cluster, MemberInfo, decode_member, write_member
 from miniraft.migrate.takeover import UnusableError
 from miniraft.migrate.takeover.entries import change_in, publication_in
 from miniraft.migrate.takeover.wal import config_in

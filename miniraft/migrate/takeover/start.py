@@ -8,14 +8,15 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from miniraft.member.identity import format_id
+from miniraft.member.identity.ids import format_id
 from miniraft.migrate.takeover import TakeoverError
 from miniraft.migrate.takeover.directory import take_over
 from miniraft.migrate.takeover.entries import ApplySettings
 from miniraft.progress import AtIntervals, percent
-from miniraft.server import assembly, log
 from miniraft.server.process import notify_systemd
-from miniraft.server.remedies import with_remedy
+from miniraft.server.reporting import log
+from miniraft.server.start import assembly
+from miniraft.server.start.remedies import with_remedy
 
 if TYPE_CHECKING:
     from miniraft.migrate.takeover.directory import TakenOver
@@ -27,13 +28,13 @@ _SYSTEMD_PATIENCE = "EXTEND_TIMEOUT_USEC=90000000"  # its default timeout for a 
 
 def take_over_at_start(config: ServerConfig) -> bool:
     """Takes over the etcd directory in --data-dir. Blocks. Logs the reason and returns False if it fails."""
-    log.event("info", "taking over the data directory of an etcd", data_dir=config.data_folder)
+    log.event("info", "taking over the data directory of an etcd", data_dir=config.data_directory)
     started = time.monotonic()
     previous = signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # removes the unfinished copy
     try:
         member = assembly.member_config(config, cluster_id=1, member_id=1)  # only its flags are needed
         taken = take_over(
-            Path(config.data_folder),
+            Path(config.data_directory),
             Path(config.wal_dir) if config.wal_dir else None,
             ApplySettings(member.min_lease_ttl_seconds, config.bcrypt_cost, config.max_learners),
             _logged("reading etcd's log"),
@@ -41,7 +42,7 @@ def take_over_at_start(config: ServerConfig) -> bool:
             quota_bytes=member.limits.effective_quota_bytes,
         )
     except (TakeoverError, ValueError) as error:
-        log.event("fatal", "cannot start", error=with_remedy(error, config.data_folder, config.wal_dir))
+        log.event("fatal", "cannot start", error=with_remedy(error, config.data_directory, config.wal_dir))
         return False
     finally:
         signal.signal(signal.SIGTERM, previous)

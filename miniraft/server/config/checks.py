@@ -16,9 +16,9 @@ from urllib.parse import urlsplit
 from miniraft.server.config.settings import FLAGS
 from miniraft.server.config.tokens import read_token_options
 from miniraft.server.config.values import is_socket
-from miniraft.server.log import LEVELS, LogEvent
-from miniraft.server.names import describe_unresolved, wait_for_match
-from miniraft.server.remedies import remedy
+from miniraft.server.network.names import describe_unresolved, wait_for_match
+from miniraft.server.reporting.log import LEVELS, LogEvent
+from miniraft.server.start.remedies import remedy
 from miniraft.server.tls.context import check_limits
 from miniraft.urls import Url, parse_url
 
@@ -112,21 +112,21 @@ def check(
 def already_bootstrapped(config: ServerConfig) -> bool:
     """Whether the data directory already holds a member's data. Raises ConfigError if it cannot be read."""
     try:
-        return any(Path(config.wal_folder).iterdir())
+        return any(Path(config.wal_directory).iterdir())
     except (FileNotFoundError, NotADirectoryError):
         return False
     except OSError as error:
-        raise _folder_error(config, config.wal_folder, error.errno) from None
+        raise _folder_error(config, config.wal_directory, error.errno) from None
 
 
 def _folder_error(config: ServerConfig, folder: str, number: int | None) -> ConfigError:
-    fix = remedy(number, config.data_folder, config.wal_dir) or "correct --data-dir or --wal-dir"
+    fix = remedy(number, config.data_directory, config.wal_dir) or "correct --data-dir or --wal-dir"
     return ConfigError(f"open {folder}: {os.strerror(number or 0).lower()}", fix)
 
 
 def _check_writable(config: ServerConfig) -> None:
     """A member would start without these permissions, and fail at its next log file or snapshot."""
-    for folder in (config.wal_folder, f"{config.data_folder}/member/snap"):
+    for folder in (config.wal_directory, f"{config.data_directory}/member/snap"):
         if os.path.isdir(folder) and not os.access(folder, os.R_OK | os.W_OK | os.X_OK):  # noqa: PTH112 (never raises)
             is_read_only = os.statvfs(folder).f_flag & os.ST_RDONLY
             raise _folder_error(config, folder, errno.EROFS if is_read_only else errno.EACCES)
@@ -357,7 +357,7 @@ def _check_self_heal(config: ServerConfig) -> None:
         return
     if config.initial_cluster:
         raise ConfigError("--statefulset says who the members are", "omit --initial-cluster")
-    from miniraft.member.healing import ordinal_of  # slow to import
+    from miniraft.member.healing.decisions import ordinal_of  # slow to import
 
     if ordinal_of(config.name, config.statefulset) is None:
         raise ConfigError(

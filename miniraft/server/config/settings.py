@@ -341,14 +341,14 @@ class ServerConfig:
     unsafe_no_fsync: bool = flag(BOOLEAN, False, "Do not sync writes to disk: a power failure loses data.")
 
     @property
-    def data_folder(self) -> str:
+    def data_directory(self) -> str:
         """The effective data directory."""
         return self.data_dir or f"{self.name}.etcd"
 
     @property
-    def wal_folder(self) -> str:
+    def wal_directory(self) -> str:
         """The effective folder of the Raft log."""
-        return self.wal_dir or f"{self.data_folder}/member/wal"
+        return self.wal_dir or f"{self.data_directory}/member/wal"
 
     @property
     def election_ticks(self) -> int:

@@ -14,16 +14,16 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from miniraft.client import Client, EtcdError, prefix
-from miniraft.client.certificates import TlsFiles, make_context
-from miniraft.client.endpoints import address
 from miniraft.client.rpcs import RANGE, WATCH
-from miniraft.client.sockets import SocketGrpc
+from miniraft.client.transport.certificates import TlsFiles, make_context
+from miniraft.client.transport.endpoints import address
+from miniraft.client.transport.sockets import SocketGrpc
 from miniraft.errors import Code
 from miniraft.http.http2 import Http2Settings
-from miniraft.member.identity import bootstrap_member_id, format_id
+from miniraft.member.identity.ids import bootstrap_member_id, format_id
 from miniraft.pb.rpc_pb2 import RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest
-from miniraft.server import log
 from miniraft.server.discovery import DiscoveryError
+from miniraft.server.reporting import log
 from miniraft.urls import parse_initial_cluster
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""Finds the members of a new cluster in the SRV records of a domain. See `miniraft.client.srv`."""
+"""Finds the members of a new cluster in the SRV records of a domain. See `miniraft.client.transport.srv`."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import itertools
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from miniraft.client.srv import Target, look_up, make_resolver, service_name
+from miniraft.client.transport.srv import Target, look_up, make_resolver, service_name
 from miniraft.server.discovery import DiscoveryError
-from miniraft.server.names import addresses_of
+from miniraft.server.network.names import addresses_of
 from miniraft.urls import parse_url
 
 if TYPE_CHECKING:

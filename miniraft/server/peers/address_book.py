@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.certs.hosts import is_address
 from miniraft.datadir.disk import replace_file
-from miniraft.server import log
+from miniraft.server.reporting import log
 from miniraft.urls import parse_url
 
 if TYPE_CHECKING:

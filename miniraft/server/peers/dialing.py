@@ -8,13 +8,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.http.http2 import Http2Settings
-from miniraft.server.calls import connect
-from miniraft.server.names import look_up
+from miniraft.server.network.calls import connect
+from miniraft.server.network.names import look_up
 from miniraft.server.tls.context import client_context
 from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
-    from miniraft.server.calls import ClientConnection
+    from miniraft.server.network.calls import ClientConnection
     from miniraft.server.tls.context import TlsOptions
 
 # The methods of the peer API: see proto/miniraft/pb/peer.proto, and `member/host.py` for further requests.

@@ -17,16 +17,16 @@ from google.protobuf.message import DecodeError
 
 from miniraft.errors import EtcdError
 from miniraft.pb import peer_pb2
-from miniraft.server import log
-from miniraft.server.names import addresses_of
+from miniraft.server.network.names import addresses_of
 from miniraft.server.peers.address_book import Claim, can_move
 from miniraft.server.peers.dialing import PROVE, SERVICE, dial, prepare
+from miniraft.server.reporting import log
 from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from miniraft.server.calls import ClientConnection
+    from miniraft.server.network.calls import ClientConnection
     from miniraft.server.peers.address_book import Contact
     from miniraft.server.peers.handshake import LocalMember
     from miniraft.server.tls.context import TlsOptions

@@ -2,7 +2,7 @@
 
 The called member checks the ids of both sides. Members that have each other's address by mistake, or that
 are left over from an earlier cluster, must not exchange any Raft message: votes and entries of one cluster
-are meaningless in another. Then both compare their introductions (`member/recognition.py`).
+are meaningless in another. Then both compare their introductions (`member/identity/recognition.py`).
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING
 
 from miniraft.certs.hosts import CertificateNames, dns_name_matches
 from miniraft.errors import Code
-from miniraft.member.identity import DirectoryIdentity
-from miniraft.member.introduction import Introduction, compare
+from miniraft.member.identity.ids import DirectoryIdentity
+from miniraft.member.identity.introduction import Introduction, compare
 from miniraft.pb import peer_pb2
-from miniraft.server.calls import CallError
-from miniraft.server.names import addresses_of, name_of
+from miniraft.server.network.calls import CallError
+from miniraft.server.network.names import addresses_of, name_of
 from miniraft.server.peers import introductions
 from miniraft.server.peers.address_book import AddressBook
 from miniraft.version import SERVER_VERSION
@@ -29,9 +29,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from miniraft.http.exchange import Caller, Headers
-    from miniraft.member.introduction import Verdict
-    from miniraft.member.membership import MemberInfo
-    from miniraft.member.recognition import Recognition
+    from miniraft.member.identity.introduction import Verdict
+    from miniraft.member.identity.recognition import Recognition
+    from miniraft.member.membership.member_list import MemberInfo
     from miniraft.server.tls.context import TlsOptions
 
 
@@ -112,7 +112,9 @@ class LocalMember:
     recognition: Recognition | None = None  # None: it presents itself as a member of an earlier release
     on_turned_away: Callable[[int, Verdict], None] = _carry_on  # by this peer; set by the transport
     met: dict[int, int] = field(default_factory=dict)  # the directory ids of the peers that it has accepted
-    other_urls: dict[int, tuple[str, ...]] = field(default_factory=dict)  # of peers: `member/moving.py`
+    other_urls: dict[int, tuple[str, ...]] = field(
+        default_factory=dict
+    )  # of peers: `member/identity/new_address.py`
     address_book: AddressBook = field(default_factory=AddressBook)
 
     def introduction(self, receiver_id: int, peer_urls: Iterable[str] = ()) -> peer_pb2.Introduction | None:

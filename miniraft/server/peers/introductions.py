@@ -1,4 +1,4 @@
-"""The introductions of `member/introduction.py` as the peer API carries them."""
+"""The introductions of `member/identity/introduction.py` as the peer API carries them."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
-from miniraft.member.identity import DirectoryIdentity
-from miniraft.member.introduction import Introduction, Record, records_of
-from miniraft.member.log_summary import MAX_FINGERPRINTS, Fingerprint, LogSummary
-from miniraft.member.membership import MemberInfo
+from miniraft.member.identity.ids import DirectoryIdentity
+from miniraft.member.identity.introduction import Introduction, Record, records_of
+from miniraft.member.identity.log_summary import MAX_FINGERPRINTS, Fingerprint, LogSummary
+from miniraft.member.membership.member_list import MemberInfo
 from miniraft.pb import peer_pb2
 
 if TYPE_CHECKING:

@@ -24,8 +24,7 @@ from miniraft.errors import Code
 from miniraft.http.http2.connection import CONNECTION_LOST
 from miniraft.member.host import PeerUnreachableError
 from miniraft.pb import peer_pb2
-from miniraft.server import log
-from miniraft.server.calls import Call, CallError
+from miniraft.server.network.calls import Call, CallError
 from miniraft.server.peers import introductions
 from miniraft.server.peers.address_book import Contact
 from miniraft.server.peers.codec import encode_echo_request
@@ -42,16 +41,17 @@ from miniraft.server.peers.dialing import (
 from miniraft.server.peers.finder import Finder
 from miniraft.server.peers.handshake import TRANSIENT, RefusalKind, Refused, describe_member
 from miniraft.server.peers.questions import ask
+from miniraft.server.reporting import log
 from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Container
 
     from miniraft.api.metrics.figures import PeerStatistics
-    from miniraft.member.introduction import Introduction, Verdict
-    from miniraft.member.membership import MemberInfo
+    from miniraft.member.identity.introduction import Introduction, Verdict
+    from miniraft.member.membership.member_list import MemberInfo
     from miniraft.raft.message import Message
-    from miniraft.server.calls import ClientConnection
+    from miniraft.server.network.calls import ClientConnection
     from miniraft.server.peers.codec import MessageEncoder
     from miniraft.server.peers.finder import Route
     from miniraft.server.peers.handshake import LocalMember

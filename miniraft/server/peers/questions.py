@@ -14,7 +14,7 @@ from miniraft.server.peers.diagnosis import explain_failure
 from miniraft.server.peers.dialing import DESCRIBE, SERVICE, dial, prepare
 
 if TYPE_CHECKING:
-    from miniraft.server.calls import ClientConnection
+    from miniraft.server.network.calls import ClientConnection
     from miniraft.server.tls.context import TlsOptions
 
 

@@ -23,9 +23,8 @@ from miniraft.http.http2 import Http2Exchange
 from miniraft.member.host import ASK_LEASES, ASK_SPACE, CHECK_LEARNER, HASH_KEYSPACE, SEND_KEYSPACE
 from miniraft.pb import observer_pb2, peer_pb2
 from miniraft.raft.message import InstallSnapshot
-from miniraft.server import log
-from miniraft.server.calls import CallError, ServedCall
-from miniraft.server.listener import Application
+from miniraft.server.network.calls import CallError, ServedCall
+from miniraft.server.network.listener import Application
 from miniraft.server.peers.address_book import Claim
 from miniraft.server.peers.codec import decode_batch, snapshot_from_pb
 from miniraft.server.peers.dialing import (
@@ -48,6 +47,7 @@ from miniraft.server.peers.handshake import (
 )
 from miniraft.server.peers.pages import open_page
 from miniraft.server.peers.snapshots import receive_snapshot_file
+from miniraft.server.reporting import log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterator

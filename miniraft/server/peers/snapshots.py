@@ -18,7 +18,7 @@ from miniraft import system
 from miniraft.datadir.layout import next_incoming_file
 from miniraft.errors import Code, EtcdError
 from miniraft.pb import peer_pb2
-from miniraft.server.calls import Call
+from miniraft.server.network.calls import Call
 from miniraft.server.peers.codec import snapshot_to_pb
 from miniraft.server.peers.dialing import INSTALL_SNAPSHOT, SERVICE
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from miniraft.histogram import Histogram
     from miniraft.raft.message import InstallSnapshot
-    from miniraft.server.calls import ClientConnection, ServedCall
+    from miniraft.server.network.calls import ClientConnection, ServedCall
 
 _CHUNK_BYTES = 128 * 1024
 _STALL_SECONDS = 30.0  # a transfer without progress for this long has failed

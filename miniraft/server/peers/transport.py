@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING
 from miniraft.api.metrics.figures import PeerStatistics
 from miniraft.errors import Code, EtcdError
 from miniraft.member.host import PeerUnreachableError
-from miniraft.member.introduction import Difference
-from miniraft.member.membership import MemberInfo
-from miniraft.server import log
+from miniraft.member.identity.introduction import Difference
+from miniraft.member.membership.member_list import MemberInfo
 from miniraft.server.peers import introductions
 from miniraft.server.peers.codec import MessageEncoder
 from miniraft.server.peers.commit_notices import CommitNotices
@@ -19,12 +18,13 @@ from miniraft.server.peers.diagnosis import explain_failure
 from miniraft.server.peers.handshake import RefusalKind, Refused, check_caller, describe_member
 from miniraft.server.peers.link import PeerLink
 from miniraft.server.peers.snapshots import send_snapshot_file
+from miniraft.server.reporting import log
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Iterable, Sequence
     from pathlib import Path
 
-    from miniraft.member.introduction import Verdict
+    from miniraft.member.identity.introduction import Verdict
     from miniraft.pb import peer_pb2
     from miniraft.raft.message import InstallSnapshot, Message
     from miniraft.server.peers.handshake import LocalMember

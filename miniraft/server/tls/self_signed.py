@@ -20,7 +20,7 @@ from miniraft.certs import CertificateError
 from miniraft.certs.folder import Folder
 from miniraft.certs.issue import MEMBER_USAGES, make_leaf, new_key
 from miniraft.datadir.disk import make_folder
-from miniraft.server import log
+from miniraft.server.reporting import log
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -56,15 +56,15 @@ class SelfSignedError(ValueError):
     """A certificate cannot be created or reused. The message says why, and what to do."""
 
 
-def with_self_signed(config: ServerConfig, data_folder: Path) -> ServerConfig:
+def with_self_signed(config: ServerConfig, data_directory: Path) -> ServerConfig:
     """Returns the configuration with the files of self-signed certificates, creating them if needed.
 
     Turns `peer_auto_tls` and `auto_tls` off where certificates were given. Blocks. Raises SelfSignedError.
     """
     if config.peer_auto_tls:
-        config = _for_peers(config, data_folder / "fixtures" / "peer")
+        config = _for_peers(config, data_directory / "fixtures" / "peer")
     if config.auto_tls:
-        config = _for_clients(config, data_folder / "fixtures" / "client")
+        config = _for_clients(config, data_directory / "fixtures" / "client")
     return config
 
 

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from sortedcontainers import SortedList
 
 from miniraft.pb.kv_pb2 import KeyValue
+from miniraft.storage.keyspace.earlier_keys import EarlierKeys, KeyLifetimes
 from miniraft.storage.keyspace.encoding import (
     is_tombstone,
     keys_of,
@@ -33,7 +34,6 @@ from miniraft.storage.keyspace.encoding import (
     revision_keys,
     tombstone_key,
 )
-from miniraft.storage.keyspace.past_keys import KeyLifetimes, PastKeys
 from miniraft.storage.steps import PAUSE, STEP_KEYS
 
 if TYPE_CHECKING:
@@ -67,7 +67,7 @@ _RECORD: Final = slice(18)
 _RECORD_BYTES: Final = 18
 _MARK: Final = 17
 
-_MAX_PAST_KEYS: Final = 4
+_MAX_EARLIER_KEYS: Final = 4
 _TABLES: Final = 256
 
 
@@ -121,7 +121,7 @@ class KeyIndex:
         self._compacting: list[dict[bytes, bytearray]] = [{} for _ in range(_TABLES)]  # not visited yet
         self._tables_left = 0
         self._lifetimes = KeyLifetimes()
-        self._past: dict[int, PastKeys] = {}  # an LRU cache by revision
+        self._earlier: dict[int, EarlierKeys] = {}  # an LRU cache by revision
 
     # Building ---------------------------------------------------------------------------------
     def restore(self, places: Sequence[bytes], pairs: Sequence[bytes], compact_revision: int) -> None:
@@ -275,23 +275,23 @@ class KeyIndex:
         """
         keys = self.keys(key, end, most + 1)
         if self.revision > revision and len(keys) <= most:
-            past = self.past_keys(revision)
-            if not past.update_if_near():
+            earlier = self.earlier_keys(revision)
+            if not earlier.update_if_near():
                 return None
-            if past.created and (created := {*past.created.irange(key, end, (True, False))}):
+            if earlier.created and (created := {*earlier.created.irange(key, end, (True, False))}):
                 keys = [*filterfalse(created.__contains__, keys)]
-            if past.deleted:
-                keys += islice(past.deleted.irange(key, end, (True, False)), most + 1)
+            if earlier.deleted:
+                keys += islice(earlier.deleted.irange(key, end, (True, False)), most + 1)
                 keys.sort()
         return keys if len(keys) <= most else None
 
-    def past_keys(self, revision: int) -> PastKeys:
+    def earlier_keys(self, revision: int) -> EarlierKeys:
         """Returns the difference to the keys of an earlier revision. Call `update` on it before use."""
-        past = self._past.pop(revision, None) or PastKeys(self._lifetimes, revision)
-        self._past[revision] = past
-        if len(self._past) > _MAX_PAST_KEYS:
-            del self._past[next(iter(self._past))]
-        return past
+        earlier = self._earlier.pop(revision, None) or EarlierKeys(self._lifetimes, revision)
+        self._earlier[revision] = earlier
+        if len(self._earlier) > _MAX_EARLIER_KEYS:
+            del self._earlier[next(iter(self._earlier))]
+        return earlier
 
     # Compaction -------------------------------------------------------------------------------
     def begin_compaction(self) -> None:
@@ -340,8 +340,8 @@ class KeyIndex:
 
     def forget_before(self, revision: int) -> bool:
         """Drops cached data about revisions before a compacted one. Returns whether there is more to drop."""
-        for past in [past for past in self._past if past < revision]:
-            del self._past[past]
+        for earlier in [earlier for earlier in self._earlier if earlier < revision]:
+            del self._earlier[earlier]
         return self._lifetimes.forget(revision)
 
 
@@ -360,18 +360,18 @@ class KeyCursor:
         self._end = end
         self._revision = revision
         self._reverse = reverse
-        self._past: PastKeys | None = None
+        self._earlier: EarlierKeys | None = None
         self._is_done = end is not None and end <= key
 
     def count(self) -> Steps[int]:
         """Returns the number of keys in the range. Must be called before `take`."""
         if self._is_done:
             return 0
-        past = yield from self._difference()
+        earlier = yield from self._difference()
         count = self._index.count(self._start, self._end)
-        if past is not None:
-            count += _count(past.deleted, self._start, self._end) - _count(
-                past.created, self._start, self._end
+        if earlier is not None:
+            count += _count(earlier.deleted, self._start, self._end) - _count(
+                earlier.created, self._start, self._end
             )
         return count
 
@@ -379,25 +379,25 @@ class KeyCursor:
         """Returns the next keys, at most `limit` and STEP_KEYS; none only at the end."""
         limit = min(limit, STEP_KEYS)
         while not self._is_done:
-            past = yield from self._difference()
-            found = self._index.find_all(self._next_keys(limit, past), self._revision)
-            if past is None or found[0]:
+            earlier = yield from self._difference()
+            found = self._index.find_all(self._next_keys(limit, earlier), self._revision)
+            if earlier is None or found[0]:
                 return found
             yield PAUSE  # all of these keys were created later
         return [], []
 
-    def _difference(self) -> Steps[PastKeys | None]:
+    def _difference(self) -> Steps[EarlierKeys | None]:
         if self._index.revision <= self._revision:
             return None
-        if self._past is None:
-            self._past = self._index.past_keys(self._revision)
-        yield from self._past.update()
-        return self._past
+        if self._earlier is None:
+            self._earlier = self._index.earlier_keys(self._revision)
+        yield from self._earlier.update()
+        return self._earlier
 
-    def _next_keys(self, limit: int, past: PastKeys | None) -> list[bytes]:
+    def _next_keys(self, limit: int, earlier: EarlierKeys | None) -> list[bytes]:
         keys = self._next_of(self._index.existing, limit)
-        if past is not None and past.deleted:
-            keys = sorted(keys + self._next_of(past.deleted, limit), reverse=self._reverse)
+        if earlier is not None and earlier.deleted:
+            keys = sorted(keys + self._next_of(earlier.deleted, limit), reverse=self._reverse)
         self._is_done = len(keys) < limit
         del keys[limit:]
         if keys and self._reverse:

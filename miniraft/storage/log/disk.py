@@ -1,6 +1,6 @@
 """The disk interface that the log uses.
 
-`datadir/disk.py` implements it with real files. `sim/disk.py` simulates a disk that loses unsynced
+`datadir/disk.py` implements it with real files. `sim/cluster/disk.py` simulates a disk that loses unsynced
 data, tears writes and runs full.
 """
 

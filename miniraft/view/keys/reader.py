@@ -10,10 +10,10 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, TypeVar
 
+from etcdctl_py.du.reading import MAX_REPLAYED_CHANGES, MAX_REPLAYED_FILE_BYTES, survey
 from etcdctl_py.selection import Selection
-from etcdctl_py.survey import MAX_REPLAYED_CHANGES, MAX_REPLAYED_FILE_BYTES, survey
 from miniraft.client import CompactedError, Keys, PermissionDeniedError, prefix
-from miniraft.client.past import kept_revisions
+from miniraft.client.undo.earlier_revisions import kept_revisions
 from miniraft.view.keys import shown
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ PAGE_REVISIONS = 20
 SLICE_SECONDS = 0.5  # after which a listing or a search answers with what it has
 _SLICE_PER_FIRST_PAGE = 10
 _NAMED_KEYS = 3  # of a revision
-# How far back changes are looked for, in revisions; `survey.py` says what that costs etcd.
+# How far back changes are looked for, in revisions; `du/reading.py` says what that costs etcd.
 _FIRST_SPAN, _SPAN_IF_LARGE = 100, 1000
 
 

@@ -9,10 +9,10 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from etcdctl_py import kubernetes, values
-from etcdctl_py.usage import DIRECT, FURTHER, MAX_GROUPS, sum_of
+from etcdctl_py.du.totals import DIRECT, FURTHER, MAX_GROUPS, sum_of
 
 if TYPE_CHECKING:
-    from etcdctl_py.usage import Usage
+    from etcdctl_py.du.totals import Usage
     from miniraft.client import KeyValue
 
 Fields = dict[str, Any]

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from miniraft import errors
 from miniraft.client import rpcs
-from miniraft.client.async_sockets import AsyncSocketGrpc
-from miniraft.client.transport import RpcFailure
+from miniraft.client.transport.async_sockets import AsyncSocketGrpc
+from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.pb import observer_pb2, rpc_pb2
 
 if TYPE_CHECKING:
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from etcdctl_py.options import Options
-    from miniraft.client.certificates import TlsFiles
-    from miniraft.client.transport import Metadata, Stream
+    from miniraft.client.transport.certificates import TlsFiles
+    from miniraft.client.transport.interfaces import Metadata, Stream
 
 Answer = TypeVar("Answer", bound="Message")
 Result = TypeVar("Result")

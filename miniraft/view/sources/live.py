@@ -6,7 +6,7 @@ import asyncio
 import time
 from typing import TYPE_CHECKING
 
-from miniraft.client.transport import RpcFailure
+from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.view.model.model import Model
 from miniraft.view.model.requests import refused_answer
 from miniraft.view.sources.caller import NEEDS_LOGIN, Caller

@@ -6,16 +6,16 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
-from miniraft.client.sockets import SocketGrpc
-from miniraft.client.threads import Threads
+from miniraft.client.runtime.threads import Threads
+from miniraft.client.transport.sockets import SocketGrpc
 from miniraft.view.sources import members
 from miniraft.view.sources.counted_writes import MAX_WAITING
 
 if TYPE_CHECKING:
     import ssl
 
-    from miniraft.client.certificates import TlsFiles
-    from miniraft.client.transport import Metadata
+    from miniraft.client.transport.certificates import TlsFiles
+    from miniraft.client.transport.interfaces import Metadata
     from miniraft.view.model.requests import KeyAnswer, KeyRequest
     from miniraft.view.model.state import MemberView
 

@@ -6,7 +6,7 @@ import contextlib
 from typing import TYPE_CHECKING, Any, Protocol
 
 from miniraft.client.keyspace import get_range, put
-from miniraft.client.transport import ConnectionFailure, RpcFailure
+from miniraft.client.transport.interfaces import ConnectionFailure, RpcFailure
 from miniraft.errors import Code
 from miniraft.view.model.requests import (
     ANY,
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from miniraft.client.keyspace import Operation
-    from miniraft.client.transport import Metadata, Transport
+    from miniraft.client.transport.interfaces import Metadata, Transport
     from miniraft.view.model.requests import KeyRequest
     from miniraft.view.model.state import ClusterView, MemberView
 

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 from google.protobuf.message import DecodeError
 
 from miniraft.client import rpcs
-from miniraft.client.endpoints import address, uses_tls
-from miniraft.client.transport import ConnectionFailure, RpcFailure
+from miniraft.client.transport.endpoints import address, uses_tls
+from miniraft.client.transport.interfaces import ConnectionFailure, RpcFailure
 from miniraft.errors import Code
 from miniraft.pb import observer_pb2, rpc_pb2
 from miniraft.view.model.track import from_status
@@ -19,7 +19,7 @@ from miniraft.view.sources.caller import NEEDS_LOGIN
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
 
-    from miniraft.client.transport import Stream
+    from miniraft.client.transport.interfaces import Stream
     from miniraft.view.sources.caller import Caller
     from miniraft.view.sources.source import Source
 

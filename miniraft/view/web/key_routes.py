@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any
 
 from etcdctl_py.selection import Selection
 from miniraft.client import Client, CompactedError, EtcdError, PermissionDeniedError
-from miniraft.client.sockets import SocketGrpc
+from miniraft.client.transport.sockets import SocketGrpc
 from miniraft.local.state import ClusterError
 from miniraft.progress import percent
 from miniraft.view.keys.lines import Lines, options_of

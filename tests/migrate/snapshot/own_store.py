@@ -1,8 +1,8 @@
 """Builds a populated miniraft store without a server."""
 
 from miniraft.datadir.lmdb_store import LmdbStore
-from miniraft.member.bootstrap import new_cluster, seed_store
 from miniraft.member.position import store_position
+from miniraft.member.start.bootstrap import new_cluster, seed_store
 from miniraft.migrate.snapshot.contents import StoreContents
 from miniraft.migrate.snapshot.export import write_snapshot
 from miniraft.pb.rpc_pb2 import CompactionRequest, DeleteRangeRequest, PutRequest

@@ -9,7 +9,7 @@ from http.client import HTTPConnection
 import pytest
 
 from miniraft.datadir.lmdb_store import LmdbStore
-from miniraft.member.membership import decode_member
+from miniraft.member.membership.member_list import decode_member
 from miniraft.migrate.snapshot.contents import BoltContents, open_contents, value_of
 from miniraft.storage.store import Bucket
 from tests.migrate.snapshot.conftest import client_of, etcdutl, etcdutl_py, save, serving_miniraft

@@ -10,7 +10,7 @@ import pytest
 from google_crc32c import extend
 
 from miniraft.member.commands import RequestKind
-from miniraft.member.membership import MemberInfo
+from miniraft.member.membership.member_list import MemberInfo
 from miniraft.member.proposals import decode_proposal
 from miniraft.migrate.takeover import UnusableError
 from miniraft.migrate.takeover.conversion import EtcdMember, convert

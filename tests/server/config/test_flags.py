@@ -83,7 +83,7 @@ def refusal(kind, *words, **environment):
 
 def test_the_default_is_a_single_member_on_localhost():
     assert config() == ServerConfig()
-    assert config().data_folder == "default.etcd"
+    assert config().data_directory == "default.etcd"
     assert config().initial_members == {"default": ("http://localhost:2380",)}
     assert config().election_ticks == 10
     assert warnings() == []
@@ -101,7 +101,7 @@ def test_the_flags_of_kubernetes_the_hard_way():
         "controller-1": ("https://10.240.0.11:2380",),
     }
     assert found.initial_cluster_token == "etcd-cluster-0"
-    assert found.data_folder == "/var/lib/etcd"
+    assert found.data_directory == "/var/lib/etcd"
     assert warnings(*HARD_WAY) == []
 
 
@@ -246,7 +246,7 @@ def test_unsupported_flags_without_effect_cause_a_warning():
 
 def test_environment_variables_set_flags_unless_empty():
     found = config(ETCD_NAME="n7", ETCD_PRE_VOTE="false", ETCD_DATA_DIR="", ETCD_HEARTBEAT_INTERVAL="50")
-    assert (found.name, found.pre_vote, found.data_folder, found.heartbeat_interval_ms) == (
+    assert (found.name, found.pre_vote, found.data_directory, found.heartbeat_interval_ms) == (
         "n7",
         False,
         "n7.etcd",

@@ -12,7 +12,7 @@ PACKAGE = Path(__file__).parents[3] / "miniraft"
 
 # Field -> the properties or methods of the config through which the program reads it.
 READ_THROUGH = {
-    "data_dir": ("data_folder",),
+    "data_dir": ("data_directory",),
     "initial_cluster": ("initial_members",),
     "feature_gates": (r"feature\(",),
     "auto_compaction_mode": ("auto_compaction_period_seconds", "auto_compaction_revisions"),

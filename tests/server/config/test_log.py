@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from miniraft.server import log
+from miniraft.server.reporting import log
 
 FIELDS = {
     "logger": "raft",

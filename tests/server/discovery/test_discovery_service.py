@@ -6,12 +6,12 @@ import contextlib
 
 import pytest
 
-from miniraft.member.identity import bootstrap_member_id
+from miniraft.member.identity.ids import bootstrap_member_id
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import RangeRequest, RangeResponse, ResponseHeader
-from miniraft.server import log
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.discovery.service import members_prefix, register, size_key
+from miniraft.server.reporting import log
 from miniraft.server.server import StartError, start_server
 from tests.support.certificates import Authority
 from tests.support.etcdctl import run_real

@@ -5,11 +5,11 @@ import asyncio
 import pytest
 
 from miniraft.datadir.directory import DataDirectory
-from miniraft.member.identity import bootstrap_member_id, cluster_id
-from miniraft.server.bootstrap import bootstrap
+from miniraft.member.identity.ids import bootstrap_member_id, cluster_id
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.discovery.srv import find_members, look_up
 from miniraft.server.server import StartError, start_server
+from miniraft.server.start.bootstrap import bootstrap
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.store import Bucket
 from tests.support.dns_server import dns_records

@@ -12,7 +12,7 @@ from miniraft.errors import Code
 from miniraft.member.host import HASH_KEYSPACE
 from miniraft.pb import peer_pb2
 from miniraft.raft.message import AppendEntriesReply, Heartbeat, RequestVote
-from miniraft.server.calls import Call, CallError, connect
+from miniraft.server.network.calls import Call, CallError, connect
 from miniraft.server.peers import link
 from miniraft.server.peers.codec import MessageEncoder
 from miniraft.server.peers.dialing import DESCRIBE, INSTALL_SNAPSHOT, MESSAGES, PEER_HTTP2, SERVICE

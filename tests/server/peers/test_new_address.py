@@ -12,7 +12,7 @@ from miniraft.datadir.layout import peers_file
 from miniraft.pb import peer_pb2
 from miniraft.raft.message import Heartbeat, InstallSnapshot
 from miniraft.raft.state import ConfigState, SnapshotMetadata
-from miniraft.server import names
+from miniraft.server.network import names
 from miniraft.server.peers import finder, link
 from miniraft.server.peers.address_book import AddressBook, Claim
 from miniraft.server.peers.dialing import PROVE, SERVICE, dial

@@ -16,10 +16,10 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 
 from miniraft.pb.rpc_pb2 import PutRequest, PutResponse
-from miniraft.server import connections
-from miniraft.server import listener as listener_module
-from miniraft.server.listener import Listener
-from miniraft.server.sockets import ListenError
+from miniraft.server.network import connections
+from miniraft.server.network import listener as listener_module
+from miniraft.server.network.listener import Listener
+from miniraft.server.network.sockets import ListenError
 from miniraft.server.tls.context import TlsLimits, TlsOptions
 from tests.support.certificates import Authority
 from tests.support.client_api import served

@@ -95,6 +95,6 @@ class ApiServer(Drill):
                 "etcd must keep --client-cert-auth=true: whoever reaches it can read every Secret."
             )
         self.judge.expect_keys(self.cp1)
-        self.plane.expect_ready([self.cp1], [API_SERVER])
-        self.plane.expect_ready([self.cp1])
+        self.kubernetes.expect_ready([self.cp1], [API_SERVER])
+        self.kubernetes.expect_ready([self.cp1])
         return "The API server reaches etcd again, with TLS in both directions."

@@ -6,7 +6,7 @@ import secrets
 
 from miniraft.lab.drills.drill import BACKUP, Drill
 from miniraft.lab.drills.judge import NotYet, Unsolved
-from miniraft.lab.drills.plane import DEPLOYMENTS, WAIT_SECONDS
+from miniraft.lab.drills.kubernetes import DEPLOYMENTS, WAIT_SECONDS
 from miniraft.lab.drills.restoring import POINT_THE_MANIFEST, RESTORED, why_not_restored
 from miniraft.lab.drills.site import API_SERVER, CONTROLLER_MANAGER
 
@@ -26,11 +26,11 @@ class Deployment(Drill):
     def prepare(self) -> None:
         self.start_control_plane()
         self.site.facts["image"] = f"registry.example/web:{secrets.token_hex(4)}"
-        self.plane.create_deployment(self.site.facts["image"])
+        self.kubernetes.create_deployment(self.site.facts["image"])
         self.judge.wait_for(lambda: self._expect_pods(1), WAIT_SECONDS)
         self.save_snapshot(self.site.folder / FILE)
         self.progress("deleting the Deployment")
-        self.plane.change("DELETE", f"{DEPLOYMENTS}/web")
+        self.kubernetes.change("DELETE", f"{DEPLOYMENTS}/web")
         self.judge.wait_for(lambda: self._expect_pods(0), WAIT_SECONDS)
 
     def task(self) -> str:
@@ -74,12 +74,12 @@ class Deployment(Drill):
                 "There is a Deployment `web`, but not the one that was deleted: its image differs. Only the "
                 "snapshot has the original."
             )
-        self.plane.expect_ready([self.cp1], [API_SERVER])
+        self.kubernetes.expect_ready([self.cp1], [API_SERVER])
         self.judge.wait_for(self._expect_scaled, WAIT_SECONDS)
         return "The Deployment is back, and Kubernetes has created its three pods."
 
     def _expect_scaled(self) -> None:
-        listed = self.plane.get(DEPLOYMENTS)["items"]
+        listed = self.kubernetes.get(DEPLOYMENTS)["items"]
         web = next((item for item in listed if item["metadata"]["name"] == "web"), None)
         if web is None:
             self._expect_fresh(API_SERVER, "etcd has the Deployment, but the API server's cache has not")
@@ -90,7 +90,7 @@ class Deployment(Drill):
             self._expect_fresh(
                 CONTROLLER_MANAGER, "The pods are missing, and the controllers have old caches"
             )
-            self.plane.expect_ready([self.cp1], [CONTROLLER_MANAGER])
+            self.kubernetes.expect_ready([self.cp1], [CONTROLLER_MANAGER])
             self._expect_pods(3, f"if they do not come, see `miniraft drill logs {CONTROLLER_MANAGER}`")
 
     def _expect_fresh(self, program: str, symptom: str) -> None:
@@ -98,7 +98,7 @@ class Deployment(Drill):
         containers = self.judge.containers()
         status = (
             containers.get(program) or containers[self.cp1.container(program)]
-        )  # see `Plane.expect_ready`
+        )  # see `DrillKubernetes.expect_ready`
         is_older = status.pid and status.started_at < containers[self.cp1.name].started_at
         if is_older and self.judge.client(self.cp1).maintenance.status().revision < _BUMPED:
             names = (API_SERVER, CONTROLLER_MANAGER) if program == API_SERVER else (program,)
@@ -108,7 +108,7 @@ class Deployment(Drill):
             )
 
     def _count_pods(self) -> int:
-        images = (pod["spec"]["containers"][0]["image"] for pod in self.plane.pods())
+        images = (pod["spec"]["containers"][0]["image"] for pod in self.kubernetes.pods())
         return sum(image == self.site.facts["image"] for image in images)
 
     def _expect_pods(self, count: int, advice: str = "") -> None:

@@ -48,11 +48,11 @@ class ExternalEtcd(Drill):
             for host in hosts:
                 host.manifest.unlink()
             control.ask(self.site)
-        self.plane.change("POST", f"/api/v1/{_SECRETS}", {"metadata": {"name": "database"}})
+        self.kubernetes.change("POST", f"/api/v1/{_SECRETS}", {"metadata": {"name": "database"}})
         self.judge.wait_for(self._note_secret)
 
     def _note_secret(self) -> None:
-        self.site.facts["uid"] = self.plane.get(f"/api/v1/{_SECRETS}/database")["metadata"]["uid"]
+        self.site.facts["uid"] = self.kubernetes.get(f"/api/v1/{_SECRETS}/database")["metadata"]["uid"]
 
     def task(self) -> str:
         return f"""
@@ -130,7 +130,7 @@ class ExternalEtcd(Drill):
                     f"{', '.join(sorted(voters))}. A restore needs --name, --initial-cluster and "
                     "--initial-advertise-peer-urls; a learner has to be promoted."
                 )
-        used = self.plane.members_of(self.judge.pod(self.cp1, API_SERVER)).values()
+        used = self.kubernetes.members_of(self.judge.pod(self.cp1, API_SERVER)).values()
         if self.cp1 in used:
             raise Unsolved("The API server's --etcd-servers still names the etcd on cp1.")
         if missing := [host.name for host in hosts if host not in used]:
@@ -140,6 +140,6 @@ class ExternalEtcd(Drill):
             )
         if self.judge.containers()[self.cp1.name].state != control.ABSENT:
             raise Unsolved("etcd still runs on cp1. Move its manifest out of the manifests folder.")
-        self.plane.expect_ready([self.cp1], [API_SERVER])
-        self.plane.expect_ready([self.cp1])
+        self.kubernetes.expect_ready([self.cp1], [API_SERVER])
+        self.kubernetes.expect_ready([self.cp1])
         return "The API server uses all three hosts, which are one cluster with all the data."

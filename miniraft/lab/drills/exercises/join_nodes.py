@@ -11,9 +11,9 @@ from miniraft.lab.drills import control
 from miniraft.lab.drills.drill import AVAILABILITY, Drill
 from miniraft.lab.drills.joining import SHARED_FILES, add_learner
 from miniraft.lab.drills.judge import NotYet, Unsolved
+from miniraft.lab.drills.kubernetes import api_context
 from miniraft.lab.drills.logs import last_words
 from miniraft.lab.drills.pki import new_etcd_authority
-from miniraft.lab.drills.plane import api_context
 from miniraft.lab.drills.site import API_SERVER, BALANCER
 from miniraft.lab.pki import write_certificates
 from miniraft.local.layout import HOST
@@ -153,10 +153,10 @@ class JoinNodes(Drill):
             if members[node.peer_url].isLearner:
                 raise Unsolved(f"The member on {node.name} is a learner, and does not vote. Promote it.")
         self.judge.expect_serving(self.nodes)
-        self.plane.expect_ready(self.nodes, [API_SERVER])
+        self.kubernetes.expect_ready(self.nodes, [API_SERVER])
         self._expect_independent()
         self.judge.wait_for(lambda: self._expect_balanced(self.nodes))
-        self.plane.expect_ready(self.nodes)
+        self.kubernetes.expect_ready(self.nodes)
         return (
             "Three members vote, and the load balancer reaches three API servers, so any one node may fail."
         )
@@ -164,7 +164,7 @@ class JoinNodes(Drill):
     def _expect_independent(self) -> None:
         pods = {node: self.judge.pod(node, API_SERVER) for node in self.nodes}
         for node, pod in pods.items():
-            if (used := set(self.plane.members_of(pod).values())) != {node} and len(used) < 2:
+            if (used := set(self.kubernetes.members_of(pod).values())) != {node} and len(used) < 2:
                 raise Unsolved(
                     f"The API server on {node.name} depends on another node's member; use its own."
                 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from miniraft.lab.drills.drill import TROUBLESHOOTING, Drill
 from miniraft.lab.drills.judge import NotYet, Unsolved
-from miniraft.lab.drills.plane import DEPLOYMENTS, WAIT_SECONDS
+from miniraft.lab.drills.kubernetes import DEPLOYMENTS, WAIT_SECONDS
 from miniraft.lab.drills.site import API_SERVER, CONTROLLER_MANAGER, SCHEDULER
 
 # For each cause the program, and the right and the wrong text in its manifest
@@ -32,14 +32,16 @@ class Scheduling(Drill):
 
     def spoil(self) -> None:
         self.progress("creating a Deployment")
-        self.plane.create_deployment("registry.example/web:1", on_control_plane=True)
+        self.kubernetes.create_deployment("registry.example/web:1", on_control_plane=True)
         self.site.facts.setdefault("replicas", 1)
         self.judge.wait_for(self._expect_placed, WAIT_SECONDS)
         self.progress("breaking something")
         program, right, wrong = FAULTS[self.site.cause]
         self.edit(self.cp1.manifest_of(program), (right, wrong))
         self.site.facts["replicas"] += 2
-        self.plane.change("PATCH", f"{DEPLOYMENTS}/web", {"spec": {"replicas": self.site.facts["replicas"]}})
+        self.kubernetes.change(
+            "PATCH", f"{DEPLOYMENTS}/web", {"spec": {"replicas": self.site.facts["replicas"]}}
+        )
 
     def task(self) -> str:
         return f"""
@@ -74,17 +76,19 @@ class Scheduling(Drill):
 
     def check(self) -> str:
         self.judge.expect_serving([self.cp1])
-        self.plane.expect_ready([self.cp1], [API_SERVER])
-        self.plane.expect_ready([self.cp1], [CONTROLLER_MANAGER, SCHEDULER])
+        self.kubernetes.expect_ready([self.cp1], [API_SERVER])
+        self.kubernetes.expect_ready([self.cp1], [CONTROLLER_MANAGER, SCHEDULER])
         self.judge.wait_for(self._expect_placed, WAIT_SECONDS)
         return "The controller manager and the scheduler run, and every pod has its node."
 
     def _expect_placed(self) -> None:
         wanted = self.site.facts["replicas"]
-        web = self.plane.get(f"{DEPLOYMENTS}/web")
+        web = self.kubernetes.get(f"{DEPLOYMENTS}/web")
         if not web or web["spec"]["replicas"] < wanted:
             raise Unsolved(f"There must be a Deployment `web` with {wanted} replicas.")
-        pods = [pod for pod in self.plane.pods() if pod["metadata"].get("labels", {}).get("app") == "web"]
+        pods = [
+            pod for pod in self.kubernetes.pods() if pod["metadata"].get("labels", {}).get("app") == "web"
+        ]
         if len(pods) < wanted:
             raise NotYet("pods are missing", "a new controller manager waits 15 s for the old one's lease")
         if not all(pod["spec"].get("nodeName") for pod in pods):

@@ -1,0 +1,1 @@
+"""What `etcdctl-py du` shows: `reading.py` reads the keyspace, and `totals.py` adds it up."""

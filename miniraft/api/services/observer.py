@@ -1,0 +1,106 @@
+"""The Observer service, which etcd does not have: what a member observes, its traffic, and partitions."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.api.metrics.traffic import Tally
+from miniraft.api.operation import stream, unary
+from miniraft.errors import Code, EtcdError, KnownError
+from miniraft.member.monitoring.report import Report
+from miniraft.pb import observer_pb2 as pb
+
+if TYPE_CHECKING:
+    from miniraft.api.call import Call, StreamCall
+
+_OBSERVER = "/miniraft.observer.Observer/"
+MAX_VIEWERS = 16  # for each listener
+_POLL_MS = 50  # a viewer polls the member, so that a write does nothing for viewers
+_MAX_SILENCE_MS = 200
+MAX_SAMPLES = 4  # at once; each slows every request a little
+_MAX_SAMPLE_MS = 60_000
+_MAX_DEPTH = 100
+
+
+class _TooManyViewers(KnownError):
+    code = Code.RESOURCE_EXHAUSTED
+    message = f"this member has {MAX_VIEWERS} viewers already: close one, or open the page that one serves"
+
+
+class _TooManySamples(KnownError):
+    code = Code.RESOURCE_EXHAUSTED
+    message = f"this member takes {MAX_SAMPLES} samples already: end another 'etcdctl-py top'"
+
+
+class _NotRead(KnownError):
+    code = Code.UNAVAILABLE
+    message = "the observations were not read while another viewer needed the place: read without a pause"
+
+
+@stream(_OBSERVER + "Observe", json="observer/observe", on_learner=True, before_ready=True)
+async def observe(call: StreamCall) -> None:
+    """Sends the member's state and events, whenever they change and at least four times a second."""
+    await call.receive(pb.ObserveRequest)
+    await call.require_root()
+    service = call.service
+    host, viewers = service.host, call.context.viewers
+    if len(viewers) >= MAX_VIEWERS:
+        stalled = next((other for other in viewers if not other.has_room), None)
+        if stalled is None:
+            raise _TooManyViewers
+        stalled.cut_off(_NotRead())
+    viewers[call] = None
+    report = Report(service)
+    try:
+        while True:
+            due_ms = host.now_ms() + _MAX_SILENCE_MS
+            response = report.next()
+            if not call.context.is_ready:
+                for entry in response.state.log:  # the viewer was admitted by rules that may be old
+                    entry.ClearField("key")
+            await call.send(response)
+            await host.sleep(_POLL_MS)
+            while not report.has_news and host.now_ms() < due_ms:
+                await host.sleep(_POLL_MS)
+            await call.require_root()  # authentication may have been enabled, or the role revoked
+    finally:
+        del viewers[call]
+
+
+@unary(_OBSERVER + "Cut", json="observer/cut", on_learner=True, before_ready=True)
+async def cut(call: Call, request: pb.CutRequest) -> pb.CutResponse:
+    """Cuts the links to the given members and heals all others. Needs --allow-partitions."""
+    await call.require_root()
+    call.service.cut(request.members)
+    return pb.CutResponse()
+
+
+@unary(_OBSERVER + "Sample", json="observer/sample", on_learner=True, is_long=True)
+async def sample(call: Call, request: pb.SampleRequest) -> pb.SampleResponse:
+    """Counts the member's requests for a while, by client and by prefix, and then its watches."""
+    await call.require_root()
+    if request.duration_ms > _MAX_SAMPLE_MS or request.depth > _MAX_DEPTH:
+        text = f"duration_ms must be at most {_MAX_SAMPLE_MS}, and depth at most {_MAX_DEPTH}"
+        raise EtcdError(Code.INVALID_ARGUMENT, text)
+    service, apis, tally = call.service, call.context.all_apis, Tally(request.depth)
+    response = pb.SampleResponse(cluster_id=service.member.cluster_id, member_id=service.member.member_id)
+    if request.duration_ms:
+        if len(call.context.tallies) >= MAX_SAMPLES:
+            raise _TooManySamples
+        began_ms = service.host.now_ms()
+        for api in apis:
+            api.count_in((*api.tallies, tally))
+        try:
+            await service.host.sleep(request.duration_ms)
+        finally:
+            for api in apis:
+                api.count_in(other for other in api.tallies if other is not tally)
+        response.duration_ms = service.host.now_ms() - began_ms
+        await service.in_turns(
+            tally.add_watches([pair for api in apis for pair in api.watch_streams.items()])
+        )
+        await call.require_root()  # authentication may have been enabled, or the role revoked
+        tally.report(response)
+    for known in service.member.cluster.members():
+        response.members.add(id=known.id, name=known.name, client_urls=known.client_urls)
+    return response

@@ -1,0 +1,1 @@
+"""What a member serves over plain HTTP: the JSON gateway and the pages."""

@@ -1,0 +1,1 @@
+"""Leases, and what is built on them: locks, elections and keys that expire."""

@@ -1,0 +1,374 @@
+"""Locks and elections: a queue of keys with a common prefix. The oldest key holds the lock or the leadership.
+
+The keys have the same names as those of the official Go client and of `etcdctl lock` and `elect`, so all of
+them exclude each other. Each key in the queue has its own lease. That makes it safe to retry at a second
+member when the first does not answer: anything that the first still writes later is deleted with the lease.
+"""
+
+from __future__ import annotations
+
+import math
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+from miniraft.client.errors import CompactedError, LeaseExpiredError, UnavailableError, lease_expired
+from miniraft.client.keyspace import (
+    KEEP,
+    Condition,
+    KeyValue,
+    Text,
+    get,
+    get_range,
+    key,
+    prefix,
+    put,
+    to_bytes,
+    transaction,
+)
+from miniraft.client.leases.lease import Lease
+from miniraft.client.leases.states import IN_USE, RENEWED, Occurrence, State
+from miniraft.client.runtime.short_timeouts import GRACE_SECONDS, within
+from miniraft.client.runtime.sync_or_async import Feed, Handle, Mode, Part, sync_or_async
+from miniraft.client.watches.mirror import Copy
+from miniraft.client.watches.watch import Watch
+from miniraft.errors import EtcdError
+
+if TYPE_CHECKING:
+    from miniraft.client.connection import Connection
+
+_GUARD_DELAY_SECONDS: Final = 0.1  # most locks are released sooner, and need no watch
+
+
+class _Ticket(Lease[Any]):
+    """A lease with its key in a queue. It is lost when either of them is.
+
+    A renewal counts only if the key is still there, so a deletion is reported within the TTL whatever fails.
+    While it is held, a watch reports it at once.
+    """
+
+    def __init__(self, connection: Connection, name: bytes, ttl: int) -> None:
+        super().__init__(connection, ttl)
+        self.key = b""
+        self.created = 0  # the revision at which the key was put
+        self.was_first = False
+        self._name = name
+        self._watch: Watch[Any] | None = None
+
+    @property
+    def exists(self) -> Condition:
+        return key(self.key).create_revision == self.created
+
+    async def enqueue(self, connection: Connection, value: bytes) -> None:
+        """Puts the key, unless an earlier attempt has, whose response was lost."""
+        await self._grant(connection)
+        self.key = self._name + b"/%x" % (self.id % 2**64)
+        put_once = transaction(
+            if_=[key(self.key).missing], then=[put(self.key, value, lease=self)], else_=[get(self.key)]
+        )
+        answer = await connection.perform(put_once, repeatable=True)
+        self.created = answer.revision if answer else answer.results[0].create_revision
+
+    async def wait_until_first(self, connection: Connection, deadline: float) -> bool:
+        """Returns whether it is held by the deadline. Raises LeaseExpiredError if it is lost before.
+
+        It waits for the key just before its own to be deleted, so that each deletion wakes only one client.
+        """
+        queue = prefix(self._name + b"/")
+        before = get_range(
+            queue, max_create_revision=self.created - 1, sort_by="create", descending=True, limit=1
+        )
+        while True:
+            self._check_alive()
+            found = await connection.perform(transaction(if_=[self.exists], then=[before]))
+            if not found:
+                self._end(Occurrence.KEY_DELETION)
+            elif not found.results[0]:
+                self.was_first = True
+                self._enter()
+                connection.runtime.start(self._guard(found.revision), f"guard {self.id:x}")
+                return True
+            elif (left := deadline - connection.runtime.now()) > 0:
+                await self._wait_for_deletion(found.results[0][0].key, found.revision, min(left, self.ttl))
+            else:
+                return False
+
+    async def give_up(self, connection: Connection) -> None:
+        """Leaves the queue. What cannot be done by the connection's deadline is done in the background."""
+        with suppress(EtcdError):  # the caller has a better error to raise
+            if self._release() and not await connection.finish(self._revoke):
+                connection.finish_later(self._revoke)
+
+    def _end(self, event: Occurrence, detail: str = "") -> None:
+        super()._end(event, detail)
+        if watch := self._watch:
+            watch._stop()
+
+    async def _confirm(self, connection: Connection) -> None:
+        if self.created:
+            await self._look_up(connection)
+
+    async def _look_up(self, connection: Connection) -> int:
+        """Ends the ticket if its key is gone. Returns the revision of the lookup."""
+        found = await connection.perform(get_range(self.key, keys_only=True))
+        if not found or found[0].create_revision != self.created:
+            self._end(Occurrence.KEY_DELETION)
+        return found.revision
+
+    async def _guard(self, revision: int) -> None:
+        """Watches the key, which existed at `revision`. If that fails, the renewals still check it."""
+        is_current = True
+        with suppress(EtcdError):
+            while not await self._over.wait(_GUARD_DELAY_SECONDS) and self._state in RENEWED:
+                with suppress(UnavailableError):
+                    if not is_current:
+                        revision = await self._look_up(self._connection)
+                    is_current = False
+                    if await self._wait_for_deletion(self.key, revision, None):
+                        self._end(Occurrence.KEY_DELETION)
+
+    async def _wait_for_deletion(self, name: bytes, revision: int, timeout: float | None) -> bool:
+        """Returns whether a key was seen to be deleted after `revision`.
+
+        Returns early if the ticket ends, and after an interruption: a restore removes keys without an event.
+        """
+        watch: Watch[Any] = Watch(self._connection, key(name), start=revision + 1, puts=False)
+        self._watch, watch._on_resumed = watch, watch._stop
+        try:
+            return self._state in RENEWED and bool(await watch._read(timeout))
+        except (TimeoutError, CompactedError):
+            return False
+        finally:
+            watch._stop()
+
+
+class Place(Handle[Mode]):
+    """A place in the queue. Entering it queues and waits until it is the first; leaving gives it up."""
+
+    def __init__(
+        self, connection: Connection, name: Text, ttl: int, timeout: float | None, value: Text = b""
+    ) -> None:
+        super().__init__(connection)
+        self.name = to_bytes(name)
+        self.value = to_bytes(value)
+        self.key = b""  # our key in the queue
+        self.token = 0  # fencing token, which grows with each holder: a store can reject smaller ones
+        self._ttl = ttl
+        self._timeout = timeout
+        self._ticket = _Ticket(connection, self.name, ttl)
+
+    @property
+    def held(self) -> Condition:
+        """A condition for transactions that must have no effect once the place is lost.
+
+            client.transaction(if_=[lock.held], then=[put("stock/42", "6")])
+
+        The server evaluates it, so it is right even if this program was suspended for an hour.
+        """
+        ticket = self._ticket
+        if not self.key:
+            raise ValueError(f"{self.name!r} is not held: enter it with `with` first")
+        if not ticket.was_first or ticket._states.state is State.RELEASED:
+            # Never true. The key may exist: while it waits, until it is revoked, and again after a restore.
+            return key(self.key).create_revision < 0
+        return ticket.exists
+
+    @property
+    def lost(self) -> bool:
+        """Whether another client may have the place by now."""
+        return self._ticket.lost
+
+    def check(self) -> None:
+        """Raises LeaseExpiredError if another client may have the place by now."""
+        ticket = self._ticket
+        if ticket.lost:
+            raise lease_expired(f"{self.name!r} is not held: {ticket._states.reason}")
+
+    @sync_or_async
+    async def wait_lost(self, timeout: float | None = None) -> bool:
+        """Waits until the place is lost or given up, at most `timeout` seconds; returns whether it is."""
+        return await self._ticket._wait_lost(timeout)
+
+    async def _open(self) -> None:
+        if self._ticket._state in IN_USE:  # a second lease would replace the first, which would never end
+            raise ValueError(f"{self.name!r} is already in use: make a new one for each thread or task")
+        try:
+            await self._acquire()
+        except BaseException:
+            self._ticket._abandon()  # if giving up was interrupted too
+            raise
+
+    async def _acquire(self) -> None:
+        timeout, now = self._timeout, self._connection.runtime.now
+        deadline = math.inf if timeout is None else now() + timeout
+        # A timeout of 0 asks for one try, however long the requests take.
+        connection = self._connection.limited(timeout + GRACE_SECONDS if timeout and timeout > 0 else None)
+        try:
+            await self._queue_up(connection, deadline)
+        except GeneratorExit:  # it must not wait any more
+            raise
+        except BaseException as error:
+            is_late = connection.deadline < math.inf and now() >= deadline
+            is_busy = isinstance(error, TimeoutError)
+            await self._ticket.give_up(connection if is_busy else connection.limited(GRACE_SECONDS))
+            if is_late and isinstance(error, UnavailableError):
+                raise TimeoutError(f"{self.name!r} was not acquired within {timeout:g} s: {error}") from error
+            raise
+
+    async def _queue_up(self, connection: Connection, deadline: float) -> None:
+        """Waits until the place is held. If its ticket is lost before, takes another. Raises TimeoutError."""
+        while True:
+            ticket = self._ticket = _Ticket(self._connection, self.name, self._ttl)
+            try:
+                await ticket.enqueue(connection, self.value)
+                self.key = ticket.key
+                if not await ticket.wait_until_first(connection, deadline):
+                    raise TimeoutError(f"{self.name!r} was not free within {self._timeout:g} s")
+            except LeaseExpiredError:
+                if ticket._state is State.RELEASED:
+                    raise lease_expired(f"{self.name!r} was given up while it was waited for") from None
+                ticket._abandon()
+            else:
+                self.token = ticket.created
+                return
+
+    async def _close(self) -> None:
+        await self._ticket._close()
+
+
+class Lock(Place[Mode]):
+    """A lock, which has one holder at a time.
+
+        with client.lock("stock") as lock:
+            client.transaction(if_=[lock.held], then=[put("stock/42", "6")])
+            warehouse.write(stock, fencing_token=lock.token)
+
+    No lock service can stop a holder from continuing after it has lost the lock, for example because it was
+    suspended. So protect your writes: in etcd with `lock.held`, elsewhere with `lock.token`. Leaving the
+    `with` block raises LeaseExpiredError if the lock was lost. Each thread or task needs its own `Lock`.
+    """
+
+    @sync_or_async
+    async def acquire(self) -> None:
+        """Waits for the lock. Raises TimeoutError after the timeout given to `client.lock`."""
+        await self._open()
+
+    @sync_or_async
+    async def release(self) -> None:
+        """Releases the lock. Raises LeaseExpiredError if it was lost before."""
+        await self._leave(failed=False)
+
+    async def _leave(self, *, failed: bool) -> None:
+        ticket, connection = self._ticket, self._connection.limited(self._connection.timeout)
+        try:
+            lost = not failed and await self._was_lost(connection)
+            if ticket._release() and not await connection.finish(ticket._revoke) and not failed:
+                connection.finish_later(ticket._revoke)  # the check may have used up the time
+        except BaseException:
+            ticket._abandon()
+            raise
+        if lost:
+            raise lease_expired(
+                f"the lock {self.name!r} was lost before it was released: {ticket._states.reason}"
+            )
+
+    async def _was_lost(self, connection: Connection) -> bool:
+        """Returns whether the lock was lost. It was not if our key still exists."""
+        ticket = self._ticket
+        if ticket._state in (State.GRANTING, State.WAITING):  # another thread or task ends the wait
+            return False
+        try:
+            if await connection.limited(ticket.ttl).perform(transaction(if_=[self.held])):
+                return False
+        except UnavailableError:
+            return self.lost
+        ticket._states.report(Occurrence.KEY_DELETION)
+        return True
+
+
+class Leadership(Place[Mode]):
+    """The leadership of the candidate that has won; see `Election.campaign`."""
+
+    @sync_or_async
+    async def proclaim(self, value: Text) -> None:
+        """Changes the value that observers see. Raises LeaseExpiredError if the leadership was lost."""
+        ticket = self._ticket
+        change = transaction(if_=[self.held], then=[put(self.key, value, lease=KEEP)])
+        if not await self._connection.perform(change):
+            if not ticket.lost:
+                ticket._end(Occurrence.KEY_DELETION)
+            raise lease_expired(f"{self.key!r} no longer leads {self.name!r}")
+
+    @sync_or_async
+    async def resign(self) -> None:
+        """Gives up the leadership, to the next candidate."""
+        await self._close()
+
+
+class Election(Part[Mode]):
+    """An election among candidates, of which one leads at a time.
+
+        election = client.election("scheduler")
+        with election.campaign("host-7") as leadership:
+            while not leadership.wait_lost(1):
+                schedule()
+
+    When the leader resigns or dies, the candidate that has waited longest takes over.
+    """
+
+    def __init__(self, connection: Connection, name: Text) -> None:
+        super().__init__(connection)
+        self.name = to_bytes(name)
+
+    def campaign(self, value: Text, *, ttl: int = 10, timeout: float | None = None) -> Leadership[Mode]:
+        """Returns a candidacy. Entering it waits until it wins; `value` is what observers see."""
+        return Leadership(self._connection, self.name, ttl, timeout, value)
+
+    @sync_or_async
+    async def leader(self) -> KeyValue | None:
+        """Returns the leader's key and value, or None if there is no leader."""
+        oldest = get_range(prefix(self.name + b"/"), sort_by="create", limit=1)
+        found = await self._connection.perform(oldest)
+        return found[0] if found else None
+
+    def observe(self) -> Observation[Mode]:
+        """Yields the current leader, then every change."""
+        return Observation(self._connection, self.name)
+
+
+class Observation(Feed[Mode, KeyValue]):
+    """Yields the leader's key and value, again whenever the leader or its proclaimed value changes.
+
+        for leader in election.observe():
+            print(leader.text)
+
+    While there is no leader, it waits.
+    """
+
+    def __init__(self, connection: Connection, name: bytes) -> None:
+        super().__init__(connection)
+        self._candidates = Copy(connection, prefix(name + b"/"))
+        self._seen: KeyValue | None = None
+
+    @property
+    def trouble(self) -> str:
+        """Why the election cannot be followed at the moment; empty if it can."""
+        return self._candidates.trouble
+
+    async def _close(self) -> None:
+        self._candidates.close()
+
+    async def _next(self, timeout: float | None) -> KeyValue | None:
+        candidates, connection = self._candidates, self._connection.limited(timeout)
+        if not candidates.revision and not candidates.is_closed:
+            await within(self._connection, timeout, candidates.load)
+        while not candidates.is_closed:
+            leader = min(candidates.pairs.values(), key=lambda one: one.create_revision, default=None)
+            if leader is not None and leader != self._seen:
+                self._seen = leader
+                return leader
+            try:
+                await candidates.advance(None if timeout is None else connection.left)
+            except TimeoutError:
+                trouble = f" ({self.trouble})" if self.trouble else ""
+                raise TimeoutError(f"nothing changed within {timeout:g} s{trouble}") from None
+        return None

@@ -1,0 +1,1 @@
+"""How one implementation serves threads and asyncio: waiting, timeouts and background work."""

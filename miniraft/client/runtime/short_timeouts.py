@@ -1,0 +1,56 @@
+"""Requests that a call must make before it can wait, although its own timeout may be as short as 0."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+
+from miniraft.client.errors import UnavailableError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+
+    from miniraft.client.connection import Connection
+
+Result = TypeVar("Result")
+
+GRACE_SECONDS: Final = 0.8  # how long the requests of a call may go on after its timeout
+
+
+async def within(
+    connection: Connection, timeout: float | None, work: Callable[[Connection], Coroutine[Any, Any, Result]]
+) -> Result:
+    """Makes requests that end soon after `timeout` seconds. Raises TimeoutError if that is too soon."""
+    if timeout is None:
+        return await work(connection)
+    deadline = connection.runtime.now() + timeout
+    try:
+        return await work(connection.limited(max(timeout, 0.0) + GRACE_SECONDS))
+    except UnavailableError as error:
+        if connection.runtime.now() < deadline + GRACE_SECONDS / 2:  # it was not for lack of time
+            raise
+        raise TimeoutError(f"no answer within {timeout:g} s ({error})") from error
+
+
+class BackgroundRequest(Generic[Result]):
+    """Requests in the background, so that a series of short waits gets their result in the end."""
+
+    def __init__(self, connection: Connection, work: Coroutine[Any, Any, Result], name: str) -> None:
+        self.done = connection.flag()  # setting it ends the waits, not the work
+        self.result: Result | None = None
+        self.error: Exception | None = None
+        self._process_id = os.getpid()
+        connection.runtime.start(self._run(work), name)
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether it runs in the process that this one was forked from, and so never ends here."""
+        return self._process_id != os.getpid()
+
+    async def _run(self, work: Coroutine[Any, Any, Result]) -> None:
+        try:
+            self.result = await work
+        except Exception as error:  # noqa: BLE001 (raised by whoever waits)
+            self.error = error
+        finally:
+            self.done.set()

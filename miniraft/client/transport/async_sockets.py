@@ -1,0 +1,419 @@
+"""The transport of an `AsyncClient`: gRPC on the event loop, with this project's own HTTP/2.
+
+It connects, and checks certificates, with the same code as a `Client`. All calls to a member share a
+connection.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import threading
+from collections import deque
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, Final, TypeVar, cast
+
+from miniraft.certs.contexts import EtcdContext
+from miniraft.client.runtime.asynchronous import EventLoop, call_in, running_loop
+from miniraft.client.runtime.threads import clock
+from miniraft.client.transport import sockets
+from miniraft.client.transport.endpoints import connect, host_and_port
+from miniraft.client.transport.forks import keep_from_children
+from miniraft.client.transport.interfaces import (
+    CONNECT_TIMEOUT_SECONDS,
+    DIAGNOSIS_INTERVAL_SECONDS,
+    RENEWAL_PATH,
+    ConnectionFailure,
+    LimitedStream,
+    RpcFailure,
+    closed_failure,
+)
+from miniraft.errors import Code
+from miniraft.http.exchange import Caller
+from miniraft.http.grpc import GrpcClientCall
+from miniraft.http.http2.client import Http2Client
+from miniraft.http.http2.frames import MAX_WINDOW_BYTES, ErrorCode
+
+if TYPE_CHECKING:
+    import socket
+    import ssl
+    from collections.abc import Callable
+
+    from miniraft.client.transport.certificates import TlsFiles
+    from miniraft.client.transport.diagnosis import Diagnosis
+    from miniraft.client.transport.interfaces import Metadata
+    from miniraft.http.grpc import GrpcStatus
+
+Result = TypeVar("Result")
+
+_WINDOW_BYTES: Final = 1024 * 1024  # how far a server may be ahead of the reader of a stream
+
+
+class AsyncSocketGrpc:
+    """Transport over the event loop's sockets."""
+
+    def __init__(self, tls: TlsFiles[ssl.SSLContext], *, is_viewer: bool = False) -> None:
+        """`is_viewer`: members that are not ready answer too, but serve only the Observer service."""
+        self._tls = tls
+        self._is_viewer = is_viewer
+        self._pools: dict[asyncio.AbstractEventLoop, _Pool] = {}
+        self._diagnoses: dict[str, tuple[float, Diagnosis | None]] = {}  # by endpoint, with its expiry time
+        self._closed = False
+
+    def __del__(self) -> None:
+        for loop, pool in self._pools.items():  # the event loop would keep the connections open
+            if pool.process_id == os.getpid() and not loop.is_closed():
+                loop.call_soon_threadsafe(pool.close)
+
+    async def call(
+        self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float
+    ) -> bytes:
+        """Sends one request and returns the response. Raises RpcFailure."""
+        call = None
+        deadline = clock() + timeout
+        try:
+            async with asyncio.timeout(None if timeout == math.inf else timeout):
+                http = await self.connection(endpoint)
+                if clock() >= deadline:
+                    raise TimeoutError  # noqa: TRY301 (as if the timer had been quicker)
+                call = _Call(http, path, metadata, deadline - clock())
+                call.send_message(request)
+                if path != RENEWAL_PATH:
+                    call.end_requests()
+                answer = await call.receive()
+                if answer is not None and path == RENEWAL_PATH:
+                    call.end_requests()
+                    call = None  # the server ends it; etcd would count a cancellation as a failure
+                    return answer
+                if answer is None or await call.receive() is not None:
+                    raise RpcFailure(Code.INTERNAL, "a call was not answered by exactly one message")
+        except TimeoutError:
+            text = f"no {'connection' if call is None else 'answer'} within {round(timeout, 3):g} s"
+            raise ConnectionFailure(Code.DEADLINE_EXCEEDED, text, sent=call is not None) from None
+        finally:
+            if call is not None:
+                call.cancel()
+        return answer
+
+    def open(self, endpoint: str, path: str, metadata: Metadata) -> _Stream:
+        """Opens a stream."""
+        self._check_open()
+        return _Stream(self, endpoint, path, metadata)
+
+    async def close(self) -> None:
+        """Ends every call and stream."""
+        self._closed = True
+        for loop, pool in self._pools.copy().items():
+            if pool.process_id == os.getpid():
+                call_in(loop, pool.close)
+        if (loop_here := running_loop()) and (here := self._pools.get(loop_here)):
+            ends = (link.is_lost.wait() for links in here.links.values() for link in links)
+            await asyncio.gather(*here.attempts.values(), *ends, return_exceptions=True)
+
+    def _check_open(self) -> None:
+        if self._closed:
+            raise closed_failure()
+
+    def _pool(self) -> _Pool:
+        loop = asyncio.get_running_loop()
+        if loop not in self._pools:
+            for other in self._pools.copy():
+                if other.is_closed():
+                    self._pools.pop(other, None)
+            self._pools[loop] = _Pool()
+        return self._pools[loop]
+
+    async def connection(self, endpoint: str) -> Http2Client:
+        """Returns a connection that takes another call. Raises RpcFailure with `sent=False`."""
+        pool = self._pool()
+        while True:
+            self._check_open()
+            context = self._tls.to(endpoint)
+            for link in pool.links.get(endpoint, ()):
+                if link.context is not context:  # the certificate has changed
+                    link.http.drain()
+                elif link.is_greeted.is_set() and link.http.can_open_stream:
+                    return link.http
+            # An attempt outlives the calls that wait for it, so that short timeouts do not prevent them all.
+            attempt = pool.attempts.get(endpoint)
+            if attempt is None or attempt.done():
+                attempt = pool.attempts[endpoint] = asyncio.create_task(self._attempt(endpoint, context))
+            await asyncio.wait({attempt})
+            if not attempt.cancelled() and (failure := attempt.result()):
+                raise ConnectionFailure(
+                    failure.code, failure.message, sent=False, is_permanent=failure.is_permanent
+                )
+
+    async def _attempt(self, endpoint: str, context: ssl.SSLContext | None) -> ConnectionFailure | None:
+        """Adds a connection, or returns why that failed."""
+        if isinstance(context, EtcdContext):
+            context.examine_chains()
+        link = _Link(
+            endpoint, context, self._pool().links.setdefault(endpoint, set()), is_viewer=self._is_viewer
+        )
+        connection = None
+        try:
+            connection = await in_thread(
+                lambda: connect(endpoint, CONNECT_TIMEOUT_SECONDS), lambda unused: unused.close()
+            )
+            async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS):
+                await link.start(connection)
+        except TimeoutError:
+            return ConnectionFailure(
+                Code.DEADLINE_EXCEEDED, f"no connection within {CONNECT_TIMEOUT_SECONDS:g} s"
+            )
+        except OSError as error:
+            diagnosis = None if connection is None else await self._diagnose(endpoint, context)
+            text, is_permanent = diagnosis or (
+                error.strerror or str(error) or "it closed the connection",
+                False,
+            )
+            return ConnectionFailure(Code.UNAVAILABLE, text, is_permanent=is_permanent)
+        return None
+
+    async def _diagnose(self, endpoint: str, context: ssl.SSLContext | None) -> Diagnosis | None:
+        """Returns why a member accepted a connection and closed it, or None if that is not known."""
+        from miniraft.client.transport.diagnosis import diagnose
+
+        until, diagnosis = self._diagnoses.get(endpoint, (-math.inf, None))
+        if clock() >= until:
+            diagnosis = await in_thread(
+                lambda: diagnose(endpoint, self._tls.files, CONNECT_TIMEOUT_SECONDS, context)
+            )
+            self._diagnoses[endpoint] = clock() + DIAGNOSIS_INTERVAL_SECONDS, diagnosis
+        return diagnosis
+
+
+class _Pool:
+    """The connections of one event loop, by endpoint."""
+
+    def __init__(self) -> None:
+        self.links: dict[str, set[_Link]] = {}
+        self.attempts: dict[str, asyncio.Task[ConnectionFailure | None]] = {}  # to connect
+        self.process_id = os.getpid()
+
+    def close(self) -> None:
+        """Ends every call and stream."""
+        for attempt in self.attempts.values():
+            attempt.cancel()
+        for link in [link for links in self.links.values() for link in links]:
+            link.close()
+
+
+async def in_thread(
+    work: Callable[[], Result], discard: Callable[[Result], object] = lambda _: None
+) -> Result:
+    """Returns the result of blocking work, or gives it to `discard` if the caller was cancelled.
+
+    The loop's executor may be busy with the program's own work, and `asyncio.run` would wait for it.
+    """
+    outcome: Future[Result] = Future()
+    outcome.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            outcome.set_result(work())
+        except Exception as error:  # noqa: BLE001 (the caller raises it)
+            outcome.set_exception(error)
+
+    threading.Thread(target=run, name="etcd connection", daemon=True).start()
+    done = EventLoop().event()
+    outcome.add_done_callback(lambda _: done.set())
+    try:
+        await done.wait()
+    except asyncio.CancelledError:
+        outcome.add_done_callback(lambda _: outcome.exception() or discard(outcome.result()))
+        raise
+    return outcome.result()
+
+
+class _Link(asyncio.Protocol):
+    """A connection to a member. It is in `links` while it is open."""
+
+    def __init__(
+        self, endpoint: str, context: ssl.SSLContext | None, links: set[_Link], *, is_viewer: bool = False
+    ) -> None:
+        self.context = context
+        self.is_greeted, self.is_lost = asyncio.Event(), asyncio.Event()
+        self._links = links
+        self._loop = asyncio.get_running_loop()
+        self._transport: asyncio.Transport | None = None
+        is_socket = endpoint.startswith("unix")
+        self._host = "localhost" if is_socket else host_and_port(endpoint)[0]
+        self.http = Http2Client(
+            lambda _: self._schedule_write(),
+            Caller("", 0, is_secure=context is not None),
+            sockets.SETTINGS._replace(is_viewer=is_viewer),
+            _WINDOW_BYTES,
+            "localhost" if is_socket else endpoint.partition("://")[2],
+        )
+        self.http.max_message_bytes = MAX_WINDOW_BYTES  # `_Call` lets messages exceed the window
+
+    async def start(self, connection: socket.socket) -> None:
+        """Waits for the server's first data, so that requests go only to a working server. Raises OSError."""
+        host = None if self.context is None else getattr(self.context, "server_name", "") or self._host
+        keep_from_children(connection)
+        try:
+            await self._loop.create_connection(
+                lambda: self, sock=connection, ssl=self.context, server_hostname=host
+            )
+        except BaseException:
+            self.connection_lost(None)  # uvloop does not call it if it was cancelled after `connection_made`
+            raise
+        try:
+            await self.is_greeted.wait()
+        except BaseException:
+            self.close()
+            raise
+        if not self.http.can_open_stream:
+            self.close()
+            raise ConnectionError("it closed the connection")
+
+    def close(self) -> None:
+        """Ends the calls and closes the socket."""
+        self.http.end("the client was closed")
+        self._write()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+        self._links.add(self)
+        self._tick()
+
+    def data_received(self, data: bytes) -> None:
+        self.http.receive(data)
+        self._write()
+        self.is_greeted.set()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._transport = None
+        self._links.discard(self)
+        self.http.end(str(error or "the connection was closed"))
+        self.is_greeted.set()
+        self.is_lost.set()
+
+    def _schedule_write(self) -> None:
+        if not self._loop.is_closed():
+            self._loop.call_soon(self._write)
+
+    def _write(self) -> None:
+        if self._transport is None or self._transport.is_closing():
+            return
+        if output := self.http.take_output():
+            self._transport.write(output)
+        if self.http.is_over:
+            self._transport.abort()  # `close` would wait for the server, which may be gone
+
+    def _tick(self) -> None:
+        if self._transport is not None:
+            self._loop.call_later(sockets.SETTINGS.ping_timeout_ms / 4000, self._tick)
+            if self.http.streams:  # etcd closes a connection that pings without a call
+                self.http.advance(int(clock() * 1000))
+            self._write()
+
+
+class _Call(GrpcClientCall):
+    """A call that keeps received messages until `receive` takes them."""
+
+    def __init__(self, http: Http2Client, path: str, metadata: Metadata, timeout: float) -> None:
+        headers = tuple((n.encode(), v.encode() if isinstance(v, str) else v) for n, v in metadata)
+        super().__init__(http, path, None if timeout == math.inf else max(int(timeout * 1000), 1), headers)
+        self._messages: deque[bytes] = deque()
+        self._changed = asyncio.Event()
+        self._was_lost = False  # because the connection was lost
+        self._was_refused = False  # the server did not process the request
+
+    async def receive(self) -> bytes | None:
+        """Returns the next message, or None after the last. Raises RpcFailure."""
+        while not self._messages and self.status is None:
+            self._changed.clear()
+            await self._changed.wait()
+        if self._messages:
+            message = self._messages.popleft()
+            self._ask_for_more()
+            return message
+        if self.status is not None and self.status.code:
+            kind = ConnectionFailure if self._was_lost else RpcFailure
+            raise kind(self.status.code, self.status.message, sent=not self._was_refused)
+        return None
+
+    def _ask_for_more(self) -> None:
+        """The server may go on only while no complete message is waiting."""
+        if not self._messages:
+            self.consumed(self.unconsumed_bytes)
+
+    def cancel(self) -> None:
+        super().cancel()
+        self._changed.set()
+
+    def data_received(self, data: bytes, ended: bool) -> None:
+        super().data_received(data, ended)
+        self._ask_for_more()
+
+    def message_received(self, message: bytes) -> None:
+        self._messages.append(message)
+        self._changed.set()
+
+    def call_ended(self, _status: GrpcStatus) -> None:
+        self._changed.set()
+
+    def closed(self, code: int | None, text: str) -> None:
+        self._was_lost = code is None
+        self._was_refused = code == ErrorCode.REFUSED_STREAM
+        super().closed(code, text)
+
+
+class _Stream(LimitedStream):
+    """A stream. What is sent before there is a connection waits for it."""
+
+    def __init__(self, transport: AsyncSocketGrpc, endpoint: str, path: str, metadata: Metadata) -> None:
+        self._call: _Call | None = None
+        self._failure = RpcFailure(Code.CANCELLED, "the stream was closed")  # if it is never opened
+        self._early: list[bytes | None] = []  # None: the end
+        self._loop = asyncio.get_running_loop()
+        self._process_id = os.getpid()
+        self._opening = asyncio.create_task(self._open(transport, endpoint, path, metadata))
+
+    async def _open(self, transport: AsyncSocketGrpc, endpoint: str, path: str, metadata: Metadata) -> None:
+        try:
+            self._call = _Call(await transport.connection(endpoint), path, metadata, math.inf)
+        except RpcFailure as failure:
+            self._failure = failure
+            return
+        self._call.max_message_bytes = self.max_message_bytes
+        for message in self._early:
+            self._put(message)
+        self._early.clear()
+
+    def _put(self, message: bytes | None) -> None:
+        if self._call is None:
+            self._early.append(message)
+        elif message is None:
+            self._call.end_requests()
+        else:
+            self._call.send_message(message)
+
+    async def send(self, message: bytes) -> None:
+        self._put(message)
+
+    async def finish(self) -> None:
+        self._put(None)
+
+    async def receive(self, timeout: float | None) -> bytes | None:
+        if self._loop is not running_loop():
+            raise ConnectionFailure(Code.UNAVAILABLE, "the stream belongs to another event loop or process")
+        async with asyncio.timeout(timeout):
+            if not self._opening.done():
+                await asyncio.wait({self._opening})
+            if self._call is not None:
+                return await self._call.receive()
+        raise self._failure
+
+    def cancel(self) -> None:
+        if self._process_id == os.getpid():
+            call_in(self._loop, self._cancel)
+
+    def _cancel(self) -> None:
+        self._opening.cancel()
+        if self._call is not None:
+            self._call.cancel()

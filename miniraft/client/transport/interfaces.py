@@ -1,0 +1,132 @@
+"""The client's interfaces to the outside world: network, clock and background work.
+
+The rest of the package is written once, as coroutines that use these interfaces. In a `Client` the calling
+thread runs them: each `await` blocks until its work is done, and none suspends the coroutine
+(`runtime/threads.py`). In an `AsyncClient` they are ordinary coroutines (`runtime/asynchronous.py`). Tests
+and the simulator have their own implementations, with a simulated network and clock.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Protocol
+
+from miniraft.errors import Code, original_code
+
+if TYPE_CHECKING:
+    from collections.abc import Coroutine
+
+    Metadata = tuple[tuple[str, str | bytes], ...]
+
+
+CONNECT_TIMEOUT_SECONDS = 2
+DIAGNOSIS_INTERVAL_SECONDS = (
+    1  # how long a diagnosis of an endpoint is valid, since many calls may fail at once
+)
+# An unresponsive member is detected within the sum of these two. Servers treat pings that are less than 5 s
+# apart as abuse.
+PING_INTERVAL_MS = 6000
+PING_TIMEOUT_MS = 3000
+# A stream that is used as a call. Its request must stay open until the answer has come: etcd's gRPC proxy
+# drops a renewal whose stream has been closed.
+RENEWAL_PATH = "/etcdserverpb.Lease/LeaseKeepAlive"
+
+
+class RpcFailure(Exception):
+    """The failure of a call or stream.
+
+    `sent` is False only if the request certainly did not reach a server. `is_permanent`: connecting to this
+    member will fail until somebody changes an address or a certificate.
+    """
+
+    def __init__(self, code: Code, message: str, *, sent: bool = True, is_permanent: bool = False) -> None:
+        super().__init__(message)
+        self.code = original_code(code, message)
+        self.message = message
+        self.sent = sent
+        self.is_permanent = is_permanent
+
+
+class ConnectionFailure(RpcFailure):
+    """A failure that no server reported: no connection, a lost connection, or no response in time."""
+
+
+def closed_failure(*, sent: bool = False) -> RpcFailure:
+    """Returns the failure of a request on a closed transport."""
+    return RpcFailure(Code.CANCELLED, "the client was closed", sent=sent)
+
+
+class Stream(Protocol):
+    """A stream of messages in both directions."""
+
+    async def send(self, message: bytes) -> None:
+        """Sends a message. If the stream has ended, it is discarded, and `receive` raises the reason."""
+
+    async def finish(self) -> None:
+        """Closes the sending side of the stream."""
+
+    async def receive(self, timeout: float | None) -> bytes | None:
+        """Returns the next message, or None after the last. Raises RpcFailure, TimeoutError.
+
+        After a TimeoutError the stream remains usable, and no message is lost.
+        """
+
+    def cancel(self) -> None:
+        """Ends the stream, also while another thread or task is waiting for a message."""
+
+
+class LimitedStream:
+    """A stream that can refuse a large message before it is in memory. Not every transport has such."""
+
+    max_message_bytes: int | None = None  # to be set before anything is awaited
+
+
+class Transport(Protocol):
+    """Sends encoded requests to a member and receives its responses."""
+
+    async def call(
+        self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float
+    ) -> bytes:
+        """Sends one request and returns the response. Raises RpcFailure.
+
+        `path` is gRPC's, such as `/etcdserverpb.KV/Range`; `timeout` is in seconds.
+        """
+
+    def open(self, endpoint: str, path: str, metadata: Metadata) -> Stream:
+        """Opens a stream, without waiting for a connection. Raises RpcFailure only after `close`."""
+
+    async def close(self) -> None:
+        """Ends every call and stream."""
+
+
+class Signal(Protocol):
+    """A flag that is set once."""
+
+    def is_set(self) -> bool:
+        """Returns whether the flag is set."""
+
+    def set(self) -> None:
+        """Sets the flag and wakes everything that waits for it."""
+
+    async def wait(self, timeout: float | None) -> bool:
+        """Waits for the flag, at most `timeout` seconds; returns whether it is set."""
+
+
+class Runtime(Protocol):
+    """Time, randomness and background work."""
+
+    blocking: bool  # whether `run` returns results, not coroutines
+
+    def run(self, work: Coroutine[Any, Any, Any]) -> Any:
+        """Returns the result of a coroutine if `blocking`, otherwise the coroutine, to be awaited."""
+
+    def start(self, work: Coroutine[Any, Any, None], name: str) -> None:
+        """Runs a coroutine in the background."""
+
+    def now(self) -> float:
+        """Returns a monotonic time in seconds, which includes the time the machine is suspended."""
+
+    def random(self) -> float:
+        """Returns a random number from 0 up to, not including, 1."""
+
+    def event(self) -> Signal:
+        """Makes an event."""

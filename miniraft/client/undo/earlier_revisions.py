@@ -1,0 +1,72 @@
+"""Reads earlier revisions, for `changes.py` and `revert.py`: how far back they go, and chosen keys."""
+
+from __future__ import annotations
+
+from collections import deque
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from miniraft.client.errors import CompactedError
+from miniraft.client.keyspace import Keys, KeyValue, get_range
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from miniraft.client.connection import Connection
+    from miniraft.client.runtime.sync_or_async import Part, Sync
+
+LISTING_PAGE_KEYS: Final = 1000  # for keys without their values
+_PAGE_BYTES: Final = 4 << 20
+_MAX_PAGE_KEYS: Final = 32  # sizes are known only afterwards, so this is what bounds a page
+
+
+async def current_revision(connection: Connection, keys: Keys) -> int:
+    """Returns the cluster's revision. It needs no more permissions than reading `keys`."""
+    return (await connection.perform(get_range(keys.start, count_only=True))).revision
+
+
+async def oldest_revision(connection: Connection, keys: Keys, first: int, last: int) -> int:
+    """Returns the first revision from `first` to `last` that is not compacted. No request asks for that."""
+    tried = first
+    while first < last:
+        try:
+            await connection.perform(get_range(keys.start, revision=tried, count_only=True))
+        except CompactedError:
+            first = tried + 1
+        else:
+            last = tried
+        tried = (first + last) // 2
+    return first
+
+
+def kept_revisions(client: Part[Sync], keys: Keys) -> tuple[int, int]:
+    """Returns the compacted revision, 0 if nothing is compacted, and the current one. Blocks."""
+    connection = client._connection
+    revision = connection.runtime.run(current_revision(connection, keys))
+    oldest = connection.runtime.run(oldest_revision(connection, keys, 1, revision))
+    return oldest if oldest > 1 else 0, revision
+
+
+class Reader:
+    """Reads the pairs of many keys at one revision, a few at a time. True while keys are left."""
+
+    def __init__(self, names: Iterable[bytes], revision: int) -> None:
+        self._names = deque(sorted(names))
+        self._revision = revision
+        self._limit = 4
+
+    def __len__(self) -> int:
+        return len(self._names)
+
+    async def page(self, connection: Connection) -> list[KeyValue]:
+        """Returns the next pairs, without the keys that did not exist. After a failure it can be repeated."""
+        names = list(islice(self._names, self._limit))
+        keys = Keys(names[0], names[-1] + b"\0" if len(names) > 1 else b"")
+        page = await connection.perform(get_range(keys, limit=len(names), revision=self._revision))
+        read = {name for name in names if not page.more or name <= page[-1].key}
+        while self._names and self._names[0] in read:
+            self._names.popleft()
+        fitting = len(page) * _PAGE_BYTES // (1 + sum(len(pair.value) for pair in page))
+        # Pages stay short while most of their keys are not wanted.
+        self._limit = max(1, min(2 * len(read), fitting or self._limit, _MAX_PAGE_KEYS))
+        return [pair for pair in page if pair.key in read]

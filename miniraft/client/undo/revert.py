@@ -1,0 +1,374 @@
+"""Makes keys what they were at an earlier revision, by new writes: first a plan, then its transactions."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+
+from miniraft import errors
+from miniraft.client import messages as pb
+from miniraft.client.errors import (
+    CompactedError,
+    InvalidRequestError,
+    LeaseExpiredError,
+    OtherHistoryError,
+    PermissionDeniedError,
+    RequestTooLargeError,
+    explain,
+)
+from miniraft.client.keyspace import Keys, KeyValue, delete, get, get_range, key, prefix, put, transaction
+from miniraft.client.listing import Scan
+from miniraft.client.rpcs import LEASE_TIME_TO_LIVE
+from miniraft.client.runtime.sync_or_async import Mode, Part, sync_or_async
+from miniraft.client.undo.earlier_revisions import (
+    LISTING_PAGE_KEYS,
+    Reader,
+    current_revision,
+    oldest_revision,
+)
+from miniraft.errors import Code
+from miniraft.progress import OnProgress, no_progress
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Sequence
+
+    from miniraft.client.connection import Connection
+
+# What etcd accepts by default. A transaction that a server refuses as too large is divided.
+_MAX_OPERATIONS: Final = 128
+_MAX_BYTES: Final = 1 << 20
+_WITNESSES: Final = 8  # keys outside the range, by which a source is compared with the cluster
+
+
+class Step(NamedTuple):
+    """What a revert does to one key."""
+
+    key: bytes
+    action: Literal["create", "change", "delete"]
+    mod_revision: int  # that the key must still have; 0: it must be missing
+    lease: int = 0  # with which it is put
+    size_bytes: int = 0  # of the value that is put
+    digest: bytes = b""  # of that value
+
+
+class RevertResult(NamedTuple):
+    """What a revert has done. True if it has left out no key."""
+
+    undo_revision: int  # the cluster's, before the first write: a revert to it undoes this one
+    written: int  # keys that were put or deleted
+    conflicts: tuple[bytes, ...]  # left out, because they were changed after the plan
+    expired: tuple[bytes, ...]  # left out, because their lease has ended
+    too_large: tuple[bytes, ...]  # left out, because the server refuses a transaction with only their value
+
+    def __bool__(self) -> bool:
+        return not (self.conflicts or self.expired or self.too_large)
+
+
+class RevertPlan(Part[Mode]):
+    """The writes that make keys what they were at `to_revision`, from what they are at `revision`.
+
+    It holds keys, but no values. Keys are put in the order in which they were once created, so that what
+    refers to another key comes after it. Keys with a lease follow, and deletions are last.
+    """
+
+    def __init__(self, connection: Connection, source: Connection, keys: Keys, *, drop_leases: bool) -> None:
+        super().__init__(connection)
+        self.revision = self.to_revision = 0
+        self.steps: tuple[Step, ...] = ()
+        self.expired: tuple[bytes, ...] = ()  # keys that it leaves out, because their lease has ended
+        self.is_source_confirmed = False  # whether some key shows that the source has this cluster's past
+        self._source, self._keys, self._drop_leases = source, keys, drop_leases
+
+    @property
+    def is_atomic(self) -> bool:
+        """Whether it is one transaction, on a server with etcd's default limits."""
+        return sum(1 for _ in _batches(self.steps)) <= 1
+
+    @sync_or_async
+    async def pairs(self, step: Step) -> tuple[KeyValue | None, KeyValue | None]:
+        """Returns the key of a step as it was at `revision`, and at `to_revision`."""
+        return (
+            await self._connection.perform(get(step.key, revision=self.revision)),
+            await self._source.perform(get(step.key, revision=self.to_revision)),
+        )
+
+    @sync_or_async
+    async def apply(self, *, progress: OnProgress | None = None) -> RevertResult:
+        """Writes the keys that have not changed since the plan. After a failure it can be repeated.
+
+        Up to 128 keys and 1 MiB are one transaction; more are not written atomically.
+        """
+        return await self._apply(progress)
+
+    async def _apply(self, progress: OnProgress | None) -> RevertResult:
+        progress = progress or no_progress
+        undo_revision = await current_revision(self._connection, self._keys)
+        writer: _Writer = _Writer(self._connection, drop_leases=self._drop_leases)
+        done = 0
+        for batch in _batches(self.steps):
+            progress(done, len(self.steps))
+            await writer.write(batch, await self._values(batch))
+            done += len(batch)
+        progress(done, done)
+        expired = (*self.expired, *writer.expired)
+        return RevertResult(
+            undo_revision, writer.written, (*writer.conflicts,), expired, (*writer.too_large,)
+        )
+
+    async def _values(self, steps: Sequence[Step]) -> dict[bytes, bytes]:
+        puts = [step for step in steps if step.action != "delete"]
+        values: dict[bytes, bytes] = {}
+        reader = Reader((step.key for step in puts), self.to_revision)
+        try:
+            while reader:
+                values |= {pair.key: pair.value for pair in await reader.page(self._source)}
+        except CompactedError as error:
+            raise await _compacted(error, self._source, self._keys, self.to_revision) from None
+        for step in puts:
+            if step.key not in values or _digest(values[step.key]) != step.digest:
+                raise _other_history(f"at revision {self.to_revision}, it no longer has what the plan read")
+        return values
+
+
+# Planning -----------------------------------------------------------------------------------
+class Planner:
+    """Compares the keys of two revisions. `client.plan_revert` describes the arguments."""
+
+    def __init__(
+        self,
+        connection: Connection,
+        source: Connection | None,
+        keys: Keys,
+        *,
+        allow_other_history: bool,
+        progress: OnProgress | None,
+    ) -> None:
+        if source is not None and source.runtime.blocking != connection.runtime.blocking:
+            raise TypeError("the source of a Client must be a Client, that of an AsyncClient an AsyncClient")
+        self._connection, self._source, self._keys = connection, source or connection, keys
+        self._has_source = source is not None
+        self._allow_other_history = allow_other_history
+        self._progress = progress or no_progress
+        self._revision = self._to_revision = 0
+        self._done = self._total = 0
+        self._is_confirmed = not self._has_source
+
+    async def plan(
+        self,
+        to_revision: int,
+        where: Callable[[bytes], bool] | None,
+        *,
+        only_deleted: bool,
+        drop_leases: bool,
+    ) -> RevertPlan[Any]:
+        """Returns the plan. Raises CompactedError, InvalidRequestError, OtherHistoryError."""
+        if to_revision < (0 if self._has_source else 1):
+            raise ValueError(f"to_revision must be at least 1, or 0 with a source, not {to_revision}")
+        newest = await current_revision(self._source, self._keys)
+        self._to_revision = to_revision or newest
+        self._revision = await current_revision(self._connection, self._keys)
+        if self._to_revision > newest:
+            error = InvalidRequestError(errors.FutureRevision.code, errors.FutureRevision.message)
+            raise explain(error, f"there is no revision {to_revision}; the newest is {newest}")
+        plan: RevertPlan[Any] = RevertPlan(
+            self._connection, self._source, self._keys, drop_leases=drop_leases
+        )
+        try:
+            then = await self._list(self._source, self._to_revision)
+            now = await self._list(self._connection, self._revision)
+            if self._has_source:
+                await self._compare_histories(now, then)
+            if where is not None:
+                now, then = ({name: pairs[name] for name in filter(where, pairs)} for pairs in (now, then))
+            if only_deleted:
+                now, then = {}, {name: pair for name, pair in then.items() if name not in now}
+            plan.steps, plan.expired = await self._steps(now, then, drop_leases=drop_leases)
+        except CompactedError as error:
+            raise await _compacted(error, self._source, self._keys, self._to_revision) from None
+        plan.revision, plan.to_revision = self._revision, self._to_revision
+        plan.is_source_confirmed = self._is_confirmed
+        return plan
+
+    async def _list(self, connection: Connection, revision: int) -> dict[bytes, KeyValue]:
+        """Returns the keys without values, and without leases, which etcd 3.7 leaves out here."""
+        pairs: dict[bytes, KeyValue] = {}
+        scan: Scan[Any] = Scan(connection, self._keys, revision, LISTING_PAGE_KEYS, keys_only=True)
+        while (pair := await scan._next(None)) is not None:
+            pairs[pair.key] = pair._replace(lease=0)
+            self._progress(0, len(pairs))
+        return pairs
+
+    async def _digests(
+        self, connection: Connection, names: Iterable[bytes], revision: int
+    ) -> dict[bytes, tuple[KeyValue, int]]:
+        """Returns each pair with a digest in place of its value, and the value's size."""
+        found, reader = {}, Reader(names, revision)
+        while reader:
+            for pair in await reader.page(connection):
+                found[pair.key] = pair._replace(value=_digest(pair.value)), len(pair.value)
+                self._done += 1
+            self._progress(self._done, self._total)
+        return found
+
+    async def _steps(
+        self, now: dict[bytes, KeyValue], then: dict[bytes, KeyValue], *, drop_leases: bool
+    ) -> tuple[tuple[Step, ...], tuple[bytes, ...]]:
+        # In one history, the same revision means the same value.
+        unsure = [name for name, pair in then.items() if self._has_source or pair != now.get(name)]
+        existing = [name for name in unsure if name in now]
+        self._total = len(unsure) + len(existing)
+        past = await self._digests(self._source, unsure, self._to_revision)
+        present = await self._digests(self._connection, existing, self._revision)
+        leases = {pair.lease for pair, _ in past.values()} - {0}
+        ended = {lease for lease in leases if await _has_ended(self._connection, lease)}
+        steps, expired = [], []
+        for old, size_bytes in sorted(past.values(), key=lambda found: _order(found[0])):
+            new, _ = present.get(old.key, (None, 0))
+            if new is not None:
+                self._compare(new, old)
+            lease = 0 if old.lease in ended and drop_leases else old.lease
+            if new is not None and (new.value, new.lease) == (old.value, lease):
+                continue
+            if lease in ended:
+                expired.append(old.key)
+            elif new is None:
+                steps.append(Step(old.key, "create", 0, lease, size_bytes, old.value))
+            else:
+                steps.append(Step(old.key, "change", new.mod_revision, lease, size_bytes, old.value))
+        steps += [Step(name, "delete", pair.mod_revision) for name, pair in now.items() if name not in then]
+        return tuple(steps), tuple(expired)
+
+    async def _compare_histories(self, now: dict[bytes, KeyValue], then: dict[bytes, KeyValue]) -> None:
+        """Looks for a contradiction. Cluster ids do not tell: a snapshot has none, a restore changes it."""
+        if self._to_revision > self._revision:
+            self._contradict(f"it has revision {self._to_revision}, but the cluster is at {self._revision}")
+        for pair in now.values():
+            self._compare(pair, then.get(pair.key))
+        with suppress(PermissionDeniedError):
+            for pair in await self._connection.perform(get_range(prefix(""), limit=_WITNESSES)):
+                self._compare(pair, await self._source.perform(get(pair.key, revision=self._to_revision)))
+
+    def _compare(self, now: KeyValue, then: KeyValue | None) -> None:
+        if now.create_revision > self._to_revision:
+            return
+        if then is None or then.create_revision != now.create_revision:
+            self._contradict(f"it lacks {now.key!r:.200} as created at revision {now.create_revision}")
+        elif then != now if now.mod_revision <= self._to_revision else then.version >= now.version:
+            self._contradict(f"it has other changes of {now.key!r:.200} up to revision {self._to_revision}")
+        else:
+            self._is_confirmed = True
+
+    def _contradict(self, problem: str) -> None:
+        if not self._allow_other_history:
+            raise _other_history(problem)
+
+
+def _order(pair: KeyValue) -> tuple[bool, int]:
+    return bool(pair.lease), pair.create_revision
+
+
+def _digest(value: bytes) -> bytes:
+    return blake2b(value, digest_size=16).digest()
+
+
+async def _has_ended(connection: Connection, lease: int) -> bool:
+    return (await connection.call(LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=lease))).TTL < 0
+
+
+def _other_history(problem: str) -> OtherHistoryError:
+    text = f"the source does not have this cluster's past: {problem}"
+    return OtherHistoryError(Code.FAILED_PRECONDITION, text)
+
+
+async def _compacted(error: CompactedError, source: Connection, keys: Keys, revision: int) -> CompactedError:
+    error.revision = await oldest_revision(source, keys, revision, await current_revision(source, keys))
+    if error.revision == revision:
+        return explain(error, "the cluster was compacted while the plan was made; begin again")
+    return explain(error, f"revision {revision} has been compacted; the oldest available is {error.revision}")
+
+
+# Writing ------------------------------------------------------------------------------------
+def _batches(steps: Iterable[Step]) -> Iterator[list[Step]]:
+    batch: list[Step] = []
+    total_bytes = 0
+    for step in steps:
+        size_bytes = 2 * len(step.key) + step.size_bytes  # the key is in the condition too
+        if batch and (len(batch) == _MAX_OPERATIONS or total_bytes + size_bytes > _MAX_BYTES):
+            yield batch
+            batch, total_bytes = [], 0
+        batch.append(step)
+        total_bytes += size_bytes
+    if batch:
+        yield batch
+
+
+class _Writer:
+    """Carries out steps, and sorts out those that cannot be."""
+
+    def __init__(self, connection: Connection, *, drop_leases: bool) -> None:
+        self.written = 0
+        self.conflicts: list[bytes] = []
+        self.expired: list[bytes] = []
+        self.too_large: list[bytes] = []
+        self._connection, self._drop_leases = connection, drop_leases
+
+    async def write(self, steps: list[Step], values: dict[bytes, bytes]) -> None:
+        while steps:
+            try:
+                if await self._transact(steps, values):
+                    self.written += len(steps)
+                    return
+                steps = await self._unchanged(steps, values)
+            except LeaseExpiredError:
+                remaining = await self._without_ended_leases(steps)
+                if remaining == steps:
+                    raise
+                steps = remaining
+            except RequestTooLargeError:
+                if len(steps) == 1:
+                    self.too_large.append(steps[0].key)
+                    return
+                await self.write(steps[: len(steps) // 2], values)
+                steps = steps[len(steps) // 2 :]
+
+    async def _transact(self, steps: list[Step], values: dict[bytes, bytes]) -> bool:
+        operation = transaction(
+            if_=[key(step.key).mod_revision == step.mod_revision for step in steps],
+            then=[
+                delete(step.key)
+                if step.action == "delete"
+                else put(step.key, values[step.key], lease=step.lease)
+                for step in steps
+            ],
+        )
+        # After a lost response, the conditions fail the second time.
+        return bool(await self._connection.perform(operation, repeatable=True))
+
+    async def _unchanged(self, steps: list[Step], values: dict[bytes, bytes]) -> list[Step]:
+        """Returns the steps whose keys are as in the plan. A key that is right counts as written."""
+        by_key = {step.key: step for step in steps}
+        found: dict[bytes, tuple[int, bool]] = {}
+        reader = Reader(by_key, 0)
+        while reader:
+            for pair in await reader.page(self._connection):
+                is_done = (pair.value, pair.lease) == (values.get(pair.key), by_key[pair.key].lease)
+                found[pair.key] = pair.mod_revision, is_done
+        remaining = []
+        for step in steps:
+            mod_revision, is_done = found.get(step.key, (0, step.action == "delete"))
+            if mod_revision == step.mod_revision:
+                remaining.append(step)
+            elif is_done:
+                self.written += 1
+            else:
+                self.conflicts.append(step.key)
+        return remaining
+
+    async def _without_ended_leases(self, steps: list[Step]) -> list[Step]:
+        leases = {step.lease for step in steps} - {0}
+        ended = {lease for lease in leases if await _has_ended(self._connection, lease)}
+        if self._drop_leases:
+            return [step._replace(lease=0) if step.lease in ended else step for step in steps]
+        self.expired += [step.key for step in steps if step.lease in ended]
+        return [step for step in steps if step.lease not in ended]

@@ -1,0 +1,288 @@
+"""A local copy of a range that follows every change."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from miniraft.client.errors import ClosedError, CompactedError, UnavailableError, inherited
+from miniraft.client.keyspace import Keys, KeyValue, Text, get_range, to_bytes, to_pair
+from miniraft.client.rpcs import RANGE
+from miniraft.client.runtime.short_timeouts import within
+from miniraft.client.runtime.sync_or_async import Handle, Mode, sync_or_async
+from miniraft.client.watches.continuity import Continuity
+from miniraft.client.watches.watch import Watch
+from miniraft.errors import Code, EtcdError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, ItemsView, Iterator, KeysView, ValuesView
+
+    from miniraft.client.connection import Connection
+
+_RETRY_DELAY_SECONDS = 0.1
+
+
+class _Era:
+    """The time between two restores of the cluster, in which revisions only grow."""
+
+    is_over = False
+
+
+class Revision(int):
+    """A mirror's revision, which knows its era. So does `revision + 1`.
+
+    After a restore, a mirror has other pairs at a smaller or the same revision. The number alone would not
+    tell `wait_for(seen + 1)` that the change it waits for has come.
+    """
+
+    era: _Era
+
+    def __add__(self, other: int) -> int:
+        total = super().__add__(other)
+        return _revision(total, self.era) if total is not NotImplemented else total
+
+    def __reduce__(self) -> tuple[type[int], tuple[int]]:
+        return int, (int(self),)
+
+
+def _revision(number: int, era: _Era) -> Revision:
+    revision = Revision(number)
+    revision.era = era
+    return revision
+
+
+class _WholeContinuity(Continuity):
+    """The evidence of a copy, which can compare every pair."""
+
+    def __init__(self, keys: Keys, pairs: dict[bytes, KeyValue]) -> None:
+        super().__init__(keys, has_puts=True)
+        self.pairs = pairs
+
+    async def _has_same_changes(self, connection: Connection) -> bool:
+        found = await connection.perform(get_range(self._keys, revision=self.revision))
+        return self.pairs == {pair.key: pair for pair in found}
+
+
+class Copy:
+    """All pairs of a range at one revision, kept up to date by a watch.
+
+    Each change replaces the dictionary `pairs` instead of modifying it, so that a reference to it remains a
+    consistent view of one revision.
+    """
+
+    def __init__(
+        self, connection: Connection, keys: Keys, changed: Callable[[], None] = lambda: None
+    ) -> None:
+        """`changed` is called after each change of the pairs, and when `trouble` ends."""
+        self.revision = _revision(0, _Era())  # of the last change in `pairs`
+        self.watch: Watch[Any] = Watch(connection, keys)
+        self.is_closed = False
+        self._continuity = _WholeContinuity(keys, {})
+        self._gap = ""  # why the range has to be read again
+        self._changed = changed
+        self._connection = connection
+        self._keys = keys
+
+    @property
+    def pairs(self) -> dict[bytes, KeyValue]:
+        """The pairs by key."""
+        return self._continuity.pairs
+
+    @property
+    def trouble(self) -> str:
+        """Why it is not up to date; empty if it is."""
+        return self._gap or self.watch.trouble
+
+    async def load(self, connection: Connection) -> None:
+        """Reads the whole range, and starts a watch from that revision."""
+        found = await connection.call(RANGE, get_range(self._keys).request)
+        continuity = _WholeContinuity(self._keys, {pair.key: pair for pair in map(to_pair, found.kvs)})
+        continuity.begin(found.header)
+        self._connection = self._connection._replace(in_background=True, wait_for_ready=True)  # from now on
+        watch: Watch[Any] = Watch(self._connection, self._keys, start=continuity.revision + 1)
+        watch._continue(continuity, self._changed)
+        self.watch = watch
+        earlier = self.revision
+        # Otherwise `wait_for(earlier + 1)` ends anyway, or has nothing to report.
+        is_back = continuity.revision < earlier or (
+            continuity.revision == earlier and continuity.pairs != self.pairs
+        )
+        self._continuity, self.revision = (
+            continuity,
+            _revision(continuity.revision, _Era() if is_back else earlier.era),
+        )
+        earlier.era.is_over, self._gap = is_back, ""
+        if self.is_closed:
+            self.watch._stop()
+        self._changed()
+
+    async def advance(self, timeout: float | None = None) -> None:
+        """Waits for changes and applies them, or reloads after a gap. May return without a change."""
+        try:
+            if self._gap:
+                await within(self._connection, timeout, self.load)
+                return
+            events = await self.watch._read(timeout)
+        except CompactedError as error:
+            self._gap = f"it has to be read again: {error}"
+            return
+        except UnavailableError as error:  # no member can be reached for now: keep trying
+            if self._gap:
+                self._gap = f"it has to be read again: {error}"
+            await self._connection.sleep(_RETRY_DELAY_SECONDS)
+            return
+        if events:
+            pairs = self.pairs.copy()
+            for event in events:
+                if event.deleted:
+                    pairs.pop(event.key, None)
+                else:
+                    pairs[event.key] = event.pair
+            self._continuity.pairs, self.revision = pairs, _revision(events[-1].revision, self.revision.era)
+            self._changed()
+
+    def close(self) -> None:
+        """Stops following, also for a thread or task that is waiting in `advance`."""
+        self.is_closed = True
+        self.watch._stop()
+        self._changed()
+
+
+class Mirror(Handle[Mode], Mapping[Text, KeyValue]):
+    """A mapping from key to pair that follows the cluster while it is open.
+
+        with client.mirror(prefix("config/")) as config:
+            print(config["config/level"].text)
+            config.wait_for(config.revision + 1)     # the next change
+
+    It is complete from the start, and catches up after an interruption, even after a restore from a backup.
+    Until then it keeps its last state, and `trouble` has the reason. Lookups send no requests, except the
+    first in a forked child.
+    """
+
+    def __init__(self, connection: Connection, keys: Keys) -> None:
+        super().__init__(connection)
+        self._keys = keys
+        self._changed = connection.flag()  # replaced with every change
+        self._copy = Copy(connection, keys, self._wake)
+        self._failure: EtcdError | None = None
+        self._process_id = os.getpid()
+
+    @property
+    def revision(self) -> int:
+        """The revision of the last change in the copy. A restore from a backup can take it back."""
+        return self._own_copy().revision
+
+    @property
+    def trouble(self) -> str:
+        """Why the copy may be out of date at the moment; empty if it follows the cluster."""
+        try:
+            copy = self._own_copy()
+            self._connection.check_open()
+        except EtcdError as error:
+            return str(error)
+        return "the mirror was closed" if copy.is_closed else str(self._failure or copy.trouble)
+
+    def __getitem__(self, key: Text) -> KeyValue:
+        return self._pairs()[to_bytes(key)]
+
+    def __contains__(self, key: object) -> bool:
+        return isinstance(key, str | bytes) and to_bytes(key) in self._pairs()
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._pairs())
+
+    def __len__(self) -> int:
+        return len(self._pairs())
+
+    def keys(self) -> KeysView[bytes]:
+        """All keys at one revision; the view does not change later."""
+        return self._pairs().keys()
+
+    def values(self) -> ValuesView[KeyValue]:
+        """All pairs at one revision."""
+        return self._pairs().values()
+
+    def items(self) -> ItemsView[bytes, KeyValue]:
+        """All keys with their pairs at one revision."""
+        return self._pairs().items()
+
+    @sync_or_async
+    async def wait_for(self, revision: int, timeout: float | None = None) -> None:
+        """Waits until the copy has a change of this revision or a later one. Raises TimeoutError.
+
+        To read your own writes: `mirror.wait_for(client.put("config/level", "3").revision)`.
+        A restore that takes the copy back ends the waits for revisions from before it.
+        """
+        connection = self._connection.limited(timeout)
+        era = revision.era if isinstance(revision, Revision) else None
+        while True:
+            changed = self._changed  # before the checks, so that a change in between sets it
+            self._pairs()
+            copy = self._copy
+            if era is None and not copy.trouble:  # until then, `revision` may be from after a restore
+                era = copy.revision.era
+            if copy.is_closed or (era is not None and (era.is_over or copy.revision >= revision)):
+                return
+            if not await changed.wait(connection.left):
+                trouble = f" ({copy.trouble})" if copy.trouble else ""
+                raise TimeoutError(f"no change up to revision {revision} within {timeout:g} s{trouble}")
+
+    @sync_or_async
+    async def close(self) -> None:
+        """Stops following. The copy remains readable."""
+        await self._close()
+
+    async def _open(self) -> None:
+        copy = Copy(self._connection, self._keys, self._wake)
+        # To tell what has changed
+        copy.revision, copy._continuity = self._copy.revision, self._copy._continuity
+        await copy.load(self._connection)
+        earlier, self._copy, self._failure, self._process_id = self._copy, copy, None, os.getpid()
+        try:
+            earlier.close()
+            self._connection.runtime.start(self._follow(copy), "mirror")
+        except BaseException:
+            copy.close()
+            raise
+
+    async def _close(self) -> None:
+        self._copy.close()
+
+    async def _follow(self, copy: Copy) -> None:
+        failure: EtcdError = ClosedError(Code.CANCELLED, "the task that updated the mirror has ended")
+        try:
+            while not copy.is_closed:
+                await copy.advance()
+        except EtcdError as error:
+            failure = error
+        finally:
+            if not copy.is_closed:
+                self._failure = failure
+                copy.watch._stop()
+                self._wake()
+
+    def _wake(self) -> None:
+        changed, self._changed = self._changed, self._connection.flag()
+        changed.set()
+
+    def _own_copy(self) -> Copy:
+        """Returns the copy. A forked child reads its own, because the parent's thread is not there."""
+        copy, runtime = self._copy, self._connection.runtime
+        if self._process_id != os.getpid() and copy.revision and not copy.is_closed:
+            if not runtime.blocking:
+                raise inherited("the mirror")
+            runtime.run(self._open())
+        return self._copy
+
+    def _pairs(self) -> dict[bytes, KeyValue]:
+        """Returns the pairs. Raises the error that ended the updates, so that stale data is not used."""
+        copy = self._own_copy()
+        if not copy.revision:
+            raise ValueError("the mirror is not open: use `with client.mirror(...) as copy`")
+        if not copy.is_closed:
+            self._connection.check_open()
+            if self._failure is not None:
+                raise self._failure
+        return copy.pairs

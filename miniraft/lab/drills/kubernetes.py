@@ -1,0 +1,202 @@
+"""Starts Kubernetes on a drill's nodes, asks its API, and says what is wrong with its components."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import re
+import ssl
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any
+
+from miniraft.lab.drills import control, pki
+from miniraft.lab.drills.api_objects import CONTROL_PLANE
+from miniraft.lab.drills.judge import NotYet, Unsolved
+from miniraft.lab.drills.logs import last_run, last_words
+from miniraft.lab.drills.manifest import READINESS_PATHS, component_text
+from miniraft.lab.drills.site import API_SERVER, COMPONENTS, CONTROLLER_MANAGER, ETCD, SCHEDULER
+from miniraft.local.layout import HOST
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from miniraft.lab.drills.api_objects import Object
+    from miniraft.lab.drills.control import ContainerStatus
+    from miniraft.lab.drills.judge import Judge
+    from miniraft.lab.drills.pod import Pod
+    from miniraft.lab.drills.site import EtcdNode, Site
+
+WAIT_SECONDS = 300.0  # Kubernetes starts slowly on a busy machine
+DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
+_TIMEOUT_SECONDS = 10.0
+# A component with a sound manifest exits like this while the one that it needs is away or slow.
+_PASSING_FAILURE = re.compile(
+    r"leader ?election lost|lost lease|failed to wait for apiserver|deadline exceeded|PostStartHook .* failed"
+    r"|timed out|connection refused|handshake timeout|is forbidden",
+    re.IGNORECASE,
+)
+
+
+def api_context(site: Site) -> ssl.SSLContext:
+    """Returns the context with which the drill itself uses API servers."""
+    folder = site.api_credentials
+    if not folder.exists():  # an earlier release has begun this drill
+        pki.write_api_credentials(site)
+    context = ssl.create_default_context(cafile=folder / "ca.crt")
+    context.load_cert_chain(folder / "client.crt", folder / "client.key")
+    return context
+
+
+class DrillKubernetes:
+    """The control plane of a drill. All methods raise Unsolved."""
+
+    def __init__(self, site: Site, judge: Judge) -> None:
+        self._site = site
+        self._judge = judge
+
+    def start(self, node: EtcdNode, balancer_url: str = "") -> None:
+        """Writes the kubeconfigs and manifests of a node whose member serves, and waits for its pods."""
+        self._site.kubernetes_of(node).write_kubeconfigs(balancer_url)
+        (self._site.private / "joined").mkdir(exist_ok=True)
+        (self._site.private / "joined" / node.name).touch()
+        for programs in ([API_SERVER], [CONTROLLER_MANAGER, SCHEDULER]):  # so the logs begin without errors
+            for program in programs:
+                text = component_text(self._site, node, program)
+                node.manifest_of(program).write_text(text, encoding="utf-8")
+            self.expect_ready([node], programs)
+        self._judge.wait_for(lambda: self._expect_mirrored(node), WAIT_SECONDS)
+
+    # The API -----------------------------------------------------------------------------------
+    def get(self, path: str) -> Object:
+        """Returns an object or a list from cp1's API server; an empty one if there is none."""
+        return self._call("GET", path, None)
+
+    def change(self, method: str, path: str, body: Object | None = None) -> None:
+        """Repeats a request until it has had its effect."""
+        self._judge.wait_for(lambda: self._call(method, path, body), WAIT_SECONDS)
+
+    def pods(self, namespace: str = "default") -> list[Object]:
+        """Returns the pods that nobody has deleted."""
+        found = self.get(f"/api/v1/namespaces/{namespace}/pods")["items"]
+        return [pod for pod in found if "deletionTimestamp" not in pod["metadata"]]
+
+    def create_deployment(self, image: str, *, on_control_plane: bool = False) -> None:
+        """Creates the Deployment `web`, with one replica."""
+        labels = {"app": "web"}
+        spec: Object = {"containers": [{"name": "web", "image": image}]}
+        if on_control_plane:
+            spec["tolerations"] = [{"key": CONTROL_PLANE, "effect": "NoSchedule"}]
+        template = {"metadata": {"labels": labels}, "spec": spec}
+        wanted = {"replicas": 1, "selector": {"matchLabels": labels}, "template": template}
+        self.change("POST", DEPLOYMENTS, {"metadata": {"name": "web", "labels": labels}, "spec": wanted})
+
+    def _call(self, method: str, path: str, body: Object | None) -> Object:
+        status, text = _request(self._site.kubernetes.port, api_context(self._site), path, method, body)
+        # A repeated request may find that the first has had its effect.
+        if status == {"POST": HTTPStatus.CONFLICT, "PATCH": None}.get(method, HTTPStatus.NOT_FOUND):
+            return {}
+        if not HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
+            raise NotYet("the API server does not serve", text[:300])
+        return dict(json.loads(text))
+
+    def _expect_mirrored(self, node: EtcdNode) -> None:
+        ready = {
+            pod["metadata"]["name"]
+            for pod in self.pods("kube-system")
+            if any(one["ready"] for one in pod["status"].get("containerStatuses", ()))
+        }
+        if not ready >= {f"{program}-{node.name}" for program in (ETCD, *COMPONENTS)}:
+            raise NotYet(f"the kubelet has not yet reported the static pods of {node.name} as ready")
+
+    # The components ----------------------------------------------------------------------------
+    def expect_ready(self, nodes: Sequence[EtcdNode], programs: Sequence[str] = COMPONENTS) -> None:
+        """Waits until components are ready. What cannot come right by itself is raised at once."""
+        if not self._site.version:  # an earlier release has begun this drill, and wrote no manifests for them
+            self._judge.wait_for(lambda: self.get("/version"), WAIT_SECONDS)
+            return
+        containers = control.ask(self._site, retry=True)
+        wanted = [(node, program) for program in programs for node in nodes]
+        pods = {
+            (node, program): self._judge.pod_of(node, containers[node.container(program)], program)
+            for node, program in wanted
+        }
+        for (node, program), pod in pods.items():
+            port = str(self._site.port(node, program))
+            if pod.flags.get("secure-port") != port:
+                raise Unsolved(f"{program} on {node.name} must keep its --secure-port={port}.")
+            if program == API_SERVER and (problem := self._etcd_problem(pod)):
+                raise Unsolved(f"{program} on {node.name} cannot reach etcd: {problem}.")
+
+        def attempt() -> None:
+            now = self._judge.containers()
+            for node, program in wanted:
+                name = node.container(program)
+                self._expect_no_fault(name, now[name], containers[name])
+            for node, program in wanted:
+                self._expect_answer(node, program)
+
+        self._judge.wait_for(attempt, WAIT_SECONDS)
+
+    def _expect_no_fault(self, name: str, status: ContainerStatus, before: ContainerStatus) -> None:
+        if status.state != control.FAILING and status.exits <= before.exits:
+            return
+        words = last_words(self._site, name, of_failure=True)
+        end = last_run(self._site, name, of_failure=True)[-20:]
+        if words.startswith("Error: unknown") or not any(map(_PASSING_FAILURE.search, (words, *end))):
+            raise Unsolved(". ".join(filter(None, (f"{name} {status.error}", words, *status.warnings[:1]))))
+        if status.state == control.FAILING:
+            raise NotYet(f"{name} is being started again", words)
+
+    def _expect_answer(self, node: EtcdNode, program: str) -> None:
+        context = api_context(self._site)
+        if program != API_SERVER:  # their certificates are self-signed
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        status, _ = _request(self._site.port(node, program), context, READINESS_PATHS[program])
+        if status != HTTPStatus.OK:
+            name = node.container(program)
+            raise NotYet(f"{name} is not ready", f"if that stays so, see `miniraft drill logs {name}`")
+
+    def members_of(self, pod: Pod) -> dict[str, EtcdNode | None]:
+        """Returns the node behind each URL of an API server's --etcd-servers."""
+        nodes = {node.client_url: node for node in self._site.nodes}
+        urls = pod.flags.get("etcd-servers", "").split(",")
+        return {url: nodes.get(url.replace("//localhost:", f"//{HOST}:").rstrip("/")) for url in urls}
+
+    def _etcd_problem(self, pod: Pod) -> str:
+        """Finds in its flags what an API server would take 20 seconds to fail over."""
+        for flag in ("etcd-servers", "etcd-cafile", "etcd-certfile", "etcd-keyfile"):
+            if not pod.flags.get(flag):
+                return f"it has no --{flag}"
+            if flag in pod.unmounted:
+                return f"--{flag}={pod.flags[flag]} is in no volume, so its container does not see that file"
+        authority, certificate, key = (pod.host_paths[f"etcd-{use}file"] for use in ("ca", "cert", "key"))
+        containers = self._judge.containers()
+        for url, node in self.members_of(pod).items():
+            if node is None or not containers[node.name].manifest:
+                return f"--etcd-servers has {url}, which is in no running member's --listen-client-urls"
+            files = self._judge.pod_of(node, containers[node.name]).host_paths
+            with contextlib.suppress(KeyError, ValueError):  # `expect_serving` judges the member's own files
+                if not pki.is_signed_by(pki.read_certificates(files["cert-file"])[0], authority):
+                    short = self._site.short(authority)
+                    return f"its --etcd-cafile, {short}, is not the authority of the member on {node.name}"
+                if problem := pki.client_certificate_problem(certificate, key, files["trusted-ca-file"]):
+                    return f"its client certificate {self._site.short(certificate)} {problem}"
+        return ""
+
+
+def _request(
+    port: int, context: ssl.SSLContext, path: str, method: str = "GET", body: Any = None
+) -> tuple[int, str]:
+    """Returns the status and text of the answer, or 0 and why there is none."""
+    kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
+    connection = http.client.HTTPSConnection(HOST, port, timeout=_TIMEOUT_SECONDS, context=context)
+    try:
+        connection.request(method, path, None if body is None else json.dumps(body), {"Content-Type": kind})
+        response = connection.getresponse()
+        return response.status, response.read().decode(errors="replace")
+    except (OSError, http.client.HTTPException) as error:
+        return 0, str(error)
+    finally:
+        connection.close()

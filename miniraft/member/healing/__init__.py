@@ -1,0 +1,8 @@
+"""--self-heal: `decisions.py` says what to do, and `healer.py` looks around and does it."""
+
+from typing import TYPE_CHECKING
+
+from miniraft.moved import forward
+
+if not TYPE_CHECKING:
+    __getattr__ = forward(__name__)  # this was a module

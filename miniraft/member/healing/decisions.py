@@ -1,0 +1,328 @@
+"""The decisions of --self-heal: how a member gets its place, and which change a leader makes next.
+
+Both follow from the wanted members and from what answers at their addresses. `healer.py` asks and acts.
+
+Only the first wanted member founds a cluster, alone, and only when all others say that they are empty. So
+founding is one write to one disk, and no crash leaves it half done. Every other member begins as a learner
+and is promoted after the log has recorded its directory. An empty directory can therefore never pass for a
+voter that was added here, whatever outdated member list it finds.
+"""
+
+from __future__ import annotations
+
+import re
+from enum import Enum, auto
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.member.identity.ids import format_id
+from miniraft.member.membership.member_list import Cluster, voters_of
+from miniraft.member.position import load_position
+from miniraft.member.start.bootstrap import RESTORED_INDEX
+from miniraft.raft.quorum import majority
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+
+    from miniraft.member.identity.ids import DirectoryIdentity
+    from miniraft.member.member import Member
+    from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.storage.log.recovery import RecoveredLog
+    from miniraft.storage.store import Store
+
+    Sightings = Mapping[str, "Sighting"]  # by wanted name; an address that does not answer has none
+
+FORCE_FILE = "force-new-cluster"  # in the data directory: the flag of that name, for one start
+LOST_MAJORITY = (
+    "start the missing members with their data. If a majority has lost it for good: create the file "
+    f"{FORCE_FILE} in the data directory of the member with the newest data, empty the directories of all "
+    "others, and restart that member; writes that only the others had are lost"
+)
+
+
+class Wanted(NamedTuple):
+    """The members that a cluster should have. None at all: it is being shut down, and keeps those it has."""
+
+    members: Mapping[str, tuple[str, ...]]  # the peer URLs, by name
+    statefulset: str = ""  # if set, its other pods are not wanted; otherwise nobody is unwanted
+    leaving: Mapping[str, tuple[str, ...]] = {}  # such pods that may still run
+
+    def name_of(self, member: MemberInfo) -> str:
+        """Returns the name under which a listed member is wanted, or ""."""
+        there = (name for name, urls in self.members.items() if not set(urls).isdisjoint(member.peer_urls))
+        return next(there, member.name if member.name in self.members else "")
+
+    def is_surplus(self, name: str) -> bool:
+        """Whether this is a pod beyond the size of the StatefulSet."""
+        is_pod = ordinal_of(name, self.statefulset) is not None
+        return is_pod and bool(self.members) and name not in self.members
+
+
+def ordinal_of(name: str, statefulset: str) -> int | None:
+    """Returns the number of a pod of this StatefulSet; None for any other name."""
+    match = re.fullmatch(rf"{re.escape(statefulset)}-(0|[1-9][0-9]{{0,8}})", name) if statefulset else None
+    return int(match[1]) if match else None
+
+
+def pods(statefulset: str, own: tuple[str, Sequence[str]], replicas: int, running: int = 0) -> Wanted:
+    """Returns what a StatefulSet wants. `own`: name and peer URLs of one pod; `running`: how many exist."""
+    own_name, own_urls = own
+
+    def addresses(ordinals: range) -> dict[str, tuple[str, ...]]:
+        names = (f"{statefulset}-{ordinal}" for ordinal in ordinals)
+        return {name: tuple(url.replace(own_name, name, 1) for url in own_urls) for name in names}
+
+    return Wanted(addresses(range(replicas)), statefulset, addresses(range(replicas, running)))
+
+
+class Sighting(NamedTuple):
+    """What a member says about itself. One that is still loading its data is not empty and lists nobody."""
+
+    is_empty: bool = False  # it has no log, and waits for a place
+    cluster_id: int = 0
+    lineage: int = 0
+    has_leader: bool = False
+    applied_index: int = 0
+    members: tuple[MemberInfo, ...] = ()
+
+
+class Holding(NamedTuple):
+    """What a member's own data directory holds."""
+
+    cluster_id: int
+    member_id: int
+    directory: DirectoryIdentity
+    applied_index: int = 0
+    last_index: int = 0
+    is_alone: bool = False  # its member list has no other member
+    is_removed: bool = False  # it has applied its own removal
+
+    @classmethod
+    def of(cls, member: Member) -> Holding:
+        """Returns what this member's directory holds."""
+        return cls(
+            member.cluster_id,
+            member.member_id,
+            member.recognition.directory,
+            member.applied_snapshot.index,
+            member.raft.log.last_index,
+            [listed.id for listed in member.cluster.members()] == [member.member_id],
+            member.cluster.is_removed(member.member_id),
+        )
+
+    @classmethod
+    def on_disk(cls, log: RecoveredLog, store: Store, directory: DirectoryIdentity) -> Holding:
+        """Returns what a directory holds on which no member runs."""
+        (cluster_id, member_id), cluster = log.metadata, Cluster(store)
+        is_alone = [listed.id for listed in cluster.members()] == [member_id]
+        indexes = (load_position(store).index, log.last_index)
+        return cls(cluster_id, member_id, directory, *indexes, is_alone, cluster.is_removed(member_id))
+
+    @property
+    def is_unused_restore(self) -> bool:
+        """Whether it was restored as a cluster of one and has not run. To start it is to found a cluster."""
+        is_new = self.directory.lineage != 0 and not self.directory.is_established
+        return is_new and self.is_alone and self.last_index == RESTORED_INDEX
+
+    @property
+    def may_give_way(self) -> bool:
+        """Whether it yields even to a cluster with another history: no other member has depended on it."""
+        is_new = not self.directory.is_established and (self.is_alone or not self.applied_index)
+        return is_new or self.is_removed
+
+
+def is_disowned(held: Holding, seen: Sighting) -> bool:
+    """Whether a cluster with a leader has gone on without this directory, for good."""
+    if not seen.has_leader:
+        return False
+    if (seen.cluster_id, seen.lineage) != (held.cluster_id, held.directory.lineage):
+        return held.may_give_way
+    listed = next((member for member in seen.members if member.id == held.member_id), None)
+    if listed is None:
+        return seen.applied_index >= held.applied_index  # otherwise it may not know of the addition yet
+    return listed.directory_id not in (0, held.directory.id) and not held.directory.is_established
+
+
+# A member that starts ---------------------------------------------------------------------------
+class Start(Enum):
+    """How a member goes on."""
+
+    WAIT = auto()
+    FOUND = auto()  # a cluster of one
+    JOIN = auto()  # as `Place.member` of `Place.cluster`
+    RESUME = auto()  # with the directory that it has
+    SET_ASIDE = auto()  # that directory, and begin again with an empty one
+
+
+class Place(NamedTuple):
+    """A decision about a start."""
+
+    start: Start
+    cluster: Sighting = Sighting()
+    member: MemberInfo | None = None
+    reason: str = ""  # why it waits
+    fix: str = ""
+
+
+def place_for_empty(name: str, wanted: Wanted, sightings: Sightings, *, may_found: bool) -> Place:
+    """Decides for a member without a log."""
+    if name not in wanted.members:
+        return _unwanted(name)
+    clusters = [seen for seen in sightings.values() if seen.members]
+    if not clusters:
+        if reason := _why_not_found(name, wanted, sightings):
+            return Place(Start.WAIT, reason=reason)
+        if not may_found:
+            return Place(Start.WAIT, reason="no member has data, but --initial-cluster-state is existing")
+        if name != min(wanted.members):
+            return Place(Start.WAIT, reason=f"all are empty: {min(wanted.members)} founds the cluster")
+        return Place(Start.FOUND)
+    cluster = max(clusters, key=lambda seen: (seen.has_leader, seen.applied_index))
+    own = next((one for one in cluster.members if set(one.peer_urls) == set(wanted.members[name])), None)
+    # A sole voter is the founder. It has run, even if this list is from the first entry and does not say so.
+    has_run = own is not None and (own.has_run or list(voters_of(cluster.members)) == [own])
+    # A voter that has never run was added by hand or by flags, and the others may need it for a leader.
+    if own is not None and not has_run and (cluster.has_leader or not own.is_learner):
+        return Place(Start.JOIN, cluster, own)
+    if not cluster.has_leader:
+        reason = f"this directory is empty, and cluster {format_id(cluster.cluster_id)} has no leader"
+        return Place(Start.WAIT, reason=reason, fix=LOST_MAJORITY)
+    reason = f"this directory is empty: the leader has to {'replace' if has_run else 'add'} this member"
+    fix = f"see the leader's log; it needs --self-heal too, and {name} among its wanted members"
+    return Place(Start.WAIT, reason=reason, fix=fix)
+
+
+def place_for_held(name: str, wanted: Wanted, sightings: Sightings, held: Holding) -> Place:
+    """Decides for a member whose directory may be of no use: turned away, just restored, or never filled."""
+    if (cluster := next((seen for seen in sightings.values() if is_disowned(held, seen)), None)) is not None:
+        return Place(Start.SET_ASIDE, cluster) if name in wanted.members else _unwanted(name, cluster)
+    if held.is_unused_restore:
+        if name not in wanted.members:
+            return _unwanted(name)
+        if reason := _why_not_found(name, wanted, sightings):
+            fix = "to go on with their data, start the others; to start from the backup, empty their volumes"
+            return Place(Start.WAIT, reason=f"this directory was restored from a backup; {reason}", fix=fix)
+    if held.applied_index:
+        return Place(Start.RESUME)
+    for seen in sightings.values():
+        if seen.cluster_id == held.cluster_id and seen.members:
+            return Place(Start.RESUME, seen)
+    reason = f"no member of cluster {format_id(held.cluster_id)} answers, which this one has begun to join"
+    return Place(Start.WAIT, reason=reason, fix="start them; if they are gone for good, empty this directory")
+
+
+def _unwanted(name: str, cluster: Sighting = Sighting()) -> Place:  # noqa: B008 (it is immutable)
+    return Place(Start.WAIT, cluster, reason=f"{name} is not among the wanted members")
+
+
+def _why_not_found(name: str, wanted: Wanted, sightings: Sightings) -> str:
+    others = sorted({*wanted.members, *wanted.leaving} - {name})
+    if with_data := [other for other in others if other in sightings and not sightings[other].is_empty]:
+        return f"a new cluster needs all other members empty, but there is data at {', '.join(with_data)}"
+    if silent := [other for other in others if other not in sightings]:
+        return f"a new cluster needs all members, but there is no answer from {', '.join(silent)}"
+    return ""
+
+
+# The leader -------------------------------------------------------------------------------------
+class Change(Enum):
+    """What a leader does."""
+
+    NONE = auto()
+    ADD = auto()  # a learner
+    PROMOTE = auto()
+    REMOVE = auto()
+    HAND_OVER = auto()
+
+
+class Step(NamedTuple):
+    """The next change, and why. With `Change.NONE`, a reason says what stands in the way."""
+
+    change: Change
+    name: str = ""
+    member_id: int = 0
+    reason: str = ""
+
+
+class Situation(NamedTuple):
+    """What a leader knows. It had this member list before it got the sightings, or they could be older."""
+
+    leader_id: int
+    members: Sequence[MemberInfo]
+    active: Collection[int]  # the members that are connected, count, and keep up with the log
+    sightings: Sightings
+    max_learners: int = 1
+    absent: Collection[int] = ()  # the members that have neither been connected nor answered for long
+
+
+def next_step(wanted: Wanted, now: Situation) -> Step:
+    """Returns one change towards the wanted members, after which the active voters are still a majority."""
+    leader = next((member for member in now.members if member.id == now.leader_id), None)
+    if leader is None or not leader.has_run:  # a founder too is recorded before anyone depends on it
+        return Step(Change.NONE)
+    steps = [*_replacements(wanted, now), *_promotions(wanted, now), *_additions(wanted, now)]
+    steps += _departures(wanted, now)
+    possible = (step for step in steps if step.change is not Change.NONE)
+    return next(possible, steps[0] if steps else Step(Change.NONE))
+
+
+def _is_majority(voters: Iterable[MemberInfo], active: Container[int]) -> bool:
+    are_active = [voter.id in active for voter in voters]
+    return sum(are_active) >= majority(len(are_active))
+
+
+def _removal(member: MemberInfo, now: Situation, reason: str) -> Step:
+    if _is_majority((voter for voter in voters_of(now.members) if voter != member), now.active):
+        return Step(Change.REMOVE, member.name, member.id, reason)
+    return Step(Change.NONE, member.name, member.id, f"{reason}, but the others lack a majority without it")
+
+
+def _is_empty(name: str, now: Situation) -> bool:
+    return name in now.sightings and now.sightings[name].is_empty
+
+
+def _replacements(wanted: Wanted, now: Situation) -> Iterable[Step]:
+    for member in now.members:
+        if member.has_run and member.id not in now.active and _is_empty(wanted.name_of(member), now):
+            yield _removal(member, now, "it has come back with an empty data directory")
+
+
+def _promotions(wanted: Wanted, now: Situation) -> Iterable[Step]:
+    for member in now.members:
+        is_ready = member.is_learner and member.has_run and member.id in now.active
+        if (
+            is_ready
+            and wanted.name_of(member)
+            and _is_majority([*voters_of(now.members), member], now.active)
+        ):
+            yield Step(Change.PROMOTE, member.name, member.id, "it has caught up")
+
+
+def _additions(wanted: Wanted, now: Situation) -> Iterable[Step]:
+    listed = {wanted.name_of(member) for member in now.members}
+    learners = [member for member in now.members if member.is_learner]
+    for name in wanted.members:
+        if name in listed or not _is_empty(name, now):
+            continue
+        if len(learners) < now.max_learners:
+            yield Step(Change.ADD, name, reason="it is wanted, and its data directory is empty")
+            continue
+        for learner in learners:
+            if learner.id in now.absent and wanted.name_of(learner):
+                yield _removal(learner, now, f"this learner does not answer, and {name} waits for its turn")
+        if not any(map(wanted.name_of, learners)):
+            reason = "--max-learners leaves no room for it: promote or remove the other learners"
+            yield Step(Change.NONE, name, reason=reason)
+
+
+def _departures(wanted: Wanted, now: Situation) -> Iterable[Step]:
+    surplus = [one for one in now.members if wanted.is_surplus(one.name) and not wanted.name_of(one)]
+    reason = f"the StatefulSet has {len(wanted.members)} replicas"
+    # The leader goes first, to a member that stays: so the one that commits a removal is there to tell of it.
+    if leader := next((member for member in surplus if member.id == now.leader_id), None):
+        for voter in voters_of(now.members):
+            if voter.id in now.active and wanted.name_of(voter):
+                yield Step(Change.HAND_OVER, voter.name, voter.id, reason)
+        yield Step(Change.NONE, leader.name, leader.id, f"{reason}, but none of them is an active voter")
+        surplus = [member for member in surplus if member.is_learner]
+    for member in sorted(surplus, key=lambda member: (member.id in now.active, member.name)):
+        yield _removal(member, now, reason)

@@ -1,0 +1,178 @@
+"""What two members tell each other before any Raft message, and why they may then not talk.
+
+Cluster and member ids are computed from flags, so a directory that was wiped, restored or copied returns
+under a name whose votes and acknowledgements it does not know. Therefore each directory has a random id and a
+lineage (`DirectoryIdentity`), and each member publishes its directory id and how far its log has reached.
+`recognition.py` says what a member does about a difference.
+
+The limit: only a peer that has applied what a member published can contradict it.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.member.identity import remedies
+from miniraft.member.identity.ids import DirectoryIdentity, format_id
+from miniraft.member.identity.log_summary import LogSummary, are_out_of_order
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from miniraft.member.membership.member_list import MemberInfo
+
+
+class Record(NamedTuple):
+    """What a member list says about a member's directory."""
+
+    member_id: int
+    has_run: bool = False
+    directory_id: int = 0  # 0: not published yet, or by an earlier release
+    held_index: int = 0
+
+
+def records_of(members: Iterable[MemberInfo]) -> tuple[Record, ...]:
+    """Returns the records in a member list."""
+    return tuple(Record(one.id, one.has_run, one.directory_id, one.held_index) for one in members)
+
+
+class Introduction(NamedTuple):
+    """What a member tells another about itself. The defaults describe a member of an earlier release."""
+
+    cluster_id: int
+    member_id: int
+    name: str
+    directory: DirectoryIdentity = DirectoryIdentity()
+    last_index: int = 0
+    has_leader: bool = False
+    records: tuple[Record, ...] = ()
+    is_receiver_removed: bool = False
+    expected_id: int = 0  # of the member that the sender expects at the receiver's address
+    log: LogSummary = LogSummary()
+    has_other_entries: bool = False  # the sender has found that the receiver's log contradicts its own
+
+    def record_of(self, member_id: int) -> Record | None:
+        """Returns what the sender's member list says about a member."""
+        return next((record for record in self.records if record.member_id == member_id), None)
+
+    def record_for(self, receiver: Introduction) -> Record | None:
+        """Like `record_of`, for a receiver that may have another id there: its address counts then."""
+        return self.record_of(receiver.member_id) or self.record_of(self.expected_id)
+
+    def __str__(self) -> str:
+        shown = format_id(self.member_id)
+        return f"member {self.name} ({shown})" if self.name else f"member {shown}"
+
+
+class Difference(StrEnum):
+    """Why two members must not talk."""
+
+    CLUSTER = "wrong-cluster"
+    LINEAGE = "wrong-lineage"
+    DIRECTORY = "wrong-directory"
+    ENTRIES = "other-entries"
+    OLD_COPY = "old-copy"  # that does not know it yet
+    REMOVED = "removed-member"
+
+
+class Verdict(NamedTuple):
+    """A difference as one of the two members sees it."""
+
+    difference: Difference
+    text: str  # the cause and the remedy
+    must_stop: bool = False
+
+
+def compare(one: Introduction, other: Introduction) -> Verdict | None:
+    """Returns why two members must not talk, or None. Both come to the same result, and neither stops."""
+    if one.cluster_id != other.cluster_id:
+        return Verdict(
+            Difference.CLUSTER,
+            f"cluster ID mismatch: {one} belongs to cluster {format_id(one.cluster_id)}, {other} to cluster "
+            f"{format_id(other.cluster_id)}. One of them keeps data of an earlier cluster or was started "
+            "with another --initial-cluster or --initial-cluster-token: correct its flags, or stop it and "
+            "remove its data directory if it is the one that should join. If the others were restored from a "
+            f"snapshot, move its data directory away and {remedies.RESTORE_ALIKE}",
+        )
+    if one.directory.lineage != other.directory.lineage:
+        return Verdict(
+            Difference.LINEAGE,
+            f"{one} and {other} do not continue the same data: only one of them was restored or started "
+            f"with --force-new-cluster, or they were restored from different snapshots. To finish a restore, "
+            f"{remedies.RESTORE_ALIKE}. To undo it, put back the previous data directory",
+        )
+    for subject, witness in ((one, other), (other, one)):
+        if is_replaced(subject, witness.record_of(subject.member_id)):
+            return Verdict(
+                Difference.DIRECTORY,
+                f"{subject} has another data directory than the one that {witness} knows: it was wiped, "
+                "restored again or exchanged. Put back its own directory, or remove it and add it again. If "
+                "you are restoring the whole cluster, go on with the other members",
+            )
+    for record in one.records:
+        theirs = other.record_of(record.member_id)
+        if theirs and record.directory_id and theirs.directory_id not in (0, record.directory_id):
+            return Verdict(
+                Difference.DIRECTORY,
+                f"{one} and {other} know member {format_id(record.member_id)} with different data "
+                "directories: the cluster was formed twice with the same flags. Stop the members of the one "
+                "that you do not want, and add them to the other with empty data directories",
+            )
+    return _compare_logs(one, other)
+
+
+def _compare_logs(one: Introduction, other: Introduction) -> Verdict | None:
+    pairs = ((one, other), (other, one))
+    if any(_has_forked(subject, witness) for subject, witness in pairs):
+        return Verdict(
+            Difference.ENTRIES,
+            f"{one} and {other} have committed different entries: the cluster was continued from old copies "
+            "of data directories, without the members that knew better. Stop the members whose data you do "
+            "not want, remove them, and add them again with empty data directories",
+        )
+    for subject, witness in pairs:
+        if is_old_copy(subject, witness) and not subject.directory.is_catching_up:
+            return Verdict(
+                Difference.OLD_COPY,
+                f"{subject} has less data than {witness} knows it to have: its data directory is an old "
+                "copy. If it does not catch up by itself, put back the current one, or remove the member and "
+                "add it again",
+            )
+    return None
+
+
+def is_replaced(subject: Introduction, record: Record | None) -> bool:
+    """Returns whether a record is that of another directory than the subject's."""
+    if record is None:
+        return False
+    if record.directory_id:
+        return record.directory_id != subject.directory.id
+    return record.has_run and not subject.directory.is_established  # it ran an earlier release
+
+
+def is_old_copy(subject: Introduction, witness: Introduction) -> bool:
+    """Returns whether the witness knows that the subject has had entries that it lacks."""
+    record = witness.record_of(subject.member_id)
+    if record is None:
+        return False
+    return record.held_index > subject.last_index or _was_added_unseen(subject, witness)
+
+
+def _was_added_unseen(subject: Introduction, witness: Introduction) -> bool:
+    """Only a sole voter can add a member. If it does not know the witness, it has forgotten doing so."""
+    if not subject.log.is_alone or subject.is_receiver_removed:
+        return False
+    record = witness.record_of(subject.member_id)
+    if record is None or not record.directory_id:
+        return False
+    return subject.record_of(witness.member_id) is None
+
+
+def _has_forked(subject: Introduction, witness: Introduction) -> bool:
+    if witness.has_other_entries or are_out_of_order(subject.log, witness.log):
+        return True
+    # The subject has committed past the entry that added the witness, and has another one there.
+    has_passed = witness.record_of(witness.member_id) is not None and witness.log.commit_index > 0
+    has_passed &= subject.log.commit_index >= witness.log.commit_index
+    return has_passed and _was_added_unseen(subject, witness)

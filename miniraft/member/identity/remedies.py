@@ -1,0 +1,52 @@
+"""What an operator can do about a member that cannot take part. tests/e2e/test_remedies.py follows each."""
+
+from __future__ import annotations
+
+from shlex import quote
+from typing import TYPE_CHECKING
+
+from miniraft.member.identity.ids import format_id
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+LOST_MAJORITY = (
+    "if a majority of the members is lost for good: stop all members, start the one with the newest data "
+    "once with --force-new-cluster, then add each of the others with 'etcdctl member add' and start it with "
+    "an empty data directory and --initial-cluster-state=existing"
+)
+RESTORE_ALIKE = (
+    "restore the same snapshot file with the same flags for every member that has not run since the restore "
+    "('etcdutl-py snapshot restore')"
+)
+
+
+def quote_urls(urls: Sequence[str]) -> str:
+    """Returns URLs as one word of a command: zsh would take the brackets of IPv6 for a pattern."""
+    text = ",".join(urls)
+    return f'"{text}"' if "[" in text else text
+
+
+def add_member(name: str, peer_urls: Sequence[str]) -> str:
+    """Returns how to add a member that is not in the member list."""
+    return (
+        f"'etcdctl member add {quote(name)} --peer-urls={quote_urls(peer_urls)}', then start it with an "
+        "empty data directory, --initial-cluster-state=existing and the --initial-cluster that this prints "
+        "(under 'miniraft cluster' or Compose, an empty data directory is enough)"
+    )
+
+
+def replace_member(member_id: int, name: str, peer_urls: Sequence[str], *, has_leader: bool) -> str:
+    """Returns how to replace a member whose data is lost. Without a leader, that may be impossible."""
+    replace = (
+        f"run on a member that is up: 'etcdctl member remove {format_id(member_id)}' and "
+        f"{add_member(name, peer_urls)}"
+    )
+    if has_leader:
+        return replace
+    return f"{replace}. That needs a leader, and there is none now: start the others, or, {LOST_MAJORITY}"
+
+
+def update_member(member_id: int, peer_urls: Sequence[str]) -> str:
+    """Returns the command that records a member's new address."""
+    return f"etcdctl member update {format_id(member_id)} --peer-urls={quote_urls(peer_urls)}"

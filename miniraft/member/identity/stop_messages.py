@@ -1,0 +1,93 @@
+"""Why a member stops for its data directory, and what to do. `urls` are its own peer URLs."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.member.identity import remedies
+from miniraft.member.identity.ids import format_id
+from miniraft.member.identity.introduction import Record
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from miniraft.member.identity.introduction import Introduction
+
+CANNOT_RECORD = (
+    "its data directory is an old copy, and it cannot record that in member/identity: free some space or "
+    "check the disk, then start the member again"
+)
+
+
+def removed(own: Introduction, _peer: Introduction, urls: Sequence[str]) -> str:
+    """For a member that is no longer in the member list."""
+    return (
+        f"{own} has been removed from cluster {format_id(own.cluster_id)}, and ids are not reused: add it "
+        f"again with {remedies.add_member(own.name, urls)}"
+    )
+
+
+def replaced(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
+    """For a new directory of a member that has run with another."""
+    replace = remedies.replace_member(own.member_id, own.name, urls, has_leader=peer.has_leader)
+    return (
+        f"{own} has already been bootstrapped: it took part in cluster {format_id(own.cluster_id)} with "
+        f"another data directory (reported by {peer.name}). This one was made or restored since, and "
+        "starting on it could lose acknowledged writes. If the data is elsewhere, point --data-dir at it. To "
+        "start or restore the whole cluster anew, stop all its members and do so for each. Otherwise, "
+        + replace
+    )
+
+
+def left_out(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
+    """For a new member whose place is in a cluster that runs already."""
+    record = peer.record_for(own) or Record(own.member_id)
+    if record.has_run:
+        join = remedies.replace_member(record.member_id, own.name, urls, has_leader=peer.has_leader)
+    else:
+        join = (
+            "start it with an empty data directory, --initial-cluster-state=existing and all members in "
+            "--initial-cluster. Or, if that cluster was restored from a snapshot: restore it for this member "
+            "too ('etcdutl-py snapshot restore')"
+        )
+    return (
+        f"with its flags and its new data directory, {own.name} would form a new cluster, but cluster "
+        f"{format_id(peer.cluster_id)} is already running and has a member at this address (reported by "
+        f"{peer.name}). If you want a new one, stop the members of that one first. To join it, {join}"
+    )
+
+
+def outnumbered(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
+    """For a member whose voters have gone on with another history."""
+    record = peer.record_for(own) or Record(own.member_id)
+    if not record.has_run and peer.directory.lineage:
+        join = f"move this data directory away and {remedies.RESTORE_ALIKE}"
+    else:
+        join = remedies.replace_member(record.member_id, own.name, urls, has_leader=True)
+    return (
+        f"{own} has data that its cluster no longer continues: a majority of the members was restored or "
+        f"started with other data directories, and has a leader (reported by {peer.name}). Nothing was "
+        f"changed here. To join them, {join}. To keep this member's data instead, as "
+        f"{remedies.LOST_MAJORITY}"
+    )
+
+
+def forked(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
+    """For an old copy of a sole voter that has committed entries of its own."""
+    replace = remedies.replace_member(own.member_id, own.name, urls, has_leader=True)
+    return (
+        f"{own} was started on an old copy of its data directory, from when it was the only voter, and has "
+        f"gone on alone. Its cluster has other entries, and a leader (reported by {peer.name}). Writes that "
+        "this member has accepted since are only in this data directory, and another start may overwrite "
+        f"them: move it away. Then put back the current one, or {replace}"
+    )
+
+
+def contradicted(own: Introduction, cause: str, urls: Sequence[str]) -> str:
+    """For a member whose leader has other entries than those that it knows to be committed."""
+    replace = remedies.replace_member(own.member_id, own.name, urls, has_leader=True)
+    return (
+        f"{own} has data that its cluster no longer continues ({cause}): the leader was elected by members "
+        f"that run on old copies of their data directories. To join them, {replace}. To keep this member's "
+        f"data instead, as {remedies.LOST_MAJORITY}"
+    )

@@ -1,0 +1,1 @@
+"""What a member records for metrics and for viewers. No decision depends on it."""

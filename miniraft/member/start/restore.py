@@ -1,0 +1,111 @@
+"""Restores a member from its log and store, after checking that they are consistent.
+
+The store contains everything up to its applied index, the log all entries after its snapshot. They are
+consistent if the applied index is within the log. If it is before the log's start, entries are missing
+between the two. If it is after the log's end, the log has lost entries, because entries are applied only
+once they are durable.
+
+One gap is expected: a crash while a leader's snapshot is being installed can leave the log at the snapshot
+and the store still behind it. The driver keeps the snapshot's data until both steps are done. If
+`needs_received_snapshot` returns True, it must replace the store by that data before it restores the member.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.member.identity.ids import format_id
+from miniraft.member.member import Member
+from miniraft.member.membership.member_list import Cluster
+from miniraft.member.position import load_position
+from miniraft.raft.log import RestoredState
+from miniraft.raft.raft import Raft
+from miniraft.storage.keyspace.keyspace import Keyspace
+
+if TYPE_CHECKING:
+    from random import Random
+
+    from miniraft.member.config import MemberConfig
+    from miniraft.member.monitoring.figures import MemberFigures
+    from miniraft.raft.state import SnapshotMetadata
+    from miniraft.storage.log.recovery import RecoveredLog
+    from miniraft.storage.store import Store
+
+
+class RestoreError(Exception):
+    """Log and store are inconsistent. The message says in what way and what to do."""
+
+
+def needs_received_snapshot(recovered: RecoveredLog, store: Store) -> bool:
+    """Whether the log has a snapshot that was not installed in the store because of a crash."""
+    return load_position(store).index < recovered.snapshot.index
+
+
+def is_in_log(recovered: RecoveredLog, position: SnapshotMetadata) -> bool:
+    """Whether the log continues from a store at this position: it has that entry, or begins right after."""
+    offset = position.index - recovered.snapshot.index
+    if not 0 <= offset <= len(recovered.entries):
+        return False
+    return position.term == (recovered.entries[offset - 1].term if offset else recovered.snapshot.term)
+
+
+def restore_member(
+    config: MemberConfig,
+    recovered: RecoveredLog,
+    store: Store,
+    random: Random,
+    first_request_id: int,
+    now_ms: int,
+    figures: MemberFigures | None = None,
+) -> Member:
+    """Returns the member that wrote this log and this store, ready for its first tick.
+
+    Raises RestoreError if they are inconsistent or belong to another member, ValueError if the store is
+    malformed, InvariantViolation if the log is inconsistent in itself.
+    """
+    position = load_position(store)
+    _check_owner(config, recovered)
+    check_fit(recovered, position.index)
+    raft = Raft(
+        config.raft,
+        RestoredState(
+            recovered.hard_state, recovered.snapshot, recovered.entries, position.index, position.config
+        ),
+        random,
+        first_request_id,
+    )
+    raft.snapshot_available(position)
+    cluster = Cluster(store, config.max_learners)
+    member = Member(config, raft, Keyspace(store), cluster, store, first_request_id, figures)
+    member.start(now_ms)
+    return member
+
+
+def _check_owner(config: MemberConfig, recovered: RecoveredLog) -> None:
+    found = recovered.metadata
+    if (found.cluster_id, found.member_id) != (config.cluster_id, config.member_id):
+        raise RestoreError(
+            f"the log belongs to member {format_id(found.member_id)} of cluster"
+            f" {format_id(found.cluster_id)},"
+            f" not to member {format_id(config.member_id)} of cluster {format_id(config.cluster_id)}:"
+            " point --data-dir at this member's own directory"
+        )
+
+
+def check_fit(recovered: RecoveredLog, applied: int) -> None:
+    """Raises RestoreError if a store with this applied index is inconsistent with the log."""
+    first, last = recovered.snapshot.index, recovered.last_index
+    if applied < first:
+        raise RestoreError(
+            f"the keyspace ends at log entry {applied}, but the log begins only after entry {first}:"
+            " the entries in between are missing. If only one of the two was copied or restored, restore"
+            " both from the same time. Otherwise remove this member (etcdctl member remove), add it again"
+            " (etcdctl member add) and start it with an empty data directory"
+        )
+    if applied > last:
+        raise RestoreError(
+            f"the keyspace contains log entry {applied}, but the log ends at entry {last}: the log has lost"
+            " entries that this member may have acknowledged, so it must not rejoin the cluster."
+            " Restore the complete log, or remove this member (etcdctl member remove), add it again"
+            " (etcdctl member add) and start it with an empty data directory"
+        )

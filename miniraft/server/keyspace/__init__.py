@@ -1,0 +1,1 @@
+"""Work on the whole keyspace of a running member: defragmentation, hashes, snapshots and repair."""

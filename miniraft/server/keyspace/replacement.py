@@ -1,0 +1,171 @@
+"""Replaces a damaged keyspace with a copy of another member's.
+
+The log is intact, and with it the member's identity, its vote and every entry it has acknowledged. Only the
+state produced by applying the entries is lost, and the other members have that state too. So before this
+member participates again, it asks them for a copy, one after another. The copy of any member is valid,
+because only committed entries are applied; but it must not end before this member's log begins. The later
+entries are applied from the log, as at every start.
+
+The copy is sent and installed like a leader's snapshot (see snapshot_exchange.py). A crash at any point
+leaves either the damaged keyspace, which the next start detects again, or the new one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import closing
+from functools import partial
+from typing import TYPE_CHECKING
+
+from miniraft.datadir.layout import peers_file
+from miniraft.member.host import SEND_KEYSPACE, PeerUnreachableError
+from miniraft.member.identity.recognition import Recognition
+from miniraft.member.membership.member_list import Cluster
+from miniraft.member.start.bootstrap import BootstrapError
+from miniraft.pb import peer_pb2
+from miniraft.server.peers.address_book import AddressBook
+from miniraft.server.peers.handshake import LocalMember, RefusalKind, Refused
+from miniraft.server.peers.transport import PeerEvents, PeerTransport
+from miniraft.server.reporting import log
+from miniraft.server.start.bootstrap import fetch_members, other_urls, store_identity
+from miniraft.storage.memory_store import MemoryStore
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+
+    from miniraft.datadir.directory import DataDirectory
+    from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.raft.message import InstallSnapshot
+    from miniraft.raft.state import SnapshotMetadata
+    from miniraft.server.config.settings import ServerConfig
+    from miniraft.server.peers.server import PeerServer
+    from miniraft.server.tls.context import TlsOptions
+    from miniraft.storage.store import StoreDamaged
+
+_PAUSE_SECONDS = 0.2  # after all members have been asked without success
+_LOG_INTERVAL_SECONDS = 10.0
+_ANSWER_TIMEOUT_MS = 3_600_000  # a stalled transfer fails long before
+
+
+async def replace_keyspace(
+    config: ServerConfig, folder: DataDirectory, tls: TlsOptions, server: PeerServer, damage: StoreDamaged
+) -> None:
+    """Returns once the damaged keyspace has been replaced by a copy of another member's.
+
+    Waits for the other members without a time limit, and logs that it does. Raises `damage` if there are
+    none, BootstrapError if this member was removed or does not know the others' URLs, WalError, OSError.
+    """
+    if config.force_new_cluster or not folder.has_log():
+        raise damage
+    wal, recovered = await asyncio.to_thread(folder.open_log)
+    try:
+        cluster_id, member_id = recovered.metadata
+        members = await asyncio.to_thread(_members_in, folder)
+        if not members:
+            if not other_urls(config):
+                raise BootstrapError(f"{damage}. If there are other members, list them in --initial-cluster")
+            members = await fetch_members(config, tls, cluster_id)
+        others = [member for member in members if member.id != member_id]
+        if not others:
+            raise damage
+        log.event("warn", "the keyspace is damaged: replacing it with another member's", error=str(damage))
+        local = LocalMember(cluster_id, member_id, config.name, tuple(config.initial_advertise_peer_urls))
+        local.address_book = AddressBook(peers_file(folder.root))
+        known = Cluster(MemoryStore())
+        known.assume(members)
+        local.recognition = Recognition(
+            (cluster_id, member_id),
+            config.name,
+            folder.read_identity(),
+            known,
+            lambda: (recovered.last_index, False),
+        )
+        local.recognition.store_identity = partial(store_identity, folder)  # it may be an old copy, too
+        request = _CopyRequest(recovered.snapshot.index)
+        transport = PeerTransport(local, request, tls, server, folder.snapshots)
+        try:
+            transport.set_members(members)
+            copy, path = await request.run(transport, others)
+        finally:
+            await transport.close()
+            server.stop()  # the peers reconnect, and then reach the started member
+        await asyncio.to_thread(folder.install, path, copy, wal)
+    finally:
+        wal.close()
+    log.event("info", "the damaged keyspace has been replaced", index=copy.index)
+
+
+def _members_in(folder: DataDirectory) -> Sequence[MemberInfo]:
+    """Returns the member list of the damaged keyspace, or an empty one if it cannot be read."""
+    try:
+        with closing(folder.open_damaged_keyspace()) as store:
+            return Cluster(store).members()
+    except (OSError, ValueError):
+        return ()
+
+
+class _CopyRequest(PeerEvents):
+    """Communicates with the peers while this member has no keyspace.
+
+    Raft messages are ignored, as if the member were down: it must not vote before it can also apply entries.
+    """
+
+    def __init__(self, first_index: int) -> None:
+        """`first_index`: the copy must not end before it."""
+        self._first_index = first_index
+        self._received: tuple[SnapshotMetadata, Path] | None = None
+        self._refusal = ""  # why a peer does not let this member take part
+
+    async def run(
+        self, transport: PeerTransport, others: Sequence[MemberInfo]
+    ) -> tuple[SnapshotMetadata, Path]:
+        """Asks the other members in turn until one has sent a copy; returns it. Raises BootstrapError."""
+        question = peer_pb2.KeyspaceQuestion(member_id=transport.local.member_id).SerializeToString()
+        log_at = time.monotonic() + _LOG_INTERVAL_SECONDS
+        while True:
+            answers: dict[str, str] = {}
+            for other in others:
+                answers[other.name] = await self._ask(transport, other.id, question)
+                if self._refusal:
+                    raise BootstrapError(self._refusal)
+                if self._received is not None:
+                    return self._received
+            if time.monotonic() >= log_at:
+                log_at += _LOG_INTERVAL_SECONDS
+                log.event(
+                    "warn",
+                    "the keyspace is damaged, and no other member has sent a copy yet",
+                    answers=answers,
+                    fix="start the other members; if none has an intact keyspace, restore the cluster "
+                    "from a snapshot: 'etcdutl-py snapshot restore'",
+                )
+            await asyncio.sleep(_PAUSE_SECONDS)
+
+    async def _ask(self, transport: PeerTransport, member_id: int, question: bytes) -> str:
+        """Asks one member for a copy; returns an error, which only counts if none was received."""
+        try:
+            encoded = await transport.ask(member_id, SEND_KEYSPACE, question, _ANSWER_TIMEOUT_MS)
+        except PeerUnreachableError as error:
+            return str(error)
+        return peer_pb2.KeyspaceAnswer.FromString(encoded).error or "its copy ends before this member's log"
+
+    # PeerEvents -------------------------------------------------------------------------------
+    def trusts(self, _member_id: int) -> bool:
+        return True
+
+    def on_removed(self, _member_id: int, text: str) -> None:
+        self._refusal = text
+
+    def on_turned_away(self, text: str) -> None:
+        self._refusal = text
+
+    def on_snapshot_received(self, message: InstallSnapshot, path: Path) -> None:
+        if self._received is None and message.snapshot.index >= self._first_index:
+            self._received = message.snapshot, path
+        else:
+            path.unlink()
+
+    async def answer_peer(self, _question: str, _encoded: bytes) -> bytes:
+        raise Refused(RefusalKind.NOT_READY, "this member's keyspace is being replaced; try again")

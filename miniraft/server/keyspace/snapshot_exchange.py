@@ -1,0 +1,211 @@
+"""Sends snapshots to followers, and installs snapshots received from a leader.
+
+datadir/directory.py lists the steps of an installation, and what a restart does after each.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from miniraft.member.start.bootstrap import NOTHING
+from miniraft.pb import peer_pb2
+from miniraft.raft.message import InstallSnapshot
+from miniraft.server.reporting import log
+from miniraft.storage.keyspace.keyspace import Keyspace
+from miniraft.storage.store import StoreDamaged
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+    from pathlib import Path
+    from typing import Any
+
+    from miniraft.datadir.directory import DataDirectory
+    from miniraft.datadir.lmdb_store import LmdbStore
+    from miniraft.datadir.log_writer import LogWriter
+    from miniraft.datadir.store_committer import StoreCommitter
+    from miniraft.member.effects import Persist
+    from miniraft.member.member import Member
+    from miniraft.member.monitoring.figures import StorageFigures
+    from miniraft.raft.state import SnapshotMetadata
+    from miniraft.server.peers.transport import PeerTransport
+
+
+class SnapshotExchange:
+    """Sends and installs snapshots for one member."""
+
+    transport: PeerTransport  # set when the member starts
+
+    def __init__(
+        self,
+        member: Member,
+        folder: DataDirectory,
+        committer: StoreCommitter,
+        log_writer: LogWriter,
+        figures: StorageFigures,
+        *,
+        drain: Callable[[], None],
+        fail: Callable[[str], None],
+    ) -> None:
+        """`drain` carries out the member's effects; `fail` stops it for a reason."""
+        self._member = member
+        self._log_writer = log_writer
+        self._figures = figures
+        self._drain = drain
+        self._fail = fail
+        self._folder = folder
+        self._committer = committer
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._requesters: set[int] = set()  # members that asked for the keyspace and are being sent it
+        self._offered: Path | None = None
+        self._installing = False
+        self._postponed: list[Persist] = []  # until the installation has ended
+        self._waiting: tuple[InstallSnapshot, Path] | None = None  # received during an installation
+
+    # Out -----------------------------------------------------------------------------------
+    def send(self, messages: list[InstallSnapshot]) -> None:
+        """Copies the store and sends a copy with each message, in the background."""
+        for message in messages:
+            self._start(self._send(message))
+
+    async def _send(self, message: InstallSnapshot) -> None:
+        if not await self._copy_and_send(message):
+            self.transport.events.on_snapshot_sent(message.receiver, False)
+
+    async def _copy_and_send(self, message: InstallSnapshot) -> asyncio.Task[bool] | None:
+        """Starts to send a copy of the store; returns the running transfer, or None if there is no copy."""
+        path = self._folder.next_outgoing_file()
+        is_plain = not self.transport.statistics_of(message.receiver).reads_packed_values
+        try:
+            copied = await self._committer.copy_to(path, check=True, is_plain=is_plain)
+        except (OSError, ValueError) as error:
+            log.event("error", "cannot copy the keyspace for another member", error=str(error))
+            return None
+        if copied.index < message.snapshot.index:
+            await asyncio.to_thread(path.unlink, missing_ok=True)
+            return None
+        # The copy holds the last commit, which may be newer than the snapshot Raft asked for.
+        return self.transport.send_snapshot(replace(message, snapshot=copied), path)
+
+    async def answer(self, encoded: bytes) -> bytes:
+        """Sends this member's keyspace to a member that asked for it because its own is damaged.
+
+        This does not involve Raft: entries are applied only after they are committed, so the keyspace of any
+        member is valid.
+        """
+        requester = peer_pb2.KeyspaceQuestion.FromString(encoded).member_id
+        raft = self._member.raft
+        message = InstallSnapshot(raft.member_id, requester, raft.term, NOTHING)
+        if requester in self._requesters:
+            return peer_pb2.KeyspaceAnswer(error="a copy is already being sent").SerializeToString()
+        self._requesters.add(requester)
+        try:
+            transfer = await self._copy_and_send(message)
+            if transfer is not None:
+                await asyncio.wait([transfer])
+            is_sent = transfer is not None and not transfer.cancelled() and transfer.result()
+        finally:
+            self._requesters.discard(requester)
+        error = "" if is_sent else "the copy could not be made or sent: see the log of that member"
+        return peer_pb2.KeyspaceAnswer(error=error).SerializeToString()
+
+    # In ------------------------------------------------------------------------------------
+    def received(self, message: InstallSnapshot, path: Path) -> None:
+        """Offers a received snapshot to the member, which decides whether to install it."""
+        if self._installing:
+            if self._waiting is not None:
+                self._remove(self._waiting[1])
+            self._waiting = (message, path)
+            return
+        self._offered = path
+        self._member.receive((message,))
+        self._drain()  # calls `install` if the member wants the snapshot
+        self._offered = None
+        if not self._installing:
+            self._remove(path)
+
+    def install(self, metadata: SnapshotMetadata) -> None:
+        """Starts to replace log and store with the snapshot just offered."""
+        path = self._offered
+        if path is None:
+            self._fail(f"the data of the snapshot at entry {metadata.index} is missing")
+            return
+        self._installing = self._figures.is_installing_snapshot = True
+        log.event("info", "installing a snapshot from the leader", index=metadata.index, term=metadata.term)
+        self._start(self._install(path, metadata))
+
+    def postpone(self, persist: Persist) -> bool:
+        """Keeps a log record until the current installation has ended; returns False if there is none."""
+        if self._installing:
+            self._postponed.append(persist)
+        return self._installing
+
+    async def _install(self, path: Path, metadata: SnapshotMetadata) -> None:
+        member, folder = self._member, self._folder
+        try:
+            received = await asyncio.to_thread(folder.keep_received, path, metadata)
+            recorded = asyncio.Event()
+            self._log_writer.submit_snapshot(metadata, lambda _removed: recorded.set())
+            await recorded.wait()
+            await self._committer.pause()  # from the rename on, the old store's name is that of another file
+            await asyncio.to_thread(folder.put_in_place, received)
+            # The old store continues to serve reads while the new one is loaded, which can take long.
+            store, keyspace = await asyncio.to_thread(self._open)
+        except (OSError, ValueError) as error:
+            if isinstance(error, StoreDamaged):
+                self._committer.store.failure = error  # the log already begins after the old store's position
+            self._fail(f"cannot install the snapshot from the leader: {error}")
+            return
+        try:
+            old_store = member.store
+            member.snapshot_installed(metadata, keyspace, store)
+        except (OSError, ValueError) as error:
+            store.close()
+            self._fail(f"cannot install the snapshot from the leader: {error}")
+            return
+        old_store.close()
+        self._committer.resume(store, metadata)
+        self._installing = self._figures.is_installing_snapshot = False
+        log.event(
+            "info", "installed the snapshot from the leader", index=metadata.index, revision=keyspace.revision
+        )
+        postponed, self._postponed = self._postponed, []
+        for persist in postponed:
+            self._log_writer.submit(persist)
+        self._drain()
+        waiting, self._waiting = self._waiting, None
+        if waiting is not None:
+            self.received(*waiting)
+
+    def _open(self) -> tuple[LmdbStore, Keyspace]:
+        store = self._folder.open_keyspace()
+        try:
+            return store, Keyspace(store)
+        except BaseException:
+            store.close()
+            raise
+
+    # Tasks ---------------------------------------------------------------------------------
+    def cancel(self) -> None:
+        """Cancels running transfers and installations. The next start finishes an installation."""
+        for task in self._tasks:
+            task.cancel()
+
+    async def close(self) -> None:
+        """Like `cancel`, but waits until they have ended."""
+        self.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._ended)
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._fail(f"handling a snapshot failed: {type(error).__name__}: {error}")
+
+    def _remove(self, path: Path) -> None:
+        self._start(asyncio.to_thread(path.unlink, missing_ok=True))

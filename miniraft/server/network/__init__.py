@@ -1,0 +1,1 @@
+"""Sockets, listeners, connections and name lookups, for clients and peers alike."""

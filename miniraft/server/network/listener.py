@@ -1,0 +1,441 @@
+"""Accepts connections on listening sockets and serves them with the HTTP connections of `http/`.
+
+One listener serves HTTP/2, HTTP/1.1 and WebSockets, with or without TLS, on any number of URLs. OpenSSL
+runs on the event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import select
+import socket
+import ssl
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Protocol
+
+from miniraft.http.http1 import Http1Connection
+from miniraft.http.http2 import Http2Settings
+from miniraft.http.http2.frames import PREFACE, is_viewer
+from miniraft.http.http2.server import IDLE_DRAIN_PING_TIMEOUT_MS, Http2Server
+from miniraft.server.network.connections import SocketConnection
+from miniraft.server.network.descriptors import HANDSHAKE_DESCRIPTORS
+from miniraft.server.network.sockets import ListenError, SocketOptions, bound_url, listen, share_a_socket
+from miniraft.server.tls.context import TlsError
+from miniraft.server.tls.handshake import describe_tls_error
+from miniraft.server.tls.reloading import ReloadingContext
+from miniraft.urls import parse_url
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from miniraft.http.exchange import Exchange, RequestHead
+    from miniraft.http.http2 import Http2Connection, Http2Stream
+    from miniraft.server.network.descriptors import ClientSlots, Slot
+    from miniraft.server.tls.context import TlsOptions
+    from miniraft.urls import Url
+
+_log = logging.getLogger("miniraft.listener")
+
+HANDSHAKE_SECONDS = 20.0
+_PAUSE_WITHOUT_DESCRIPTORS_SECONDS = 0.2
+_PAUSE_WITHOUT_SLOTS_SECONDS = 0.02
+_TLS_CLOSE_SECONDS, _TLS_CLOSE_CHECKS = 0.2, 8
+_WARNINGS_A_SECOND = 5
+_MAX_HELD_BYTES = 4096  # of a connection; reading pauses after that
+_TLS_RECORD = 22  # the first byte of a handshake (RFC 8446, 5.1)
+
+
+class Application(Protocol):
+    """Serves the requests: see `api/application.py`."""
+
+    max_message_bytes: int
+
+    def open_stream(self, connection: Http2Connection, stream_id: int, head: RequestHead) -> Http2Stream:
+        """Returns the stream object that serves a request over HTTP/2."""
+
+    def open_exchange(self, exchange: Exchange) -> None:
+        """Serves a request over HTTP/1.1 or a WebSocket."""
+
+    def stop(self) -> None:
+        """Ends long-lived streams; other requests are still answered."""
+
+
+@dataclass(frozen=True, slots=True)
+class ListenerOptions:
+    """The settings of a listener."""
+
+    http2: Http2Settings = field(default_factory=Http2Settings)
+    sockets: SocketOptions = field(default_factory=SocketOptions)
+    certificate_check_seconds: float = 1.0  # how often to check the files for changes
+    flag: str = "--listen-client-urls"  # for error messages
+    kind: str = "client"  # what connects here, for the log
+    # Limits handshakes and connections without `session`; a new one replaces the oldest. 0: no limit
+    max_unidentified_connections: int = 0
+    slots: ClientSlots | None = None  # limits all connections, together with those of other listeners
+
+
+class Listener:
+    """Serves one application on one or more URLs.
+
+    Call `bind` first, so that a port in use is detected early, and `start` once there is an application.
+    """
+
+    def __init__(
+        self,
+        application: Application | None,
+        urls: Sequence[str],
+        tls: TlsOptions | None = None,
+        options: ListenerOptions | None = None,
+    ) -> None:
+        """`application` may be set later, before `start`. Raises ListenError for bad URLs or TLS files."""
+        self.application = application
+        self.options = options or ListenerOptions()
+        self._addresses = [self._parse(url, has_tls=tls is not None) for url in urls]
+        self._tls: ReloadingContext | None = None
+        if tls is not None and any(address.is_secure for address in self._addresses):
+            try:
+                self._tls = ReloadingContext(tls)
+            except TlsError as error:
+                raise ListenError(str(error)) from None
+        # Called with the time in seconds that a request blocked the event loop, and a description of it
+        self.on_blocking_request: Callable[[float, str], None] = lambda _seconds, _request: None
+        # Until `release`, only viewers are answered. Other clients take any answer for a sign that the member
+        # works, and would send it requests that another member could serve.
+        self.is_holding = False
+        self._sockets: list[tuple[Url, socket.socket]] = []
+        self._connections: dict[AcceptedConnection, None] = {}  # oldest first
+        self._arrivals: dict[asyncio.Task[None], None] = {}  # connections being set up, oldest first
+        self._handshake = asyncio.Lock()  # held to begin a handshake
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._warnings_left = 0  # before `_warnings_until`
+        self._warnings_until = 0.0
+        self._all_closed = asyncio.Event()
+
+    # LeaseStates cycle -------------------------------------------------------------------------------
+    def bind(self) -> None:
+        """Binds the sockets without serving yet. Raises ListenError."""
+        try:
+            for address in self._addresses:
+                shared = next((bound for url, bound in self._sockets if share_a_socket(url, address)), None)
+                listener = shared or listen(address, self.options.sockets, self.options.flag, self._addresses)
+                self._sockets.append((address, listener))
+        except ListenError:
+            self.close_sockets()
+            raise
+
+    @property
+    def urls(self) -> list[str]:
+        """The URLs served, with the actual ports."""
+        return [bound_url(address, listener) for address, listener in self._sockets]
+
+    async def start(self) -> None:
+        """Starts serving; binds first if necessary. Raises ListenError."""
+        if not self._sockets:
+            self.bind()
+        for address, listener in self._sockets:
+            self._listen(address, listener)
+        if self._tls is not None:
+            self._run(self._tls.follow_files(self.options.certificate_check_seconds))
+
+    def release(self) -> None:
+        """Ends `is_holding`, and serves the connections that have waited."""
+        self.is_holding = False
+        for connection in list(self._connections):
+            connection.release()
+
+    async def drain(self, grace_seconds: float) -> None:
+        """Accepts no further requests, ends streams, and gives pending requests `grace_seconds` to finish."""
+        for _, listener in self._sockets:
+            asyncio.get_running_loop().remove_reader(listener)
+        for task in (*self._tasks, *self._arrivals):
+            task.cancel()
+        self.close_sockets()
+        if self.application is not None:
+            self.application.stop()
+        for connection in list(self._connections):
+            connection.drain()
+        if self._connections:
+            self._all_closed.clear()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(grace_seconds):
+                    await self._all_closed.wait()
+
+    async def stop(self, grace_seconds: float = 3.0) -> None:
+        """Drains the listener, then closes the remaining connections."""
+        await self.drain(grace_seconds)
+        if self._connections:
+            kind = self.options.kind
+            _log.warning("%s connections are still busy after %g s: closing them", kind, grace_seconds)
+            for connection in list(self._connections):
+                connection.transport.abort()
+        await asyncio.gather(*self._tasks, *self._arrivals, return_exceptions=True)
+
+    def _run(self, work: Any) -> None:
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def _parse(self, url: str, *, has_tls: bool) -> Url:
+        try:
+            address = parse_url(url)
+        except ValueError as error:
+            raise ListenError(f"{self.options.flag}: {error}") from None
+        if address.is_secure and not has_tls:
+            raise ListenError(
+                f"{self.options.flag}: {url} needs --cert-file and --key-file: give them, or listen on http"
+            )
+        return address
+
+    def close_sockets(self) -> None:
+        """Releases the addresses; enough for a listener that was only bound."""
+        for address, listener in self._sockets:
+            listener.close()
+            if address.path:
+                Path(address.path).unlink(missing_ok=True)
+        self._sockets.clear()
+
+    # Connections ------------------------------------------------------------------------------
+    def _listen(self, address: Url, listener: socket.socket) -> None:
+        if listener.fileno() >= 0:  # it may have been closed during a pause
+            asyncio.get_running_loop().add_reader(listener, self._accept, address, listener)
+
+    def _accept(self, address: Url, listener: socket.socket) -> None:
+        """Called when a connection is waiting to be accepted."""
+        slots = self.options.slots
+        if slots is not None and not slots.make_room():
+            self._pause(address, listener, _PAUSE_WITHOUT_SLOTS_SECONDS)
+            return
+        try:
+            accepted, caller = listener.accept()
+        except (BlockingIOError, ConnectionError):
+            return  # the client has disconnected already
+        except OSError as error:
+            _log.error("cannot accept a connection: %s", error)
+            self._pause(address, listener, _PAUSE_WITHOUT_DESCRIPTORS_SECONDS)
+            return
+        accepted.setblocking(False)
+        slot = None if slots is None else slots.take(1 if self._tls is None else HANDSHAKE_DESCRIPTORS)
+        arrival = asyncio.get_running_loop().create_task(self._set_up(accepted, caller, address, slot))
+        if slot is not None:
+            slot.arrival = arrival
+        self._arrivals[arrival] = None
+        arrival.add_done_callback(partial(self._arrived, accepted, slot))
+        if 0 < self.options.max_unidentified_connections < len(self._arrivals):
+            oldest = next(iter(self._arrivals))
+            del self._arrivals[oldest]
+            oldest.cancel()
+
+    def _pause(self, address: Url, listener: socket.socket, seconds: float) -> None:
+        """Leaves new connections in the kernel's queue for a while."""
+        loop = asyncio.get_running_loop()
+        loop.remove_reader(listener)
+        loop.call_later(seconds, self._listen, address, listener)
+
+    def _shrink(self, slot: Slot | None, descriptors: int) -> None:
+        if slot is not None and self.options.slots is not None:
+            self.options.slots.shrink(slot, descriptors)
+
+    def _arrived(self, accepted: socket.socket, slot: Slot | None, arrival: asyncio.Task[None]) -> None:
+        self._shrink(slot, 0 if slot is None or slot.connection is None else 1)
+        self._arrivals.pop(arrival, None)
+        if arrival.cancelled():  # possibly before its coroutine started
+            accepted.close()
+
+    async def _set_up(self, accepted: socket.socket, caller: Any, address: Url, slot: Slot | None) -> None:
+        """Creates the connection for an accepted socket, after the TLS handshake if there is one."""
+        loop = asyncio.get_running_loop()
+        try:
+            if self._tls is None or not await self._uses_tls(accepted, address):
+                connection = AcceptedConnection(self, slot)
+                with connection.opening():
+                    await loop.connect_accepted_socket(lambda: connection, accepted)
+                return
+            await self._await_turn(accepted)
+            connection = AcceptedConnection(self, slot)
+            # The event loop closes the other socket before the alert is sent.
+            with accepted.dup() as duplicate, connection.opening():
+                try:
+                    await loop.connect_accepted_socket(
+                        lambda: connection,
+                        accepted,
+                        ssl=self._tls.context,
+                        ssl_handshake_timeout=HANDSHAKE_SECONDS,
+                    )
+                except ssl.SSLError as error:
+                    with contextlib.suppress(OSError):
+                        duplicate.send(getattr(error, "alert", b""))
+                    raise
+        except OSError as error:
+            accepted.close()
+            self._log_rejection(":".join(map(str, caller[:2])) if caller else "a Unix socket", error)
+
+    async def _uses_tls(self, accepted: socket.socket, address: Url) -> bool:
+        """Where an address is served with and without TLS, the client's first byte decides."""
+        if not any(share_a_socket(address, other) for other in self._addresses):
+            return address.is_secure
+        async with asyncio.timeout(HANDSHAKE_SECONDS):
+            await _until_readable(accepted)
+        return accepted.recv(1, socket.MSG_PEEK) == bytes([_TLS_RECORD])
+
+    async def _await_turn(self, accepted: socket.socket) -> None:
+        """Waits until a handshake may begin. Raises TimeoutError if the client sends nothing.
+
+        OpenSSL takes about a millisecond to answer the first message. At most one handshake begins per turn
+        of the event loop, so that many new connections do not delay heartbeats.
+        """
+        async with asyncio.timeout(HANDSHAKE_SECONDS):
+            await _until_readable(accepted)
+        async with self._handshake:
+            await asyncio.sleep(0)
+
+    def _log_rejection(self, caller: object, error: OSError) -> None:
+        """Logs a failed handshake, rate-limited so that clients cannot flood the log."""
+        now = asyncio.get_running_loop().time()
+        if now >= self._warnings_until:
+            self._warnings_until, self._warnings_left = now + 1.0, _WARNINGS_A_SECOND
+        level = logging.DEBUG
+        if isinstance(error, ssl.SSLError) and self._warnings_left:
+            self._warnings_left -= 1
+            level = logging.WARNING
+        kind, reason = self.options.kind, describe_tls_error(error)
+        _log.log(level, "rejected connection on %s endpoint: %s (from %s)", kind, reason, caller)
+
+    def opened(self, connection: AcceptedConnection) -> None:
+        """Called by a new connection."""
+        self._connections[connection] = None
+        if self.options.max_unidentified_connections:
+            unidentified = [other for other in self._connections if other.is_unidentified]
+            for other in unidentified[: -self.options.max_unidentified_connections]:
+                other.transport.abort()
+
+    def closed(self, connection: AcceptedConnection) -> None:
+        """Called by a connection that was closed."""
+        self._connections.pop(connection, None)
+        self._shrink(connection.slot, 0)
+        if not self._connections:
+            self._all_closed.set()
+
+
+async def _until_readable(accepted: socket.socket) -> None:
+    loop = asyncio.get_running_loop()
+    readable = asyncio.Event()
+    loop.add_reader(accepted, readable.set)
+    try:
+        await readable.wait()
+    finally:
+        loop.remove_reader(accepted)
+
+
+class AcceptedConnection(SocketConnection):
+    """An accepted connection. The first bytes determine the HTTP version."""
+
+    def __init__(self, listener: Listener, slot: Slot | None = None) -> None:
+        super().__init__()
+        self.slot = slot
+        self._listener = listener
+        self._early = b""  # not enough bytes yet to determine the version, or the listener holds them
+        self.is_draining = False
+        self._checks_with_room = 0  # in a row, while TLS is closing
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        if self.slot is not None:
+            self.slot.connection = self
+        self._listener.opened(self)
+
+    @property
+    def latest_path(self) -> str:
+        """The path of the latest request, if there was one."""
+        return "" if self.http is None else self.http.latest_path
+
+    @property
+    def is_unidentified(self) -> bool:
+        """Whether the application has not identified the client yet."""
+        return getattr(self.http, "session", None) is None
+
+    def begin(self, data: bytes) -> bytes:
+        data = self._early + data
+        is_held = self._listener.is_holding and not is_viewer(data)
+        if is_held or (len(data) < len(PREFACE) and PREFACE.startswith(data)):
+            self._early = data
+            if len(data) > _MAX_HELD_BYTES:
+                self._set_reading(False)
+            return b""
+        self._early = b""
+        application, options = self._listener.application, self._listener.options
+        if application is None:
+            raise RuntimeError("the listener was started without an application")
+        if data.startswith(PREFACE):
+            self.http = Http2Server(
+                application.open_stream,
+                self.schedule_write,
+                self.remote,
+                options.http2,
+                application.max_message_bytes,
+            )
+        else:
+            self.http = Http1Connection(self.remote, application.open_exchange, self.schedule_write)
+            if data[0] == _TLS_RECORD:  # on a port without TLS: complete the "request", so it is rejected now
+                data += b"\r\n\r\n"
+        if self.is_draining:
+            self.http.drain()
+        return data
+
+    def release(self) -> None:
+        """Handles the bytes that were held."""
+        if self._early and not self.transport.is_closing():
+            self.data_received(b"")
+
+    def check_timeouts(self) -> None:
+        if self._early and self._listener.is_holding:
+            self._waiting_since_ms = int(self._loop.time() * 1000)  # it is the client that waits
+        super().check_timeouts()
+        if self.is_draining and self.remote.is_secure and self.transport.is_closing():
+            self._hasten_tls_close()
+
+    def _hasten_tls_close(self) -> None:
+        """Aborts once all is written, because an idle client answers TLS's close only at its next call.
+
+        The buffer below TLS is hidden. It is empty if the socket keeps having room; having room once may only
+        mean that the client has just read.
+        """
+        self._checks_with_room = self._checks_with_room + 1 if self._has_room() else 0
+        if self._checks_with_room > _TLS_CLOSE_CHECKS:
+            self.transport.abort()
+        else:
+            self.check_timeouts_in(_TLS_CLOSE_SECONDS / _TLS_CLOSE_CHECKS)
+
+    def _has_room(self) -> bool:
+        accepted = self.transport.get_extra_info("socket")
+        if accepted is None or accepted.fileno() < 0 or self.transport.get_write_buffer_size():
+            return False
+        room = select.poll()
+        room.register(accepted.fileno(), select.POLLOUT)
+        return bool(room.poll(0))
+
+    def input_took_long(self, seconds: float) -> None:
+        if self.http is not None:
+            client = f"{self.remote.host}:{self.remote.port}"
+            self._listener.on_blocking_request(seconds, f"{self.http.latest_path} of {client}")
+
+    def drain(self) -> None:
+        """Accepts no further requests, and closes the connection once the pending ones are answered."""
+        self.is_draining = True
+        if self.transport.is_closing():
+            return
+        if self.http is None:
+            self.transport.close()
+        else:
+            self.check_timeouts()  # sets the connection's clock, from which the drain timeouts count
+            self.http.drain()
+            self.write_output()
+            self.check_timeouts_in(IDLE_DRAIN_PING_TIMEOUT_MS / 1000)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        super().connection_lost(error)
+        self._listener.closed(self)
+        self.slot = None  # breaks the reference cycle

@@ -1,0 +1,1 @@
+"""What a member writes to the log of its process."""

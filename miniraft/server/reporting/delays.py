@@ -1,0 +1,69 @@
+"""Logs what delays a member: a blocked event loop, a slow disk, and entries that are slow to apply."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any
+
+from miniraft.server.reporting import log
+
+if TYPE_CHECKING:
+    from miniraft.member.monitoring.figures import ApplyFigures
+
+_SLOW_SYNC_SECONDS = 1.0  # as in etcd
+_SECONDS_BETWEEN_WARNINGS = 1.0  # of one kind
+_NO_WORK = (0.0, "")
+
+
+class Delays:
+    """Logs warnings, at most one of each kind per second."""
+
+    def __init__(self, applies: ApplyFigures) -> None:
+        """`applies` defines when applying an entry is slow, and calls this object when it is."""
+        self._applies = applies
+        applies.on_slow = self._apply_took
+        self._longest_work = _NO_WORK  # since the last tick: seconds and name of the longest blocking request
+        self._silent_until_seconds: dict[str, float] = {}  # by message
+
+    def request_blocked(self, seconds: float, request: str) -> None:
+        """Called with the time a request has blocked the event loop."""
+        self._longest_work = max(self._longest_work, (seconds, request))
+
+    def ticked(self) -> None:
+        """Called on every tick, after `tick_was_late` if it was late."""
+        self._longest_work = _NO_WORK
+
+    def tick_was_late(self, late_ms: int, computed_ms: int) -> None:
+        """Called when the event loop was blocked; its thread was computing for `computed_ms` of that time."""
+        request_seconds, request = self._longest_work
+        request_ms = int(request_seconds * 1000)
+        if computed_ms < late_ms / 2:
+            reason = "the member itself was mostly idle; the machine may be overloaded or suspended"
+        elif request_ms > late_ms / 2:
+            reason = f"{request} blocked it for {request_ms} ms"
+        else:
+            reason = f"the member was busy for {computed_ms} ms"
+        message = f"event loop stalled {late_ms} ms, heartbeats were late: {reason}"
+        log.event("warn", message, brief=message, late_ms=late_ms, computed_ms=computed_ms)
+
+    def sync_took(self, seconds: float) -> None:
+        """Called with the time a sync of the log has taken."""
+        if seconds >= _SLOW_SYNC_SECONDS:
+            self._warn(
+                "slow fdatasync: the disk is too slow or too busy, and delays writes", took_seconds=seconds
+            )
+
+    def _apply_took(self, operation: str, seconds: float) -> None:
+        self._warn(
+            "apply request took too long",
+            request=operation,
+            took_seconds=seconds,
+            expected_seconds=self._applies.slow_seconds,
+            since_start=self._applies.slow_count,
+        )
+
+    def _warn(self, message: str, *, took_seconds: float, **fields: Any) -> None:
+        now = time.monotonic()
+        if now >= self._silent_until_seconds.get(message, 0.0):
+            self._silent_until_seconds[message] = now + _SECONDS_BETWEEN_WARNINGS
+            log.event("warn", message, took_seconds=round(took_seconds, 3), **fields)

@@ -1,0 +1,138 @@
+"""Warns of what will trouble a member later, while there is time to mend it."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+from warnings import catch_warnings
+
+import google_crc32c
+
+from miniraft.api.metrics.families import gauge
+from miniraft.server.config.values import FEATURE_GROUPS
+from miniraft.server.reporting import log
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from miniraft.api.metrics.families import Metric
+    from miniraft.member.member import Member
+    from miniraft.server.config.settings import ServerConfig
+
+_CHECK_SECONDS: Final = 60
+_CERTIFICATE_QUIET_SECONDS: Final = 24 * 3600
+_HISTORY_QUIET_SECONDS: Final = 3600
+_UNCOMPACTED_SECONDS: Final = 600  # Kubernetes compacts by itself, every five minutes
+_MANY_REVISIONS: Final = 100_000
+_QUOTA_SHARE: Final = 0.1
+
+
+class Keyspace(NamedTuple):
+    """What the check of the history looks at."""
+
+    revision: int
+    compact_revision: int
+    used_bytes: int
+
+
+class EarlyWarnings:
+    """The regular checks of one member."""
+
+    def __init__(self, config: ServerConfig) -> None:
+        self._config = config
+        self._expiries: dict[str, float] = {}  # Unix time, by file
+        self._quiet_until: dict[str, float] = {}  # Unix time, by file
+        self._baseline: Keyspace | None = None  # at the start, or at the last compaction or warning
+        self._history_due = math.inf
+
+    async def run(self, member: Member) -> None:
+        """Checks until it is cancelled."""
+        self.read_certificates()  # the start has warned of them
+        while True:
+            keyspace = member.keyspace
+            now = Keyspace(keyspace.revision, keyspace.compact_revision, member.status().db_size_in_use_bytes)
+            self.check_history(now, member.limits.effective_quota_bytes, time.monotonic())
+            await asyncio.sleep(_CHECK_SECONDS)
+            self.read_certificates()
+            self.check_certificates(time.time())
+
+    def check_history(self, keyspace: Keyspace, quota_bytes: int, now_seconds: float) -> None:
+        """Warns if the keyspace has grown much, and neither this member nor a client compacts it."""
+        if self._config.auto_compaction_period_seconds or self._config.auto_compaction_revisions:
+            return
+        before = self._baseline
+        if before is None or before.compact_revision != keyspace.compact_revision:
+            self._baseline, self._history_due = keyspace, now_seconds + _UNCOMPACTED_SECONDS
+        elif now_seconds >= self._history_due and (
+            keyspace.revision - before.revision >= _MANY_REVISIONS
+            or keyspace.used_bytes - before.used_bytes >= quota_bytes * _QUOTA_SHARE
+        ):
+            self._baseline, self._history_due = keyspace, now_seconds + _HISTORY_QUIET_SECONDS
+            log.event(
+                "warn",
+                "history grows and nothing compacts it: writes will fail once it fills the quota",
+                revisions=keyspace.revision - max(keyspace.compact_revision, 0),
+                used_bytes=keyspace.used_bytes,
+                quota_bytes=quota_bytes,
+                fix="start every member with --auto-compaction-retention=1h; see also 'etcdctl-py du'",
+            )
+
+    def read_certificates(self) -> None:
+        """Reads the files again, because they may be replaced while the member runs."""
+        config = self._config
+        own = (config.cert_file, config.peer_cert_file, config.peer_client_cert_file)
+        for file in filter(None, (*own, config.trusted_ca_file, config.peer_trusted_ca_file)):
+            from cryptography import x509  # slow to import, and needed only with TLS
+
+            # A file may be half written; the warnings are of serial numbers.
+            with suppress(OSError, ValueError, x509.InvalidVersion), catch_warnings(action="ignore"):
+                found = x509.load_pem_x509_certificates(Path(file).read_bytes())
+                ends = [one.not_valid_after_utc.timestamp() for one in found]
+                # An old authority may stay in its file beside the new one.
+                self._expiries[file] = ends[0] if file in own else max(ends)
+
+    def check_certificates(self, unix_seconds: float) -> None:
+        """Warns of each file that expires soon, once a day."""
+        for file, end in self._expiries.items():
+            from miniraft.server.config.certificates import EXPIRY_WARNING  # needed only with TLS
+
+            is_near = end - unix_seconds < EXPIRY_WARNING.total_seconds()
+            if is_near and unix_seconds >= self._quiet_until.get(file, 0):
+                self._quiet_until[file] = unix_seconds + _CERTIFICATE_QUIET_SECONDS
+                log.event(
+                    "warn",
+                    "certificate has expired" if end <= unix_seconds else "certificate expires soon",
+                    file=file,
+                    not_after=datetime.fromtimestamp(end, UTC).isoformat(),
+                    fix="replace the file with a renewed certificate",
+                )
+
+    def metrics(self) -> Iterable[Metric]:
+        """Yields which features are on, and when the certificates expire."""
+        gates = [
+            ({"name": name, "stage": group.removeprefix("All").upper()}, self._config.feature(name))
+            for group, names in FEATURE_GROUPS.items()
+            for name in sorted(names)
+        ]
+        yield gauge("etcd_server_feature_enabled", "Whether a feature gate is on.", gates)
+        yield gauge(
+            "miniraft_auto_defragment", "Whether --auto-defragment is on.", self._config.auto_defragment
+        )
+        if self._expiries:
+            ends = [({"file": file}, end) for file, end in self._expiries.items()]
+            yield gauge("miniraft_certificate_expiry_time_seconds", "Unix time of the expiry.", ends)
+
+
+def warn_of_slow_checksums() -> None:
+    """Warns if google-crc32c runs without its C extension, as where there is no wheel with it."""
+    if google_crc32c.implementation != "c":
+        log.event(
+            "warn",
+            "checksums run in pure Python: large writes take seconds, and may cause elections",
+            fix="install miniraft where google-crc32c has its C extension, such as Debian instead of Alpine",
+        )

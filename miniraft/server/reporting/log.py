@@ -1,0 +1,250 @@
+"""The log of the process: one event per line, as text on a terminal and as JSON elsewhere.
+
+    event("info", "became leader", logger="raft", term=4, member_id="8e9e05c52164694d")
+
+The JSON has the format of etcd's logger, zap: `level`, `ts` in UTC, `logger` if given, `caller`, `msg`,
+then the fields in the order given, with hyphens for underscores. So tools that parse etcd's log also parse
+this one. Events about elections have `logger="raft"`, and a terminal shows them in colour. An event whose
+fields only repeat its message, or are for programs, has a `brief` sentence that the console shows instead.
+
+All events go through Python's `logging`, under the name `miniraft`; messages of libraries are formatted the
+same way. Nothing is written until `configure` is called: a member embedded in another program leaves the
+log to that program. Lines that cannot be written are dropped, because a full disk or a closed pipe must not
+stop a member.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+import os
+import sys
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+# etcd's levels. The last three do not exist in `logging`: a library's CRITICAL is an error here.
+LEVELS = {"debug": 10, "info": 20, "warn": 30, "error": 40, "dpanic": 51, "panic": 52, "fatal": 53}
+
+_RESET = "\x1b[0m"
+_DIM = "\x1b[2m"
+_LEVEL_COLOURS = {"debug": _DIM, "info": "\x1b[32m", "warn": "\x1b[33m"}
+_SERIOUS_COLOUR = "\x1b[31m"
+_RAFT_COLOUR = "\x1b[1;36m"
+
+_logger = logging.getLogger("miniraft")
+_logger.addHandler(logging.NullHandler())  # otherwise warnings would go to stderr
+_outputs: list[logging.Handler] = []
+
+
+class LogEvent(NamedTuple):
+    """One line of the log, before formatting."""
+
+    level: str
+    message: str
+    fields: dict[str, Any]
+    brief: str = ""
+
+    def __str__(self) -> str:
+        return _text(self, "", "")
+
+
+# Logging ------------------------------------------------------------------------------------
+def event(level: str, message: str, *, brief: str = "", **fields: Any) -> None:
+    """Logs one event. `level` is one of LEVELS; `fatal` does not end the process, the caller must."""
+    if _logger.isEnabledFor(LEVELS[level]):
+        _logger.log(LEVELS[level], LogEvent(level, message, fields, brief), stacklevel=2)
+
+
+def is_enabled(level: str) -> bool:
+    """Whether events of this level are logged."""
+    return _logger.isEnabledFor(LEVELS[level])
+
+
+# Configuration ------------------------------------------------------------------------------
+def configure(format: str = "auto", level: str = "info", outputs: Iterable[str] = ("default",)) -> None:  # noqa: A002
+    """Sets the format, level and outputs for the whole process.
+
+    `format` is console, json or auto (console on a terminal, json elsewhere). Each of `outputs` is
+    default or stderr, stdout, systemd/journal (the same as stderr, which the journal captures), or the path
+    of a file to append to. Raises ValueError for an unknown format or level, and OSError if a file cannot
+    be opened; the configuration is unchanged then.
+    """
+    if format not in ("auto", "console", "json"):
+        raise ValueError(f"unknown log format {format!r}; write one of auto, console, json")
+    if level not in LEVELS:
+        raise ValueError(f"unrecognized level: {level!r}; write one of {', '.join(LEVELS)}")
+    opened = _open(format, outputs)
+    logging.raiseExceptions = False  # otherwise it reports failed writes on stderr
+    for output in _outputs:
+        logging.root.removeHandler(output)
+        with contextlib.suppress(OSError, ValueError):  # closing flushes, which can fail
+            output.close()
+    _outputs[:] = opened
+    for output in opened:
+        logging.root.addHandler(output)
+    _apply_level(level)
+
+
+def set_level(level: str) -> None:
+    """Changes the level while the process runs, and logs the change at any level.
+
+    Raises KeyError for an unknown level.
+    """
+    if level not in LEVELS:
+        raise KeyError(level)
+    _apply_level("info")
+    _logger.info(LogEvent("info", "changed the log level", {"level": level}), stacklevel=2)
+    _apply_level(level)
+
+
+def _apply_level(level: str) -> None:
+    """Applies the level to this program's events; libraries log at least warnings only."""
+    _logger.setLevel(LEVELS[level])
+    logging.root.setLevel(max(LEVELS[level], logging.WARNING))
+
+
+def _open(format_name: str, outputs: Iterable[str]) -> list[logging.Handler]:
+    opened: list[logging.Handler] = []
+    output: logging.StreamHandler[Any]
+    try:
+        for name in dict.fromkeys("stderr" if o in ("default", "systemd/journal") else o for o in outputs):
+            if name in ("stderr", "stdout"):
+                output = logging.StreamHandler(sys.stderr if name == "stderr" else sys.stdout)
+            else:  # text that UTF-8 cannot encode, as in invalid file names, is escaped
+                output = logging.FileHandler(name, encoding="utf-8", errors="backslashreplace")
+            output.setFormatter(_formatter(format_name, output.stream))
+            opened.append(output)
+    except OSError:
+        for done in opened:
+            done.close()
+        raise
+    return opened
+
+
+# Formatting ---------------------------------------------------------------------------------
+class JsonLines(logging.Formatter):
+    """Formats events as etcd's JSON."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        """See logging.Formatter."""
+        level, message, fields, _ = _event_of(record)
+        folder, _, file = record.pathname.rpartition(os.sep)
+        line: dict[str, Any] = {"level": level, "ts": f"{_time(record):%Y-%m-%dT%H:%M:%S.%fZ}"}
+        if "logger" in fields:
+            line["logger"] = fields["logger"]
+        line["caller"] = f"{folder.rpartition(os.sep)[2]}/{file}:{record.lineno}"
+        line["msg"] = message
+        line |= {_key(name): value for name, value in fields.items()}
+        return json.dumps(line, separators=(",", ":"), ensure_ascii=False, default=_as_json)
+
+
+class ConsoleLines(logging.Formatter):
+    """Formats events for people: local time, level, message, key=value."""
+
+    def __init__(self, *, coloured: bool = False) -> None:
+        super().__init__()
+        self._coloured = coloured
+
+    def format(self, record: logging.LogRecord) -> str:
+        """See logging.Formatter."""
+        return console_line(_time(record), _event_of(record), coloured=self._coloured)
+
+
+def console_line(time: datetime, event: LogEvent, *, coloured: bool = False) -> str:
+    """Formats an event for people, without a newline."""
+    level_colour = message_colour = field_colour = ""
+    if coloured:
+        level_colour = _LEVEL_COLOURS.get(event.level, _SERIOUS_COLOUR)
+        message_colour = _RAFT_COLOUR if event.fields.get("logger") == "raft" else ""
+        field_colour = _DIM
+    clock = f"{time.astimezone():%H:%M:%S.%f}"[:-3]
+    level = _painted(f"{event.level.upper():5}", level_colour)
+    if event.brief:
+        event = LogEvent(event.level, event.brief, {})
+    return f"{clock} {level} {_text(event, message_colour, field_colour)}"
+
+
+def readable(line: str) -> str:
+    """Formats a JSON line of the log for a terminal. Returns any other line unchanged."""
+    try:
+        fields = json.loads(line)
+        time = datetime.fromisoformat(fields.pop("ts"))
+        level, message = fields.pop("level"), fields.pop("msg")
+        fields.pop("caller", None)
+        return f"{console_line(time, LogEvent(level, message, fields))}\n"
+    except (ValueError, KeyError, TypeError, AttributeError):
+        return line
+
+
+def _formatter(format_name: str, stream: Any) -> logging.Formatter:
+    terminal = False
+    with contextlib.suppress(ValueError):  # the stream is closed
+        terminal = stream.isatty()
+    if format_name == "json" or (format_name == "auto" and not terminal):
+        return JsonLines()
+    return ConsoleLines(
+        coloured=terminal and "NO_COLOR" not in os.environ and os.environ.get("TERM") != "dumb"
+    )
+
+
+def _event_of(record: logging.LogRecord) -> LogEvent:
+    """Converts a log record to an event. The traceback of a library's record becomes a field."""
+    if isinstance(record.msg, LogEvent):
+        return record.msg
+    level = next((name for name, number in reversed(LEVELS.items()) if number <= record.levelno), "debug")
+    fields: dict[str, Any] = {}
+    if record.exc_info and record.exc_info[1] is not None:
+        fields["error"] = f"{type(record.exc_info[1]).__name__}: {record.exc_info[1]}"
+        fields["stacktrace"] = logging.Formatter().formatException(record.exc_info)
+    try:
+        message = record.getMessage()
+    except (TypeError, ValueError):
+        message = str(record.msg)  # keep the message even if its arguments do not match
+    return LogEvent(level, message, fields)
+
+
+def _time(record: logging.LogRecord) -> datetime:
+    return datetime.fromtimestamp(record.created, UTC)
+
+
+def _text(event: LogEvent, message_colour: str, field_colour: str) -> str:
+    """Returns the message and its fields as text."""
+    fields = " ".join(
+        f"{_key(name)}={_console_value(value)}" for name, value in event.fields.items() if name != "logger"
+    )
+    message = _painted(_one_line(event.message), message_colour)
+    return f"{message} {_painted(fields, field_colour)}" if fields else message
+
+
+def _painted(text: str, colour: str) -> str:
+    return f"{colour}{text}{_RESET}" if colour else text
+
+
+def _one_line(text: str) -> str:
+    """Escapes control characters, so that a line stays one line and cannot control the terminal."""
+    if text.isprintable():
+        return text
+    return "".join(letter if letter.isprintable() else repr(letter)[1:-1] for letter in text)
+
+
+def _console_value(value: Any) -> str:
+    if isinstance(value, str) and value and value.isprintable() and not set(value) & set(' "='):
+        return value
+    return json.dumps(value, ensure_ascii=isinstance(value, str), default=_as_json)
+
+
+def _as_json(value: Any) -> Any:
+    """Converts a value that json.dumps does not support."""
+    if isinstance(value, bytes):
+        return value.decode("utf-8", "replace")
+    if isinstance(value, set | frozenset):
+        return sorted(value)
+    return str(value)
+
+
+def _key(name: str) -> str:
+    return name.replace("_", "-")

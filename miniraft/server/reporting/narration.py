@@ -1,0 +1,237 @@
+"""Log messages about the cluster: membership, alarms, compactions. `raft/narration.py` has the elections.
+
+A membership change is logged with its effect on the quorum, an alarm with the commands that clear it.
+"""
+
+from __future__ import annotations
+
+import errno
+from typing import TYPE_CHECKING, Any
+
+from miniraft.member.effects import AlarmChanged, CompactionDue, CompactionFinished, MembersChanged
+from miniraft.member.identity.ids import format_id
+from miniraft.member.maintenance.alarms import CORRUPT, NOSPACE, alarm_name
+from miniraft.member.membership.member_list import voters_of
+from miniraft.raft.narration import Narrator
+from miniraft.raft.observation import ElectionStarted, LeaderChanged, SteppedDown, VoteCast, VoteReceived
+from miniraft.raft.quorum import majority
+from miniraft.raft.state import ConfigChangeKind, Role
+from miniraft.server.reporting import log
+from miniraft.server.reporting.log import LogEvent
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from miniraft.member.effects import Note
+    from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.member.monitoring.figures import StorageFigures
+    from miniraft.member.service import Service
+    from miniraft.raft.observation import Observation
+
+_QUOTA_STEPS = (90, 80)  # percent
+_HYSTERESIS = 5  # percent below a step before it is reported again
+
+
+class Reporter:
+    """Logs and counts what one member has done."""
+
+    def __init__(self, service: Service, tick_ms: int, figures: StorageFigures) -> None:
+        self.narrator = Narrator(service.member.member_id, tick_ms, service.name_of)
+        self._service = service
+        self._figures = figures
+        self._cut_off: frozenset[int] = frozenset()
+        self._election_level = "info"
+        self._quota_watch = QuotaWatch(service.member.limits.effective_quota_bytes)
+
+    def observations(self, observations: Sequence[Observation]) -> None:
+        """Logs what Raft has done."""
+        service = self._service
+        now_ms, own_name = service.host.now_ms(), service.name_of(service.member.member_id)
+        before = None
+        for observation in observations:
+            level, message, fields = self.narrator.describe(observation, now_ms)
+            if isinstance(observation, ElectionStarted):
+                self._election_level = level
+            elif isinstance(observation, VoteReceived) and observation.pre_vote:
+                level = self._election_level  # rounds that repeat are logged less and less often
+            if _is_detail(observation, before, service.member.member_id):
+                level = "debug"
+            log.event(level, message, brief=message, logger="raft", member=own_name, **fields)
+            before = observation
+
+    def note(self, note: Note) -> None:
+        """Logs and counts a change of the cluster."""
+        service = self._service
+        if isinstance(note, CompactionFinished):
+            self._figures.compacted_at_unix_seconds = int(service.host.unix_seconds())
+        elif isinstance(note, MembersChanged) and note.kind == ConfigChangeKind.PROMOTE:
+            service.member.figures.learner_promotions += service.leads
+        event = describe_note(note, service.name_of, service.revision)
+        brief = event.message if isinstance(note, MembersChanged | AlarmChanged) else ""
+        log.event(event.level, event.message, brief=brief, logger="cluster", **event.fields)
+
+    def cut(self, member_ids: frozenset[int]) -> None:
+        """Logs a change of the peers that are cut off."""
+        before, self._cut_off = self._cut_off, member_ids
+        if member_ids - before:
+            log.event("warn", f"cut off from {self._names(member_ids - before)} on request", logger="peer")
+        if before - member_ids:
+            log.event("info", f"no longer cut off from {self._names(before - member_ids)}", logger="peer")
+
+    def _names(self, member_ids: Iterable[int]) -> str:
+        """Returns the members' names as a list for people."""
+        return ", ".join(sorted(map(self._service.name_of, member_ids)))
+
+    def check_quota(self) -> None:
+        """Warns if the store has come closer to its quota."""
+        store, revision = self._service.member.store, self._service.revision
+        if warning := self._quota_watch.check(store.size_bytes(), store.size_in_use_bytes(), revision):
+            log.event(warning.level, warning.message, **warning.fields)
+
+
+def _is_detail(seen: Observation, before: Observation | None, own_id: int) -> bool:
+    """Whether another line, of this member or of the candidate, says as much."""
+    if isinstance(seen, VoteReceived):
+        return seen.voter == own_id
+    if isinstance(seen, VoteCast):
+        return seen.pre_vote
+    if isinstance(seen, SteppedDown):
+        return seen.role == Role.PRE_CANDIDATE
+    is_lost = isinstance(seen, LeaderChanged) and not seen.leader
+    return is_lost and isinstance(before, ElectionStarted | SteppedDown)
+
+
+# The disk -------------------------------------------------------------------------------------
+def log_purged(removed: list[str]) -> None:
+    """Logs the names of the segments that were removed from the write-ahead log."""
+    if removed:
+        log.event("info", "removed unneeded log files", files=removed)
+
+
+def disk_failure(what: str, error: Exception) -> str:
+    """Returns why a member stops that cannot write its log or keyspace, and what to do."""
+    is_full = isinstance(error, OSError) and error.errno == errno.ENOSPC
+    remedy = "the disk is full: free some space" if is_full else "check the disk"
+    return f"the {what} cannot be written: {error}; {remedy}, then start the member again"
+
+
+# The cluster ----------------------------------------------------------------------------------
+def describe_note(note: Note, name_of: Callable[[int], str], revision: int) -> LogEvent:
+    """Returns the log event for a note. `revision` is the current one, suggested for a compaction."""
+    if isinstance(note, MembersChanged):
+        return _members_changed(note)
+    if isinstance(note, AlarmChanged):
+        return _alarm_changed(note, name_of(note.alarm.member_id), revision)
+    if isinstance(note, CompactionDue):
+        message = f"compacting to revision {note.target} (--auto-compaction-retention)"
+        return LogEvent("info", message, {"revision": note.target, "current_revision": note.revision})
+    if isinstance(note, CompactionFinished):
+        fields: dict[str, Any] = {"compact_revision": note.revision}
+        if note.revision_hash is not None:
+            fields["hash"] = note.revision_hash.hash
+        return LogEvent("info", "finished scheduled compaction", fields)
+    return LogEvent("info", "set the cluster version", {"cluster_version": note.version})
+
+
+# Membership ---------------------------------------------------------------------------------
+def _members_changed(note: MembersChanged) -> LogEvent:
+    member = note.member
+    name = member.name or ",".join(member.peer_urls)
+    fields: dict[str, Any] = {
+        "member": member.name,
+        "member_id": format_id(member.id),
+        "peer_urls": list(member.peer_urls),
+    }
+    kind = note.kind
+    if kind == ConfigChangeKind.UPDATE:
+        return LogEvent("info", f"updated the peer URLs of {name}: {','.join(member.peer_urls)}", fields)
+    before, after = voters_of(note.before), voters_of(note.after)
+    if len(before) == len(after):
+        done = "added learner" if kind == ConfigChangeKind.ADD_LEARNER else "removed learner"
+        return LogEvent("info", f"{done} {name}: quorum stays {majority(len(after))}", fields)
+    done = {
+        ConfigChangeKind.ADD_VOTER: "added",
+        ConfigChangeKind.REMOVE: "removed",
+        ConfigChangeKind.PROMOTE: "promoted to voter",
+    }[kind]
+    fields |= {"quorum_before": majority(len(before)), "quorum": majority(len(after)), "voters": len(after)}
+    spare = len(after) - majority(len(after))
+    spare_now = spare - sum(not voter.name for voter in after)
+    level = "warn" if spare_now < 0 or spare_now == 0 < spare else "info"
+    return LogEvent(level, f"{done} {name}: {_quorum_effect(before, after)}", fields)
+
+
+def _quorum_effect(before: Sequence[MemberInfo], after: Sequence[MemberInfo]) -> str:
+    quorum = majority(len(after))
+    spare = len(after) - quorum
+    waiting = [",".join(voter.peer_urls) for voter in after if not voter.name]
+    text = f"quorum {majority(len(before))}→{quorum} of {len(after)} voters"
+    if not waiting:
+        return f"{text}, tolerates {_failures(spare)}"
+    spare_now = spare - len(waiting)
+    until = f"until {' and '.join(waiting)} {'has' if len(waiting) == 1 else 'have'} started"
+    if spare_now < 0:
+        return f"{text}: no majority {until}"
+    return f"{text}, tolerates {_failures(spare_now)} {until}, {_failures(spare)} then"
+
+
+def _failures(count: int) -> str:
+    return "1 failure" if count == 1 else f"{count} failures"
+
+
+# Alarms -------------------------------------------------------------------------------------
+def _alarm_changed(note: AlarmChanged, member: str, revision: int) -> LogEvent:
+    name = alarm_name(note.alarm.type)
+    fields = {"alarm": name, "member": member, "member_id": format_id(note.alarm.member_id)}
+    if not note.is_raised:
+        return LogEvent("info", f"alarm {name} of {member} disarmed", fields)
+    message = f"alarm {name} raised for {member}"
+    if note.alarm.type == NOSPACE:
+        message = (
+            f"alarm NOSPACE: the keyspace of {member} has reached its quota, so all members reject puts and "
+            f"new leases. To recover: 1. etcdctl compact {revision} (drops old revisions)  "
+            f"2. etcdctl defrag --cluster (frees their space)  3. etcdctl alarm disarm. If that is not "
+            f"enough, delete keys first, or restart the members with a larger --quota-backend-bytes. "
+            f"Members with --auto-defragment do steps 2 and 3 by themselves"
+        )
+    elif note.alarm.type == CORRUPT:
+        message = (
+            f"alarm CORRUPT: the data of {member} differs from the other members', so all writes are "
+            f"rejected. Take a snapshot of a healthy member (etcdctl snapshot save). Stop {member}, remove "
+            f"member/snap/db in its data directory and start it again: it fetches a copy of another member's "
+            f"keyspace. Then run etcdctl alarm disarm"
+        )
+    return LogEvent("error", message, fields)
+
+
+# The quota ------------------------------------------------------------------------------------
+class QuotaWatch:
+    """Warns when the keyspace approaches its quota, once for each step that is reached."""
+
+    def __init__(self, quota_bytes: int) -> None:
+        """`quota_bytes`: zero or negative for no quota."""
+        self._quota_bytes = quota_bytes
+        self._reached = 0
+
+    def check(self, size_bytes: int, in_use_bytes: int, revision: int) -> LogEvent | None:
+        """Returns a warning if the size has reached a new step."""
+        if self._quota_bytes <= 0:
+            return None
+        share = 100 * size_bytes // self._quota_bytes
+        step = next((step for step in _QUOTA_STEPS if share >= step), 0)
+        if step <= self._reached:
+            if share < self._reached - _HYSTERESIS:
+                self._reached = step
+            return None
+        self._reached = step
+        return LogEvent(
+            "warn",
+            f"the keyspace takes {share}% of its quota; at 100% writes are rejected. To free space: "
+            f"etcdctl compact {revision}, then etcdctl defrag --cluster; or raise --quota-backend-bytes",
+            {
+                "size_bytes": size_bytes,
+                "in_use_bytes": in_use_bytes,
+                "quota_bytes": self._quota_bytes,
+                "percent": share,
+            },
+        )

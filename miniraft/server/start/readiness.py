@@ -1,0 +1,155 @@
+"""Waits until a member is ready for clients, and logs what it is waiting for."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from miniraft.member.identity import remedies
+from miniraft.member.identity.new_address import find_move
+from miniraft.raft.quorum import majority
+from miniraft.server.config.settings import DEFAULT_PEER_URLS
+from miniraft.server.network.names import find_match
+from miniraft.server.peers.link import MAX_PAUSE_WHILE_DOWN_SECONDS
+from miniraft.server.reporting import log
+
+if TYPE_CHECKING:
+    from miniraft.member.identity.new_address import Move
+    from miniraft.member.member import Member
+    from miniraft.server.config.settings import ServerConfig
+    from miniraft.server.node import Node
+
+
+MOVED = "the member list has another peer address for this member, at which the others look for it"
+_FIRST_LOG_SECONDS, _MAX_LOG_PAUSE_SECONDS = 5.0, 600.0  # the same line is repeated less and less often
+_PATIENCE_SECONDS = 30.0  # until the console shows what to do about a lost majority, which is drastic
+# A member alone with a new directory waits this long for the call of a cluster that misses it.
+_ALONE_SECONDS = 2 * MAX_PAUSE_WHILE_DOWN_SECONDS
+_PROMOTION_SECONDS = 10.0  # one that was added by hand may stay a learner
+
+
+def is_ready(node: Node, config: ServerConfig) -> bool:
+    """Whether the member knows a leader, has caught up, and is listed as started in the member list."""
+    own, recognition = node.member.cluster.member(node.member.member_id), node.member.recognition
+    return bool(
+        node.member.raft.leader
+        and own is not None
+        and own.name == config.name
+        and own.client_urls == config.advertise_client_urls
+        and own.directory_id == recognition.directory.id
+        and (recognition.directory.is_established or recognition.may_be_expected)
+        and node.member.is_caught_up
+        and node.member.raft.recovery is None  # or an operator would take it for part of a majority
+    )
+
+
+async def wait_until_ready(node: Node, config: ServerConfig, *, has_known_address: bool = True) -> bool:
+    """Returns True once the member is ready, False if it stopped before that.
+
+    `has_known_address`: False if the peer port was chosen just now, so that no cluster can expect it there.
+    """
+    began = time.monotonic()
+    check_at = repeat_at = began + _FIRST_LOG_SECONDS
+    logged = None
+    is_expected = has_known_address and node.member.recognition.may_be_expected
+    ready_at = began + _ALONE_SECONDS * is_expected
+    while not node.stopped.done():
+        if node.member.advance_start(node.now_ms()):
+            node.wake()
+        now = time.monotonic()
+        if is_ready(node, config) and now >= ready_at:
+            return True
+        if now >= check_at:
+            check_at = now + _FIRST_LOG_SECONDS
+            line = await _describe_wait(node, config, is_long=now - began >= _PATIENCE_SECONDS)
+            if line != logged or now >= repeat_at:
+                logged, repeat_at = line, now + min(3 * (now - began), _MAX_LOG_PAUSE_SECONDS)
+                log.event(line.level, line.message, brief=line.brief, **line.fields)
+        else:
+            await node.next_events((ready_at if now < ready_at else check_at) - now)
+    return False
+
+
+async def wait_for_promotion(node: Node) -> bool:
+    """Lets the clients of a learner wait a while, instead of refusing them. Returns False if it stops."""
+    until = time.monotonic() + _PROMOTION_SECONDS
+    while node.member.is_learner and time.monotonic() < until and not node.stopped.done():
+        await node.next_events(until - time.monotonic())
+    return not node.stopped.done()
+
+
+def find_own_move(member: Member, config: ServerConfig) -> Move | None:
+    """Returns how the flags differ from the member list, if they give this member another peer address."""
+    urls = config.initial_advertise_peer_urls
+    if urls == DEFAULT_PEER_URLS and not config.initial_cluster:
+        return None  # a restart needs neither flag
+    return find_move(member.cluster.members(), member.member_id, urls, config.initial_members)
+
+
+async def warn_of_move(member: Member, config: ServerConfig) -> None:
+    """Logs how to correct the member list if this member has moved."""
+    if fix := await _remedy_for_move(member, config):
+        log.event("warn", MOVED, advertised=",".join(config.initial_advertise_peer_urls), fix=fix)
+
+
+async def _remedy_for_move(member: Member, config: ServerConfig) -> str:
+    """Returns an empty string also if the member list only has another name for the advertised address, or
+    may have: a member that is cut off from DNS cannot tell."""
+    move, own = find_own_move(member, config), member.cluster.member(member.member_id)
+    if move is None or own is None:
+        return ""
+    match = await find_match(config.initial_advertise_peer_urls, [own.peer_urls])
+    if match.position is not None or not match.unresolved.keys().isdisjoint(_hosts(config)):
+        return ""
+    return "; ".join(move.commands)
+
+
+def _hosts(config: ServerConfig) -> list[str]:
+    return [urlsplit(url).hostname or "" for url in config.initial_advertise_peer_urls]
+
+
+async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> log.LogEvent:
+    """Returns what the member waits for. `is_long`: it has waited for a while."""
+    voters = node.member.raft.config.voters
+    quorum = majority(len(voters))
+    connected = [
+        node.service.name_of(voter) for voter in voters if node.connected_since_ms(voter) is not None
+    ]
+    missing = [
+        node.service.name_of(voter)
+        for voter in voters
+        if voter != node.member.member_id and node.connected_since_ms(voter) is None
+    ]
+    reached = len(connected) + (node.member.member_id in voters)
+    advice, is_fix_shown = {}, True
+    if not voters:
+        message = "waiting for the leader to send this new member its data"
+    elif node.member.raft.recovery is not None:
+        message = "catching up from an old copy: it needs a majority of the other members, or all voters"
+        is_fix_shown = is_long
+        advice = {"fix": f"start the missing members, and upgrade earlier releases; {remedies.LOST_MAJORITY}"}
+    elif reached < quorum:
+        message = (
+            f"waiting for a majority: it reaches {reached} of {len(voters)} members, {quorum} are needed"
+        )
+        if any(map(node.transport.is_cut, voters)):
+            advice = {"fix": "links are cut on request: heal the partition"}
+        elif node.member.recognition.directory.is_established:
+            is_fix_shown = is_long
+            advice = {
+                "fix": f"start the missing members or restore the network to them; {remedies.LOST_MAJORITY}"
+            }
+    elif node.member.raft.leader and not node.member.is_caught_up:
+        message = "catching up with what the cluster has committed"
+    else:
+        message = "waiting for a leader, and for this member's client URLs to be registered"
+    if missing and (fix := await _remedy_for_move(node.member, config)):
+        message, advice, is_fix_shown = MOVED, {"fix": fix}, True
+    leader = f"{node.member.raft.leader:x}"
+    brief = message + (f" (missing: {', '.join(sorted(missing))})" if missing else "")
+    if advice and is_fix_shown:
+        brief += f"; {advice['fix']}"
+    return log.LogEvent(
+        "warn", message, {"connected": connected, "missing": missing, "leader": leader, **advice}, brief
+    )

@@ -1,0 +1,81 @@
+"""Checks that no client reads or writes what it was forbidden before its call began.
+
+A call that succeeds must be allowed by the model's users and roles after some entry that is recent enough:
+
+- for every call, no older than what the cluster had committed when the member's process started, or than what
+  the member had applied when the call began;
+- for writes, linearizable reads, logins, compactions and changes of members, users and roles, also no older
+  than what any client had observed (for keys, `answers.py` checks that).
+
+So, as in etcd, a member that lags or is partitioned may judge serializable reads, new watches and
+maintenance by the rules that it knows, and a watch that is running is not judged again.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from miniraft.errors import EtcdError, UserNameEmpty, UserNotFound
+from miniraft.pb import rpc_pb2 as rpc
+from miniraft.sim.checkers.users import Caller
+from miniraft.sim.world import Observer, Violation
+
+if TYPE_CHECKING:
+    from miniraft.sim.checkers.model import Model
+    from miniraft.sim.checkers.users import Users
+    from miniraft.sim.cluster.server import SimServer
+
+_FOR_KEYS = (rpc.RangeRequest, rpc.PutRequest, rpc.DeleteRangeRequest, rpc.TxnRequest)
+# By the start of the request's name
+_NEVER_BY_OLD_RULES = ("Auth", "Compaction", "Member")
+_FOR_ROOT = (*_NEVER_BY_OLD_RULES, "Defragment", "MoveLeader")
+
+
+class AccessChecker(Observer):
+    """Checks the successful calls of a run."""
+
+    def __init__(self, model: Model) -> None:
+        self._model = model
+        self._committed_at_start: dict[SimServer, int] = {}
+
+    def started(self, server: SimServer, recovered: object) -> None:  # noqa: ARG002 (see Observer)
+        """Records what the member has to know before it serves."""
+        self._committed_at_start[server] = self._model.last_index
+
+    def oldest_rules(self, server: SimServer, request: object, observed_index: int) -> int:
+        """Returns the oldest entry whose rules may judge a call that begins now."""
+        oldest = max(self._committed_at_start.get(server, 0), server.applied_index)
+        is_strict = type(request).__name__.startswith(_NEVER_BY_OLD_RULES)
+        return max(oldest, observed_index) if is_strict else oldest
+
+    def check_allowed(self, call: object, user: str, request: Any, oldest: int) -> None:
+        """Checks a call that has succeeded. `user` is empty for an anonymous client."""
+        for index in range(oldest, self._model.last_index + 1):
+            try:
+                _authorize(self._model.state(index).users, user, request)
+            except EtcdError as denial:
+                reason = denial.message
+            else:
+                return
+        raise Violation(
+            f"access: {call} succeeds for {user or 'an anonymous client'}, but is forbidden since entry"
+            f" {oldest} or earlier: {reason}"
+        )
+
+
+def _authorize(users: Users, user: str, request: Any) -> None:
+    """Raises EtcdError if these rules forbid the request."""
+    if not users.enabled:
+        return
+    caller = Caller(user, users.revision) if user else Caller()
+    if isinstance(request, rpc.AuthenticateRequest):
+        if request.name not in users.roles_of:
+            raise UserNotFound
+    elif isinstance(request, _FOR_KEYS):
+        users.check_request(caller, request)
+    elif isinstance(request, rpc.WatchCreateRequest):
+        users.check_read(caller, request)
+    elif type(request).__name__.startswith(_FOR_ROOT):
+        users.check_root(caller)
+    elif not user:
+        raise UserNameEmpty

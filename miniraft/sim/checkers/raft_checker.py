@@ -1,0 +1,422 @@
+"""Checks Raft's safety properties (figure 3 of the paper) on every server after every batch.
+
+The checker reconstructs each log from the writes that the member issues and the syncs that its disk
+reports.
+
+- election safety: a term has at most one leader;
+- log matching: an index and a term identify one entry and all entries before it;
+- durability: entries, term and vote that were reported durable survive a crash;
+- commitment: a committed entry is durable on a majority of the voters known to the member that committed
+  it, and an applied entry is durable on the member that applied it;
+- elections: a leader has durable votes from a majority of the voters in its configuration, which is at most
+  one change old;
+- one change at a time: no log has more than one uncommitted membership change, and a leader appends none
+  before it has committed an entry in its term;
+- a leader never commits entries of earlier terms by counting replicas (section 5.4.2);
+- state machine safety: no two servers apply different entries at one index, and none skips an entry;
+- leader completeness: a leader's log contains all entries committed in earlier terms;
+- old copies: one counts in an election or for a commit only together with all voters, until it has an entry
+  that was committed after it had forgotten;
+- equal states: the applied index determines a member's revision and its hash (checked periodically).
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import TYPE_CHECKING
+
+from miniraft.member.position import FIRST_TERM
+from miniraft.member.start.bootstrap import FIRST_INDEX
+from miniraft.raft.entry import EntryKind
+from miniraft.raft.observation import LeaderElected
+from miniraft.raft.state import NO_MEMBER, HardState
+from miniraft.sim.checkers.membership import is_majority
+from miniraft.sim.world import Observer, Violation
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+
+    from miniraft.member.effects import Effects, Persist
+    from miniraft.member.member import Member
+    from miniraft.raft.entry import Entry
+    from miniraft.raft.state import SnapshotMetadata
+    from miniraft.sim.checkers.membership import MembershipModel
+    from miniraft.sim.checkers.model import Model
+    from miniraft.sim.cluster.server import SimServer
+    from miniraft.storage.log.recovery import RecoveredLog
+
+
+@dataclass(slots=True)
+class _Log:
+    """The checker's copy of a log: the entries after `start`."""
+
+    start: int  # the index of the snapshot that the log starts from
+    start_term: int
+    entries: dict[int, Entry]
+    last: int
+    hard_state: HardState
+
+    def write(self, persist: Persist) -> None:
+        if persist.hard_state is not None:
+            self.hard_state = persist.hard_state
+        if persist.entries:
+            for index in range(persist.entries[0].index, self.last + 1):
+                del self.entries[index]
+            self.entries.update((entry.index, entry) for entry in persist.entries)
+            self.last = persist.entries[-1].index
+
+    def replace(self, snapshot: SnapshotMetadata) -> None:
+        self.start, self.start_term, self.last = snapshot.index, snapshot.term, snapshot.index
+        self.entries = {}
+
+    def holds(self, entry: Entry) -> bool:
+        if entry.index <= self.start:
+            return True  # it is part of the snapshot, which is compared by other means
+        found = self.entries.get(entry.index)
+        return found is not None and found.term == entry.term
+
+
+@dataclass(slots=True)
+class _ServerRecord:
+    """The checker's record of one server."""
+
+    written: _Log  # with all writes that the member has issued
+    durable: _Log  # with only the writes that were reported durable
+    in_flight: list[Persist]  # the difference, in order
+    applied: int
+
+
+@dataclass(slots=True)
+class _Forgotten:
+    """What a server had before its directory was replaced with an old copy. Others may still rely on it."""
+
+    member_id: int
+    durable: _Log
+    votes: dict[tuple[int, int], int]
+    commit_index: int  # the highest at that time
+
+
+class RaftChecker(Observer):
+    """Checks the logs of all servers of a run, including removed ones: `servers`, by member id.
+
+    Invariant: `committed` has every entry that was applied anywhere, without a gap.
+    """
+
+    def __init__(self, servers: Mapping[int, SimServer], membership: MembershipModel, model: Model) -> None:
+        self.servers = servers
+        self.committed: dict[int, Entry] = {}
+        self.last_committed = FIRST_INDEX
+        self.leaders: dict[int, str] = {}  # by term
+        self.on_committed: list[Callable[[Entry], None]] = [membership.follow, model.follow]  # in this order
+        self._membership = membership
+        self._model = model
+        self._max_commit = FIRST_INDEX  # the highest commit index on any server
+        self._votes: dict[tuple[int, int], int] = {}  # (term, voter) -> candidate; durable votes only
+        self._commit_at_election: dict[int, int] = {}  # term -> its leader's commit index when elected
+        self._committed_in: dict[int, int] = {}  # index -> a term by which it was committed
+        self._entries: dict[tuple[int, int], tuple[Entry, int]] = {}  # (index, term) -> entry, term before it
+        self._hashes: dict[tuple[int, int, int], tuple[int, str]] = {}
+        self._records: dict[int, _ServerRecord] = {}  # by member id
+        self._forgotten: list[_Forgotten] = []
+        self._rolled_back: set[int] = set()  # and not started since
+
+    def durable_end(self, member_id: int) -> int:
+        """Returns the last index that is known to be durable on this member."""
+        return self._records[member_id].durable.last if member_id in self._records else 0
+
+    # Observer ---------------------------------------------------------------------------------
+    def started(self, server: SimServer, recovered: RecoveredLog) -> None:
+        """Checks that the recovered log contains everything that was durable."""
+        if server.member_id in self._rolled_back:
+            self._rolled_back.remove(server.member_id)
+        elif server.member_id in self._records:
+            self._check_recovered(server.name, self._records[server.member_id], recovered)
+        start, start_term, _ = recovered.snapshot
+        entries = {entry.index: entry for entry in recovered.entries}
+        written, durable = (
+            _Log(start, start_term, dict(entries), start + len(entries), recovered.hard_state)
+            for _ in range(2)
+        )
+        self._records[server.member_id] = _ServerRecord(written, durable, [], server.applied_index)
+        self._note_vote(server, recovered.hard_state)
+
+    def drained(self, server: SimServer, member: Member, effects: Effects) -> None:
+        """Checks the writes, commits, applied entries and elections of one batch."""
+        record, persist = self._records[server.member_id], effects.persist
+        if persist is not None:
+            if persist.entries:
+                self._check_log_matching(server.name, record, persist, effects.install_snapshot)
+            if effects.install_snapshot is None:
+                record.written.write(persist)
+            record.in_flight.append(persist)
+        applied_before, applied = record.applied, member.raft.applied
+        if applied != applied_before:
+            self._check_applied(server, member, record)
+            record.applied = applied
+        if max(member.raft.committed, applied) > self._max_commit:
+            self._check_commit(server, member, record, applied_before)
+        if persist is not None:
+            self._check_changes(server, member, record, persist.entries)
+        for observation in effects.observations:
+            if isinstance(observation, LeaderElected):
+                self._check_election(server, observation.term, applied_before)
+        if server.leads:
+            self._check_leader(server, member, record)
+
+    def persisted(self, server: SimServer, sequence: int) -> None:
+        """Records that writes have become durable."""
+        record = self._records[server.member_id]
+        while record.in_flight and record.in_flight[0].sequence <= sequence:
+            persist = record.in_flight.pop(0)
+            record.durable.write(persist)
+            self._note_vote(server, persist.hard_state)
+
+    def installed(self, server: SimServer, snapshot: SnapshotMetadata) -> None:
+        """Checks that an installed snapshot is committed and not older than the applied state."""
+        record, entry = self._records[server.member_id], self.committed.get(snapshot.index)
+        term = FIRST_TERM if snapshot.index == FIRST_INDEX else entry and entry.term
+        if term != snapshot.term:
+            raise Violation(
+                f"{server.name} installs a snapshot at {snapshot}; the committed entry is {entry}"
+            )
+        if snapshot.index < record.applied:
+            raise Violation(
+                f"{server.name} falls back from {record.applied} to a snapshot at {snapshot.index}"
+            )
+        record.written.replace(snapshot)
+        record.durable.replace(snapshot)
+        for persist in record.in_flight:
+            record.written.write(persist)
+        record.applied = snapshot.index
+
+    def crashed(self, server: SimServer) -> None:
+        """Forgets the entries and leadership of terms that were not durable on this server.
+
+        No other member has seen them, so it may lead such a term again, with different entries.
+        """
+        record = self._records[server.member_id]
+        term = record.durable.hard_state.term
+        for entry in [entry for persist in record.in_flight for entry in persist.entries]:
+            if entry.term > term:
+                self._entries.pop((entry.index, entry.term), None)
+        for led in [led for led, name in self.leaders.items() if led > term and name == server.name]:
+            self._commit_at_election.pop(led, None)
+
+    def rolled_back(self, server: SimServer) -> None:
+        """Keeps what the server forgets."""
+        member_id = server.member_id
+        durable = self._records[member_id].durable
+        self._forgotten.append(_Forgotten(member_id, durable, dict(self._votes), self._max_commit))
+        self._rolled_back.add(member_id)
+
+    def _behind(self, committed: int) -> set[int]:
+        """Returns the old copies that have no entry up to `committed` from after their rollback."""
+        return {
+            one.member_id
+            for one in self._forgotten
+            if min(self._records[one.member_id].durable.last, committed) <= one.commit_index
+        }
+
+    # The state --------------------------------------------------------------------------------
+    def check_hashes(self) -> None:
+        """Compares the hashes of keyspaces with the same applied index, revision and compaction."""
+        for server in self.servers.values():
+            is_intact = not (server.is_damaged or server.persistence.store.holds_damage)
+            if server.member is not None and is_intact:
+                checksum, compacted, revision = server.member.keyspace.hash_kv(0)
+                position = (server.applied_index, revision, compacted)
+                known, other = self._hashes.setdefault(position, (checksum, server.name))
+                if known != checksum:
+                    raise Violation(
+                        f"at entry {position[0]} the keyspaces of {other} and {server.name} differ"
+                    )
+
+    def _check_applied(self, server: SimServer, member: Member, record: _ServerRecord) -> None:
+        name, applied = server.name, member.raft.applied
+        if applied < record.applied:
+            raise Violation(f"{name} had applied {record.applied} and now {applied}")
+        for index in range(record.applied + 1, applied + 1):
+            entry = record.written.entries.get(index)
+            if entry is None:
+                raise Violation(f"{name} applied entry {index}, which is not in its log")
+            if not record.durable.holds(entry):
+                raise Violation(f"{name} applied entry {index} before its own disk had it")
+            known = self.committed.get(index)
+            if known is None:
+                self._commit(name, entry, member.raft.term)
+            elif known != entry:
+                raise Violation(f"state machine safety: {name} applied {entry}, elsewhere it is {known}")
+        revision, expected = member.keyspace.revision, self._model.state(applied).revision
+        if revision != expected and not server.is_damaged:
+            raise Violation(f"at entry {applied} {name} is at revision {revision}, the model has {expected}")
+
+    def _commit(self, name: str, entry: Entry, term: int) -> None:
+        """Records an entry that this server is the first to apply."""
+        if entry.index != self.last_committed + 1:
+            raise Violation(f"{name} applied entry {entry.index}, but no server applied the previous one")
+        self.committed[entry.index] = entry
+        self.last_committed = entry.index
+        self._committed_in[entry.index] = term
+        for follow in self.on_committed:
+            follow(entry)
+
+    # The log ----------------------------------------------------------------------------------
+    def _check_log_matching(
+        self, name: str, record: _ServerRecord, persist: Persist, installing: SnapshotMetadata | None
+    ) -> None:
+        first, log = persist.entries[0].index, record.written
+        if installing is not None or not log.start < first <= log.last + 1:
+            raise Violation(f"{name} writes entry {first} after {log.last}, installing {installing}")
+        before = log.entries.get(first - 1)
+        previous_term = log.start_term if before is None else before.term
+        for entry in persist.entries:
+            position = (entry.index, entry.term)
+            known, known_previous = self._entries.setdefault(position, (entry, previous_term))
+            if known != entry:
+                raise Violation(f"log matching: {name} has {entry}, elsewhere it is {known}")
+            if known_previous != previous_term:
+                raise Violation(
+                    f"log matching: before entry {entry.index} of term {entry.term} {name} has one of"
+                    f" term {previous_term}, elsewhere it is of term {known_previous}"
+                )
+            previous_term = entry.term
+
+    def _check_commit(
+        self, server: SimServer, member: Member, record: _ServerRecord, applied_before: int
+    ) -> None:
+        """Checks that newly committed entries are durable on a majority."""
+        committed = max(member.raft.committed, record.applied)
+        memberships = self._membership.between(applied_before, record.applied)
+        for index in range(self._max_commit + 1, committed + 1):
+            entry = record.written.entries.get(index)
+            if entry is None:
+                raise Violation(f"{server.name} considers entry {index} committed, but does not have it")
+            earlier = {one.member_id for one in self._forgotten if one.durable.holds(entry)}
+            holders = earlier | {one for one, other in self._records.items() if other.durable.holds(entry)}
+            if not any(is_majority(holders, membership.voters) for membership in memberships):
+                voters = " or ".join(str(self._names(membership.voters)) for membership in memberships)
+                raise Violation(
+                    f"entry {index} of term {entry.term} counts as committed at {server.name}, but is durable"
+                    f" only on {self._names(holders) or 'no server'}, the voters are {voters}"
+                )
+            behind = self._behind(index - 1) - earlier
+            if behind and not any(_decide(holders, behind, membership.voters) for membership in memberships):
+                raise Violation(
+                    f"old copies: {server.name} counts {self._names(behind)} for entry {index}, which is"
+                    f" durable only on {self._names(holders)}"
+                )
+        self._max_commit = committed
+
+    def _check_changes(
+        self, server: SimServer, member: Member, record: _ServerRecord, entries: Sequence[Entry]
+    ) -> None:
+        if not any(entry.kind == EntryKind.CONFIG_CHANGE for entry in entries):
+            return
+        log, term = record.written.entries, member.raft.term
+        changes = [index for index, entry in log.items() if entry.kind == EntryKind.CONFIG_CHANGE]
+        uncommitted = [index for index in changes if index > self._max_commit]
+        if len(uncommitted) > 1:
+            raise Violation(f"{server.name} has uncommitted membership changes at entries {uncommitted}")
+        committed = log.get(member.raft.committed)
+        if server.leads and committed is not None and committed.term != term:
+            raise Violation(
+                f"{server.name} begins the membership change at entry {changes[-1]} in term {term},"
+                " in which it has committed nothing yet"
+            )
+
+    def _check_recovered(self, name: str, record: _ServerRecord, recovered: RecoveredLog) -> None:
+        durable, in_flight = record.durable, record.in_flight
+        states = [durable.hard_state, *(write.hard_state for write in in_flight if write.hard_state)]
+        term, vote, commit = recovered.hard_state
+        if (term, vote) not in [state[:2] for state in states]:
+            raise Violation(f"durability: {name} recovers {recovered.hard_state}, but wrote {states}")
+        if commit > self._max_commit:
+            raise Violation(f"{name} recovers commit index {commit}, {self._max_commit} are committed")
+        start = recovered.snapshot
+        if start.index > durable.start:
+            entry = durable.entries.get(start.index)
+            if entry is None or entry.term != start.term:
+                return  # not a log compaction: a leader's snapshot replaced the whole log
+        entries = {entry.index: entry for entry in recovered.entries}
+        end = min([write.entries[0].index for write in in_flight if write.entries] + [durable.last + 1])
+        for index in range(max(durable.start, start.index) + 1, end):
+            if entries.get(index) != durable.entries[index]:
+                raise Violation(
+                    f"durability: {name} lost entry {index} of term {durable.entries[index].term} in a crash:"
+                    f" it recovers {entries.get(index)}"
+                )
+
+    # Leaders ----------------------------------------------------------------------------------
+    def _check_election(self, server: SimServer, term: int, applied: int) -> None:
+        membership = self._membership.at(applied)
+        granted = {voter for voter in self._records if self._may_have_voted(voter, term, server.member_id)}
+        earlier = {one.member_id for one in self._forgotten if _has_voted(one, term, server.member_id)}
+        granted |= {server.member_id, *earlier}
+        if not is_majority(granted, membership.voters):
+            raise Violation(
+                f"elections: {server.name} leads term {term} with the votes of {self._names(granted)}, the"
+                f" voters at entry {applied} are {self._names(membership.voters)}"
+            )
+        behind = self._behind(self._max_commit) - earlier
+        if not _decide(granted, behind, membership.voters):
+            raise Violation(
+                f"old copies: {server.name} leads term {term} by the vote of {self._names(behind)}"
+            )
+        for one in self._forgotten:
+            if one.member_id == server.member_id:
+                one.commit_index = 0  # elected by all, or whole already
+        later = [newer.config for newer in self._membership.between(applied, self._max_commit)]
+        missed = sum(config != newer for config, newer in pairwise(later))
+        if missed > 1:
+            raise Violation(
+                f"elections: {server.name} leads term {term} with the membership of entry {applied},"
+                f" after which {missed} changes were committed"
+            )
+
+    def _may_have_voted(self, voter: int, term: int, candidate: int) -> bool:
+        """Whether the vote is durable, or the voter can no longer vote for another candidate in this term.
+
+        A member that enters two terms in one batch persists only the later one.
+        """
+        vote = self._votes.get((term, voter), NO_MEMBER)
+        is_over = self._records[voter].durable.hard_state.term > term
+        return vote == candidate or (vote == NO_MEMBER and is_over)
+
+    def _note_vote(self, server: SimServer, hard_state: HardState | None) -> None:
+        if hard_state is not None and hard_state.vote != NO_MEMBER:
+            self._votes[hard_state.term, server.member_id] = hard_state.vote
+
+    def _check_leader(self, server: SimServer, member: Member, record: _ServerRecord) -> None:
+        name, term, committed = server.name, member.raft.term, member.raft.committed
+        leader = self.leaders.setdefault(term, name)
+        if leader != name:
+            raise Violation(f"election safety: {leader} and {name} both lead term {term}")
+        if term not in self._commit_at_election:
+            self._commit_at_election[term] = committed
+            for index, entry in self.committed.items():
+                committed_in = self._committed_in[index]
+                if committed_in < term and not record.written.holds(entry):
+                    raise Violation(
+                        f"leader completeness: {name} leads term {term} without entry {index},"
+                        f" committed by term {committed_in}"
+                    )
+        newest = record.written.entries.get(committed)
+        if newest is not None and newest.term != term and committed > self._commit_at_election[term]:
+            raise Violation(
+                f"commitment: {name}, leader of term {term}, committed entry {committed} of term"
+                f" {newest.term} by counting replicas"
+            )
+
+    def _names(self, member_ids: Iterable[int]) -> list[str]:
+        return sorted(self.servers[member_id].name for member_id in member_ids)
+
+
+def _decide(agreeing: set[int], behind: set[int], voters: Collection[int]) -> bool:
+    return is_majority(agreeing - behind, voters) or agreeing.issuperset(voters)
+
+
+def _has_voted(before: _Forgotten, term: int, candidate: int) -> bool:
+    """Like `RaftChecker._may_have_voted`, for the time before a rollback."""
+    vote = before.votes.get((term, before.member_id), NO_MEMBER)
+    return vote == candidate or (vote == NO_MEMBER and before.durable.hard_state.term > term)

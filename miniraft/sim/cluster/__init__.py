@@ -1,0 +1,1 @@
+"""The simulated servers, disks and network on which the real members run."""

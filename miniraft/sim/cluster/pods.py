@@ -1,0 +1,268 @@
+"""A pod with --self-heal: a volume, and a process that runs the real `Healer` around its member."""
+
+from __future__ import annotations
+
+from functools import partial
+from random import Random
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from miniraft.member.healing.decisions import Holding, Sighting, Start
+from miniraft.member.healing.healer import Healer, Surroundings
+from miniraft.member.identity.ids import new_identity
+from miniraft.sim.cluster.persistence import Persistence
+from miniraft.sim.cluster.server import SimServer, peer_url
+from miniraft.sim.world import Violation
+from miniraft.storage.log.write_ahead_log import log_exists, open_log
+from miniraft.tasks import Cancelled, Future, Task
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine, Sequence
+
+    from miniraft.member.healing.decisions import Place, Wanted
+    from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.sim.faults.statefulset import StatefulSet
+
+Result = TypeVar("Result")
+
+_GRACE_US = 60_000_000  # from SIGTERM to SIGKILL
+_TIMEOUT_US = 2_000_000  # of a question to a peer or to the API server
+_SLOW_SHARE = 0.03  # questions and answers that take up to half of that
+
+
+class PodServer(SimServer):
+    """One member of a pod. Whoever starts it starts the pod, which decides."""
+
+    pod: Pod
+    assumed: Sequence[MemberInfo] = ()
+
+    @property
+    def may_be_turned_away(self) -> bool:
+        """A new directory may have taken, by an outdated member list, the place of one that was lost."""
+        return not self.persistence.identity.is_established and self.pod.has_lost_volume
+
+    def start_if_needed(self) -> None:
+        self.pod.start()
+
+    def crash(self, *, power_loss: bool, reason: str) -> None:
+        if self.process is not None:
+            super().crash(power_loss=power_loss, reason=reason)
+            self.pod.end_process()
+
+    def exit_removed(self, reason: str, *, permanently: bool = False) -> None:  # noqa: ARG002 (never here)
+        if self.process is not None:
+            super().crash(power_loss=False, reason=reason)
+            self.pod.turned_away()
+
+    def _fetch_members(self) -> Sequence[MemberInfo]:
+        return self.assumed
+
+
+class Pod(Surroundings):
+    """Invariant: `server` is the member whose log is on the volume; None if that is empty."""
+
+    def __init__(self, owner: StatefulSet, name: str, random: Random) -> None:
+        self.name, self.url = name, peer_url(name)
+        self.server: PodServer | None = None
+        self.healer: Healer | None = None  # None while the process is down
+        self.exists = self.is_terminating = self.has_lost_volume = False
+        self.company: Sequence[Pod] = ()  # the pods that existed when it last read the size
+        self._owner, self._world, self._random = owner, owner.world, random
+        self._tasks: list[Task] = []
+        self._watch: Task | None = None  # `Healer.run`
+
+    # For the kubelet --------------------------------------------------------------------------
+    def start(self) -> None:
+        """Starts the process, if the pod exists and has none."""
+        if self.exists and self.healer is None:
+            self.healer = Healer(self.name, self)
+            self._run(self._find_place(self.healer))
+
+    def end_process(self) -> None:
+        """Ends the process, and with it a pod that is terminating."""
+        self.end_healer()
+        if self.server is not None:
+            self.server.crash(power_loss=False, reason="its pod ends")
+        if self.is_terminating:
+            self.exists = self.is_terminating = False
+            self._trace("is gone")
+            self._withdraw()
+
+    def end_healer(self) -> None:
+        """Cancels all that the process does beside its member."""
+        self.healer, tasks, self._tasks = None, self._tasks, []
+        for task in tasks:
+            task.cancel()
+
+    def delete(self) -> None:
+        """Deletes the pod: SIGTERM, and SIGKILL after the grace period."""
+        if self.is_terminating or not self.exists:
+            return
+        self.is_terminating, healer = True, self.healer
+        self._trace("receives SIGTERM")
+        if healer is None:
+            self.end_process()
+            return
+        self._run(self._leave(healer))
+        self._world.scheduler.after(_GRACE_US, lambda: self.end_process() if self.healer is healer else None)
+
+    def lose_volume(self) -> None:
+        """Ends the process, and empties the volume."""
+        self._trace("loses its volume")
+        self.has_lost_volume = True
+        self.end_process()
+        self._empty()
+
+    def turned_away(self) -> None:
+        """The member has stopped for its directory, and the process goes on."""
+        if self._watch is not None:
+            self._watch.cancel()
+        if self.healer is not None:
+            self.healer.was_turned_away = True
+            self._run(self._find_place(self.healer))
+
+    def _empty(self) -> None:
+        if self.server is not None:
+            self.server.is_lost = True
+            self._withdraw()
+        self.server = None
+
+    def _withdraw(self) -> None:
+        """Takes the member from the targets of clients and faults, which need one."""
+        if self.server in self._world.servers and len(self._world.servers) > 1:
+            self._world.servers.remove(self.server)
+
+    # The process, as in `server/` -------------------------------------------------------------
+    def _run(self, work: Coroutine[Future[Any], None, None]) -> Task:
+        def done(_result: None, error: BaseException | None) -> None:
+            if error is not None and not isinstance(error, Cancelled):
+                raise error
+
+        task = Task(work, done)
+        self._tasks = [*(other for other in self._tasks if not other.is_done), task]
+        return task
+
+    async def _find_place(self, healer: Healer) -> None:
+        await self.sleep(0)  # not within the fault or the batch that has ended the last run
+        place = await healer.find_place(self._holding())
+        if place.start is Start.SET_ASIDE:
+            self._owner.check_set_aside(self)
+            self._trace("sets its directory aside")
+            self._empty()
+            place = await healer.find_place(None)
+        server = self.server or self._new_directory(place)
+        if server is None:
+            return
+        server.assumed = place.cluster.members
+        server.start()
+        if log_exists(server.persistence.disk):
+            self.server = server
+        if server.process is None:  # the disk has failed
+            server.persistence.store = server.persistence.store.crash()
+            self.end_process()
+        else:
+            self._watch = self._run(self._watch_over(healer, server))
+
+    def _holding(self) -> Holding | None:
+        if self.server is None:
+            return None
+        persistence = self.server.persistence
+        wal, recovered = open_log(persistence.disk.copy())
+        wal.close()
+        return Holding.on_disk(recovered, persistence.store, persistence.identity)
+
+    def _new_directory(self, place: Place) -> PodServer | None:
+        if place.member is None:
+            return self._owner.found(self)
+        server = self._world.all_servers[place.member.id]
+        if not isinstance(server, PodServer) or server.pod is not self:
+            raise Violation(f"{self.name} takes the place of {server.name}")
+        if server.is_lost:
+            identity = new_identity(Random(self._random.random()), place.cluster.lineage)
+            server.persistence = Persistence(server, self._world, server.random, identity)
+            server.is_lost = False
+            self._owner.note_new_directory(server)
+        return server
+
+    async def _watch_over(self, healer: Healer, server: PodServer) -> None:
+        if server.process is not None:
+            reason = await healer.run(server.process.api.service)
+            self._watch = None
+            server.exit_removed(reason)
+
+    async def _leave(self, healer: Healer) -> None:
+        await self.sleep(0)
+        if self._world.options.statefulset:
+            await healer.leave()
+        if self.server is not None:
+            self.server.stop()
+        self.end_process()
+
+    def describe(self) -> Sighting | None:
+        """Returns what answers at the pod's address."""
+        process = None if self.server is None else self.server.process
+        if self.healer is None or (process is not None and process.is_paused):
+            return None
+        if process is None or not process.member.applied_snapshot.index:
+            return Sighting(is_empty=self.healer.is_empty)
+        member = process.member
+        return Sighting(
+            cluster_id=member.cluster_id,
+            lineage=member.recognition.directory.lineage,
+            has_leader=member.raft.leader != 0,
+            applied_index=member.applied_snapshot.index,
+            members=tuple(member.cluster.members()),
+        )
+
+    # Surroundings -----------------------------------------------------------------------------
+    def now_ms(self) -> int:
+        return self._world.scheduler.now_us // 1000
+
+    def sleep(self, delay_ms: int) -> Future[None]:
+        future: Future[None] = Future()
+        self._later(delay_ms * 1000, partial(future.resolve, None))
+        return future
+
+    def log(self, level: str, message: str, **fields: Any) -> None:  # noqa: ARG002 (all levels are traced)
+        self._trace(f"{message} {fields or ''}".strip())
+
+    def read_wanted(self) -> Future[Wanted | None]:
+        return self._ask(partial(self._owner.wanted_by, self))
+
+    def look_at(self, name: str, urls: Sequence[str]) -> Future[Sighting | None]:  # noqa: ARG002 (follow from it)
+        def describe() -> Sighting | None:
+            other = self._owner.pods[name]
+            ends = [pod.server.member_id for pod in (self, other) if pod.server is not None]
+            is_cut = len(ends) == 2 and self._world.network.is_cut(*ends)
+            return None if is_cut else other.describe()
+
+        return self._ask(describe)
+
+    def _ask(self, answer: Callable[[], Result | None]) -> Future[Result | None]:
+        """The answer is out of date by the time it arrives."""
+        future: Future[Result | None] = Future()
+        world, random = self._world, self._random
+
+        def delay_us() -> int:
+            is_slow = not world.network.is_healed and random.random() < _SLOW_SHARE
+            return random.randrange(_TIMEOUT_US // 2) if is_slow else random.randint(*world.options.delay_us)
+
+        if not world.network.is_healed and random.random() < world.options.drop_share / 4:
+            self._later(_TIMEOUT_US, partial(future.resolve, None))
+        else:
+            world.scheduler.after(
+                delay_us(), lambda: self._later(delay_us(), partial(future.resolve, answer()))
+            )
+        return future
+
+    def _later(self, delay_us: int, action: Callable[[], None]) -> None:
+        def run() -> None:
+            process = None if self.server is None else self.server.process
+            if process is None:
+                action()
+            else:
+                process.run(action)  # after a pause
+
+        self._world.scheduler.after(delay_us, run)
+
+    def _trace(self, text: str) -> None:
+        self._world.trace.add(self.name, text)

@@ -1,0 +1,315 @@
+"""One incarnation of a member's process. It drives a real member, as `server/` does.
+
+Clients call its API, and peers reach it over the simulated network. It is the member's `Host`, with
+simulated clocks, threads and disk. Its scheduled actions are dropped once it has ended.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+
+from miniraft.api.call import ClientGone
+from miniraft.api.context import Context
+from miniraft.api.operations import OPERATIONS
+from miniraft.errors import Code, EtcdError, KnownError
+from miniraft.member.host import Host
+from miniraft.member.maintenance.corruption_checks import check_before_serving
+from miniraft.member.member import REMOVED
+from miniraft.member.service import Service, ServiceSettings
+from miniraft.raft.narration import Narrator
+from miniraft.raft.state import HardState
+from miniraft.sim.clients.credentials import credential_settings
+from miniraft.sim.cluster.network import Connections
+from miniraft.sim.world import Violation
+from miniraft.storage.keyspace.keyspace import Keyspace
+from miniraft.storage.store import StoreDamaged
+from miniraft.storage.watch.pauses import PauseRule
+from miniraft.tasks import Future, Task
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from miniraft.member.effects import Effects
+    from miniraft.member.member import Member
+    from miniraft.pb.log_pb2 import ConfigChange
+    from miniraft.raft.message import Message
+    from miniraft.raft.state import SnapshotMetadata
+    from miniraft.sim.cluster.server import SimServer
+    from miniraft.sim.world import World
+    from miniraft.storage.memory_store import MemoryStore
+
+Result = TypeVar("Result")
+
+TICK_MS = 100
+_ELECTION_TICKS = 10
+_DRAIN_DELAY_US = 300  # at most; events in between are handled as one batch
+_REPLAY_DELAY_US = (50, 1_000)  # between two steps of replaying history to watchers
+_MAX_WATCH_MESSAGES = (1, 2, 16, None)  # queue limit of a stream; low limits produce slow watchers
+_THREAD_US = (1_000, 100_000)  # duration of a job in a thread
+_PROGRESS_INTERVAL_MS = 300
+_FIRST_UNIX_SECONDS = 1_700_000_000
+
+
+class _NoFiles(KnownError):
+    code = Code.UNIMPLEMENTED
+    message = "a simulated member has no files to read from"
+
+
+class Process(Host):
+    """A member with its API and peer connections. Active only between `start` and `end`."""
+
+    member: Member
+    connections: Connections
+    api: Context
+
+    def __init__(self, server: SimServer, world: World) -> None:
+        self.random = server.random
+        self.is_paused = False
+        self.is_serving = True
+        self._server = server
+        self._world = world
+        self._tick_us = int(TICK_MS * 1000 * (1 + server.clock_drift))
+        self._has_ended = False
+        self._deferred: list[Callable[[], None]] = []  # actions that wait for the end of a pause
+        self._is_drain_scheduled = False
+        self._narrator = Narrator(server.member_id, TICK_MS, world.names.__getitem__)
+
+    # Lifecycle --------------------------------------------------------------------------------
+    def start(self, member: Member) -> None:
+        """Starts the member's ticks, peer connections and API."""
+        self.member = member
+        self.connections = Connections(self, self._server, self._world)
+        credentials = credential_settings(self._world.options)
+        service = Service(member, self, ServiceSettings(credentials, self._server.is_strict))
+        member.requests.writes.check_change = self._check_change
+        self.api = Context(service, OPERATIONS, _PROGRESS_INTERVAL_MS)
+        member.watches.on_replay_due = self._schedule_replay
+        member.watches.max_messages = self.random.choice(_MAX_WATCH_MESSAGES)
+        if pause_us := self._world.options.watch_pause_us:
+            member.watches.pauses.rule = PauseRule(min_messages=1, member_us=pause_us)
+        self.later(self.random.randrange(self._tick_us), self._tick)
+        self.wake()
+
+    def stop(self) -> None:
+        """Stops the member gracefully, which fails all pending requests."""
+        self.api.stop()
+        self.member.stop()
+        self._drain()
+
+    def compare_before_serving(self) -> None:
+        """Refuses clients until the keyspace has been compared with the peers' (InitialCorruptCheck)."""
+        self.is_serving = False
+        Task(self._compare(), self._compared)
+
+    async def _compare(self) -> None:
+        compared = 0
+        while not compared:
+            await self.sleep(TICK_MS)
+            with suppress(EtcdError):
+                await self.api.service.read_index()
+                compared = await check_before_serving(self.api.service)
+
+    def _compared(self, _result: None, error: BaseException | None) -> None:
+        if error is not None:
+            self._world.scheduler.after(0, partial(self._server.destroy, str(error)))
+        self.is_serving = True
+        self._server.is_damaged = False
+
+    def end(self) -> None:
+        """Ends the process and all its client calls."""
+        self._has_ended = True
+        for call in list(self.api.waiting):
+            call.end(ClientGone())
+
+    def resume(self) -> None:
+        """Ends a pause and schedules the deferred actions."""
+        self.is_paused = False
+        deferred, self._deferred = self._deferred, []
+        for action in deferred:
+            self.later(0, action)
+
+    def later(self, delay_us: int, action: Callable[[], None]) -> None:
+        """Schedules an action of this process, see `run`."""
+        self._world.scheduler.after(delay_us, partial(self.run, action))
+
+    def run(self, action: Callable[[], None]) -> None:
+        """Runs an action: now, after the current pause, or never if the process has ended.
+
+        If the action finds damage in the keyspace, the member restarts.
+        """
+        if self.is_paused:
+            self._deferred.append(action)
+        elif not self._has_ended:
+            try:
+                action()
+            except StoreDamaged as damage:
+                self._server.restart_after_damage(damage)
+
+    def handle(self, event: Callable[[], None]) -> None:
+        """Handles an external event, after the current pause if there is one, and schedules a drain."""
+        if self.is_paused:
+            self._deferred.append(partial(self.handle, event))
+        elif not self._has_ended:
+            event()
+            self.wake()
+
+    def _tick(self) -> None:
+        self._server.ticks += 1
+        self.member.tick(self.now_ms())
+        self.api.service.tick(_ELECTION_TICKS)
+        self.later(self._tick_us, self._tick)
+        self.wake()
+
+    def _schedule_replay(self) -> None:
+        self.later(self.random.randint(*_REPLAY_DELAY_US), self._replay_step)
+
+    def _replay_step(self) -> None:
+        if self.member.watches.replay_step():
+            self._schedule_replay()
+
+    # Peers ------------------------------------------------------------------------------------
+    def receive(self, message: Message) -> None:
+        """Passes a peer's message to the member."""
+        if self.connections.accepts_from(message.sender):
+            self.api.service.history.heard_from(message.sender)
+            raft = self.member.raft
+            before = HardState(raft.term, raft.vote, raft.committed)
+            self.member.receive((message,))
+            for observer in self._world.observers:
+                observer.received(self._server, message, before, raft)
+
+    def peer_connected(self, member_id: int) -> None:
+        """Reports to the member that messages reach a peer from now on."""
+        if self._world.options.quick_start:
+            self.member.report_connected(member_id)
+            self.member.campaign_if_new(self.connections.connected_at_us)
+            self.wake()
+
+    def peer_disconnected(self, member_id: int) -> None:
+        """Reports to the member that a peer's connection has closed."""
+        if member_id == self.member.raft.leader:
+            self._narrator.leader_disconnected(self.now_ms())
+        self.member.report_disconnected(member_id)
+
+    def answer_peer(
+        self, rpc: tuple[str, bytes], answered: Callable[[bytes, BaseException | None], None]
+    ) -> None:
+        """Handles a peer's RPC (method and request)."""
+        Task(self.api.service.answer_peer(*rpc), answered)
+
+    def _check_change(self, change: ConfigChange) -> None:
+        self.api.service.changes.check(change)
+        for observer in self._world.observers:
+            observer.change_accepted(self._server, change)
+
+    # Effects ----------------------------------------------------------------------------------
+    def _drain(self) -> None:
+        self._is_drain_scheduled = False
+        server, effects = self._server, self.member.drain()
+        damage = server.persistence.store.failure
+        if isinstance(damage, StoreDamaged):
+            server.restart_after_damage(damage)
+            return
+        if effects.observations or effects.notes:
+            self.api.service.history.record(effects, self.member.raft.term)
+        for observation in effects.observations:
+            line = self._narrator.describe(observation, self.now_ms())
+            server.trace(line.message)
+            for observer in self._world.observers:
+                observer.narrated(server, line)
+        for observer in self._world.observers:
+            observer.drained(server, self.member, effects)
+        if server.is_damaged and effects.stop_reason:
+            server.destroy(effects.stop_reason)
+            return
+        if effects.stop_reason not in ("", REMOVED) and not (server.is_stand_in or server.may_be_turned_away):
+            raise Violation(f"{server.name} stops: {effects.stop_reason}")
+        if effects.membership_changed:
+            self.connections.membership_changed()
+        self.connections.send(effects.messages)
+        self._reply(effects)
+        if effects.stop_reason:
+            server.exit_removed(effects.stop_reason)
+            return
+        server.persistence.submit(effects)
+        is_starting = self._world.options.quick_start and not self.member.recognition.directory.is_established
+        if (is_starting and self.member.advance_start(self.now_ms())) or effects.is_unfinished:
+            self.wake()
+
+    def _reply(self, effects: Effects) -> None:
+        for reply in effects.replies:
+            if reply.future.is_done:
+                raise Violation(f"{self._server.name} answers twice: {reply.error or reply.result}")
+            reply.deliver()
+
+    # Notifications from Persistence -----------------------------------------------------------
+    def log_durable(self, sequence: int) -> None:
+        """Reports that all Persists up to `sequence` are durable."""
+        for observer in self._world.observers:
+            observer.persisted(self._server, sequence)
+        self.connections.send(self.member.persisted(sequence))
+        self.wake()
+
+    def store_committed(self, applied_index: int) -> None:
+        """Reports that the store is durable up to `applied_index`."""
+        self.member.store_committed(applied_index)
+        self.wake()
+
+    def installed(self, snapshot: SnapshotMetadata, store: MemoryStore) -> None:
+        """Reports that a leader's snapshot has replaced the log and the store."""
+        for observer in self._world.observers:
+            observer.installed(self._server, snapshot)
+        self.member.snapshot_installed(snapshot, Keyspace(store), store)
+        self.wake()
+
+    # Host -------------------------------------------------------------------------------------
+    def now_ms(self) -> int:
+        """See Host. Each server's clock is a little too fast or too slow."""
+        return self._world.scheduler.now_us * TICK_MS // self._tick_us
+
+    def unix_seconds(self) -> float:
+        seconds = self._world.scheduler.now_us / 1e6
+        return _FIRST_UNIX_SECONDS + seconds + self._server.wall_clock_error_seconds
+
+    def wake(self) -> None:
+        if not (self._is_drain_scheduled or self._has_ended):
+            self._is_drain_scheduled = True
+            self.later(int(self.random.random() * _DRAIN_DELAY_US), self._drain)
+
+    def call_later(self, delay_ms: int, callback: Callable[[], None]) -> None:
+        self.later(delay_ms * self._tick_us // TICK_MS or self._world.options.turn_us, callback)
+
+    def in_thread(self, function: Callable[..., Result], *arguments: Any) -> Future[Result]:
+        future: Future[Result] = Future()
+
+        def end() -> None:
+            try:
+                result = function(*arguments)
+            except Exception as error:  # noqa: BLE001 (passed on through the future)
+                future.fail(error)
+            else:
+                future.resolve(result)
+
+        self.later(self.random.randint(*_THREAD_US), end)
+        return future
+
+    def log(self, level: str, message: str, **fields: Any) -> None:
+        if level in ("warn", "error"):
+            self._server.trace(f"{message}: {fields}")
+
+    def call_peer(self, member_id: int, method: str, question: bytes, timeout_ms: int) -> Future[bytes]:
+        return self.connections.ask(member_id, method, question, timeout_ms)
+
+    def connected_since_ms(self, member_id: int) -> int | None:
+        return self.connections.connected_since_ms(member_id)
+
+    def defragment(self) -> Future[None]:
+        return self.in_thread(self._server.persistence.store.defragment)
+
+    def hash_store(self) -> NoReturn:
+        raise _NoFiles
+
+    def open_snapshot(self) -> NoReturn:
+        raise _NoFiles

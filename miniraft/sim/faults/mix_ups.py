@@ -1,0 +1,177 @@
+"""Operators' mistakes with data directories: a member is started on one that is not its current own.
+
+An old copy replaces the directory for good. The member catches up among all other faults, and
+`checkers/raft_checker.py` checks that it does not count before. Only a minority is rolled back: nothing may
+be lost.
+
+Otherwise a stand-in runs at the member's address for a while, on a directory that was wiped or restored. It
+is a real member too, but no client or checker sees it. Then the operator puts the right directory back.
+
+`cluster/network.py` checks that no message passes between a stand-in and a true member, that a stand-in stops
+when it is contradicted, and that an established true member stops only for a whole other cluster with a
+leader.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.member.membership.member_list import Cluster, MemberInfo, config_of
+from miniraft.member.position import FIRST_TERM
+from miniraft.member.start.bootstrap import FIRST_INDEX, FirstState
+from miniraft.raft.quorum import majority
+from miniraft.raft.state import SnapshotMetadata
+from miniraft.sim.cluster.server import SimServer
+from miniraft.sim.world import World
+from miniraft.storage.store import StoreDamaged
+
+if TYPE_CHECKING:
+    from random import Random
+
+    from miniraft.raft.state import ConfigState
+    from miniraft.sim.cluster.persistence import DirectoryCopy
+    from miniraft.storage.memory_store import MemoryStore
+
+
+class Mistake(Enum):
+    """The directory of a stand-in, and whether the word of a single true member must stop it."""
+
+    WIPED = ("an empty directory", True)  # in a restored cluster: the same snapshot, restored again
+    WIPED_ALONE = ("an empty directory, as the only member of a cluster with the same id", True)
+    STRANGER = ("an empty directory, as the only member of another cluster", True)
+    OTHER_SNAPSHOT = ("a directory restored from another snapshot", False)
+    NOT_RESTORED = ("a directory that was left out of a restore", False)
+
+
+class _Backup(NamedTuple):
+    directory: DirectoryCopy
+    last_index: int
+
+
+class MixUps:
+    """Copies directories and rolls back to them, and starts and ends stand-ins."""
+
+    def __init__(self, world: World, random: Random) -> None:
+        self.count = 0
+        self._world = world
+        self._random = random
+        self._backups: dict[SimServer, _Backup] = {}
+        self._running: dict[SimServer, Mistake] = {}
+
+    def back_up(self, server: SimServer) -> None:
+        """Copies the directory of a server that is down."""
+        if _is_intact(server) and server not in self._backups:
+            directory = server.persistence.copy()
+            self._backups[server] = _Backup(directory, directory.last_index())
+            server.trace("its directory is copied")
+
+    def begin(self, server: SimServer) -> None:
+        """Makes a mistake with a server that is down, which its peers can know to be one."""
+        if self._may_roll_back(server):
+            self._roll_back(server)
+            return
+        possible = [mistake for mistake in Mistake if self._is_possible(server, mistake)]
+        if not possible or server.stand_in is not None:
+            return
+        mistake = self._random.choice(possible)
+        server.trace(f"is started on {mistake.value[0]}")
+        self.count += 1
+        self._running[server] = mistake
+        server.stand_in = self._stand_in(server, mistake)
+        server.stand_in.start()
+
+    def end(self, server: SimServer) -> None:
+        """Ends the server's stand-in, if it has one."""
+        if server.stand_in is not None:
+            server.stand_in.crash(power_loss=False, reason="the right directory is put back")
+            server.stand_in = None
+            del self._running[server]
+
+    def end_all(self) -> None:
+        """Ends all stand-ins."""
+        for server in [*self._running]:
+            self.end(server)
+
+    def _stand_in(self, server: SimServer, mistake: Mistake) -> SimServer:
+        world = self._world
+        apart = World(world.scheduler, world.network, world.trace, world.options)
+        apart.names, apart.servers = dict(world.names), [*world.servers]
+        setup = server.setup._replace(url=server.url)
+        if mistake in (Mistake.WIPED_ALONE, Mistake.STRANGER):
+            alone = (MemberInfo(server.member_id, server.name, (server.url,), (), is_learner=False),)
+            cluster_id = setup.cluster_id ^ (mistake is Mistake.STRANGER)
+            start = SnapshotMetadata(FIRST_INDEX, FIRST_TERM, config_of(alone))
+            first = FirstState(cluster_id, server.member_id, alone, start)
+            setup = setup._replace(cluster_id=cluster_id, first=first, lineage=0)
+        elif mistake is Mistake.OTHER_SNAPSHOT:
+            setup = setup._replace(lineage=setup.lineage + 1)
+        stand_in = SimServer(apart, setup, self._random)
+        stand_in.is_stand_in, stand_in.must_give_way = True, mistake.value[1]
+        if mistake is Mistake.NOT_RESTORED:
+            directory = server.persistence.copy()
+            earlier = directory.identity._replace(lineage=setup.lineage + 2, is_established=True)
+            stand_in.persistence.use(directory._replace(identity=earlier))
+        return stand_in
+
+    def _roll_back(self, server: SimServer) -> None:
+        backup = self._backups.pop(server)
+        server.trace(f"is rolled back to a copy of its directory that ends at entry {backup.last_index}")
+        self.count += 1
+        server.persistence.use(backup.directory)
+        server.forgotten_index = backup.last_index + 1
+        for observer in self._world.observers:
+            observer.rolled_back(server)
+
+    def _may_roll_back(self, server: SimServer) -> bool:
+        """Whether nothing may be lost: see the limits in docs/reliability.md."""
+        backup, servers = self._backups.get(server), self._world.servers
+        if backup is None or self._running or len(servers) == 1 or not all(map(_is_intact, servers)):
+            return False
+        members = _members_in(backup.directory.store)
+        if any(_members_in(other.persistence.store) != members for other in servers):
+            del self._backups[server]  # with former members, a copy could be a majority
+            return False
+        if {other.member_id for other in servers} != set(members.members):
+            return False
+        behind = [other for other in servers if other.is_behind]
+        if server in behind or not all(other.persistence.identity.is_catching_up for other in behind):
+            return False
+        return len(behind) + 1 < majority(len(members.voters)) and self._all_know(
+            server, backup.last_index + 1
+        )
+
+    def _is_possible(self, server: SimServer, mistake: Mistake) -> bool:
+        if len(self._world.servers) == 1:
+            return False
+        if any(other.is_behind for other in self._world.servers):
+            return False  # it may have forgotten the others' directories
+        if not all(other.persistence.identity.is_established for other in self._world.servers):
+            return False  # a member that is still empty may rightly side with restored ones
+        if mistake is Mistake.OTHER_SNAPSHOT:
+            return server.setup.first is not None
+        if mistake is Mistake.NOT_RESTORED:
+            return _is_intact(server) and not self._world.options.operators  # or it could be a majority
+        return self._all_know(server, 0)
+
+    def _all_know(self, server: SimServer, held_index: int) -> bool:
+        """Whether all other servers have stored the id of this one's directory, and this much of its log."""
+        for other in self._world.all_servers.values():
+            is_gone = other.is_lost or (other.incarnation and other not in self._world.servers)
+            if other is server or is_gone:
+                continue
+            try:
+                known = Cluster(other.persistence.store.copy()).member(server.member_id)
+            except StoreDamaged:
+                return False
+            if known is None or not known.directory_id or known.held_index < held_index:
+                return False
+        return True
+
+
+def _is_intact(server: SimServer) -> bool:
+    return not server.is_damaged and not server.persistence.store.holds_damage and server.incarnation > 0
+
+
+def _members_in(store: MemoryStore) -> ConfigState:
+    return config_of(Cluster(store.copy()).members())

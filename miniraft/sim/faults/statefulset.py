@@ -1,0 +1,249 @@
+"""Runs with --self-heal: the controller of the pods, their faults, and the checks of what they make of them.
+
+The size changes, volumes are lost, pods are deleted and killed, and the API server fails. The guarantees:
+
+- no cluster is founded while a pod that exists has the data of one;
+- a member is removed only if its volume was lost, its pod was beyond the size, or it is a learner;
+- a directory is set aside only if its member was removed or has run with another one;
+- once the faults end, the voters become the pods, unless a majority has lost its volumes;
+- without faults, any change of the size succeeds in one step.
+"""
+
+from __future__ import annotations
+
+from random import Random
+from typing import TYPE_CHECKING
+
+from miniraft.member.healing import decisions
+from miniraft.member.position import load_position
+from miniraft.member.start.bootstrap import new_cluster
+from miniraft.pb.log_pb2 import ConfigChange
+from miniraft.raft.entry import EntryKind
+from miniraft.sim.checkers.membership import is_majority
+from miniraft.sim.cluster.pods import Pod, PodServer
+from miniraft.sim.cluster.server import Servers, ServerSetup
+from miniraft.sim.world import Violation
+from miniraft.storage.log.write_ahead_log import log_exists, open_log
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Sequence
+
+    from miniraft.member.healing.decisions import Wanted
+    from miniraft.member.start.bootstrap import FirstState
+    from miniraft.raft.entry import Entry
+    from miniraft.sim.checkers.membership import MembershipModel
+    from miniraft.sim.cluster.server import SimServer
+    from miniraft.sim.faults.random_faults import Faults
+    from miniraft.sim.world import World
+
+_NAME = "db"
+_SIZES = (0, 1, 1, 2, 3, 3, 3, 4, 5, 5)
+_RECKLESS_SHARE = 0.02  # of the chances to lose a volume that may cost the majority
+_ALL_DOWN_SHARE = 0.25  # of lost volumes: the empty pod may be the first to come back
+_STEP_US = 300_000
+_LIMIT_US = 90_000_000  # to converge
+_STUCK_US = 5_000_000  # how long a cluster without a majority is watched
+
+
+class StatefulSet(Servers):
+    """Stands in for `Servers`: here, the members add each other."""
+
+    _membership: MembershipModel  # set by `start`
+    _faults: Faults
+
+    def __init__(self, world: World, seed: int) -> None:
+        self.world = self._world = world
+        self.size = world.options.nodes
+        self.lost_volumes = self.resizes = 0
+        self.is_stuck = False  # a majority has lost its volumes
+        self._seed, self._random = seed, Random(f"{seed} statefulset")
+        self._waiting = []
+        names = [f"{_NAME}-{ordinal}" for ordinal in range(max(self.size, *_SIZES))]
+        self.pods = {name: Pod(self, name, Random(f"{seed} {name}")) for name in names}
+        self._api_is_back_us = 0
+        self._may_go: set[int] = set()  # the members whose volume was lost, or whose pod was not wanted
+        self._surplus: set[Pod] = set()  # the pods that have been beyond the size
+        founder = self.pods[names[0]]
+        self.first = new_cluster({founder.name: (founder.url,)}, founder.name, "simulated")
+        self._founder = self._make_for(founder, self.first.member_id, self.first)
+        world.servers.append(self._founder)
+
+    def start(self, membership: MembershipModel, faults: Faults) -> None:
+        """Creates the pods, and starts their faults."""
+        self._membership, self._faults, options = membership, faults, self.world.options
+        faults.repeat(options.lost_volume_rate, self._lose_volume)
+        faults.repeat(options.pod_restart_rate, self._restart_pod)
+        if options.statefulset:
+            faults.repeat(options.scale_rate, lambda: self.scale(self._random.choice(_SIZES)))
+            faults.repeat(options.api_outage_rate, self._fail_api)
+        self._control()
+
+    def add(self, member_id: int, url: str) -> None:
+        self._make_for(next(pod for pod in self.pods.values() if pod.url == url), member_id, None)
+
+    def _make_for(self, pod: Pod, member_id: int, first: FirstState | None) -> PodServer:
+        name, lineage = f"{pod.name}#{len(self.world.all_servers) + 1}", self.world.options.lineage
+        setup = ServerSetup(name, pod.url, self.first.cluster_id, member_id, first, lineage, pod.name)
+        server = PodServer(self.world, setup, Random(f"{self._seed} {name}"))
+        server.pod = pod
+        return server
+
+    # Kubernetes -------------------------------------------------------------------------------
+    @property
+    def _wanted_pods(self) -> list[Pod]:
+        return [*self.pods.values()][: self.size]
+
+    def scale(self, size: int) -> None:
+        """Changes the size. The controller follows a moment later."""
+        self.world.trace.add("faults", f"the StatefulSet is scaled from {self.size} to {size}")
+        self.resizes += size != self.size
+        self.size = size
+        if size:
+            self._surplus.update([*self.pods.values()][size:])
+
+    def _control(self) -> None:
+        for pod in self.pods.values():
+            if pod not in self._wanted_pods:
+                pod.delete()
+            elif self._faults.is_healed or self._random.random() < 0.4:
+                pod.exists = True
+                pod.start()
+        self.world.scheduler.after(self._random.randrange(_STEP_US), self._control)
+
+    def wanted_by(self, pod: Pod) -> Wanted | None:
+        """Returns what this pod's flags or the API server say."""
+        if self.world.scheduler.now_us < self._api_is_back_us and not self._faults.is_healed:
+            return None
+        pod.company = [other for other in self.pods.values() if other.exists or other in self._wanted_pods]
+        running = sum(other.exists for other in self.pods.values())
+        wanted = decisions.pods(_NAME, (pod.name, (pod.url,)), self.size, running)
+        return wanted if self.world.options.statefulset else decisions.Wanted(wanted.members)
+
+    # Faults -----------------------------------------------------------------------------------
+    def _fail_api(self) -> None:
+        duration_ms = self._random.randint(*self.world.options.fault_ms)
+        self.world.trace.add("faults", f"the API server fails for {duration_ms} ms")
+        self._api_is_back_us = self.world.scheduler.now_us + duration_ms * 1000
+
+    def _restart_pod(self) -> None:
+        pod = self._random.choice([*self.pods.values()])
+        self._random.choice((pod.delete, pod.end_process))()
+
+    def _lose_volume(self) -> None:
+        pod = self._random.choice(self._wanted_pods or [*self.pods.values()])
+        if pod.server is None:
+            return
+        intact = self._intact() - {pod.server.member_id}
+        if self._has_majority(intact) or (intact and self._random.random() < _RECKLESS_SHARE):
+            self.lost_volumes += 1
+            self._may_go.add(pod.server.member_id)
+            pod.lose_volume()
+            if self._random.random() < _ALL_DOWN_SHARE:
+                for other in self.pods.values():
+                    other.end_process()
+
+    def _intact(self, *, only_wanted: bool = False) -> set[int]:
+        pods = self._wanted_pods if only_wanted else self.pods.values()
+        return {pod.server.member_id for pod in pods if pod.server is not None}
+
+    def _has_majority(self, member_ids: Container[int]) -> bool:
+        """Whether these are a majority in each membership that a voter has, or that its log will give it."""
+        model, all_servers = self._membership, self.world.all_servers
+        servers = [all_servers[voter] for voter in model.newest.voters if not all_servers[voter].is_lost]
+        oldest = min(map(_applied_index, servers), default=0)
+        choices = [one.voters for one in model.between(max(oldest, 1), model.newest_index)]
+        for server in servers:
+            for change in _unapplied_changes(server):
+                voters = {*model.newest.voters}
+                if change.kind == ConfigChange.REMOVE:
+                    choices.append(tuple(voters - {change.member_id}))
+                elif change.kind == ConfigChange.PROMOTE:
+                    choices.append(tuple(voters | {change.member_id}))
+        return all(is_majority(member_ids, voters) for voters in choices)
+
+    # Checks -----------------------------------------------------------------------------------
+    def found(self, pod: Pod) -> PodServer | None:
+        """Returns the first member; None if all data within reach is lost, and the run with it."""
+        if with_data := [other.name for other in pod.company if other.server is not None]:
+            raise Violation(f"second cluster: {pod.name} founds one, although {with_data} have data")
+        if pod is not self._founder.pod:
+            raise Violation(f"second cluster: {pod.name} founds one, although it is not the first pod")
+        self.is_stuck |= self._founder.is_lost
+        return None if self._founder.is_lost else self._founder
+
+    def note_new_directory(self, server: SimServer) -> None:
+        """To the checkers, a new directory under an old member id is the oldest of copies."""
+        for observer in self.world.observers:
+            observer.rolled_back(server)
+
+    def check_set_aside(self, pod: Pod) -> None:
+        """Raises Violation if the cluster still counts on this directory."""
+        server = pod.server
+        if server is None or server.member_id in self._membership.removed or server.may_be_turned_away:
+            return
+        if _applied_index(server) or server.member_id in self._membership.newest.voters:
+            raise Violation(f"{server.name} sets its directory aside, though it was not removed")
+        self._may_go.add(server.member_id)
+
+    def follow(self, entry: Entry) -> None:
+        """Checks the next committed entry, before the model of the membership applies it."""
+        if entry.kind != EntryKind.CONFIG_CHANGE:
+            return
+        change = ConfigChange.FromString(entry.data)
+        server = self.world.all_servers.get(change.member_id)
+        is_voter = change.member_id in self._membership.newest.voters
+        if change.kind != ConfigChange.REMOVE or not is_voter or not isinstance(server, PodServer):
+            return
+        if change.member_id not in self._may_go and server.pod not in self._surplus:
+            raise Violation(f"{server.name} is removed, though it has its volume and is wanted")
+
+    def settle(self) -> None:
+        """Follows the remedy for pods that left too early, then scales once more. Raises Violation."""
+        if not self.size or not self._has_majority(self._intact(only_wanted=True)):
+            self.scale(len(self.pods) if self.world.options.statefulset else self.size)
+        self._converge()
+        if self.world.options.statefulset and not self.is_stuck:
+            self.scale(self._random.choice([size for size in _SIZES if size]))
+            self._converge()
+
+    def _converge(self) -> None:
+        scheduler = self.world.scheduler
+        began_us = scheduler.now_us
+        while problems := self._problems():
+            if scheduler.now_us >= began_us + _STUCK_US and not self._has_majority(self._intact()):
+                self.is_stuck = True
+            if self.is_stuck:
+                return
+            if scheduler.now_us >= began_us + _LIMIT_US:
+                raise Violation(f"healing: {_LIMIT_US // 1_000_000} s without faults, {'; '.join(problems)}")
+            scheduler.run_until(scheduler.now_us + _STEP_US)
+
+    def _problems(self) -> list[str]:
+        wanted, newest = self._wanted_pods, self._membership.newest
+        found = [f"{pod.name} still runs" for pod in self.pods.values() if pod.exists and pod not in wanted]
+        for pod in wanted:
+            server = pod.server
+            if server is None or not server.is_serving or server.member_id not in newest.voters:
+                found.append(f"{pod.name} is no voter that serves")
+            elif pod.is_terminating or _unapplied_changes(server):
+                found.append(f"{pod.name} is in the middle of a change")
+        if len(newest.members) != self.size:
+            found.append(f"the members are {[self.world.names[member_id] for member_id in newest.members]}")
+        return found
+
+
+def _applied_index(server: SimServer) -> int:
+    return server.applied_index or load_position(server.persistence.store).index
+
+
+def _unapplied_changes(server: SimServer) -> list[ConfigChange]:
+    entries: Sequence[Entry] = ()
+    if server.member is not None:
+        log = server.member.raft.log
+        entries = log.slice(log.applied + 1, log.last_index) if log.applied < log.last_index else ()
+    elif log_exists(server.persistence.disk):
+        wal, recovered = open_log(server.persistence.disk.copy())
+        wal.close()
+        applied = _applied_index(server)
+        entries = [entry for entry in recovered.entries if entry.index > applied]
+    return [ConfigChange.FromString(one.data) for one in entries if one.kind == EntryKind.CONFIG_CHANGE]

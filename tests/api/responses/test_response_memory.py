@@ -1,0 +1,525 @@
+"""The bound on response memory, on real connection objects and a virtual clock.
+
+A client that does not read is a connection whose socket is full. Memory is measured by tracemalloc, so that
+it does not depend on the member's own accounting.
+"""
+
+import base64
+import random
+import tracemalloc
+from collections import defaultdict
+from contextlib import contextmanager
+
+import grpc
+import hpack
+import pytest
+from google.protobuf.json_format import MessageToJson
+
+from miniraft.api.application import ClientApi
+from miniraft.api.metrics.figures import Metrics
+from miniraft.api.responses import memory as memory_module
+from miniraft.api.responses import reservations
+from miniraft.api.responses.memory import STALL_MS, ResponseMemory, ResponseNotRead
+from miniraft.api.services.maintenance import MAX_BACKUPS
+from miniraft.errors import Code
+from miniraft.http.exchange import Caller
+from miniraft.http.http1 import Http1Connection
+from miniraft.http.http2 import Http2Settings, server
+from miniraft.pb import rpc_pb2 as rpc
+from tests.http import wire
+from tests.storage.keyspace.helpers import delete, put
+from tests.support.memory_service import MemoryService, VirtualHost
+from tests.support.waiting import until
+
+# Everything is a sixteenth of its real size.
+VALUE_BYTES, KEYS, LIMIT_BYTES, MEDIUM_BYTES = 64_000, 20, 4_000_000, 256_000
+RESPONSE_BYTES = KEYS * VALUE_BYTES
+ALL = {"key": b"k/", "range_end": b"k0"}
+LIST = rpc.RangeRequest(**ALL)
+JSON_PATHS = {"KV/Range": "kv/range", "KV/Txn": "kv/txn", "KV/DeleteRange": "kv/deleterange"}
+JSON_PATHS |= {"KV/Put": "kv/put", "Watch/Watch": "watch", "Lease/LeaseTimeToLive": "lease/timetolive"}
+
+
+class Member:
+    def __init__(self, limit_bytes=LIMIT_BYTES):
+        self.host = VirtualHost()
+        self.service = MemoryService(host=self.host)
+        self.keyspace = self.service.member.keyspace
+        self.memory = ResponseMemory(self.host, limit_bytes)
+        self.api = ClientApi(self.service, Metrics(), memory=self.memory)
+        self.ports = iter(range(1, 100_000))
+        self.fill(b"k/")
+
+    def fill(self, prefix):
+        for number in range(KEYS):
+            put(self.keyspace, prefix + b"%02d" % number, bytes([number]) * VALUE_BYTES)
+
+    def run(self, duration_ms=1000):
+        self.host.pass_time(duration_ms)
+
+    def block(self, kind=None):
+        """Fills the memory with lists that are not read, until one waits; returns the clients."""
+        clients, waiting = [], self.memory.waiting_count
+        while self.memory.waiting_count == waiting:
+            clients.append((kind or Grpc)(self, reads=False).send("KV/Range", LIST))
+            self.run(0)
+        return clients
+
+    def assert_idle(self):
+        self.run(2000)
+        assert (self.memory.used_bytes, self.memory.waiting_count) == (0, 0)
+
+
+class Client:
+    def __init__(self, member, *, reads=True):
+        self.member, self.output = member, bytearray()
+        self.connection = self.connect(Caller("127.0.0.1", next(member.ports), False))
+        self.flush()
+        if not reads:
+            self.connection.writing_paused()
+
+    def schedule(self, _connection=None):
+        self.member.host.call_later(0, self.flush)
+
+    def flush(self):
+        self.output += self.connection.take_output()
+
+    def read(self):
+        self.connection.writing_resumed()
+
+    def read_once(self):
+        self.connection.writing_resumed()
+        self.flush()
+        self.connection.writing_paused()
+
+
+class Grpc(Client):
+    last_stream = -1
+
+    def connect(self, caller):
+        connection = server.Http2Server(
+            self.member.api.open_stream, self.schedule, caller, Http2Settings(), 1 << 20
+        )
+        more = wire.frame(wire.WINDOW_UPDATE, 0, 0, wire.number(1 << 30))
+        connection.receive(wire.PREFACE + wire.settings(window=1 << 30) + more)
+        return connection
+
+    def send(self, name, request, *headers):
+        self.last_stream += 2
+        fields = [(key, f"/etcdserverpb.{name}" if key == b":path" else value) for key, value in wire.REQUEST]
+        message = request.SerializeToString()
+        body = wire.data(self.last_stream, b"\0" + wire.number(len(message)) + message, wire.END_STREAM)
+        self.connection.receive(wire.headers(self.last_stream, fields, more=headers) + body)
+        self.schedule()
+        return self
+
+    def streams(self):
+        """Returns the body and the fields of each stream."""
+        found, decoder, output = (
+            defaultdict(lambda: (bytearray(), {})),
+            hpack.Decoder(),
+            memoryview(self.output),
+        )
+        for frame in wire.frames(output):
+            if frame.kind == wire.DATA:
+                found[frame.stream][0].extend(frame.payload)
+            elif frame.kind == wire.HEADERS:
+                found[frame.stream][1].update(decoder.decode(bytes(frame.payload)))
+        return found
+
+    def status(self, stream=1):
+        status = self.streams()[stream][1].get("grpc-status")
+        return None if status is None else Code(int(status))
+
+    def messages(self, stream=1):
+        body, found = self.streams()[stream][0], []
+        while body:
+            end = 5 + int.from_bytes(body[1:5])
+            found.append(bytes(body[5:end]))
+            del body[:end]
+        return found
+
+    def values(self):
+        """Returns the number of whole values that have arrived."""
+        body = self.streams()[1][0]
+        return sum(body.count(bytes([number]) * VALUE_BYTES) for number in range(KEYS))
+
+
+class Json(Client):
+    def connect(self, caller):
+        return Http1Connection(caller, self.member.api.open_exchange, self.schedule)
+
+    def send(self, name, request):
+        body = MessageToJson(request)
+        text = f"POST /v3/{JSON_PATHS[name]} HTTP/1.1\r\nhost: x\r\ncontent-length: {len(body)}\r\n\r\n{body}"
+        self.request = text.encode()
+        self.member.host.call_later(0, self.deliver)
+        return self
+
+    def deliver(self):
+        """A full socket would keep the request from being read; it fills up afterwards."""
+        self.connection.has_room, had_room = True, self.connection.has_room
+        self.connection.receive(self.request)
+        self.connection.has_room &= had_room
+        self.schedule()
+
+    def values(self):
+        texts = (base64.b64encode(bytes([number]) * VALUE_BYTES) for number in range(KEYS))
+        return sum(map(self.output.count, texts))
+
+
+@pytest.fixture(autouse=True)
+def _scaled_down(monkeypatch):
+    monkeypatch.setattr(memory_module, "MEDIUM_BYTES", MEDIUM_BYTES)
+    for module in ("steps", "keyspace.ranges", "keyspace.keyspace", "watch.stream"):
+        monkeypatch.setattr(f"miniraft.storage.{module}.STEP_BYTES", VALUE_BYTES)
+    monkeypatch.setattr("miniraft.storage.watch.hub._MAX_BYTES", VALUE_BYTES)
+
+
+@pytest.fixture
+def member():
+    return Member()
+
+
+@contextmanager
+def at_most(size_bytes):
+    tracemalloc.start()
+    try:
+        yield
+        assert tracemalloc.get_traced_memory()[1] < size_bytes
+    finally:
+        tracemalloc.stop()
+
+
+def listing(prefix=b"k/"):
+    return {"key": prefix, "range_end": prefix[:-1] + b"0"}
+
+
+def prefix_of(member, number):
+    """Returns a range of keys for one client alone."""
+    member.fill(b"k%d/" % number)
+    return listing(b"k%d/" % number)
+
+
+def deleted(member, number):
+    keys = prefix_of(member, number)
+    return {**keys, "start_revision": delete(member.keyspace, *keys.values()).revision, "prev_kv": True}
+
+
+GETS = [{"request_range": {"key": b"k/%02d" % number}} for number in range(KEYS)]
+PUT = {"request_put": {"key": b"x", "value": b"y"}}
+NEVER = {"key": b"x", "result": "LESS", "target": "VERSION", "version": 0}
+REQUESTS = {
+    "range": lambda *_: ("KV/Range", LIST),
+    "sorted by value": lambda *_: ("KV/Range", rpc.RangeRequest(**ALL, sort_target="VALUE", sort_order=2)),
+    "range stream": lambda *_: ("KV/RangeStream", LIST),
+    "reading txn": lambda *_: ("KV/Txn", rpc.TxnRequest(success=[{"request_range": ALL}])),
+    "txn of gets": lambda *_: ("KV/Txn", rpc.TxnRequest(success=GETS)),
+    "writing txn": lambda *_: ("KV/Txn", rpc.TxnRequest(success=[PUT, {"request_range": ALL}])),
+    "failed update": lambda *_: ("KV/Txn", rpc.TxnRequest(compare=[NEVER], success=[PUT], failure=GETS)),
+    "delete": lambda *own: ("KV/DeleteRange", rpc.DeleteRangeRequest(**prefix_of(*own), prev_kv=True)),
+    "history": lambda *_: ("Watch/Watch", rpc.WatchRequest(create_request={**ALL, "start_revision": 1})),
+    "long revision": lambda *own: ("Watch/Watch", rpc.WatchRequest(create_request=deleted(*own))),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("kind", "name"),
+    [(kind, name) for kind in (Grpc, Json) for name in REQUESTS if (kind, name) != (Json, "range stream")],
+)
+def test_large_responses_stay_within_the_bound_and_all_arrive(member, kind, name):
+    requests = [REQUESTS[name](member, number) for number in range(12)]
+    with at_most(LIMIT_BYTES + 3 * RESPONSE_BYTES):
+        clients = [kind(member, reads=False).send(*request) for request in requests]
+        member.run()
+    assert member.memory.used_bytes > LIMIT_BYTES // 2
+    for client in clients:
+        client.read()
+    member.run()
+    assert [client.values() for client in clients] == [KEYS] * len(clients)
+    member.assert_idle()
+
+
+@pytest.mark.parametrize("kind", [Grpc, Json])
+@pytest.mark.parametrize(
+    ("name", "request_"),
+    [
+        ("KV/Range", rpc.RangeRequest(key=b"k/01")),
+        ("KV/Range", rpc.RangeRequest(key=b"k/01", serializable=True)),
+        ("KV/Put", rpc.PutRequest(key=b"k/01", ignore_value=True, prev_kv=True)),
+    ],
+)
+def test_single_large_values_wait_too(kind, name, request_):
+    member = Member(limit_bytes=10 * VALUE_BYTES)
+    clients = [kind(member, reads=False).send(name, request_) for _ in range(20)]
+    member.run()
+    assert member.memory.waiting_count >= 8
+    for client in clients:
+        client.read()
+    member.run()
+    assert [client.values() for client in clients] == [1] * len(clients)
+    member.assert_idle()
+
+
+def test_a_burst_of_transactions_that_each_get_one_large_value(member):
+    client = Grpc(member, reads=False)
+    with at_most(2 * LIMIT_BYTES):
+        for _ in range(300):
+            client.send("KV/Txn", rpc.TxnRequest(success=GETS[:1]))
+        member.run(0)
+
+
+def test_reads_that_arrive_together_do_not_all_start_at_once(member, monkeypatch):
+    monkeypatch.setattr(reservations, "_BUSY_BYTES", 8 * VALUE_BYTES)
+    client, before = Grpc(member), member.keyspace.counters.ranges
+    for _ in range(30):
+        client.send("KV/Range", LIST)
+    assert member.keyspace.counters.ranges - before < 10
+
+
+def test_the_keys_of_a_lease_wait(member):
+    member.keyspace.leases.grant(1, 60)
+    for number in range(300):
+        put(member.keyspace, b"%01000d" % number, lease=1)
+    blockers = member.block()
+    client = Grpc(member).send("Lease/LeaseTimeToLive", rpc.LeaseTimeToLiveRequest(ID=1, keys=True))
+    member.run()
+    assert client.status() is None
+    for blocker in blockers:
+        blocker.read()
+    member.run()
+    assert len(rpc.LeaseTimeToLiveResponse.FromString(*client.messages()).keys) == 300
+
+
+@pytest.mark.parametrize(
+    ("name", "request_"),
+    [
+        ("KV/Put", rpc.PutRequest(key=b"x", value=b"y")),
+        ("KV/Range", rpc.RangeRequest(key=b"k/01")),
+        ("KV/Range", rpc.RangeRequest(**ALL, limit=2)),
+        ("KV/Range", rpc.RangeRequest(**ALL, keys_only=True)),
+        ("KV/Range", rpc.RangeRequest(**ALL, count_only=True, revision=5)),
+        ("KV/Txn", rpc.TxnRequest(compare=[NEVER], success=[PUT], failure=GETS[:1])),
+        ("KV/DeleteRange", rpc.DeleteRangeRequest(**ALL)),
+        ("KV/DeleteRange", rpc.DeleteRangeRequest(key=b"k/01", prev_kv=True)),
+        ("KV/Compact", rpc.CompactionRequest(revision=2)),
+        ("Maintenance/Status", rpc.StatusRequest()),
+        ("Maintenance/Snapshot", rpc.SnapshotRequest()),
+    ],
+)
+def test_other_requests_pass_the_large_reads(member, name, request_):
+    member.block()
+    client = Grpc(member).send(name, request_)
+    member.run(0)
+    assert client.status() == Code.OK
+
+
+def test_watches_get_new_events_and_a_short_history_while_large_reads_wait(member):
+    member.block()
+    request = rpc.WatchRequest(create_request={"key": b"k/01", "start_revision": 1})
+    clients = [kind(member).send("Watch/Watch", request) for kind in (Grpc, Json)]
+    member.run(0)
+    put(member.keyspace, b"k/01", b"\2" * VALUE_BYTES)
+    member.run(0)
+    assert [client.values() for client in clients] == [2, 2]
+
+
+def test_large_responses_do_not_make_their_connection_refuse_requests(member, monkeypatch):
+    monkeypatch.setattr(server, "_MAX_RESPONSE_BYTES", RESPONSE_BYTES // 2)
+    client = Grpc(member, reads=False).send("KV/Range", LIST)
+    member.run()
+    client.send("KV/Put", rpc.PutRequest(key=b"x")).read()
+    member.run()
+    assert (client.status(1), client.status(3)) == (Code.OK, Code.OK)
+
+
+@pytest.mark.parametrize("limit_bytes", [1, RESPONSE_BYTES // 2])
+@pytest.mark.parametrize("name", ["range", "range stream", "delete", "long revision"])
+def test_responses_larger_than_the_bound_are_answered(limit_bytes, name):
+    member = Member(limit_bytes)
+    clients = [Grpc(member).send(*REQUESTS[name](member, number)) for number in range(3)]
+    member.run(5000)
+    assert [client.values() for client in clients] == [KEYS] * 3
+    member.assert_idle()
+
+
+def test_clients_take_turns(member):
+    blockers = member.block()
+    greedy = Grpc(member, reads=False)
+    for _ in range(20):
+        greedy.send("KV/Range", LIST)
+    modest = Grpc(member).send("KV/Range", LIST)
+    member.run()
+    for blocker in blockers:
+        blocker.read()
+    member.run()
+    assert modest.values() == KEYS
+    assert member.memory.waiting_count > 10
+
+
+# Clients that do not read ---------------------------------------------------------------------
+def test_a_client_may_pause_while_nobody_waits(member):
+    client = Grpc(member, reads=False).send("KV/Range", LIST)
+    member.run(10 * STALL_MS)
+    client.read()
+    member.run()
+    assert (client.status(), client.values()) == (Code.OK, KEYS)
+
+
+@pytest.mark.parametrize("kind", [Grpc, Json])
+@pytest.mark.parametrize("name", ["range", "history", "long revision"])
+def test_clients_that_stop_reading_are_cut_off_when_others_wait(member, kind, name):
+    stalled = [kind(member, reads=False).send(*REQUESTS[name](member, number)) for number in range(5)]
+    member.run()
+    client = Grpc(member).send("KV/Range", LIST)
+    member.run(STALL_MS - 2000)
+    assert (client.status(), member.memory.cut_off_count) == (None, 0)
+    member.run(2 * STALL_MS)
+    assert client.values() == KEYS
+    for one in stalled:
+        one.read()
+    member.run()
+    cut_off = [one for one in stalled if one.values() < KEYS]
+    assert 0 < len(cut_off) == member.memory.cut_off_count < len(stalled)
+    watch = member.api.context.endpoints["/etcdserverpb.Watch/Watch"]
+    assert (watch.receive_failures, watch.send_failures) == (0, 0 if name == "range" else len(cut_off))
+    for one in cut_off:
+        if kind is Grpc:
+            assert (one.status(), one.streams()[1][1]["grpc-message"]) == (
+                Code.UNAVAILABLE,
+                ResponseNotRead.message,
+            )
+        else:
+            assert one.connection.is_over
+            assert not one.output.endswith(b"0\r\n\r\n")
+    member.assert_idle()
+
+
+def test_slow_readers_are_not_cut_off():
+    member = Member(limit_bytes=RESPONSE_BYTES // 4)
+    clients = [Grpc(member, reads=False).send("KV/Range", LIST) for _ in range(2)]
+    for _ in range(8):
+        member.run(STALL_MS - 1000)
+        for client in clients:
+            client.read_once()
+    assert [client.values() for client in clients] == [KEYS, KEYS]
+
+
+def test_clients_are_not_blamed_for_a_pause_of_the_member(member):
+    member.block()
+    member.host.timers = [(due_ms + 2 * STALL_MS, callback) for due_ms, callback in member.host.timers]
+    member.run(2 * STALL_MS + 1000)
+    assert member.memory.cut_off_count == 0
+
+
+def test_a_client_that_reads_a_trickle_is_cut_off():
+    member = Member(limit_bytes=RESPONSE_BYTES // 4)
+    trickling = Grpc(member)
+    trickling.connection.receive(wire.settings(window=1))
+    trickling.send("KV/Range", LIST)
+    member.run()
+    client = Grpc(member).send("KV/Range", LIST)
+    for _ in range(STALL_MS // 1000 + 1):
+        trickling.connection.receive(wire.frame(wire.WINDOW_UPDATE, 0, 1, wire.number(100)))
+        trickling.flush()
+        member.run()
+    assert (trickling.status(), client.status()) == (Code.UNAVAILABLE, Code.OK)
+
+
+def test_a_real_client_is_told_why_its_stream_was_cut_off(api, monkeypatch):
+    monkeypatch.setattr(memory_module, "STALL_MS", 0)
+    api.application.context.memory = ResponseMemory(api.service.host, 1)
+    for number in range(KEYS):
+        api.put(b"k/%02d" % number, bytes(VALUE_BYTES))
+    options = {"grpc.http2.bdp_probe": 0, "grpc.use_local_subchannel_pool": 1}
+    with api.channel(**options) as channel:
+        unread = channel.unary_stream("/etcdserverpb.KV/RangeStream")(LIST.SerializeToString())
+        until(lambda: api.do(lambda: any(call.unsent_bytes for call in api.application.context.waiting)))
+        assert len(api.call("KV/Range", LIST).kvs) == KEYS
+        with pytest.raises(grpc.RpcError) as raised:
+            list(unread)
+    assert (raised.value.code(), raised.value.details()) == (
+        grpc.StatusCode.UNAVAILABLE,
+        ResponseNotRead.message,
+    )
+    metrics = api.get("/metrics").text
+    assert "miniraft_response_memory_cut_off_total 1" in metrics
+    assert "miniraft_response_memory_limit_bytes 1\n" in metrics
+
+
+def test_backups_take_turns_and_one_that_is_not_read_gives_way(member):
+    stalled = [
+        Grpc(member, reads=False).send("Maintenance/Snapshot", rpc.SnapshotRequest())
+        for _ in range(MAX_BACKUPS)
+    ]
+    client = Grpc(member).send("Maintenance/Snapshot", rpc.SnapshotRequest())
+    member.run(STALL_MS - 1000)
+    assert not client.messages()
+    member.run(2000)
+    assert (client.status(), len(client.messages())) == (Code.OK, 3)
+    for one in stalled:
+        one.read()
+    member.run()
+    assert [one.status() for one in stalled] == [Code.UNAVAILABLE] + [Code.OK] * (MAX_BACKUPS - 1)
+
+
+# While a call waits ---------------------------------------------------------------------------
+def test_a_waiting_call_ends_at_its_deadline_and_has_written_nothing(member):
+    member.block()
+    request = rpc.DeleteRangeRequest(**ALL, prev_kv=True)
+    client = Grpc(member).send("KV/DeleteRange", request, (b"grpc-timeout", b"2S"))
+    member.run(2200)
+    assert client.status() == Code.DEADLINE_EXCEEDED
+    assert (member.keyspace.key_count, member.memory.waiting_count) == (KEYS, 1)
+
+
+def test_a_compaction_neither_waits_for_a_waiting_read_nor_fails_it(member):
+    *blockers, client = member.block()
+    delete(member.keyspace, b"k/00")
+    member.keyspace.compact(rpc.CompactionRequest(revision=member.keyspace.revision))
+    assert not all(member.keyspace.compact_step(1000) for _ in range(100))
+    for one in (*blockers, client):
+        one.read()
+    member.run()
+    response = rpc.RangeResponse.FromString(*client.messages())
+    assert (len(response.kvs), response.header.revision) == (KEYS - 1, member.keyspace.revision)
+    assert member.service.read_index_rounds == len(blockers) + 1
+
+
+@pytest.mark.parametrize("name", ["range", "range stream", "reading txn"])
+def test_permissions_are_checked_again_after_waiting(member, name):
+    blockers = member.block()
+    client = Grpc(member).send(*REQUESTS[name]())
+    member.run()
+    member.service.authorization.enabled = True
+    for blocker in blockers:
+        blocker.read()
+    member.run()
+    assert (client.status(), client.values()) == (Code.INVALID_ARGUMENT, 0)  # no user name
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_no_memory_is_lost_whenever_clients_leave(seed):
+    chance = random.Random(seed)
+    member, clients = Member(chance.choice([1, RESPONSE_BYTES, LIMIT_BYTES])), []
+    for number in range(15):
+        name = chance.choice(list(REQUESTS))
+        kind = Grpc if name == "range stream" else chance.choice([Grpc, Json])
+        clients.append(kind(member, reads=chance.random() < 0.5).send(*REQUESTS[name](member, number)))
+        for _ in range(chance.randrange(60)):  # single turns, so that clients leave in the middle of anything
+            if due := [timer for timer in member.host.timers if timer[0] <= member.host.now_ms()]:
+                member.host.timers.remove(due[0])
+                due[0][1]()
+        if chance.random() < 0.5:
+            member.run(0 if chance.random() < 0.7 else 20)
+        if chance.random() < 0.4 and not isinstance(leaving := chance.choice(clients), Json):
+            leaving.connection.receive(wire.frame(wire.RST_STREAM, 0, 1, wire.number(8)))
+            clients.remove(leaving)
+        elif chance.random() < 0.3:
+            clients.pop(chance.randrange(len(clients))).connection.lost()
+    for client in clients:
+        client.read()
+    member.run(5000)
+    assert [client.values() for client in clients] == [KEYS] * len(clients)
+    member.assert_idle()

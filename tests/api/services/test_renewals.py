@@ -1,0 +1,221 @@
+"""Lease renewals of all streams are batched; a stream that needs more than that renews separately."""
+
+import pytest
+
+from miniraft.api.context import Context
+from miniraft.api.direct import DirectStreamCall
+from miniraft.api.operations import OPERATIONS
+from miniraft.errors import Code, LeaderReplaced
+from miniraft.member.leases.deadlines import LeaseTimes
+from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
+from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse
+from miniraft.tasks import Future
+from tests.support.memory_service import MemoryService, VirtualHost
+
+TTL = 60
+RENEWED = LeaseTimes(TTL, TTL)
+
+
+class Lessor(MemoryService):
+    """Holds renewal batches until the test answers them."""
+
+    def __init__(self):
+        super().__init__(host=VirtualHost())
+        self.shared = []  # (lease ids, future)
+        self.separate = []  # the same, for streams that renew separately
+
+    async def renew_leases_at_once(self, lease_ids, prepare):
+        self.shared.append((lease_ids, Future()))
+        prepare([LeaseTimes(1, 1)] * len(lease_ids))  # never the final answers, so no client may see them
+        return await self.shared[-1][1]
+
+    def renew_leases(self, lease_ids):
+        self.separate.append((lease_ids, Future()))
+        return self.separate[-1][1]
+
+    def take(self, batches):
+        """Removes and returns the only pending batch: (lease ids, future)."""
+        self.host.pass_time(0)
+        (batch,) = batches
+        batches.clear()
+        return batch
+
+    def renew(self, *lease_ids):
+        """Answers the shared batch, which must contain exactly these leases."""
+        requested, future = self.take(self.shared)
+        assert requested == list(lease_ids)
+        future.resolve([RENEWED] * len(requested))
+
+
+class Client:
+    """A keep-alive stream and its responses."""
+
+    def __init__(self, context, *lease_ids, max_unread=16):
+        self.ttls = []  # (lease, its TTL)
+        self.ends = []
+        self.call = DirectStreamCall(
+            context,
+            "/etcdserverpb.Lease/LeaseKeepAlive",
+            self._responded,
+            self.ends.append,
+            max_unread=max_unread,
+        )
+        self.send(*lease_ids)
+
+    def _responded(self, response):
+        answer = LeaseKeepAliveResponse.FromString(response)
+        self.ttls.append((answer.ID, answer.TTL))
+
+    def send(self, *lease_ids):
+        for lease_id in lease_ids:
+            self.call.add_request(LeaseKeepAliveRequest(ID=lease_id).SerializeToString())
+
+
+@pytest.fixture
+def lessor():
+    return Lessor()
+
+
+@pytest.fixture
+def context(lessor):
+    return Context(lessor, OPERATIONS, progress_interval_ms=600_000)
+
+
+def test_a_request_without_an_id_does_not_renew_the_lease_before_it(lessor, context):
+    Client(context, 1, 0, 2)
+    lessor.renew(1, 0, 2)
+
+
+def test_renewals_that_arrive_during_a_batch_form_the_next_batch(lessor, context):
+    first, second = Client(context, 1, 2), Client(context, 3)
+    requested, future = lessor.take(lessor.shared)
+    assert requested == [1, 2, 3]
+    second.send(4)
+    first.send(5)
+    lessor.host.pass_time(1000)
+    assert (lessor.shared, first.ttls) == ([], [])
+    future.resolve([RENEWED, None, RENEWED])
+    assert (first.ttls, second.ttls) == ([(1, TTL), (2, 0)], [(3, TTL)])
+    lessor.renew(5, 4)  # the stream that has just been served comes last
+    assert (first.ttls[2:], second.ttls[1:]) == ([(5, TTL)], [(4, TTL)])
+    endpoint = context.endpoints["/etcdserverpb.Lease/LeaseKeepAlive"]
+    assert (endpoint.messages_received, endpoint.messages_sent) == (5, 5)
+
+
+def test_a_lease_that_has_to_wait_blocks_only_its_stream(lessor, context):
+    """The lease may have expired; then the response waits for its revocation."""
+    waits, other = Client(context, 1, 2), Client(context, 3)
+    lessor.take(lessor.shared)[1].resolve([RENEWED, AWAITS_ENTRY, RENEWED])
+    assert (waits.ttls, other.ttls) == ([], [(3, TTL)])
+    requested, future = lessor.take(lessor.separate)
+    assert requested == [1, 2]
+    waits.send(4)
+    other.send(5)
+    lessor.renew(5)
+    future.resolve([RENEWED, None])
+    assert waits.ttls == [(1, TTL), (2, 0)]
+    lessor.renew(4)
+    assert (waits.ttls[2:], other.ttls[1:]) == ([(4, TTL)], [(5, TTL)])
+    assert context.endpoints["/etcdserverpb.Lease/LeaseKeepAlive"].messages_sent == 5
+
+
+def test_a_failed_batch_is_retried_separately_for_each_stream(lessor, context):
+    """The retries go to the new leader."""
+    clients = [Client(context, 1), Client(context, 2)]
+    _, future = lessor.take(lessor.shared)
+    lessor.member.raft.leader = 4711
+    future.fail(LeaderReplaced())
+    assert [requested for requested, _ in lessor.separate] == [[1], [2]]
+    for _, answer in lessor.separate:
+        answer.resolve([RENEWED])
+    assert [client.ttls for client in clients] == [[(1, TTL)], [(2, TTL)]]
+    clients[0].send(3)
+    lessor.renew(3)
+
+
+def test_each_stream_waits_for_a_leader_by_itself(lessor, context):
+    client = Client(context, 1)
+    lessor.renew(1)
+    lessor.member.raft.leader = 0
+    client.send(2)
+    assert lessor.take(lessor.separate)[0] == [2]
+    assert not lessor.shared
+
+
+def test_a_malformed_request_ends_only_its_stream(lessor, context):
+    bad, good = Client(context), Client(context)
+    bad.call.add_request(b"\x08")
+    good.send(1)
+    requested, future = lessor.take(lessor.separate)
+    assert requested == [1]
+    future.resolve([RENEWED])
+    good.send(2)
+    lessor.renew(2)
+    assert good.ttls == [(1, TTL), (2, TTL)]
+    assert [error.code for error in bad.ends] == [Code.INTERNAL]
+
+
+def test_a_stream_ends_once_all_is_answered(lessor, context):
+    client, other = Client(context, 1), Client(context, 2)
+    _, future = lessor.take(lessor.shared)
+    client.send(3)
+    client.call.end_requests()
+    future.resolve([RENEWED, RENEWED])
+    assert lessor.take(lessor.separate)[0] == [3]
+    other.call.end_requests()
+    lessor.host.pass_time(0)
+    assert (client.ends, other.ends) == ([], [None])
+
+
+def test_cancelled_streams_do_not_affect_others(lessor, context):
+    leaves, stays = Client(context, 1), Client(context, 2)
+    leaves.call.cancel()
+    _, future = lessor.take(lessor.shared)
+    other = Client(context, 3)
+    other.call.cancel()
+    stays.call.cancel()
+    future.resolve([RENEWED])
+    assert leaves.ttls == stays.ttls == []
+    assert not context.waiting
+    lessor.host.pass_time(0)
+    Client(context, 4)
+    lessor.renew(4)
+
+
+def test_a_client_that_does_not_read_is_not_served_until_it_does(lessor, context):
+    client = Client(context, 1, max_unread=1)
+    lessor.renew(1)
+    client.send(2)
+    lessor.host.pass_time(1000)
+    assert not lessor.shared + lessor.separate
+    client.call.read()
+    assert lessor.take(lessor.separate)[0] == [2]
+
+
+def test_the_batch_size_is_bounded(lessor, context):
+    clients = [Client(context, number) for number in range(1500)]
+    requested, future = lessor.take(lessor.shared)
+    future.resolve([RENEWED] * len(requested))
+    lessor.renew(*range(1000, 1500))
+    assert [client.ttls for client in clients] == [[(number, TTL)] for number in range(1500)]
+
+
+def test_a_busy_stream_does_not_starve_others(lessor, context):
+    busy = Client(context, *range(2500), max_unread=10_000)
+    quiet = Client(context, 4711)
+    lessor.renew(*range(1000))
+    lessor.renew(4711, *range(1000, 2000))
+    assert (len(busy.ttls), quiet.ttls) == (2000, [(4711, TTL)])
+    lessor.member.raft.leader = 0
+    busy.send(*range(2500, 4000))
+    assert lessor.take(lessor.separate)[0] == list(range(2000, 3000))
+
+
+def test_users_need_their_permission_once_authentication_is_on(lessor, context):
+    client = Client(context, 1)
+    lessor.renew(1)
+    lessor.authorization.enabled = True
+    client.send(2)
+    lessor.host.pass_time(0)
+    assert not lessor.shared + lessor.separate
+    assert [error.message for error in client.ends] == ["etcdserver: user name is empty"]

@@ -1,0 +1,211 @@
+"""Mutual TLS, and certificates that change while the client runs."""
+
+import asyncio
+import contextlib
+import shutil
+import socket
+import ssl
+import struct
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from miniraft.client import AsyncClient, Client, PermissionDeniedError, UnavailableError, prefix
+from miniraft.client.transport import async_sockets, diagnosis, sockets
+from miniraft.testing.etcd import Etcd
+from tests.client.clusters import BlockingAsyncClient
+from tests.support.certificates import Authority
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.server_under_test import PROGRAMS, Tls, running_server
+
+
+@pytest.fixture(scope="module", params=["miniraft", "etcd"])
+def server(request, tmp_path_factory):
+    """A member that authenticates users by certificate; yields its address and the CA."""
+    folder = tmp_path_factory.mktemp(f"tls-{request.param}")
+    authority = Authority(folder / "pki")
+    issued = authority.issue("server")
+    tls = Tls(issued.cert_file, issued.key_file, authority.cert_file)
+    with running_server(folder / "member", program=PROGRAMS[request.param](), tls=tls) as address:
+        yield address, authority
+
+
+def files(authority, issued):
+    return {"cacert": authority.cert_file, "cert": issued.cert_file, "key": issued.key_file}
+
+
+def replace(target, issued):
+    """Like certificate renewal tools: replaces each file atomically, but one after the other."""
+    for source, name in ((issued.cert_file, "tls.crt"), (issued.key_file, "tls.key")):
+        shutil.copy(source, target / "new")
+        (target / "new").replace(target / name)
+        time.sleep(0.1)
+
+
+def test_certificates_change_without_a_restart(server, tmp_path):
+    address, authority = server
+    root, ann = authority.issue("root"), authority.issue("ann")
+    replace(tmp_path, ann)
+    options = {"cacert": authority.cert_file, "cert": tmp_path / "tls.crt", "key": tmp_path / "tls.key"}
+    with Client(address, **files(authority, root)) as admin, Client(address, **options) as client:
+        admin.auth.add_role("reader")
+        admin.auth.permit("reader", prefix(""), "READ")
+        for user, role in (("root", "root"), ("ann", "reader")):
+            admin.auth.add_user(user, None)
+            admin.auth.grant_role(user, role)
+        admin.auth.enable()
+        try:
+            with client.watch("a") as watch:
+                stream = watch._stream
+                with pytest.raises(PermissionDeniedError):
+                    client.put("a", "1")
+                replace(tmp_path, root)
+                deadline = time.monotonic() + PATIENCE_SECONDS
+                while True:
+                    try:
+                        client.put("a", "2")
+                        break
+                    except PermissionDeniedError:
+                        assert time.monotonic() < deadline, "the new certificate is not used"
+                        time.sleep(0.1)
+                assert watch.next(PATIENCE_SECONDS).text == "2"
+                assert watch._stream is stream, "the change broke a connection in use"
+        finally:
+            admin.auth.disable()
+            for user in ("root", "ann"):
+                admin.auth.delete_user(user)
+            admin.auth.delete_role("reader")
+
+
+def test_the_asyncio_client_speaks_tls_too(server):
+    address, authority = server
+
+    async def main():
+        async with AsyncClient(f"https://{address}", **files(authority, authority.issue("bob"))) as client:
+            await client.put("b", "1")
+            assert (await client.get("b")).text == "1"
+
+    asyncio.run(main())
+
+
+@pytest.fixture(params=[Client, BlockingAsyncClient])
+def error_message(request):
+    """Returns the error message of a client that must fail immediately, without waiting for its timeout."""
+
+    def find(endpoints, **options):
+        with request.param(endpoints, **options) as client:
+            for work in (client.get, lambda key: client.put(key, "1"), lambda key: watch(client, key)):
+                with pytest.raises(UnavailableError) as error:
+                    work("a")
+                assert "gave up after" not in str(error.value)
+        return str(error.value)
+
+    return find
+
+
+def watch(client, key):
+    with client.watch(key, start=1):
+        pass
+
+
+def test_a_rejected_certificate_is_reported_immediately(server, error_message, tmp_path):
+    """Whichever side rejects it, and with advice."""
+    address, authority = server
+    other_ca = Authority(tmp_path / "other", "another ca")
+    eve = other_ca.issue("eve")
+    message = error_message(address, **files(other_ca, eve))
+    assert f"{address}: the server's certificate is signed by an authority unknown to cacert=/" in message
+    message = error_message(address, **files(authority, eve))
+    assert f"the server rejects the client certificate {eve.cert_file}" in message
+    message = error_message(address, cacert=authority.cert_file)
+    assert "asks for a client certificate, and none was given. Give cert= and key=, signed by" in message
+
+
+def test_a_tls_alert_is_read_even_after_a_connection_reset(tmp_path, monkeypatch):
+    """etcd leaves the rest of the handshake unread, which resets the connection."""
+    authority, other_ca = Authority(tmp_path / "ca"), Authority(tmp_path / "other", "another ca")
+    issued, eve = authority.issue("server"), other_ca.issue("eve")
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=authority.cert_file)
+    context.load_cert_chain(issued.cert_file, issued.key_file)
+    context.verify_mode = ssl.CERT_REQUIRED
+    gone = threading.Event()
+
+    def refuse():
+        connection, _ = listener.accept()
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        with connection, contextlib.suppress(ssl.SSLError):
+            context.wrap_socket(connection, server_side=True)
+        gone.set()
+
+    ask = diagnosis._ask_health
+    monkeypatch.setattr(diagnosis, "_ask_health", lambda *args: gone.wait(PATIENCE_SECONDS) and ask(*args))
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        pool.submit(refuse)
+        url = f"https://127.0.0.1:{listener.getsockname()[1]}"
+        cause = diagnosis.diagnose(url, (authority.cert_file, eve.cert_file, eve.key_file), 10.0)
+    assert "unknown ca" in cause.text
+    assert cause.is_permanent
+
+
+def test_a_wrong_scheme_is_reported_immediately(server, error_message):
+    address, authority = server
+    assert f"expects https. Write https://{address}" in error_message(f"http://{address}")
+    with Etcd() as plain:
+        address = plain.endpoint
+        message = error_message(f"https://{address}", cacert=authority.cert_file)
+        assert f"expects http. Write http://{address}" in message
+
+
+@pytest.mark.parametrize("kind", [Client, BlockingAsyncClient])
+def test_repeated_failures_are_diagnosed_once(kind, monkeypatch):
+    """A failing member is not probed again for every call."""
+    probes = []
+
+    def diagnose(url, *_):
+        probes.append(url)
+        return diagnosis.Diagnosis("a planted cause", is_permanent=True)
+
+    monkeypatch.setattr(diagnosis, "diagnose", diagnose)
+    monkeypatch.setattr(sockets, "DIAGNOSIS_INTERVAL_SECONDS", PATIENCE_SECONDS)
+    monkeypatch.setattr(async_sockets, "DIAGNOSIS_INTERVAL_SECONDS", PATIENCE_SECONDS)
+    with Etcd() as plain, kind(f"https://{plain.endpoint}") as client:
+        for _ in range(20):
+            with pytest.raises(UnavailableError, match="planted cause"):
+                client.get("a")
+    assert len(probes) == 1
+
+
+@pytest.mark.parametrize("kind", [Client, BlockingAsyncClient])
+def test_a_permanent_failure_of_one_endpoint_fails_over_to_another(server, kind):
+    address, _ = server
+    with Etcd() as plain:
+        for _ in range(8):  # the first endpoint is chosen at random
+            with kind([f"http://{address}", plain.endpoint]) as client:
+                client.put("a", "1")
+
+
+def test_the_common_name_is_not_accepted_as_a_host_name(tmp_path):
+    """As with Go's verifier, and so with etcdctl."""
+    authority = Authority(tmp_path)
+    named = authority.issue("localhost", hosts=())
+    tls = Tls(named.cert_file, named.key_file)
+    with (
+        running_server(tmp_path, program=PROGRAMS["miniraft"](), tls=tls) as address,
+        Client(address.replace("127.0.0.1", "localhost"), cacert=authority.cert_file) as client,
+        pytest.raises(UnavailableError, match="not for localhost: it is for no name at all"),
+    ):
+        client.get("a")
+
+
+def test_invalid_certificate_files_are_refused_immediately(tmp_path):
+    authority = Authority(tmp_path)
+    one, other = authority.issue("one"), authority.issue("other")
+    with pytest.raises(ValueError, match="needs both cert= and key="):
+        Client("https://localhost", cert=one.cert_file)
+    with pytest.raises(ValueError, match="no certificate with its key"):
+        Client("https://localhost", cert=one.cert_file, key=other.key_file)
+    with pytest.raises(FileNotFoundError):
+        Client("https://localhost", cacert=Path("missing.pem"))

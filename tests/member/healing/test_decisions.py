@@ -1,0 +1,153 @@
+"""The decisions of --self-heal, one rule a test. The simulator tests them together."""
+
+import pytest
+
+from miniraft.member.healing.decisions import (
+    Change,
+    Holding,
+    Sighting,
+    Situation,
+    Start,
+    Wanted,
+    is_disowned,
+    next_step,
+    place_for_empty,
+    place_for_held,
+    pods,
+)
+from miniraft.member.identity.ids import DirectoryIdentity
+from miniraft.member.membership.member_list import MemberInfo
+from miniraft.member.start.bootstrap import RESTORED_INDEX
+
+EMPTY, LOADING = Sighting(is_empty=True), Sighting()
+CLUSTER = 77
+
+
+def wanted(replicas, running=0):
+    return pods("db", ("db-1", ("https://db-1.db:2380",)), replicas, running)
+
+
+def member(ordinal, *, is_learner=False, has_run=True):
+    """Its id is the ordinal plus 10."""
+    urls = (f"https://db-{ordinal}.db:2380",)
+    return MemberInfo(10 + ordinal, f"db-{ordinal}", urls, (), is_learner, has_run * (1 << 63 | ordinal))
+
+
+def voters(count):
+    return tuple(map(member, range(count)))
+
+
+def cluster(members, *, has_leader=True, applied_index=50):
+    return Sighting(False, CLUSTER, 0, has_leader, applied_index, tuple(members))
+
+
+def step(goal, members, *, leader=0, down=(), empty=(), absent=()):
+    active = {one.id for one in members} - {10 + ordinal for ordinal in (*down, *empty)}
+    now = Situation(10 + leader, members, active, {f"db-{one}": EMPTY for one in empty})
+    found = next_step(goal, now._replace(absent=[10 + ordinal for ordinal in absent]))
+    return found.change, found.name
+
+
+def test_only_the_pods_own_name_is_replaced_in_its_url():
+    assert pods("db", ("db-1", ("https://db-1.db-1.svc:1",)), 1).members == {
+        "db-0": ("https://db-0.db-1.svc:1",)
+    }
+
+
+@pytest.mark.parametrize(
+    ("name", "goal", "sightings", "start"),
+    [
+        ("db-0", wanted(3), {"db-1": EMPTY, "db-2": EMPTY}, Start.FOUND),
+        ("db-1", wanted(3), {"db-0": EMPTY, "db-2": EMPTY}, Start.WAIT),
+        ("db-0", wanted(3), {"db-1": EMPTY}, Start.WAIT),
+        ("db-0", wanted(3), {"db-1": EMPTY, "db-2": LOADING}, Start.WAIT),
+        ("db-0", wanted(1), {}, Start.FOUND),
+        ("db-0", wanted(1, running=3), {}, Start.WAIT),
+        ("db-0", wanted(0), {}, Start.WAIT),
+    ],
+)
+def test_the_first_member_founds_when_all_are_empty(name, goal, sightings, start):
+    assert place_for_empty(name, goal, sightings, may_found=True).start is start
+    assert place_for_empty(name, goal, sightings, may_found=False).start is Start.WAIT
+
+
+@pytest.mark.parametrize(
+    ("own", "has_leader", "start"),
+    [
+        (member(2), True, Start.WAIT),
+        (member(2, is_learner=True), True, Start.WAIT),
+        (member(2, is_learner=True, has_run=False), True, Start.JOIN),
+        (member(2, is_learner=True, has_run=False), False, Start.WAIT),
+        (member(2, has_run=False), False, Start.JOIN),
+    ],
+)
+def test_an_empty_member_takes_only_a_place_that_was_never_used(own, has_leader, start):
+    sightings = {"db-0": cluster([*voters(2), own], has_leader=has_leader)}
+    assert place_for_empty("db-2", wanted(3), sightings, may_found=True).start is start
+
+
+@pytest.mark.parametrize("has_leader", [False, True])
+def test_an_empty_founder_does_not_pass_for_itself_by_the_first_member_list(has_leader):
+    """A learner has that list from its snapshot, until the next entries come."""
+    first = cluster([member(0, has_run=False)], has_leader=has_leader, applied_index=1)
+    assert place_for_empty("db-0", wanted(3), {"db-1": first}, may_found=True).start is Start.WAIT
+
+
+def test_a_directory_is_disowned_only_by_a_leader_that_knows_better():
+    held = Holding(CLUSTER, 12, DirectoryIdentity(1 << 63 | 2), applied_index=40)
+    assert is_disowned(held, cluster(voters(2)))
+    assert not is_disowned(held, cluster(voters(3)))
+    assert not is_disowned(held, cluster(voters(2), has_leader=False))
+    assert not is_disowned(held, cluster(voters(2), applied_index=39))
+    for other in ({"cluster_id": 78}, {"lineage": 5}):
+        assert not is_disowned(held, cluster(voters(2))._replace(**other))
+        assert is_disowned(held._replace(is_removed=True), cluster(voters(2))._replace(**other))
+    assert place_for_held("db-2", wanted(3), {"db-0": cluster(voters(2))}, held).start is Start.SET_ASIDE
+    assert place_for_held("db-2", wanted(2), {"db-0": cluster(voters(2))}, held).start is Start.WAIT
+
+
+@pytest.mark.parametrize(
+    ("other", "start"),
+    [
+        (EMPTY, Start.RESUME),
+        (LOADING, Start.WAIT),
+        (cluster(voters(3), has_leader=False), Start.WAIT),
+        (cluster(voters(3)), Start.SET_ASIDE),
+    ],
+)
+def test_a_restored_member_alone_founds_like_an_empty_one(other, start):
+    held = Holding(1, 1, DirectoryIdentity(9, 5, False), RESTORED_INDEX, RESTORED_INDEX, is_alone=True)
+    assert place_for_held("db-0", wanted(3), {"db-1": EMPTY, "db-2": other}, held).start is start
+
+
+def test_a_member_is_replaced_if_it_is_empty_and_the_others_have_a_majority():
+    assert step(wanted(3), voters(3), empty=[2]) == (Change.REMOVE, "db-2")
+    assert step(wanted(3), voters(3), down=[2])[0] is Change.NONE
+    assert step(wanted(3), voters(3), down=[1], empty=[2])[0] is Change.NONE
+    assert step(wanted(3), voters(2), empty=[2]) == (Change.ADD, "db-2")
+
+
+def test_a_learner_is_promoted_once_it_is_recorded_and_keeps_up():
+    assert step(wanted(2), [member(0), member(1, is_learner=True)]) == (Change.PROMOTE, "db-1")
+    assert step(wanted(2), [member(0), member(1, is_learner=True)], down=[1])[0] is Change.NONE
+    assert step(wanted(2), [member(0), member(1, is_learner=True, has_run=False)])[0] is Change.NONE
+    assert step(wanted(2), [member(0, has_run=False)], empty=[1])[0] is Change.NONE
+
+
+def test_only_a_learner_that_has_long_been_silent_makes_room():
+    members = [member(0), member(1, is_learner=True)]
+    assert step(wanted(3), members, down=[1], empty=[2])[0] is Change.NONE
+    assert step(wanted(3), members, down=[1], empty=[2], absent=[1]) == (Change.REMOVE, "db-1")
+
+
+def test_surplus_members_go_one_by_one_and_never_as_leader():
+    assert step(wanted(3), voters(5), down=[4]) == (Change.REMOVE, "db-4")
+    assert step(wanted(1), voters(3), leader=2) == (Change.HAND_OVER, "db-0")
+    assert step(wanted(1), voters(3), leader=2, down=[0])[0] is Change.NONE
+    assert step(wanted(3), voters(5), leader=2, down=[0, 1])[0] is Change.NONE
+    assert step(wanted(0), voters(3))[0] is Change.NONE
+
+
+def test_members_added_by_hand_are_left_alone():
+    assert step(Wanted(wanted(3).members), [*voters(4), member(4, is_learner=True)])[0] is Change.NONE
+    assert step(wanted(3), [*voters(3), member(3)._replace(name="backup")])[0] is Change.NONE

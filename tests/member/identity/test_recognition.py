@@ -1,0 +1,248 @@
+"""Who may talk to whom, and who stops, from introductions. `test_rules.py` has each row."""
+
+from random import Random
+
+import pytest
+
+from miniraft.member.identity.ids import DirectoryIdentity, new_identity
+from miniraft.member.identity.introduction import Difference, Introduction, compare, records_of
+from miniraft.member.identity.new_address import find_move
+from miniraft.member.identity.recognition import (
+    ABSENT_PEER_WAIT_MS,
+    ALONE_WAIT_MS,
+    Recognition,
+)
+from miniraft.member.membership.member_list import Cluster, MemberInfo
+from miniraft.pb.log_pb2 import PublishMember
+from miniraft.storage.memory_store import MemoryStore
+
+CLUSTER = 0xC1
+IDS = {number: new_identity(Random(number)).id for number in (1, 2, 3)}
+OTHER_ID = new_identity(Random(9)).id
+
+
+def listed(number, directory_id=None, held_index=0):
+    """A member with this directory; 0: it has never run."""
+    directory_id = IDS[number] if directory_id is None else directory_id
+    clients = ("http://client:1",) if directory_id else ()
+    return MemberInfo(
+        number, f"n{number}", (f"http://n{number}:2380",), clients, False, directory_id, held_index
+    )
+
+
+RUNNING = tuple(map(listed, IDS))
+FRESH = tuple(listed(number, 0) for number in IDS)
+
+
+class One:
+    """A member, as far as the rule is concerned."""
+
+    def __init__(self, number, members=RUNNING, *, cluster_id=CLUSTER, end=10, has_leader=True, **directory):
+        self.number, self.store, self.stored = number, MemoryStore(), []
+        self.cluster = Cluster(self.store)
+        self.cluster.assume(members)
+        identity = DirectoryIdentity(IDS[number])._replace(**directory)
+        self.rule = Recognition(
+            (cluster_id, number), f"n{number}", identity, self.cluster, lambda: (end, has_leader)
+        )
+        self.rule.store_identity = lambda changed: not self.stored.append(changed)
+
+    def meet(self, other, *, is_listed=True):
+        """Returns the difference, and whether this member stops."""
+        self.verdict = self.rule.meet(other.rule.introduce(self.number), is_listed=is_listed)
+        return self.verdict and (self.verdict.difference, self.verdict.must_stop)
+
+
+def new(number, members=FRESH, **changes):
+    return One(
+        number, members, **{"id": OTHER_ID, "is_established": False, "end": 1, "has_leader": False} | changes
+    )
+
+
+def test_members_of_one_history_talk():
+    assert One(1).meet(One(2)) is None
+    assert new(1).meet(new(2, id=IDS[2])) is None
+    late = One(2, (listed(1, 0), *RUNNING[1:]))
+    assert (new(1).meet(late), late.meet(new(1))) == (None, None)
+
+
+@pytest.mark.parametrize("lineage", [0, 7])
+def test_a_wiped_or_twice_restored_member_stops_and_its_peer_does_not(lineage):
+    wiped, peer = new(1, lineage=lineage), One(2, lineage=lineage)
+    assert peer.meet(wiped) == (Difference.DIRECTORY, False)
+    assert wiped.meet(peer, is_listed=False) == (Difference.DIRECTORY, False), "a caller may be anyone"
+    assert wiped.meet(peer) == (Difference.DIRECTORY, True)
+    assert (
+        "'etcdctl member remove 1' and 'etcdctl member add n1 --peer-urls=http://n1:2380'"
+        in wiped.verdict.text
+    )
+    assert "--force-new-cluster" not in wiped.verdict.text
+
+
+def test_without_a_leader_a_wiped_member_stops_and_a_restored_one_waits_for_the_rest_of_the_restore():
+    wiped, restored = new(1), new(1, lineage=7)
+    assert wiped.meet(One(2, has_leader=False)) == (Difference.DIRECTORY, True)
+    assert "--force-new-cluster" in wiped.verdict.text
+    assert restored.meet(One(2, lineage=7, has_leader=False)) == (Difference.DIRECTORY, False)
+    removal = One(2, RUNNING[1:], lineage=7, has_leader=False).rule.introduce(1)
+    assert restored.rule.meet(removal._replace(is_receiver_removed=True), is_listed=True) is None
+
+
+@pytest.mark.parametrize("incarnation", [0, 99])
+def test_a_member_that_ran_an_earlier_release_may_be_upgraded_but_not_wiped(incarnation):
+    peer = One(2, (listed(1)._replace(incarnation=incarnation), *RUNNING[1:]))
+    assert new(1).meet(peer) == (Difference.DIRECTORY, True)
+    assert One(1).meet(peer) is None
+    assert compare(peer.rule.introduce(1), Introduction(CLUSTER, 1, "n1")) is None
+
+
+def test_an_old_copy_is_refused_until_it_has_recorded_that_it_is_one():
+    peer = One(2, (listed(1, held_index=20), *RUNNING[1:]), end=30)
+    copy, current, full = One(1, end=19), One(1, end=20), One(1, end=19)
+    assert peer.meet(copy) == (Difference.OLD_COPY, False)
+    assert (copy.meet(peer), peer.meet(copy)) == (None, None)
+    assert [stored.is_catching_up for stored in copy.stored] == [True]
+    assert (current.meet(peer), current.stored) == (None, [])
+    full.rule.store_identity = lambda _: False
+    assert full.meet(peer) == peer.meet(full) == (Difference.OLD_COPY, False)
+
+
+def test_a_member_left_out_of_a_restore_stops_once_the_restored_majority_has_a_leader():
+    restored_list = (listed(1, 0), listed(2, OTHER_ID + 2), listed(3, OTHER_ID + 3))
+
+    def restored(number, **changes):
+        return One(number, restored_list, id=OTHER_ID + number, lineage=7, **changes)
+
+    old = One(1, has_leader=False)
+    assert restored(2).meet(old) == (Difference.LINEAGE, False)
+    assert old.meet(restored(2, has_leader=False)) == (Difference.LINEAGE, False)
+    assert old.meet(restored(3, has_leader=False)) == (Difference.LINEAGE, False)
+    assert old.meet(restored(3), is_listed=False) == (Difference.LINEAGE, False)
+    assert old.meet(restored(3)) == (Difference.LINEAGE, True)
+    assert "etcdutl-py snapshot restore" in old.verdict.text
+    assert One(1).meet(restored(3)) == (Difference.LINEAGE, False), "one is no majority"
+
+
+def test_a_restore_with_another_token_stops_the_forgotten_member_too():
+    others = tuple(MemberInfo(10 + number, "", (), (), False) for number in IDS)
+
+    def told(lineage, expected_id, own_lineage=0):
+        old = One(1, has_leader=False, lineage=own_lineage)
+        for number in (2, 3):
+            peer = One(number, others, cluster_id=5, lineage=lineage).rule.introduce(1)
+            peer = peer._replace(member_id=10 + number, expected_id=expected_id)
+            verdict = old.rule.meet(peer, is_listed=True, listed_id=number)
+        return verdict
+
+    assert told(7, 11).must_stop
+    assert told(7, 11, own_lineage=7).must_stop, "it was restored from the same snapshot before"
+    assert "move this data directory away and restore" in told(7, 11).text
+    assert not told(7, 0).must_stop, "that cluster has no place for it"
+    assert not told(0, 11).must_stop, "it was not restored"
+
+
+def test_the_first_member_to_be_restored_waits_for_the_others():
+    first = new(1, lineage=7)
+    assert first.meet(One(2)) == first.meet(One(3)) == (Difference.LINEAGE, False)
+
+
+def test_an_empty_member_takes_the_lineage_of_restored_ones_that_have_a_leader():
+    members = (listed(1, 0), *RUNNING[1:])
+    empty = new(1)
+    assert empty.meet(One(2, members, lineage=7, has_leader=False)) == (Difference.LINEAGE, False)
+    assert empty.meet(One(2, members, lineage=7)) is None
+    assert [stored.lineage for stored in empty.stored] == [7]
+    assert new(1).meet(One(2, lineage=7)) == (Difference.LINEAGE, True), "it has run there"
+
+
+def test_strangers_stop_no_established_member():
+    member = One(1)
+    for number in (2, 3):
+        assert member.meet(One(number, cluster_id=5)) == (Difference.CLUSTER, False)
+    for number in (2, 3):
+        assert member.meet(One(number, (listed(number),), lineage=7)) == (Difference.LINEAGE, False)
+    assert new(1).meet(One(2, (listed(2),), cluster_id=5)) == (Difference.CLUSTER, False)
+
+
+def test_two_clusters_formed_with_the_same_flags_do_not_mix():
+    """Neither knows the other, but they disagree about the third."""
+    one = One(1, (listed(1), listed(2, 0), listed(3)))
+    two = One(2, (listed(1, 0), listed(2), listed(3, OTHER_ID)))
+    assert one.meet(two) == two.meet(one) == (Difference.DIRECTORY, False)
+
+
+def test_only_a_peer_of_the_same_history_can_report_a_removal():
+    def told(member, **changes):
+        peer = One(2, RUNNING[1:], **changes).rule.introduce(1)._replace(is_receiver_removed=True)
+        return member.rule.meet(peer, is_listed=True).must_stop
+
+    assert told(One(1))
+    assert told(One(1), lineage=7), "after --force-new-cluster"
+    assert not told(One(1), cluster_id=5)
+    assert not told(One(1, (listed(1), listed(2, OTHER_ID), listed(3)), lineage=7)), "n2 was not restored"
+
+
+@pytest.mark.parametrize("cluster_id", [CLUSTER, 5])
+def test_a_member_alone_believes_callers_until_it_is_established(cluster_id):
+    def alone():
+        return new(1, (listed(1, OTHER_ID),), cluster_id=cluster_id, has_leader=True, end=5)
+
+    early, late = alone(), alone()
+    for member, now_ms in ((early, ALONE_WAIT_MS - 1), (late, ALONE_WAIT_MS)):
+        assert member.rule.tick(0) == member.rule.tick(now_ms) == ""
+    assert early.meet(One(2), is_listed=False)[1]
+    assert not late.meet(One(2), is_listed=False)[1]
+    assert (len(early.stored), len(late.stored)) == (0, 1)
+
+
+def test_a_wiped_first_member_that_has_moved_stops_although_its_flags_give_other_ids():
+    moved = new(1, (listed(1, OTHER_ID),), cluster_id=0xC2, has_leader=True, end=5)
+    caller = One(2, RUNNING[1:]).rule.introduce(3)
+    assert not moved.rule.meet(caller, is_listed=False).must_stop
+    verdict = moved.rule.meet(caller._replace(expected_id=3), is_listed=False)
+    assert verdict.must_stop
+    assert "'etcdctl member remove 3'" in verdict.text
+
+
+def test_a_directory_is_established_once_it_is_recorded_and_the_peers_had_their_say():
+    def established_at(now_ms, members, heard, starting=()):
+        member = new(1, members, id=IDS[1])
+        for number in heard:
+            member.meet(One(number))
+        for number in starting:
+            member.rule.note_starting(number, is_starting=True)
+        member.rule.tick(0)
+        member.rule.tick(now_ms)
+        return member.rule.directory.is_established
+
+    assert established_at(0, RUNNING, [2, 3])
+    assert not established_at(ALONE_WAIT_MS, FRESH, [2, 3])
+    assert not established_at(ABSENT_PEER_WAIT_MS - 1, RUNNING, [2])
+    assert established_at(ABSENT_PEER_WAIT_MS, RUNNING, [2])
+    assert not established_at(ABSENT_PEER_WAIT_MS, RUNNING, [2], starting=[3])
+
+
+def test_a_full_disk_delays_a_new_lineage_but_not_the_establishment():
+    empty, recorded = new(1), new(1, RUNNING, id=IDS[1])
+    empty.rule.store_identity = recorded.rule.store_identity = lambda _: False
+    assert empty.meet(One(2, (listed(1, 0), *RUNNING[1:]), lineage=7)) == (Difference.LINEAGE, False)
+    assert recorded.rule.tick(0) == recorded.rule.tick(ABSENT_PEER_WAIT_MS) == ""
+    assert recorded.rule.directory.is_established
+
+
+def test_the_first_directory_that_is_published_counts_and_another_stops():
+    member = new(1)
+    for directory_id, held_index in ((IDS[1], 5), (OTHER_ID, 9), (IDS[1], 3)):
+        published = PublishMember(member_id=1, name="n1", incarnation=directory_id, held_index=held_index)
+        member.cluster.publish(member.store, published)
+    assert records_of(Cluster(member.store).members()) == ((1, True, IDS[1], 5),)
+    assert "with another data directory" in member.rule.tick(0)
+
+
+def test_only_a_member_that_has_moved_uses_the_addresses_in_its_flags():
+    flags = {"n1": ("http://a:1",), "n2": ("http://b:1",), "n3": ("http://n3:2380",), "n9": ("http://c:1",)}
+    assert find_move(RUNNING, 1, ["http://n1:2380"], flags) is None
+    assert find_move(RUNNING, 1, ["http://a:1"], flags) == (
+        {2: ("http://b:1",)},
+        ["etcdctl member update 1 --peer-urls=http://a:1", "etcdctl member update 2 --peer-urls=http://b:1"],
+    )

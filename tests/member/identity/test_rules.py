@@ -1,0 +1,65 @@
+"""The table in `member/identity/rules.py`: a meeting for each row, and what happens without that row."""
+
+import pytest
+
+from miniraft.member.identity.introduction import Difference
+from miniraft.member.identity.rules import RULES, Action, Fact, action_for, rule_for
+
+CLUSTER, LINEAGE, DIRECTORY = Difference.CLUSTER, Difference.LINEAGE, Difference.DIRECTORY
+ENTRIES, OLD_COPY = Difference.ENTRIES, Difference.OLD_COPY
+WIPED_FIRST = "NEW JUST_FOUNDED SOLE_VOTER HAS_LEADER HAS_PLACE REPLACED PEER_ESTABLISHED"
+RUNNING_PEER = "LISTED HAS_PLACE PEER_IS_MEMBER PEER_ESTABLISHED"
+
+# Row -> the difference, the facts, the action, and the one fact whose opposite leads to another action
+MEETINGS = {
+    "a leftover does not stop a sole voter that serves": (
+        OLD_COPY, "FORGOT SOLE_VOTER HAS_LEADER SERVING HAS_PLACE", "GO_ON", "PEER_HAS_LEADER"),
+    "an old copy that took writes alone gives way to its cluster": (
+        OLD_COPY, "FORGOT SOLE_VOTER HAS_LEADER SERVING WENT_ON PEER_HAS_LEADER", "STOP_FORKED", "WENT_ON"),
+    "an old copy catches up": (OLD_COPY, f"FORGOT HAS_LEADER {RUNNING_PEER}", "CATCH_UP", "LISTED"),
+    "an old copy without a leader believes a caller": (
+        OLD_COPY, "FORGOT HAS_PLACE", "CATCH_UP", "HAS_LEADER"),
+    "an old copy that leads alone believes a caller": (
+        OLD_COPY, "FORGOT SOLE_VOTER HAS_LEADER SERVING PEER_HAS_LEADER", "CATCH_UP", "SOLE_VOTER"),
+    "a sole voter with other entries gives way to its cluster": (
+        ENTRIES, "SOLE_VOTER HAS_LEADER HAS_PLACE PEER_HAS_LEADER", "STOP_FORKED", "PEER_HAS_LEADER"),
+    "any other caller changes nothing": (None, "REMOVED PEER_HAS_LEADER", "GO_ON", "LISTED"),
+    "a leftover does not stop a new cluster that serves": (
+        DIRECTORY, f"{WIPED_FIRST} SERVING", "GO_ON", "PEER_HAS_LEADER"),
+    "a leftover does not stop a new cluster that has data": (
+        CLUSTER, f"{WIPED_FIRST} HAS_WRITES", "GO_ON", "HAS_WRITES"),
+    "removed, says a known directory, even after --force-new-cluster": (
+        LINEAGE, "LISTED REMOVED PEER_IS_KNOWN PEER_RESTORED", "STOP_REMOVED", "PEER_IS_KNOWN"),
+    "removed, says a peer with a leader": (
+        None, "LISTED REMOVED RESTORED PEER_HAS_LEADER", "STOP_REMOVED", "PEER_HAS_LEADER"),
+    "removed, and never restored": (None, "LISTED REMOVED", "STOP_REMOVED", "RESTORED"),
+    "an empty member joins restored ones that have a leader": (
+        LINEAGE, f"NEW EMPTY AWAITED PEER_HAS_LEADER {RUNNING_PEER}", "ADOPT_LINEAGE", "PEER_HAS_LEADER"),
+    "an empty member waits for restored ones": (
+        LINEAGE, f"NEW EMPTY AWAITED {RUNNING_PEER}", "GO_ON", "EMPTY"),
+    "a wiped member stops": (DIRECTORY, f"NEW REPLACED {RUNNING_PEER}", "STOP_REPLACED", "RESTORED"),
+    "a member that was restored again stops once the others have a leader": (
+        DIRECTORY, "NEW RESTORED REPLACED PEER_HAS_LEADER LISTED", "STOP_REPLACED", "PEER_HAS_LEADER"),
+    "a new cluster does not form at the address of a member": (
+        CLUSTER, f"NEW {RUNNING_PEER}", "STOP_LEFT_OUT", "PEER_ESTABLISHED"),
+    "another cluster is a stranger, unless a restore has changed its ids": (
+        CLUSTER, RUNNING_PEER, "GO_ON", "PEER_RESTORED"),
+    "a peer of another history is gone": (ENTRIES, RUNNING_PEER, "COUNT_AS_GONE", "PEER_ESTABLISHED"),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("row", RULES)
+def test_a_row_decides_its_meeting(row, monkeypatch):
+    difference, names, action, deciding = MEETINGS[row]
+    facts = Fact(sum(Fact[name].value for name in names.split()))
+    assert (rule_for(difference, facts), action_for(difference, facts)) == (row, Action[action])
+    assert action_for(difference, facts ^ Fact[deciding]) is not Action[action]
+    monkeypatch.setitem(RULES, row, RULES[row]._replace(differences=()))
+    assert action_for(difference, facts) is not Action[action], "the row is not needed"
+
+
+def test_an_old_copy_that_took_no_writes_is_stopped_only_by_its_removal():
+    rules = [
+        rule for rule in RULES.values() if OLD_COPY in rule.differences and Fact.WENT_ON not in rule.when
+    ]
+    assert {rule.action for rule in rules} == {Action.GO_ON, Action.CATCH_UP, Action.STOP_REMOVED}

@@ -1,0 +1,105 @@
+"""A follower forwards questions about leases to the leader."""
+
+import pytest
+
+from miniraft.api.operations import COMMANDS
+from miniraft.errors import EtcdError, LeaderReplaced, TimedOut
+from miniraft.member.leases.deadlines import LeaseTimes
+from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
+from miniraft.member.service import Service
+from miniraft.tasks import Future, Task
+from tests.member.harness import MemoryCluster
+from tests.support.memory_service import MemoryMember, VirtualHost
+
+LEADER, FOLLOWER = 1, 2
+
+
+class Network(VirtualHost):
+    """Delivers each question to the leader, whose answers are scripted by the test."""
+
+    def __init__(self):
+        super().__init__()
+        self.answers = {}  # by lease: the leader's answers, in order
+        self.flags = []  # the flags that were set in each question
+        self.leader, self.follower = self._service(LEADER), self._service(FOLLOWER)
+        self.leader.member.requests.ask_about_leases = self._answer
+
+    def _service(self, member_id):
+        member = MemoryMember(None, COMMANDS)
+        member.member_id, member.raft.leader, member.requests.timeout_ms = member_id, LEADER, 7000
+        return Service(member, self)
+
+    def call_peer(self, member_id, method, question, timeout_ms):
+        assert member_id == LEADER
+        answer = Future()
+        Task(self.leader.answer_peer(method, question), lambda encoded, _error: answer.resolve(encoded))
+        return answer
+
+    def _answer(self, future, lease_ids, now_ms, **what):
+        self.flags.append({name for name, is_set in what.items() if is_set})
+        answers = [self.answers[lease_id].pop(0) for lease_id in lease_ids]
+        if isinstance(answers[0], EtcdError):
+            future.fail(answers[0])
+        else:
+            future.resolve(answers)
+
+    def ask(self, question):
+        """Returns the answer to a question of the follower, or the error message."""
+        outcomes = []
+        Task(question, lambda result, error: outcomes.append(result if error is None else error.message))
+        self.pass_time(1000)
+        (outcome,) = outcomes
+        return outcome
+
+
+def test_flags_and_answers_are_forwarded():
+    network = Network()
+    ask, service = network.ask, network.follower
+    times = LeaseTimes(30, 12)
+    network.answers = {7: [times, times, AWAITS_ENTRY], 8: [None, None, None]}
+    assert ask(service.lease_time_to_live(7)) == times
+    assert ask(service.lease_time_to_live(8)) is None
+    assert ask(service.renew_leases([7, 8])) == [times, None]
+    assert ask(service.renew_leases_at_once([7, 8])) == [AWAITS_ENTRY, None]
+    assert network.flags == [set(), set(), {"renew"}, {"renew", "at_once"}]
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_requests_for_the_time_to_live_share_a_question(fails):
+    network, outcomes = Network(), []
+    times = LeaseTimes(30, 12)
+    network.answers = {7: [TimedOut() if fails else times] * 2, 8: [None]}
+    for lease_id in 7, 8, 7:
+        Task(
+            network.follower.lease_time_to_live(lease_id),
+            lambda result, error: outcomes.append(result if error is None else error.message),
+        )
+    network.pass_time(1000)
+    assert outcomes == ([TimedOut().message] * 3 if fails else [times, None, times])
+    assert len(network.flags) == 1
+
+
+def test_the_leader_drafts_at_once_but_answers_only_when_it_is_confirmed():
+    cluster, host = MemoryCluster(), VirtualHost()
+    cluster.elect()
+    host.now_ms, host.wake = lambda: cluster.now_ms, lambda: None
+    leader = cluster.nodes[0]
+    leader.member.requests.grant_lease("grant", 7, 30, b"", cluster.now_ms)
+    cluster.pump()
+    leader.answers.take = lambda replies: [reply.deliver() for reply in replies]
+    drafts, outcomes = [], []
+    renewing = Service(leader.member, host).renew_leases_at_once([7], drafts.append)
+    Task(renewing, lambda *outcome: outcomes.append(outcome))
+    host.pass_time(0)
+    assert (drafts, outcomes) == ([[LeaseTimes(30, 30)]], [])
+    cluster.pump()
+    assert outcomes == [([LeaseTimes(30, 30)], None)]
+
+
+def test_only_a_renewal_that_may_wait_is_retried():
+    network = Network()
+    ask, service = network.ask, network.follower
+    network.answers = {7: [LeaderReplaced(), LeaderReplaced(), AWAITS_ENTRY, TimedOut()]}
+    assert ask(service.renew_leases_at_once([7])) == LeaderReplaced.message
+    assert ask(service.renew_leases([7])) == [AWAITS_ENTRY]
+    assert ask(service.renew_leases([7])) == TimedOut.message

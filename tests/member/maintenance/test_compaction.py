@@ -1,0 +1,129 @@
+"""Compaction of the keyspace and of the log, and snapshots for followers that need compacted entries."""
+
+from miniraft.member.commands import RequestKind
+from miniraft.member.config import MemberConfig
+from miniraft.member.maintenance.compaction import LogCompactor
+from miniraft.pb.rpc_pb2 import CompactionRequest
+from miniraft.raft.entry import Entry
+from miniraft.raft.log import RaftLog
+from miniraft.raft.state import ConfigState, RaftConfig, SnapshotMetadata
+from tests.member.harness import MemoryCluster
+
+
+# In a cluster ------------------------------------------------------------------------------
+def test_physical_compaction_is_answered_when_it_is_done():
+    cluster = MemoryCluster(1)
+    node = cluster.nodes[0]
+    for number in range(3000):
+        node.put(number)
+    cluster.pump()
+    for future, physical in (("recorded", False), ("done", True)):
+        request = CompactionRequest(revision=2000 + physical, physical=physical).SerializeToString()
+        node.member.requests.propose(future, RequestKind.COMPACT, request, b"", 0)
+        cluster.step(node)
+        cluster.step(node)
+        if future == "recorded":
+            assert node.answers.result(future).revision == 3001
+    assert "done" not in node.answers.replies
+    cluster.tick(10)
+    assert node.answers.result("done").revision == 3001
+
+
+def test_the_log_is_compacted_only_after_the_store_has_committed():
+    cluster = MemoryCluster(1, snapshot_count=100, catchup_entries=30)
+    cluster.tick(2)
+    node = cluster.nodes[0]
+    for number in range(150):
+        node.put(number)
+    cluster.pump()
+    assert node.member.raft.first_index == 2
+    node.commit_store()
+    applied = node.member.applied_snapshot
+    effects = node.member.drain()
+    assert effects.compacted_snapshot == (applied.index - 30, applied.term, applied.config)
+    assert node.member.raft.first_index == applied.index - 29
+    node.commit_store()
+    assert node.member.drain().compacted_snapshot is None
+
+
+def test_follower_far_behind_installs_a_snapshot():
+    cluster = MemoryCluster(3, snapshot_count=50, catchup_entries=5)
+    leader = cluster.elect()
+    lagging = cluster.nodes[2]
+    cluster.down.add(lagging)
+    for number in range(100):
+        leader.put(number, key=b"k%d" % number)
+    cluster.pump()
+    for node in cluster.nodes[:2]:
+        node.commit_store()
+    cluster.down.clear()
+    lagging.put("while away", now_ms=cluster.now_ms)
+    cluster.tick(20)
+    assert any(effects.install_snapshot for effects in lagging.effects)
+    assert lagging.member.applied_snapshot == leader.member.applied_snapshot
+    assert lagging.member.keyspace.hash_kv(0) == leader.member.keyspace.hash_kv(0)
+    assert lagging.member.cluster.members() == leader.member.cluster.members()
+
+
+# LogCompactor ------------------------------------------------------------------------------
+OLD, NEW = ConfigState((1,)), ConfigState((1, 2))
+
+
+def log_to(last, data=b"", after=1):
+    """Returns a log with the entries from `after` + 1 to `last`, each with this data."""
+    log = RaftLog(after, 1)
+    log.append([Entry(7, index, 0, data) for index in range(after + 1, last + 1)])
+    return log
+
+
+def compactor_of(snapshot_count, catchup_entries, applied, catchup_bytes=1_000_000):
+    config = MemberConfig(
+        1,
+        RaftConfig(1),
+        snapshot_count=snapshot_count,
+        catchup_entries=catchup_entries,
+        catchup_bytes=catchup_bytes,
+    )
+    return LogCompactor(config, log_start=1, applied=applied)
+
+
+def test_the_log_is_compacted_every_snapshot_count_entries_with_the_right_term_and_members():
+    compactor, log = compactor_of(100, 10, SnapshotMetadata(1, 1, OLD)), log_to(210)
+    compactor.applied(50, 2, OLD)
+    compactor.applied(95, 2, NEW)
+    compactor.applied(105, 3, NEW)
+    assert compactor.committed(100, log) is None
+    compaction = compactor.committed(104, log)
+    assert compaction.first == SnapshotMetadata(94, 2, OLD)
+    assert compaction.available == SnapshotMetadata(104, 2, NEW)
+    assert compactor.committed(203, log) is None
+    assert compactor.committed(210, log).first == SnapshotMetadata(200, 3, NEW)
+
+
+def test_large_entries_are_compacted_earlier_and_fewer_are_kept():
+    """1,800 puts of 1.4 MB took 2.5 GB: a limit on the number of entries does not bound memory."""
+    compactor = compactor_of(10_000, 5_000, SnapshotMetadata(1, 1, OLD), catchup_bytes=100_000)
+    log = log_to(100, data=bytes(10_000))
+    assert compactor.committed(10, log) is None
+    assert compactor.committed(11, log).first.index == 2
+    assert compactor.committed(20, log) is None
+    assert compactor.committed(90, log).first.index == 81
+
+
+def test_an_entry_larger_than_catchup_bytes_is_not_kept():
+    compactor = compactor_of(100, 50, SnapshotMetadata(1, 1, OLD), catchup_bytes=100)
+    assert compactor.committed(2, log_to(2, data=bytes(1000))).first.index == 2
+
+
+def test_the_log_is_not_compacted_at_an_index_whose_membership_is_unknown():
+    compactor = compactor_of(100, 50, SnapshotMetadata(120, 2, NEW))
+    assert compactor.committed(165, log_to(200)) is None
+    assert compactor.committed(170, log_to(200)).first.index == 120
+
+
+def test_an_installed_snapshot_restarts_the_count():
+    compactor = compactor_of(100, 0, SnapshotMetadata(1, 1, OLD))
+    compactor.restarted(SnapshotMetadata(500, 7, NEW))
+    log = log_to(600, after=500)
+    assert compactor.committed(599, log) is None
+    assert compactor.committed(600, log).first == SnapshotMetadata(600, 7, NEW)

@@ -1,0 +1,103 @@
+"""Parsing --initial-cluster, and the initial state of a member that forms or joins a cluster."""
+
+import pytest
+
+from miniraft.member.identity.ids import format_id
+from miniraft.member.membership.member_list import Cluster, MemberInfo
+from miniraft.member.position import load_position
+from miniraft.member.start.bootstrap import BootstrapError, find_own_member, new_cluster, seed_store
+from miniraft.storage.memory_store import MemoryStore
+from miniraft.storage.store import Bucket
+from miniraft.urls import parse_initial_cluster
+
+THREE = "a=http://a:2380,b=http://b:2380,c=https://c:2380"
+
+
+def test_initial_cluster_is_parsed():
+    assert parse_initial_cluster(THREE) == {
+        "a": ("http://a:2380",),
+        "b": ("http://b:2380",),
+        "c": ("https://c:2380",),
+    }
+
+
+def test_a_name_may_have_several_urls():
+    parsed = parse_initial_cluster(" a=http://a:2380, a=http://10.0.0.1:2380/,b=unix://b.sock:1")
+    assert parsed == {"a": ("http://10.0.0.1:2380", "http://a:2380"), "b": ("unix://b.sock:1",)}
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("", "--initial-cluster is empty"),
+        (",", "--initial-cluster is empty"),
+        ("http://a:2380", "is not NAME=URL"),
+        ("=http://a:2380", "is not NAME=URL"),
+        ("a=", "is not NAME=URL"),
+        ("a=a:2380", "URL scheme must be http, https, unix, or unixs"),
+        ("a=ftp://a:2380", "URL scheme must be"),
+        ("a=http://a", 'does not have the form "host:port"'),
+        ("a=http://:2380", 'does not have the form "host:port"'),
+        ("a=http://a:99999", "Port out of range"),
+        ("a=http://a:2380/path", "must not contain a path"),
+        ("a=unix://", "path of the socket is missing"),
+        ("a=http://x:1,b=http://x:1", "names http://x:1 for a and b"),
+    ],
+)
+def test_a_wrong_initial_cluster_is_explained(text, message):
+    with pytest.raises(ValueError, match=message):
+        parse_initial_cluster(text)
+
+
+def test_all_members_of_a_new_cluster_have_the_same_initial_state():
+    parsed = parse_initial_cluster(THREE)
+    states = [new_cluster(parsed, name, "token") for name in parsed]
+    assert len({state.member_id for state in states}) == 3
+    assert len({(state.cluster_id, state.members, state.snapshot) for state in states}) == 1
+    contents = []
+    for state in states:
+        store = MemoryStore()
+        seed_store(store, state)
+        contents.append([list(store.scan(bucket)) for bucket in Bucket])
+        assert load_position(store) == state.snapshot
+        assert Cluster(store).members() == state.members
+        seed_store(store, state)
+        assert [list(store.scan(bucket)) for bucket in Bucket] == contents[-1]
+    assert contents[0] == contents[1] == contents[2]
+    assert states[0].snapshot.config.voters == tuple(sorted(state.member_id for state in states))
+
+
+def test_the_cluster_id_depends_on_the_token():
+    parsed = parse_initial_cluster(THREE)
+    assert new_cluster(parsed, "a", "one").cluster_id != new_cluster(parsed, "a", "two").cluster_id
+
+
+def test_the_initial_cluster_must_contain_the_local_name():
+    with pytest.raises(BootstrapError, match='couldn\'t find local name "x"'):
+        new_cluster(parse_initial_cluster(THREE), "x", "token")
+
+
+def test_a_joining_member_finds_its_entry():
+    added = MemberInfo(0xABC, "", ("http://new:2380",), (), True)
+    old = MemberInfo(0xDEF, "old", ("http://old:2380",), (), False)
+    assert find_own_member([old, added], "new", ["http://new:2380"]) == added
+    with pytest.raises(BootstrapError) as caught:
+        find_own_member([old, added], "other", ["http://other:2380"])
+    assert "etcdctl member add other --peer-urls=http://other:2380" in str(caught.value)
+    assert "http://old:2380" in str(caught.value)
+
+
+def test_the_error_for_a_member_that_lost_its_data_explains_how_to_rejoin():
+    old = MemberInfo(0xDEF, "old", ("http://old:2380",), ("http://old:2379",), False)
+    with pytest.raises(BootstrapError) as caught:
+        find_own_member([old], "old", ["http://old:2380"])
+    assert f"etcdctl member remove {format_id(0xDEF)}" in str(caught.value)
+    assert "etcdctl member add old --peer-urls=http://old:2380" in str(caught.value)
+    assert "--force-new-cluster" not in str(caught.value)
+    with pytest.raises(BootstrapError, match="--force-new-cluster"):
+        find_own_member([old], "old", ["http://old:2380"], has_leader=False)
+
+
+def test_an_initial_member_that_has_never_run_may_join_as_existing():
+    late = MemberInfo(0xDEF, "late", ("http://late:2380",), (), False)
+    assert find_own_member([late], "late", ["http://late:2380"]) == late

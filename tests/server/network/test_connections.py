@@ -1,0 +1,87 @@
+"""Sockets that close at an awkward moment: before their output is written, or as they are opened."""
+
+import asyncio
+import socket
+
+import pytest
+import uvloop
+
+from miniraft.api.application import ClientApi
+from miniraft.api.metrics.figures import Metrics
+from miniraft.client.transport.async_sockets import _Link
+from miniraft.http.http2 import Http2Settings
+from miniraft.server.network.calls import Call, ClientConnection, connect
+from miniraft.server.network.listener import AcceptedConnection, Listener
+from tests.support.free_ports import free_port
+from tests.support.memory_service import MemoryService
+from tests.support.waiting import eventually
+
+
+def test_output_for_a_closed_socket_is_dropped():
+    async def scenario():
+        loop, errors = asyncio.get_running_loop(), []
+        loop.set_exception_handler(lambda _, context: errors.append(context))
+        ours, theirs = socket.socketpair()
+        with theirs:
+            transport, connection = await loop.create_connection(
+                lambda: ClientConnection("localhost", Http2Settings(), 1000), sock=ours
+            )
+            await asyncio.sleep(0)  # until the write of the preface has had its turn
+            transport.abort()  # as after a reset: the connection learns of it in the loop's next turn
+            Call(connection.http, "/etcdserverpb.KV/Range", 1000, ()).send_message(b"")
+            await asyncio.sleep(0)
+        return errors
+
+    assert uvloop.run(scenario()) == []
+
+
+def cancel_when_made(monkeypatch, protocol, task_of):
+    """Cancels the task that opens a connection just after `connection_made`. Returns the connections."""
+    made, original = [], protocol.connection_made
+
+    def connection_made(connection, transport):
+        original(connection, transport)
+        made.append(connection)
+        asyncio.get_running_loop().call_soon(task_of().cancel)
+
+    monkeypatch.setattr(protocol, "connection_made", connection_made)
+    return made
+
+
+def test_a_call_to_a_peer_that_is_cancelled_as_it_connects_ends_its_connection(monkeypatch):
+    async def scenario(port):
+        task = asyncio.current_task()
+        made = cancel_when_made(monkeypatch, ClientConnection, lambda: task)
+        with pytest.raises(asyncio.CancelledError):
+            await connect("127.0.0.1", port, None, Http2Settings(), 1000)
+        return made[0].http.is_over
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        assert uvloop.run(scenario(server.getsockname()[1]))
+
+
+def test_a_client_that_is_cancelled_as_it_connects_stays_cancelled(monkeypatch):
+    async def scenario(address):
+        task, links = asyncio.current_task(), set()
+        cancel_when_made(monkeypatch, _Link, lambda: task)
+        with pytest.raises(asyncio.CancelledError):
+            await _Link("http://127.0.0.1:1", None, links).start(socket.create_connection(address))
+        return links
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        assert uvloop.run(scenario(server.getsockname())) == set()
+
+
+def test_a_listener_forgets_a_connection_that_it_gave_up_as_it_arrived(monkeypatch):
+    async def scenario(port):
+        listener = Listener(ClientApi(MemoryService(), Metrics()), [f"http://127.0.0.1:{port}"])
+        made = cancel_when_made(monkeypatch, AcceptedConnection, lambda: next(iter(listener._arrivals)))
+        listener.bind()
+        await listener.start()
+        with socket.create_connection(("127.0.0.1", port)):
+            await eventually(lambda: made and not listener._arrivals)
+        left = list(listener._connections)
+        await listener.stop()
+        return left
+
+    assert uvloop.run(scenario(free_port())) == []

@@ -1,0 +1,98 @@
+"""Listen URLs mean what they mean in etcd."""
+
+import socket
+import ssl
+import urllib.request
+
+import pytest
+
+from miniraft.server.network.sockets import SocketOptions, bound_url, listen
+from miniraft.server.tls.context import TlsOptions
+from miniraft.urls import parse_url
+from tests.support.certificates import Authority
+from tests.support.client_api import served
+from tests.support.free_ports import free_port
+from tests.support.memory_service import MemoryService
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import require
+
+
+@pytest.fixture
+def _ipv6(other_programs):
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        require(False, "IPv6", "give the loopback interface the address ::1")
+
+
+def listening(url, options=None, beside=()):
+    return listen(parse_url(url), options or SocketOptions(), "--flag", map(parse_url, beside))
+
+
+def connect(host, listener):
+    socket.create_connection((host, listener.getsockname()[1]), PATIENCE_SECONDS).close()
+
+
+@pytest.mark.usefixtures("_ipv6")
+@pytest.mark.parametrize("host", ["0.0.0.0", "[::]"])
+def test_a_wildcard_serves_ipv4_and_ipv6(host):
+    url = f"http://{host}:0"
+    with listening(url) as listener:
+        connect("127.0.0.1", listener)
+        connect("::1", listener)
+        assert bound_url(parse_url(url), listener) == f"http://{host}:{listener.getsockname()[1]}"
+
+
+@pytest.mark.parametrize("host", ["0.0.0.0", "[::]"])
+def test_a_wildcard_serves_ipv4_on_a_system_without_ipv6(host, monkeypatch):
+    monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda: False)
+    with listening(f"http://{host}:0") as listener:
+        assert listener.family == socket.AF_INET
+        connect("127.0.0.1", listener)
+
+
+@pytest.mark.usefixtures("_ipv6")
+def test_the_ipv4_wildcard_leaves_room_for_an_ipv6_url_with_its_port():
+    port = free_port()
+    urls = [f"http://0.0.0.0:{port}", f"http://[::1]:{port}"]
+    with listening(urls[0], beside=urls) as first, listening(urls[1], beside=urls) as second:
+        connect("127.0.0.1", first)
+        connect("::1", second)
+
+
+@pytest.mark.usefixtures("_ipv6")
+def test_an_ipv4_address_in_ipv6_notation():
+    with listening("http://[::ffff:127.0.0.1]:0") as listener:
+        connect("127.0.0.1", listener)
+
+
+@pytest.mark.parametrize("seconds", [10 * 3600, 2**33])
+def test_keepalive_times_beyond_the_limit_of_the_system(seconds):
+    with listening("http://127.0.0.1:0", SocketOptions(False, seconds, 4 * seconds)) as listener:
+        assert listener.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+
+
+def test_http_and_https_on_one_port(tmp_path):
+    authority = Authority(tmp_path)
+    server, client = authority.issue("server"), authority.issue("client")
+    tls = TlsOptions(
+        server.cert_file,
+        server.key_file,
+        trusted_ca_file=authority.cert_file,
+        require_client_certificate=True,
+    )
+    port = free_port()
+    plain, secure = f"http://127.0.0.1:{port}", f"https://127.0.0.1:{port}"
+    context = ssl.create_default_context(cafile=authority.cert_file)
+
+    def status(url):
+        with urllib.request.urlopen(f"{url}/version", timeout=PATIENCE_SECONDS, context=context) as response:
+            return response.status
+
+    with served(MemoryService(), urls=[plain, secure], tls=tls):
+        socket.create_connection(("127.0.0.1", port)).close()  # without a first byte
+        assert status(plain) == 200
+        with pytest.raises(OSError, match=r"(?i)certificate|reset|closed|pipe|EOF"):
+            status(secure)
+        context.load_cert_chain(client.cert_file, client.key_file)
+        assert status(secure) == 200

@@ -1,0 +1,190 @@
+"""What people read in a member's log: one short line for each event, and no advice that misleads."""
+
+import asyncio
+import gc
+import logging
+import ssl
+import threading
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import uvloop
+
+from miniraft.http.exchange import Caller
+from miniraft.raft.observation import ElectionStarted, LeaderChanged, LeaderElected, VoteCast, VoteReceived
+from miniraft.server.network import names
+from miniraft.server.peers import link
+from miniraft.server.peers.dialing import dial
+from miniraft.server.peers.handshake import Refused, check_certificate
+from miniraft.server.reporting import log
+from miniraft.server.reporting.narration import Reporter
+from miniraft.server.server import RunningServer
+from miniraft.server.start import readiness
+from miniraft.server.tls.context import TlsOptions
+from tests.support.certificates import Authority
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.resolver import Resolver
+from tests.support.servers import TestCluster
+from tests.support.waiting import eventually
+
+
+@pytest.fixture
+def lines(caplog):
+    """Returns the console's lines so far, without time and level."""
+    caplog.set_level(logging.INFO, "miniraft")
+    return lambda: [log.ConsoleLines().format(record)[19:] for record in caplog.records]
+
+
+def reporter():
+    member = SimpleNamespace(member_id=1, limits=SimpleNamespace(effective_quota_bytes=0))
+    service = SimpleNamespace(member=member, name_of="n{}".format, host=SimpleNamespace(now_ms=lambda: 0))
+    return Reporter(service, 100, None)
+
+
+def pre_vote(ticks):
+    return [ElectionStarted(3, True, ticks, "timeout"), VoteReceived(3, 1, True, True, 0, 1, 0, 2)]
+
+
+def test_an_election_takes_five_lines_without_fields(lines):
+    started, own = pre_vote(12)
+    reporter().observations(
+        [
+            *(started, LeaderChanged(2, 0, 3), own, VoteCast(3, 2, True, True, 0)),
+            VoteReceived(3, 2, True, True, 0, 2, 0, 2),
+            *(ElectionStarted(3, False, 12, "timeout"), VoteReceived(3, 1, True, False, 0, 1, 0, 2)),
+            *(VoteReceived(3, 2, True, False, 0, 2, 0, 2), LeaderElected(3)),
+        ]
+    )
+    assert [line.partition(",")[0] for line in lines()] == [
+        "no message from a leader for 1200 ms: requesting pre-votes",
+        "received the pre-vote of n2 (2 of 2 needed)",
+        "standing for election in term 3",
+        "received the vote of n2 (2 of 2 needed)",
+        "elected leader of term 3",
+    ]
+    assert "=" not in lines()[-1]
+
+
+def test_an_hour_of_refused_pre_votes_takes_two_dozen_lines(lines):
+    one = reporter()
+    for ticks in range(15, 36_000, 15):
+        one.observations([*pre_vote(ticks), VoteReceived(3, 2, False, True, 3, 1, 1, 2)])
+    assert len(lines()) == 24
+
+
+def test_a_peer_that_was_reached_is_reported_once_and_its_url_not_blamed(tmp_path, lines, monkeypatch):
+    monkeypatch.setattr(link, "_DIAGNOSE_AGAIN_SECONDS", 0)
+
+    async def scenario():
+        async with TestCluster(tmp_path, 2) as cluster:
+            await eventually(lambda: "connected to m2" in lines())
+            await cluster.stop("m2")
+            said = f"cannot connect to m2, retrying: nothing listens at {cluster.peer_urls['m2']} any more"
+            await eventually(lambda: said in lines())
+            await asyncio.sleep(3 * link.MAX_PAUSE_WHILE_DOWN_SECONDS)
+            assert lines().count(said) == 1
+
+    asyncio.run(scenario())
+
+
+def test_a_peer_that_does_not_listen_yet_is_waited_for_before_its_url_is_blamed(
+    tmp_path, caplog, monkeypatch
+):
+    caplog.set_level(logging.INFO, "miniraft")
+
+    async def scenario():
+        async with TestCluster(tmp_path, 2) as cluster:
+            await cluster.stop("m1")
+            await cluster.stop("m2")
+            caplog.clear()
+            monkeypatch.setattr(link, "_DIAGNOSE_AGAIN_SECONDS", 0)
+            server = cluster.servers["m1"] = RunningServer(cluster.config("m1"))
+            await server.prepare()
+
+            def about_m2():
+                said = ((one.levelname, log.ConsoleLines().format(one)[19:]) for one in caplog.records)
+                return [one for one in said if cluster.peer_urls["m2"] in one[1]]
+
+            await eventually(lambda: len(about_m2()) >= 2)
+            first, second = about_m2()[:2]
+            assert first == ("INFO", f"waiting for m2: nothing listens at {cluster.peer_urls['m2']} yet")
+            assert (second[0], second[1].endswith("the URL has the wrong port")) == ("WARNING", True)
+
+    asyncio.run(scenario())
+
+
+def test_a_hello_that_was_overtaken_is_not_reported_as_an_old_copy(tmp_path, lines, monkeypatch):
+    async def scenario():
+        async with TestCluster(tmp_path, allow_partitions=True) as cluster:
+            one, other = cluster.servers["m1"].node, cluster.servers["m2"].node
+            own_id, local = one.member.member_id, one.transport.local
+            await eventually(lambda: other.member.cluster.member(own_id).held_index)
+            await eventually(lambda: one.connected_since_ms(other.member.member_id))
+            stale = [local.hello(other.member.member_id)]
+            stale[0].introduction.last_index = 0
+            hello = type(local).hello
+
+            def first_stale(self, receiver_id, call_key=b""):
+                is_next = stale and self is local and call_key and receiver_id == other.member.member_id
+                return stale.pop() if is_next else hello(self, receiver_id, call_key)
+
+            monkeypatch.setattr(type(local), "hello", first_stale)
+            one.cut([other.member.member_id])
+            one.cut([])
+            await eventually(lambda: not stale and one.connected_since_ms(other.member.member_id))
+
+    asyncio.run(scenario())
+    assert not [line for line in lines() if "old copy" in line]
+
+
+@pytest.mark.parametrize("is_cut", [True, False])
+def test_a_member_without_a_majority_is_told_to_force_a_cluster_only_late_and_never_if_cut(tmp_path, is_cut):
+    async def scenario():
+        async with TestCluster(tmp_path, 2, allow_partitions=True) as cluster:
+            other = cluster.servers["m2"].node.member.member_id
+            await cluster.stop("m1")
+            await cluster.stop("m2")
+            server = cluster.servers["m1"] = RunningServer(cluster.config("m1"))
+            await server.prepare()
+            server.node.cut([other] if is_cut else [])
+            config = cluster.config("m1")
+            return [
+                (await readiness._describe_wait(server.node, config, is_long=one)).brief
+                for one in (False, True)
+            ]
+
+    early, late = asyncio.run(scenario())
+    assert early.startswith("waiting for a majority: it reaches 1 of 2 members, 2 are needed (missing: m2)")
+    assert ("heal the partition" in early, "--force-new-cluster" in early) == (is_cut, False)
+    assert ("--force-new-cluster" in late) != is_cut
+
+
+def test_a_caller_whose_name_does_not_resolve_yet_needs_no_new_certificate(tmp_path, monkeypatch):
+    resolver = Resolver(monkeypatch)
+    pem = Path(Authority(tmp_path).issue("m", hosts=("new.test",)).cert_file).read_text()
+    caller = Caller("10.0.0.7", 1, True, ssl.PEM_cert_to_DER_cert(pem))
+    with pytest.raises(Refused, match=r"as long as new\.test does not resolve: wait for DNS"):
+        asyncio.run(check_certificate(TlsOptions(checks_source=True), caller))
+    resolver.hosts["new.test"] = ["10.0.0.8"]
+    with pytest.raises(Refused, match=r"issue it with IP:10\.0\.0\.7"):
+        asyncio.run(check_certificate(TlsOptions(checks_source=True), caller))
+
+
+def test_a_lookup_that_fails_after_its_caller_gave_up_is_not_logged(monkeypatch):
+    """As in a container without a network. uvloop's own lookup leaves a future that nobody awaits."""
+    resolver, may_fail = Resolver(monkeypatch), threading.Event()
+    resolver.before_answer = lambda: may_fail.wait(PATIENCE_SECONDS)
+
+    async def scenario():
+        errors = []
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context))
+        dialling = asyncio.ensure_future(dial("http://unknown.test:1", TlsOptions()))
+        await eventually(lambda: resolver.asked)
+        dialling.cancel()
+        may_fail.set()
+        assert await names.addresses_of("unknown.test") == []
+        gc.collect()
+        return errors
+
+    assert uvloop.run(scenario()) == []

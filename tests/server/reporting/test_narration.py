@@ -1,0 +1,182 @@
+"""The log lines that describe an election."""
+
+import errno
+
+import pytest
+
+from miniraft.raft import observation
+from miniraft.raft.message import RejectReason
+from miniraft.raft.narration import Narrator
+from miniraft.raft.observation import (
+    ElectionStarted,
+    LeaderChanged,
+    LeaderElected,
+    LogTruncated,
+    SnapshotNeeded,
+    SteppedDown,
+    TransferAborted,
+    TransferStarted,
+    VoteCast,
+    VoteReceived,
+)
+from miniraft.server.reporting.narration import disk_failure
+
+NAMES = {1: "m1", 2: "m2", 3: "m3"}
+
+
+def new_narrator():
+    return Narrator(1, 100, lambda member_id: NAMES.get(member_id, f"{member_id:x}"))
+
+
+def messages(*observations):
+    narrator = new_narrator()
+    return [narrator.describe(seen, 1000 + 50 * number).message for number, seen in enumerate(observations)]
+
+
+def test_an_election_won():
+    assert messages(
+        LeaderChanged(2, 0, 3),
+        ElectionStarted(3, True, 12, "timeout"),
+        VoteReceived(3, 1, True, True, 0, 1, 0, 2),
+        VoteReceived(3, 2, True, True, 0, 2, 0, 2),
+        ElectionStarted(3, False, 12, "timeout"),
+        VoteReceived(3, 3, False, False, RejectReason.LEADER_ALIVE, 1, 1, 2),
+        VoteReceived(3, 2, True, False, 0, 2, 1, 2),
+        LeaderElected(3),
+    ) == [
+        "lost its leader m3, and term 2 has no leader yet",
+        "no message from a leader for 1200 ms: requesting pre-votes",
+        "gave its pre-vote to itself (1 of 2 needed)",
+        "received the pre-vote of m2 (2 of 2 needed)",
+        "standing for election in term 3",
+        "m3 refused its vote (1 of 2 needed): it has heard from a leader recently",
+        "received the vote of m2 (2 of 2 needed)",
+        "elected leader of term 3, 300 ms after the election started"
+        " and 350 ms after the previous leader sent its last message",
+    ]
+
+
+def test_the_first_election_mentions_no_previous_leader():
+    assert messages(ElectionStarted(2, True, 10, "timeout"), LeaderElected(2)) == [
+        "no message from a leader for 1000 ms: requesting pre-votes",
+        "elected leader of term 2, 50 ms after the election started",
+    ]
+
+
+def test_the_outage_is_measured_from_when_the_leader_closed_its_connection():
+    narrator = new_narrator()
+    narrator.describe(LeaderChanged(2, 3, 0), 1000)
+    narrator.leader_disconnected(5000)
+    narrator.describe(ElectionStarted(3, True, 12, "disconnected"), 5150)
+    message = narrator.describe(LeaderElected(3), 5190).message
+    assert message.endswith(
+        "40 ms after the election started and 190 ms after the previous leader closed its connection"
+    )
+
+
+def test_a_closed_connection_is_mentioned_only_for_the_first_attempt():
+    assert messages(
+        ElectionStarted(3, True, 4, "disconnected"),
+        ElectionStarted(3, True, 16, "disconnected"),
+    ) == [
+        "the leader's connection closed: requesting pre-votes",
+        "no message from a leader for 1600 ms: requesting pre-votes",
+    ]
+
+
+def test_failed_attempts_are_logged_with_exponential_backoff():
+    narrator = new_narrator()
+
+    def are_logged(*observations):
+        return [narrator.describe(seen, 0).level == "info" for seen in observations]
+
+    attempts = range(15, 600, 15)
+    seen = [
+        are_logged(ElectionStarted(3, True, ticks, "timeout"), VoteReceived(3, 1, True, True, 0, 1, 0, 2))
+        for ticks in attempts
+    ]
+    assert [ticks for ticks, both in zip(attempts, seen, strict=True) if all(both)] == [
+        15,
+        30,
+        60,
+        120,
+        240,
+        480,
+    ]
+    assert seen.count([False, False]) == len(seen) - 6
+    assert are_logged(
+        ElectionStarted(3, False, 600, "timeout"), VoteReceived(3, 1, True, False, 0, 1, 0, 2)
+    ) == [
+        True,
+        True,
+    ]
+    assert are_logged(LeaderChanged(3, 2, 0), ElectionStarted(4, True, 12, "timeout")) == [True, True]
+
+
+def test_a_voter_logs_its_votes_and_reasons_for_refusal():
+    assert messages(
+        VoteCast(3, 2, True, False, 0),
+        VoteCast(3, 3, False, False, RejectReason.ALREADY_VOTED),
+        VoteCast(4, 3, False, True, RejectReason.LOG_BEHIND),
+        LeaderChanged(3, 2, 0),
+    ) == [
+        "gave its vote to m2 for term 3",
+        "refused its vote to m3 for term 3: it voted for another member in this term",
+        "refused its pre-vote to m3 for term 4: the candidate's log lacks entries that the voter has",
+        "follows m2, leader of term 3",
+    ]
+
+
+def test_step_downs_truncations_snapshots_and_transfers_are_logged():
+    assert messages(
+        SteppedDown(3, "leader", "quorum lost"),
+        LogTruncated(4, 10, 12),
+        SnapshotNeeded(2, 5, 100),
+        TransferStarted(4, 0xAB),
+        TransferStarted(4, 2, 10),
+        TransferAborted(4, 2),
+        ElectionStarted(5, False, 3, "transfer"),
+    ) == [
+        "steps down as leader in term 3: quorum lost",
+        "dropped entries 10 to 12, which were uncommitted and conflicted with the leader's log",
+        "m2 needs entry 5, the log starts at 100: sending a snapshot",
+        "transfers leadership to ab",
+        "transfers leadership to m2: its own disk has completed no write for 1000 ms",
+        "aborted the leadership transfer to m2",
+        "the leader asked it to take over: starting an election",
+    ]
+
+
+def test_fields_contain_the_vote_counts():
+    event = new_narrator().describe(VoteReceived(3, 2, False, False, RejectReason.LOG_BEHIND, 1, 1, 2), 0)
+    assert event.fields["voter"] == "m2"
+    assert (event.fields["granted_count"], event.fields["rejected_count"], event.fields["quorum"]) == (
+        1,
+        1,
+        2,
+    )
+    assert event.level == "info"
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [kind for kind in vars(observation).values() if hasattr(kind, "_fields")],
+    ids=lambda kind: kind.__name__,
+)
+def test_every_observation_has_a_message(kind):
+    values = [
+        {"str": "x", "tuple[int, ...]": (1, 2)}.get(getattr(hint, "__forward_arg__", hint), 1)
+        for hint in kind.__annotations__.values()
+    ]
+    assert new_narrator().describe(kind(*values), 0).message
+
+
+def test_an_unknown_reason_is_logged_as_a_number():
+    assert messages(VoteCast(3, 2, False, False, 99)) == ["refused its vote to m2 for term 3: reason 99"]
+
+
+def test_a_full_disk_is_reported_as_full():
+    """Even if the error's text is that of an I/O error, as LMDB's is."""
+    message = disk_failure("keyspace", OSError(errno.ENOSPC, "the store failed: Input/output error", "db"))
+    assert message.endswith("'db'; the disk is full: free some space, then start the member again")
+    assert "; check the disk, then" in disk_failure("log", OSError(errno.EIO, "Input/output error"))

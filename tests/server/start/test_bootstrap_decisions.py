@@ -1,0 +1,300 @@
+"""How a member bootstraps, depending on its data directory, its flags and its peers' replies."""
+
+import asyncio
+import dataclasses
+from contextlib import asynccontextmanager
+
+import pytest
+
+from miniraft.datadir.directory import DataDirectory
+from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.member.position import load_position, store_config, store_position
+from miniraft.member.start.bootstrap import BootstrapError, new_cluster
+from miniraft.pb import peer_pb2
+from miniraft.raft.entry import Entry
+from miniraft.raft.state import ConfigState, HardState, SnapshotMetadata
+from miniraft.server.network.listener import Listener
+from miniraft.server.peers.server import PeerServer
+from miniraft.server.start.bootstrap import bootstrap
+from miniraft.server.tls.context import TlsOptions
+from miniraft.storage.store import Bucket
+from miniraft.urls import parse_initial_cluster
+from tests.support.free_ports import free_ports
+from tests.support.servers import single_config
+from tests.support.store_commits import commit_all
+
+NO_TLS = TlsOptions()
+
+
+@asynccontextmanager
+async def fake_peer(url, reply):
+    """A member's peer API that answers Describe, and nothing else."""
+    listener = Listener(PeerServer(lambda: reply, NO_TLS), [url])
+    await listener.start()
+    yield
+    await listener.stop(1)
+
+
+class StartingMember:
+    """m1 is to be started; m2 is its peer."""
+
+    def __init__(self, tmp_path, **changes):
+        own, other = free_ports(2)
+        self.urls = {"m1": f"http://127.0.0.1:{own}", "m2": f"http://127.0.0.1:{other}"}
+        self.initial_cluster = ",".join(f"{name}={url}" for name, url in self.urls.items())
+        self.config = single_config(
+            tmp_path,
+            initial_cluster=self.initial_cluster,
+            initial_advertise_peer_urls=(self.urls["m1"],),
+            **changes,
+        )
+        self.folder = DataDirectory(tmp_path / "m1")
+        self.initial = new_cluster(parse_initial_cluster(self.initial_cluster), "m1", "etcd-cluster")
+
+    async def start(self):
+        return await bootstrap(self.config, self.folder, NO_TLS)
+
+    def description(self, *, started=(), without="", **changes):
+        fields = {"bootstrapped": True, "cluster_id": self.initial.cluster_id, "member_name": "m2"}
+        reply = peer_pb2.DescribeReply(**{**fields, **changes})
+        for member in self.initial.members:
+            if member.name == without:
+                continue
+            urls = ["http://127.0.0.1:1"] if member.name in started else []
+            reply.members.add(id=member.id, name=member.name, peer_urls=member.peer_urls, client_urls=urls)
+        return reply
+
+    def close(self, started=None):
+        if started is not None:
+            started.wal.close()
+            started.store.close()
+        self.folder.release()
+
+
+def test_a_new_cluster_is_formed_while_no_peer_is_up(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path)
+        started = await m1.start()
+        assert (started.cluster_id, started.member_id) == (m1.initial.cluster_id, m1.initial.member_id)
+        assert started.recovered.snapshot == m1.initial.snapshot
+        assert load_position(started.store) == m1.initial.snapshot
+        assert started.identity == m1.folder.read_identity()
+        assert (started.identity.lineage, started.identity.is_established) == (0, False)
+        m1.close(started)
+
+    asyncio.run(scenario())
+
+
+def test_the_own_peer_url_may_be_spelled_differently(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path)
+        advertised = m1.urls["m1"].replace("127.0.0.1", "localhost")
+        m1.config = dataclasses.replace(m1.config, initial_advertise_peer_urls=(advertised,))
+        started = await m1.start()
+        assert (started.cluster_id, started.member_id) == (m1.initial.cluster_id, m1.initial.member_id)
+        m1.close(started)
+
+    asyncio.run(scenario())
+
+
+def test_an_interrupted_bootstrap_is_repeated(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path)
+        started = await m1.start()
+        m1.close(started)
+        for path in m1.folder.wal.iterdir():  # the crash came before the log was made
+            path.unlink()
+        m1.folder = DataDirectory(tmp_path / "m1")
+        restarted = await m1.start()
+        assert restarted.recovered.snapshot == m1.initial.snapshot
+        m1.close(restarted)
+
+    asyncio.run(scenario())
+
+
+def test_a_restart_ignores_the_flags(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path)
+        first = await m1.start()
+        m1.close(first)
+        changed = StartingMember(tmp_path, initial_cluster_token="another")  # with other peer URLs too
+        started = await changed.start()
+        assert started.cluster_id == m1.initial.cluster_id
+        assert started.identity == first.identity
+        changed.close(started)
+
+    asyncio.run(scenario())
+
+
+def test_peers_that_are_also_starting_do_not_prevent_bootstrap(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path)
+        async with fake_peer(m1.urls["m2"], peer_pb2.DescribeReply(member_name="m2")):
+            started = await m1.start()
+        m1.close(started)
+
+    asyncio.run(scenario())
+
+
+def test_a_slow_member_may_still_form_the_cluster_that_the_others_have_formed(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path)
+        async with fake_peer(m1.urls["m2"], m1.description(started=("m2",))):
+            started = await m1.start()
+        m1.close(started)
+
+    asyncio.run(scenario())
+
+
+def test_a_member_that_was_already_bootstrapped_is_refused(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path)
+        async with fake_peer(m1.urls["m2"], m1.description(started=("m1", "m2"))):
+            with pytest.raises(BootstrapError) as refused:
+                await m1.start()
+        text = str(refused.value)
+        assert f"member m1 ({m1.initial.member_id:x}) has already been bootstrapped" in text
+        assert f"etcdctl member remove {m1.initial.member_id:x}" in text
+        assert f"etcdctl member add m1 --peer-urls={m1.urls['m1']}" in text
+        assert list(m1.folder.wal.iterdir()) == []
+        m1.close()
+
+    asyncio.run(scenario())
+
+
+def test_a_member_left_out_of_a_restore_is_refused_and_its_folder_stays_empty(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path)
+        async with fake_peer(m1.urls["m2"], m1.description(cluster_id=0xABC)):
+            with pytest.raises(BootstrapError, match="restored from a snapshot: restore it for this member"):
+                await m1.start()
+        m1.close()
+        assert [path.name for path in m1.folder.root.iterdir()] == ["lock"]
+
+    asyncio.run(scenario())
+
+
+def test_a_member_that_was_removed_is_refused(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path)
+        reply = m1.description(without="m1")
+        async with fake_peer(m1.urls["m2"], reply):
+            with pytest.raises(BootstrapError, match="has been removed from cluster"):
+                await m1.start()
+        m1.close()
+
+    asyncio.run(scenario())
+
+
+def test_joining_takes_the_ids_from_the_others(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path, initial_cluster_state="existing")
+        reply = m1.description(cluster_id=0xABC)
+        own = next(member for member in reply.members if member.name == "m1")
+        own.name, own.id = "", 0x123
+        async with fake_peer(m1.urls["m2"], reply):
+            started = await m1.start()
+            assert (started.cluster_id, started.member_id) == (0xABC, 0x123)
+            assert load_position(started.store).index == 0
+            assert {member.name for member in started.assumed_members} == {"", "m2"}
+            m1.close(started)
+            # It stopped before the leader's first message, so it has to fetch the member list again.
+            m1.folder = DataDirectory(tmp_path / "m1")
+            restarted = await m1.start()
+            assert restarted.member_id == 0x123
+            assert len(restarted.assumed_members) == 2
+        m1.close(restarted)
+
+    asyncio.run(scenario())
+
+
+def test_joining_without_being_added_suggests_member_add(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path, initial_cluster_state="existing")
+        reply = m1.description(without="m1")
+        async with fake_peer(m1.urls["m2"], reply):
+            with pytest.raises(BootstrapError, match="etcdctl member add m1"):
+                await m1.start()
+        m1.close()
+
+    asyncio.run(scenario())
+
+
+def test_joining_asks_the_next_peer_if_one_has_not_applied_the_addition(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path, initial_cluster_state="existing")
+        (port,) = free_ports(1)
+        url = f"http://127.0.0.1:{port}"
+        initial_cluster = f"m1={m1.urls['m1']},m2={m1.urls['m2']},m3={url}"
+        m1.config = dataclasses.replace(m1.config, initial_cluster=initial_cluster)
+        current, lagging = m1.description(without="m1"), m1.description(without="m1")
+        current.members.add(id=0x123, peer_urls=[m1.urls["m1"]])
+        async with fake_peer(m1.urls["m2"], lagging), fake_peer(url, current):
+            started = await m1.start()
+        assert started.member_id == 0x123
+        m1.close(started)
+
+    asyncio.run(scenario())
+
+
+def test_joining_without_peers_is_refused(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path, initial_cluster_state="existing")
+        m1.config = single_config(tmp_path, initial_cluster_state="existing")
+        with pytest.raises(BootstrapError, match="needs the other members"):
+            await m1.start()
+        m1.close()
+
+    asyncio.run(scenario())
+
+
+def test_a_name_that_is_not_in_the_cluster_is_refused(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path, name="m9")
+        with pytest.raises(BootstrapError, match='couldn\'t find local name "m9"'):
+            await m1.start()
+        m1.close()
+
+    asyncio.run(scenario())
+
+
+def test_a_keyspace_without_its_log_is_refused(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path)
+        store = LmdbStore(m1.folder.store_file)
+        store_position(store, 7, 2)
+        commit_all(store)
+        store.close()
+        with pytest.raises(BootstrapError, match=r"up to log entry 7, but there is no log.*--wal-dir"):
+            await m1.start()
+        m1.close()
+
+    asyncio.run(scenario())
+
+
+def test_a_snapshot_installation_interrupted_by_a_crash_is_completed(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path)
+        started = await m1.start()
+        config = ConfigState((m1.initial.member_id,))
+        snapshot = SnapshotMetadata(9, 3, config)
+        # The log has the snapshot's record; its file has not replaced the store yet.
+        started.wal.append(HardState(3, 0, 9), (), snapshot)
+        started.wal.append(None, [Entry(3, 10, 0, b"")])
+        started.wal.sync()
+        received = LmdbStore(m1.folder.received_file(snapshot))
+        store_config(received, config)
+        store_position(received, 9, 3)
+        received.put(Bucket.KEY, b"k", b"v")
+        commit_all(received)
+        received.close()
+        m1.close(started)
+
+        m1.folder = DataDirectory(tmp_path / "m1")
+        restarted = await m1.start()
+        assert load_position(restarted.store) == snapshot
+        assert restarted.store.get(Bucket.KEY, b"k") == b"v"
+        assert not m1.folder.received_file(snapshot).exists()
+        m1.close(restarted)
+
+    asyncio.run(scenario())

@@ -1,0 +1,180 @@
+"""--force-new-cluster on a disk that may fail, and among members that may still run."""
+
+import asyncio
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from miniraft.api.operations import COMMANDS
+from miniraft.datadir.directory import DataDirectory, DataDirectoryError
+from miniraft.member.config import MemberConfig
+from miniraft.member.start.bootstrap import BootstrapError, plan_new_cluster
+from miniraft.member.start.restore import restore_member
+from miniraft.raft.state import ConfigState, HardState, RaftConfig
+from miniraft.server.server import start_server
+from miniraft.server.start.bootstrap import bootstrap, write_new_cluster
+from miniraft.server.tls.context import TlsOptions
+from miniraft.storage.log.write_ahead_log import create_log, open_log
+from tests.member.start.test_force_new_cluster import THREE, ConfigChange, change, log_of, store_of
+from tests.server.start.test_bootstrap_decisions import StartingMember, fake_peer
+from tests.support.lossy_disk import LossyDisk, PowerLost
+
+NO_TLS = TlsOptions()
+
+
+# Crashes --------------------------------------------------------------------------------------
+def disk_with_log():
+    """A log of three members that ends with a change of membership which is not committed."""
+    recovered = log_of(change(15, ConfigChange.ADD_LEARNER, 4, peer_urls=["http://n4:2380"]))
+    disk = LossyDisk()
+    wal = create_log(disk, recovered.metadata, recovered.snapshot, segment_bytes=4096)
+    wal.append(recovered.hard_state, recovered.entries)
+    wal.sync()
+    return disk
+
+
+def force(disk):
+    wal, recovered = open_log(disk, segment_bytes=4096)
+    plan = plan_new_cluster(recovered, store_of(THREE), 1)
+    write_new_cluster(wal, plan)
+
+
+def restored(disk):
+    """Returns the member that a start without the flag restores from the log."""
+    _, recovered = open_log(disk, segment_bytes=4096)
+    config = MemberConfig(cluster_id=9, raft=RaftConfig(1), commands=COMMANDS)
+    member = restore_member(config, recovered, store_of(THREE), Random(1), 1 << 40, 0)
+    assert member.raft.committed == recovered.hard_state.commit, "the commit index comes from the log"
+    member.drain()
+    return member
+
+
+def call_count():
+    disk = disk_with_log()
+    before = disk.calls
+    force(disk)
+    return disk.calls - before
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_recovery_can_be_completed_after_a_power_loss_in_any_disk_call(seed):
+    random = Random(seed)
+    configs = set()
+    for call in range(call_count()):
+        disk = disk_with_log()
+        disk.power_lost_in = call
+        with pytest.raises(PowerLost):
+            force(disk)
+        found = disk.after_power_loss(lambda: random.random() < 0.5)
+        member = restored(found)
+        assert member.applied_snapshot.index >= 14, "committed entries stay committed"
+        configs.add(member.applied_snapshot.config)
+        force(found)
+        member = restored(found)
+        assert member.applied_snapshot.config == ConfigState((1,))
+        assert member.keyspace.revision == 4, "13, 14 and 16 wrote keys"
+    assert len(configs) > 2, "recovery was interrupted at different stages"
+
+
+def test_a_disk_error_aborts_the_start():
+    disk = disk_with_log()
+    disk.fails_in = 2
+    with pytest.raises(OSError, match="No space left"):
+        force(disk)
+
+
+# Other members --------------------------------------------------------------------------------
+def forced(m1):
+    return bootstrap(replace(m1.config, force_new_cluster=True), m1.folder, NO_TLS)
+
+
+async def formed(tmp_path):
+    """The folder of m1, which has formed a cluster of two with m2."""
+    m1 = StartingMember(tmp_path)
+    m1.close(await m1.start())
+    m1.folder = DataDirectory(tmp_path / "m1")
+    return m1
+
+
+def test_an_unreachable_peer_is_removed(tmp_path, logged):
+    async def scenario():
+        m1 = await formed(tmp_path)
+        started = await forced(m1)
+        last = started.recovered.entries[-1]
+        assert started.recovered.hard_state == HardState(2, m1.initial.member_id, last.index)
+        assert ConfigChange.FromString(last.data).kind == ConfigChange.REMOVE
+        m1.close(started)
+        m1.folder = DataDirectory(tmp_path / "m1")
+        restarted = await m1.start()
+        assert restarted.recovered.hard_state == started.recovered.hard_state, "it was written"
+        assert restarted.recovered.entries == started.recovered.entries
+        m1.close(restarted)
+
+    asyncio.run(scenario())
+    assert any(message == "forcing restart member" for _, message, _ in logged)
+
+
+def test_the_flag_is_refused_while_another_member_runs(tmp_path):
+    async def scenario():
+        m1 = await formed(tmp_path)
+        async with fake_peer(m1.urls["m2"], m1.description(started=("m1", "m2"))):
+            with pytest.raises(BootstrapError, match=f"answers at {m1.urls['m2']}.*omit the flag"):
+                await forced(m1)
+        m1.folder.release()
+        m1.folder = DataDirectory(tmp_path / "m1")
+        # A member of another cluster at that address is ignored.
+        async with fake_peer(m1.urls["m2"], m1.description(cluster_id=5)):
+            m1.close(await forced(m1))
+
+    asyncio.run(scenario())
+
+
+def test_an_empty_folder_is_refused(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path)
+        with pytest.raises(BootstrapError, match=f"there is no log in {m1.folder.wal}"):
+            await forced(m1)
+        m1.close()
+
+    asyncio.run(scenario())
+
+
+def test_the_flag_gives_a_new_lineage_and_mends_a_lost_identity(tmp_path):
+    async def force_again(m1):
+        m1.folder = DataDirectory(tmp_path / "m1")
+        started = await forced(m1)
+        assert m1.folder.read_identity() == started.identity
+        m1.close(started)
+        return started.identity
+
+    async def scenario():
+        m1 = await formed(tmp_path)
+        before = m1.folder.read_identity()
+        m1.folder.release()
+        after = await force_again(m1)
+        assert (after.id, after.is_established) == (before.id, True)
+        assert after.lineage != before.lineage
+        (tmp_path / "m1" / "member" / "identity").unlink()
+        m1.folder = DataDirectory(tmp_path / "m1")
+        with pytest.raises(DataDirectoryError, match=r"identity is missing.*--force-new-cluster"):
+            await m1.start()
+        m1.close()
+        assert (await force_again(m1)).is_established
+
+    asyncio.run(scenario())
+
+
+def test_a_changed_peer_url_is_logged_with_the_fix(tmp_path, logged):
+    async def scenario():
+        m1 = await formed(tmp_path)
+        m1.folder.release()
+        moved = ("http://127.0.0.9:1",)
+        server = await start_server(
+            replace(m1.config, initial_advertise_peer_urls=moved, force_new_cluster=True)
+        )
+        await server.stop()
+        fixes = [fields.get("fix") for _, _, fields in logged]
+        assert f"etcdctl member update {m1.initial.member_id:x} --peer-urls=http://127.0.0.9:1" in fixes
+
+    asyncio.run(scenario())
