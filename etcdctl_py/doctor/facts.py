@@ -80,7 +80,7 @@ class Failure(NamedTuple):
     @property
     def is_silent(self) -> bool:
         """Whether the address takes connections, and then says nothing."""
-        return "accepts connections" in self.cause.summary
+        return self.cause.is_silent
 
 
 class Seen(NamedTuple):

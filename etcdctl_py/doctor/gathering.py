@@ -247,7 +247,9 @@ class _Gatherer:
             url = without[0].url
             what = f"Disks, peers, elections and compaction of {', '.join(one.name for one in without)}"
             why = self._metrics_problems.get(url, "they are not this member's")
-            advice = "; if they are on another port, give --metrics-urls" * self._settings.has_network
+            advice = (
+                "; if they are on another port, give --metrics-urls" if self._settings.has_network else ""
+            )
             unchecked.append(Unchecked(what, f"no metrics at {url} ({why}){advice}"))
 
     # Whether they agree ---------------------------------------------------------------------
@@ -280,8 +282,10 @@ class _Gatherer:
                 one.hash = self._hash_of(one, 0)
         # At a compaction's revision, a member gives the hash from before it, unless it has restarted since.
         compacted = max((one.hash.compact_revision for one in members if one.hash), default=0)
+        if compacted != revision:
+            return
         for one in members:
-            if one.hash and one.hash.compact_revision < compacted == revision:
+            if one.hash and one.hash.compact_revision < compacted:
                 one.hash = self._hash_of(one, 0)
 
     def _hash_of(self, member: Answering, revision: int) -> Hash | None:

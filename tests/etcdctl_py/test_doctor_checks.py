@@ -123,15 +123,15 @@ def test_a_member_with_a_leader_lags_only_behind_what_was_committed_before():
 
 
 def test_a_member_is_down_only_if_its_peers_miss_it_or_it_hangs():
-    def without_n3(summary, is_connected):
+    def without_n3(summary, is_connected, **kind):
         facts = cluster(member(1, now=f'etcd_network_active_peers{{Local="1",Remote="3"}} {is_connected}'))
         facts.answering.pop()
-        facts.failures.append(Failure("http://n3:2379", Cause(summary, "Look."), Metrics(), 3))
+        facts.failures.append(Failure("http://n3:2379", Cause(summary, "Look.", **kind), Metrics(), 3))
         return facts
 
     down = {"unreachable": True, "no-spare": True}
     assert found(without_n3("connection refused", 0)) == down
-    assert found(without_n3("it accepts connections but does not answer", 1)) == down
+    assert found(without_n3("it accepts connections but does not answer", 1, is_silent=True)) == down
     assert found(without_n3("connection refused", 1)) == {}
     assert judge(without_n3("connection refused", 1)).unchecked[0].what == "Member n3"
 

@@ -25,7 +25,9 @@ _NOT_IN_A_BACKUP = Unchecked(
 
 def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
     """Runs all checks. `write` makes a line from a command."""
-    findings, unchecked = [], [*facts.unchecked, *[_NOT_IN_A_BACKUP] * facts.is_backup]
+    findings, unchecked = [], list(facts.unchecked)
+    if facts.is_backup:
+        unchecked.append(_NOT_IN_A_BACKUP)
     for function, on_backups in sorted(CHECKS, key=lambda one: _MODULES.index(one[0].__module__)):
         for one in function(facts) if on_backups or not facts.is_backup else ():
             if isinstance(one, Unchecked):

@@ -23,7 +23,8 @@ def _title(seen: Seen) -> str:
         return f"the authority {seen.certificate.subject} in {seen.place}"
     if seen.role == "client":
         return f"the client certificate {seen.place}"
-    return f"the {seen.role} certificate{f' of {seen.member_name}' * bool(seen.member_name)} at {seen.place}"
+    owner = f" of {seen.member_name}" if seen.member_name else ""
+    return f"the {seen.role} certificate{owner} at {seen.place}"
 
 
 def _renewal(facts: Facts, renewed: list[Seen]) -> tuple[Command, ...]:
@@ -47,7 +48,7 @@ def _renewal(facts: Facts, renewed: list[Seen]) -> tuple[Command, ...]:
 
 def _advice(start: str, commands: tuple[Command, ...]) -> str:
     where = " Run the command where the authorities' keys are, and copy the files to the members."
-    return f"{start} {_RELOADED}{where * bool(commands)}"
+    return f"{start} {_RELOADED}{where if commands else ''}"
 
 
 @check

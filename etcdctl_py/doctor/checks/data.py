@@ -43,7 +43,7 @@ def _alarms(facts: Facts, kind: str) -> list[int]:
 
 def _sizes(member: Answering) -> str:
     status = member.status
-    quota = f", and the quota is {humanize_bytes(member.quota_bytes)}" * bool(member.quota_bytes)
+    quota = f", and the quota is {humanize_bytes(member.quota_bytes)}" if member.quota_bytes else ""
     size, in_use = humanize_bytes(status.dbSize), humanize_bytes(status.dbSizeInUse)
     return f"{member.name}: the file has {size}, of which {in_use} are in use{quota}"
 
@@ -126,7 +126,9 @@ def compaction(facts: Facts) -> Results:
     history = _history_revisions(member) if member else None
     if member is None or history is None or history < _LONG_HISTORY_REVISIONS:
         return
-    evidence = "it has never been compacted" + ", or was opened with --log, which keeps all" * facts.is_backup
+    evidence = "it has never been compacted"
+    if facts.is_backup:
+        evidence += ", or was opened with --log, which keeps all"
     if compacted := _compact_revision(member):
         last = member.metrics.value("etcd_debugging_mvcc_db_compaction_last")
         quiet_seconds = facts.now_unix_seconds - last if last else facts.uptime_seconds(member)

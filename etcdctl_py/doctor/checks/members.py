@@ -93,7 +93,8 @@ def unreachable_members(facts: Facts) -> Results:
         is_running = any(one.cause.is_permanent or one.metrics for one in failures)
         commands = () if is_running else replacement(facts, member.ID)
         if commands:
-            if not advice.startswith("Start"):  # the name of a stopped container or pod has no address
+            # Whatever the cause seems to be: the name of a stopped container or pod has no address.
+            if not (failures and failures[0].cause.advises_start):
                 advice = f"Start the member if it is down. {advice}"
             advice += f" Only if its data is lost for good, replace it; {AFTER_REPLACING}."
         sentence = f"Member {member.name} does not answer."
@@ -109,7 +110,9 @@ def unreachable_endpoints(facts: Facts) -> Results:
     for one in facts.failures:
         if not one.member_id and (facts.leader_id or not _is_leaderless(one)):
             sentence = f"The endpoint {one.url} does not answer."
-            advice = one.cause.advice + " If no member is there any more, leave it out." * bool(facts.members)
+            advice = one.cause.advice
+            if facts.members:
+                advice += " If no member is there any more, leave it out."
             if one.is_silent and not facts.answering:
                 advice += (
                     " A member that has started without a majority answers nobody: start the others too."

@@ -81,7 +81,7 @@ def slow_disks(facts: Facts) -> Results:
                 True,
                 f"The disk of {one.name} is slow, which delays writes and can cause elections.",
                 tuple(slow[one.id]),
-                advice + " Until then, let another member lead." * moves,
+                f"{advice} Until then, let another member lead." if moves else advice,
                 (Command(("move-leader", f"{quick[0].id:x}"), (one.url,)),) if moves else (),
             )
         elif stalls.slow >= max(_MIN_STALLS, _STALL_SHARE * stalls.total):

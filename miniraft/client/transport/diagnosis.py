@@ -39,6 +39,8 @@ class Cause(NamedTuple):
     summary: str
     advice: str
     is_permanent: bool = False  # retrying does not help
+    is_silent: bool = False  # the address accepts connections, and then says nothing
+    advises_start: bool = False  # the advice is to start a member
 
 
 class Diagnosis(NamedTuple):
@@ -128,12 +130,14 @@ HEALTHY = Cause(
 _SILENT = Cause(
     "it accepts connections but does not answer",
     "The member hangs or is starting: check its log. Or another kind of server listens there.",
+    is_silent=True,
 )
 
 _CLOSING = Cause(
     "it accepts connections and closes them at once",
     "The member is starting, or has stopped behind a proxy: check its log. Or another kind of server listens"
     " there.",
+    is_silent=True,
 )
 
 
@@ -152,6 +156,7 @@ def _connect_cause(endpoint: _Endpoint, error: OSError) -> Cause:
         return Cause(
             f"connection refused: nothing listens on {where}",
             "Start the member, or give its client URL with --endpoints.",
+            advises_start=True,
         )
     if isinstance(error, TimeoutError):
         return Cause(
@@ -256,6 +261,7 @@ def _handshake_cause(endpoint: _Endpoint, error: OSError, *, is_over: bool = Fal
         return Cause(
             "it accepts connections but the TLS handshake gets no answer",
             "The member hangs or is starting, or another kind of server listens there.",
+            is_silent=True,
         )
     is_refusal = has_alert or is_over  # some servers close without an alert
     cert = endpoint.files[1]
@@ -400,11 +406,13 @@ def _health_cause(answer: bytes) -> Cause:
         return Cause(
             "the member is up but has no leader: most members are down or cannot reach each other",
             "Start the missing members; see who is up with: etcdctl-py endpoint status (all endpoints)",
+            advises_start=True,
         )
     if b"RANGE ERROR" in answer:
         return Cause(
             "the member is up but cannot reach a majority of the cluster",
             "Start the missing members, or repair the network between them.",
+            advises_start=True,
         )
     if b'"health"' in answer:
         return HEALTHY
