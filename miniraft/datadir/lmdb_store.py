@@ -385,6 +385,8 @@ class LmdbStore(CheckedStore):
         self._has_large = [stat["overflow_pages"] > 0 for stat in stats]  # plain values larger than a page
         self._has_packed = [bucket is Bucket.KEY and self._packed.count > 0 for bucket in Bucket]
         self._key_stat = stats[Bucket.KEY]
+        key_pages = sum(self._key_stat[kind] for kind in ("branch_pages", "leaf_pages", "overflow_pages"))
+        self._uncompressed_bytes: int = key_pages * page_bytes + self._packed.added_bytes
         in_use = 2  # the meta pages
         for stat in (self._environment.stat(), *stats):
             in_use += stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
@@ -423,6 +425,10 @@ class LmdbStore(CheckedStore):
     def size_in_use_bytes(self) -> int:
         """See `Store.size_in_use_bytes`. As of the last finished commit."""
         return self._size_in_use_bytes
+
+    def uncompressed_bytes(self) -> int:
+        """See `Store.uncompressed_bytes`. As of the last finished commit."""
+        return self._uncompressed_bytes
 
     @property
     def has_packed_values(self) -> bool:

@@ -81,8 +81,7 @@ class StateMachine:
         self.compaction_recorded = False
         self.lease_changes: list[Lease] = []  # granted or revoked
 
-        self._quota_bytes = limits.effective_quota_bytes
-        self._max_cost_bytes = limits.max_cost_bytes
+        self._limits = limits
         self._is_restricted = False  # alarms and the quota have to be checked for each entry
         self._commands = by_kind([*commands, *INTERNAL_COMMANDS])
         self._counters = counters
@@ -98,7 +97,7 @@ class StateMachine:
 
     def begin_batch(self) -> None:
         """Must be called before each batch: decides whether its entries need alarm and quota checks."""
-        is_near_quota = 0 <= self._quota_bytes <= self.store.size_bytes() + self._max_cost_bytes
+        is_near_quota = self._limits.exceeds_a_quota(self.store, self._limits.max_cost_bytes)
         self._is_restricted = self.alarms.any or is_near_quota
 
     def restrict(self) -> None:
@@ -217,10 +216,10 @@ class StateMachine:
             raise refusal
 
     def _check_space(self, command: Command, request: Any) -> None:
-        """Raises NoSpace if an applied write exceeded the quota. As in etcd, the write is kept, because
+        """Raises NoSpace if an applied write exceeded a quota. As in etcd, the write is kept, because
         other members may have had space for it and the states must not diverge."""
         cost = 0 if command.cost is None else command.cost(request)
-        if cost and 0 <= self._quota_bytes <= self.store.size_bytes() + cost:
+        if cost and self._limits.exceeds_a_quota(self.store, cost):
             self.out_of_space = True
             raise NoSpace
 

@@ -12,9 +12,11 @@ if TYPE_CHECKING:
 
     from miniraft.member.commands import Command
     from miniraft.raft.state import RaftConfig
+    from miniraft.storage.store import Store
 
 
 _MAX_COST_PER_REQUEST_BYTE = 64  # even an empty put takes space: see PUT_OVERHEAD_BYTES
+_UNCOMPRESSED_PER_QUOTA = 8  # Kubernetes's objects shrink to about half
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,11 +28,23 @@ class Limits:
     max_unapplied_entries: int = 5000  # committed but not applied; beyond it: TooManyRequests
     max_unstored_bytes: int = 256 * 1024 * 1024  # applied but not committed to the store; beyond it: the same
     quota_backend_bytes: int = 0  # 0: 2 GiB; negative: no quota
+    quota_uncompressed_bytes: int = 0  # 0: a multiple of that quota; negative: none
 
     @property
     def effective_quota_bytes(self) -> int:
         """The quota in force, as reported in Status.dbSizeQuota; negative: none."""
         return self.quota_backend_bytes or 2147483648
+
+    @property
+    def effective_uncompressed_quota_bytes(self) -> int:
+        """The quota in force on the data as clients read it, and as backups hold it; negative: none."""
+        return self.quota_uncompressed_bytes or max(-1, _UNCOMPRESSED_PER_QUOTA * self.effective_quota_bytes)
+
+    def exceeds_a_quota(self, store: Store, cost_bytes: int) -> bool:
+        """Whether the store, with so many more bytes, reaches the quota or the uncompressed quota."""
+        if 0 <= self.effective_quota_bytes <= store.size_bytes() + cost_bytes:
+            return True
+        return 0 <= self.effective_uncompressed_quota_bytes <= store.uncompressed_bytes() + cost_bytes
 
     @property
     def max_cost_bytes(self) -> int:

@@ -112,11 +112,9 @@ class Service:
         return member.name if member is not None and member.name else f"{member_id:x}"
 
     def has_space_for(self, cost_bytes: int) -> bool:
-        """Whether the database quota and the disk leave room for a request of this cost."""
-        if self.member.is_full:
-            return False
-        quota_bytes = self.member.limits.effective_quota_bytes
-        return quota_bytes < 0 or self.member.store.size_bytes() + cost_bytes < quota_bytes
+        """Whether the quotas and the disk leave room for a request of this cost."""
+        member = self.member
+        return not (member.is_full or member.limits.exceeds_a_quota(member.store, cost_bytes))
 
     # Requests ---------------------------------------------------------------------------------
     def propose(self, kind: Kind[Request, Result], request: bytes, header: bytes = b"") -> Future[Result]:

@@ -166,6 +166,9 @@ class MemoryStore(CheckedStore):
     def size_in_use_bytes(self) -> int:
         return self._in_use_bytes
 
+    def uncompressed_bytes(self) -> int:
+        return self._in_use_bytes
+
     def defragment(self) -> None:
         """Releases unused space."""
         self._largest_bytes = self._in_use_bytes

@@ -143,6 +143,9 @@ class Store(Protocol):
     def size_in_use_bytes(self) -> int:
         """Returns the part of that size that contains data (Status.dbSizeInUse)."""
 
+    def uncompressed_bytes(self) -> int:
+        """Returns about the size that the keys and their history would have if no value were compressed."""
+
     def close(self) -> None:
         """Closes the files. Uncommitted writes are lost."""
 

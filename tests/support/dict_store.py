@@ -57,6 +57,9 @@ class DictStore:
     def size_in_use_bytes(self):
         return sum(len(key) + len(value) for values in self.buckets.values() for key, value in values.items())
 
+    def uncompressed_bytes(self):
+        return self.size_in_use_bytes()
+
     def close(self):
         pass
 

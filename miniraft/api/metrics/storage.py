@@ -40,6 +40,16 @@ def _sizes(member: Member, metrics: Metrics) -> Iterable[Metric]:
     yield gauge(
         "etcd_mvcc_db_total_size_in_use_in_bytes", "Size used by the keyspace.", status.db_size_in_use_bytes
     )
+    yield gauge(
+        "miniraft_db_uncompressed_size_in_bytes",
+        "Size of the keyspace before compression.",
+        member.store.uncompressed_bytes(),
+    )
+    yield gauge(
+        "miniraft_quota_uncompressed_bytes",
+        "Quota of the keyspace before compression.",
+        member.limits.effective_uncompressed_quota_bytes,
+    )
     # All reads share one transaction: see datadir/lmdb_store.py.
     yield gauge("etcd_mvcc_db_open_read_transactions", "Read transactions open.", 1)
     yield gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log.", storage.log_written_bytes)

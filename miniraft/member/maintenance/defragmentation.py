@@ -207,7 +207,11 @@ class Defragmenter:
             trouble=next((text for text, holds in troubles.items() if holds), ""),
             is_due=self._is_due(),
             is_busy=self._is_busy or self._figures.is_defragmenting,
-            has_room=has_room(
-                member.store.size_bytes(), limits.effective_quota_bytes, limits.max_request_bytes
+            has_room=all(
+                has_room(size_bytes, quota_bytes, limits.max_request_bytes)
+                for size_bytes, quota_bytes in (
+                    (member.store.size_bytes(), limits.effective_quota_bytes),
+                    (member.store.uncompressed_bytes(), limits.effective_uncompressed_quota_bytes),
+                )
             ),
         )

@@ -121,6 +121,12 @@ class ServerConfig:
         ignored="the keyspace's pages stay in the page cache",
     )
     quota_backend_bytes: int = flag(NUMBER, 0, "Size limit of the keyspace; 0: 2 GiB, negative: none.")
+    quota_uncompressed_bytes: int = flag(
+        NUMBER,
+        0,
+        "Size limit of the keyspace before compression; 0: 8 times --quota-backend-bytes, negative: none. "
+        "Not in etcd.",
+    )
     backend_bbolt_freelist_type: str = flag(
         TEXT,
         "",

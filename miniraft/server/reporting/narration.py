@@ -42,6 +42,7 @@ class Reporter:
         self._cut_off: frozenset[int] = frozenset()
         self._election_level = "info"
         self._quota_watch = QuotaWatch(service.member.limits.effective_quota_bytes)
+        self._uncompressed_watch = UncompressedWatch(service.member.limits.effective_uncompressed_quota_bytes)
 
     def observations(self, observations: Sequence[Observation]) -> None:
         """Logs what Raft has done."""
@@ -66,7 +67,13 @@ class Reporter:
             self._figures.compacted_at_unix_seconds = int(service.host.unix_seconds())
         elif isinstance(note, MembersChanged) and note.kind == ConfigChangeKind.PROMOTE:
             service.member.figures.learner_promotions += service.leads
-        event = describe_note(note, service.name_of, service.revision)
+        # The members hold the same data, so this one's size explains another's alarm too.
+        is_uncompressed_full = self._uncompressed_watch.is_nearly_full(
+            service.member.store.uncompressed_bytes()
+        )
+        event = describe_note(
+            note, service.name_of, service.revision, is_uncompressed_full=is_uncompressed_full
+        )
         brief = event.message if isinstance(note, MembersChanged | AlarmChanged) else ""
         log.event(event.level, event.message, brief=brief, logger="cluster", **event.fields)
 
@@ -83,9 +90,11 @@ class Reporter:
         return ", ".join(sorted(map(self._service.name_of, member_ids)))
 
     def check_quota(self) -> None:
-        """Warns if the store has come closer to its quota."""
+        """Warns if the store has come closer to one of its quotas."""
         store, revision = self._service.member.store, self._service.revision
         if warning := self._quota_watch.check(store.size_bytes(), store.size_in_use_bytes(), revision):
+            log.event(warning.level, warning.message, **warning.fields)
+        if warning := self._uncompressed_watch.check(store.uncompressed_bytes(), revision):
             log.event(warning.level, warning.message, **warning.fields)
 
 
@@ -116,12 +125,14 @@ def disk_failure(what: str, error: Exception) -> str:
 
 
 # The cluster ----------------------------------------------------------------------------------
-def describe_note(note: Note, name_of: Callable[[int], str], revision: int) -> LogEvent:
+def describe_note(
+    note: Note, name_of: Callable[[int], str], revision: int, *, is_uncompressed_full: bool = False
+) -> LogEvent:
     """Returns the log event for a note. `revision` is the current one, suggested for a compaction."""
     if isinstance(note, MembersChanged):
         return _members_changed(note)
     if isinstance(note, AlarmChanged):
-        return _alarm_changed(note, name_of(note.alarm.member_id), revision)
+        return _alarm_changed(note, name_of(note.alarm.member_id), revision, is_uncompressed_full)
     if isinstance(note, CompactionDue):
         message = f"compacting to revision {note.target} (--auto-compaction-retention)"
         return LogEvent("info", message, {"revision": note.target, "current_revision": note.revision})
@@ -180,18 +191,21 @@ def _failures(count: int) -> str:
 
 
 # Alarms -------------------------------------------------------------------------------------
-def _alarm_changed(note: AlarmChanged, member: str, revision: int) -> LogEvent:
+def _alarm_changed(note: AlarmChanged, member: str, revision: int, is_uncompressed_full: bool) -> LogEvent:
     name = alarm_name(note.alarm.type)
     fields = {"alarm": name, "member": member, "member_id": format_id(note.alarm.member_id)}
     if not note.is_raised:
         return LogEvent("info", f"alarm {name} of {member} disarmed", fields)
     message = f"alarm {name} raised for {member}"
     if note.alarm.type == NOSPACE:
+        quota, flag = "its quota", "--quota-backend-bytes"
+        if is_uncompressed_full:
+            quota, flag = "its quota on the uncompressed size", "--quota-uncompressed-bytes"
         message = (
-            f"alarm NOSPACE: the keyspace of {member} has reached its quota, so all members reject puts and "
+            f"alarm NOSPACE: the keyspace of {member} has reached {quota}, so all members reject puts and "
             f"new leases. To recover: 1. etcdctl compact {revision} (drops old revisions)  "
             f"2. etcdctl defrag --cluster (frees their space)  3. etcdctl alarm disarm. If that is not "
-            f"enough, delete keys first, or restart the members with a larger --quota-backend-bytes. "
+            f"enough, delete keys first, or restart the members with a larger {flag}. "
             f"Members with --auto-defragment do steps 2 and 3 by themselves"
         )
     elif note.alarm.type == CORRUPT:
@@ -205,25 +219,35 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int) -> LogEvent:
 
 
 # The quota ------------------------------------------------------------------------------------
-class QuotaWatch:
-    """Warns when the keyspace approaches its quota, once for each step that is reached."""
+class _Steps:
+    """The steps on the way to a quota. Each is reported once, and again after space was freed."""
 
     def __init__(self, quota_bytes: int) -> None:
         """`quota_bytes`: zero or negative for no quota."""
         self._quota_bytes = quota_bytes
         self._reached = 0
 
-    def check(self, size_bytes: int, in_use_bytes: int, revision: int) -> LogEvent | None:
-        """Returns a warning if the size has reached a new step."""
+    def _new_percent(self, size_bytes: int) -> int:
+        """Returns the size's share of the quota if it has reached a new step, otherwise 0."""
         if self._quota_bytes <= 0:
-            return None
+            return 0
         share = 100 * size_bytes // self._quota_bytes
         step = next((step for step in _QUOTA_STEPS if share >= step), 0)
         if step <= self._reached:
             if share < self._reached - _HYSTERESIS:
                 self._reached = step
-            return None
+            return 0
         self._reached = step
+        return share
+
+
+class QuotaWatch(_Steps):
+    """Warns when the keyspace's file approaches its quota."""
+
+    def check(self, size_bytes: int, in_use_bytes: int, revision: int) -> LogEvent | None:
+        """Returns a warning if the size has reached a new step."""
+        if not (share := self._new_percent(size_bytes)):
+            return None
         return LogEvent(
             "warn",
             f"the keyspace takes {share}% of its quota; at 100% writes are rejected. To free space: "
@@ -235,3 +259,23 @@ class QuotaWatch:
                 "percent": share,
             },
         )
+
+
+class UncompressedWatch(_Steps):
+    """Warns when the keyspace approaches the quota on its uncompressed size."""
+
+    def check(self, size_bytes: int, revision: int) -> LogEvent | None:
+        """Returns a warning if the size has reached a new step."""
+        if not (share := self._new_percent(size_bytes)):
+            return None
+        return LogEvent(
+            "warn",
+            f"uncompressed, the keyspace takes {share}% of --quota-uncompressed-bytes; at 100% writes are "
+            f"rejected. To free space: etcdctl compact {revision}, after deleting keys if need be; or raise "
+            f"that flag",
+            {"uncompressed_bytes": size_bytes, "quota_bytes": self._quota_bytes, "percent": share},
+        )
+
+    def is_nearly_full(self, size_bytes: int) -> bool:
+        """Whether the size is at the first step or beyond."""
+        return 0 < self._quota_bytes * min(_QUOTA_STEPS) <= 100 * size_bytes

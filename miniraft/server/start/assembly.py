@@ -61,6 +61,7 @@ def member_config(
             max_request_bytes=config.max_request_bytes,
             max_txn_operations=config.max_txn_ops,
             quota_backend_bytes=config.quota_backend_bytes,
+            quota_uncompressed_bytes=config.quota_uncompressed_bytes,
         ),
         commands=COMMANDS,
     )
