@@ -179,7 +179,8 @@ class _Opening:
             other = "Open member/snap/db alone" if self._is_own_log else f"{_OTHER_LOG}, or a newer backup"
             remedy = stop.remedy or other
             raise PastError(stop.cause, remedy + before)
-        if self._seen < self._first and not self._is_own_log and not commits.term_at(self._first):
+        is_short = self._seen < self._first and not commits.term_at(self._first)
+        if is_short and not self._is_own_log:
             raise self._different(f"the log ends with entry {self._seen}, before the backup", log)
 
         if log.owner.member_id:
@@ -195,6 +196,8 @@ class _Opening:
             self._lines.append(("Note", f"the replay ends at revision {revision}: {stop.cause}"))
         elif log.torn_end:
             self._lines.append(("Note", f"the log ends with an incomplete record: {log.torn_end}"))
+        short = "the log ends before the database, so it is damaged: later writes may be lost"
+        self._lines += [("In doubt", short)] * is_short
         self._judge(replay, log, last_put)
 
     def _committed(self, log: Log, commits: Commits) -> Iterator[Entry]:

@@ -22,6 +22,7 @@ from miniraft.raft.entry import Entry
 from miniraft.raft.state import ConfigState, HardState, SnapshotMetadata
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.log.records import WalMetadata
+from miniraft.storage.log.recovery import LogRefused, read_log
 from miniraft.storage.log.write_ahead_log import create_log
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.steps import run
@@ -63,9 +64,9 @@ class EtcdLog:
 class OwnLog:
     """The same in miniraft's format. Each write gets a segment of its own."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, segment_bytes=200):
         self._wal = create_log(
-            RealDisk(folder), WalMetadata(9, 1), SnapshotMetadata(1, 1, CONFIG), segment_bytes=200
+            RealDisk(folder), WalMetadata(9, 1), SnapshotMetadata(1, 1, CONFIG), segment_bytes=segment_bytes
         )
         self._snapshot = None
         self.close = self._wal.close
@@ -79,6 +80,7 @@ class OwnLog:
         ]
         self._wal.append(None, entries, self._snapshot)
         self._wal.append(HardState(term, 0, commit), ())
+        self._wal.sync()
 
     def snapshot(self, index, term):
         self._snapshot = SnapshotMetadata(index, term, CONFIG)
@@ -187,6 +189,23 @@ def test_a_cut_segment_is_an_end_only_if_it_is_the_last(log, tmp_path):
     values, said = replayed(tmp_path)
     assert values == "2/2 3/2 4/2 5/2"
     assert "ends with an incomplete record" in said
+
+
+@pytest.mark.parametrize("system", ["etcd", "miniraft"])
+def test_zeros_inside_the_last_segment_are_not_its_end(tmp_path, system):
+    folder = tmp_path / "log"
+    with closing(EtcdLog(folder) if system == "etcd" else OwnLog(folder, 1 << 16)) as log:
+        for first, last in [(2, 300)] if system == "etcd" else ((one, one) for one in range(2, 101)):
+            log.write(2, first, last, commit=last)
+    (segment,) = folder.glob("*.wal")
+    whole = segment.read_bytes()
+    for start in range(1024, 1200, 8):
+        segment.write_bytes(whole[:start] + bytes(4096) + whole[start + 4096 :])
+        with pytest.raises(PastError, match="damaged"):
+            replayed(tmp_path)
+        if system == "miniraft":  # as a member reads it at its start
+            with pytest.raises(LogRefused, match="shows that it had been synced"):
+                read_log(RealDisk(folder))
 
 
 def keyspace_of(changes, compacted=0):

@@ -5,15 +5,17 @@ word's low 56 bits are the record's length; with padding, its top byte is 0x80 p
 word of zeros ends the segment. One CRC-32C runs over the data of all records, across segments.
 
 Only the end of the last segment may be torn by a crash. Such a record was never synced, hence never
-acknowledged, and is dropped. Any other fault is refused.
+acknowledged, and is dropped. Any other fault is refused. So is a hole with intact records after it, which
+etcd takes for the end: no record says how far the file had been synced, so they may have been acknowledged.
 """
 
 from __future__ import annotations
 
+import re
 import struct
 from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from google.protobuf.message import DecodeError
 from google_crc32c import extend
@@ -23,6 +25,7 @@ from miniraft.pb import etcd_files_pb2 as etcd
 from miniraft.raft.entry import Entry
 from miniraft.raft.state import ConfigState, HardState, SnapshotMetadata
 from miniraft.storage.log.records import SECTOR_BYTES, WalMetadata
+from miniraft.storage.log.recovery import end_of_nonzero
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -32,6 +35,16 @@ Record = Entry | HardState | SnapshotMetadata  # the last is a marker
 _WORD = struct.Struct("<Q")
 _LENGTH_BITS = 56
 _HAS_PADDING = 0x80
+_RECORD_START = re.compile(rb"\x08[\x01-\x05]\x10")  # its kind, and the tag of its checksum
+_MAX_SEARCHED_BYTES = 1 << 30  # bounds the work on a segment that is full of what looks like records
+
+
+class Hole(NamedTuple):
+    """A part of a segment that cannot be read."""
+
+    start: int
+    end: int
+    is_at_end: bool  # no intact record follows in this segment
 
 
 class _Kind(IntEnum):
@@ -76,47 +89,49 @@ class RecordReader:
     def __init__(self) -> None:
         self.owner: WalMetadata | None = None
         self.torn_end = ""  # where an incomplete last record was dropped, if there was one
+        self.end_offset = 0  # of the last intact record in the last segment that was read
         self._crc: int | None = None
 
     def read(self, name: str, data: bytes, *, is_last: bool) -> Iterator[tuple[int, Record | None]]:
         """Yields the offset of each record, and what it says to Raft, if anything. Raises UnusableError."""
-        offset = 0
-        while offset < len(data):
-            start = offset + _WORD.size
-            word = int.from_bytes(data[offset:start], "little")
-            if not word:
-                break
-            top, length = divmod(word, 1 << _LENGTH_BITS)
-            padding = -length % _WORD.size
-            end = start + length + padding
-            if start <= len(data) and top != (padding and _HAS_PADDING + padding):
-                raise UnusableError(f"{name} is damaged at offset {offset}: a record has no valid length")
-            record = self._verified(data[start : start + length]) if end <= len(data) else None
-            if record is None:
-                if not is_last or (end <= len(data) and not _has_lost_sector(data, start, end)):
-                    raise UnusableError(f"{name} is damaged at offset {offset}: a record fails its checksum")
-                self.torn_end = f"{name} at offset {offset}"
-                break
-            try:
-                decoded = self._decode(record)
-            except (DecodeError, ValueError) as error:
-                raise UnusableError(f"{name} cannot be read at offset {offset}: {error}") from None
-            yield offset, decoded
-            offset = end
-        if not offset:
+        for offset, record in self._with_holes(name, data):
+            if not isinstance(record, Hole):
+                yield offset, record
+                continue
+            damaged = f"{name} is damaged at offset {offset}"
+            if not record.is_at_end:
+                raise UnusableError(
+                    f"{damaged}: intact records follow the damage, from offset {record.end} on"
+                )
+            if fault := _not_a_torn_write(data, offset, is_last=is_last):
+                raise UnusableError(f"{damaged}: {fault}")
+            self.torn_end = f"{name} at offset {offset}"
+        if not self.end_offset:
             raise UnusableError(f"{name} is empty")
 
-    def _verified(self, encoded: bytes) -> etcd.Record | None:
-        try:
-            record = etcd.Record.FromString(encoded)
-        except DecodeError:
-            return None
-        if record.kind == _Kind.CRC and self._crc is None:  # earlier segments may have been purged
-            self._crc = record.crc
-        if self._crc is None or not record.kind or extend(self._crc, record.data) != record.crc:
-            return None
-        self._crc = record.crc
-        return record
+    def salvage(self, name: str, data: bytes) -> Iterator[tuple[int, Record | Hole | None]]:
+        """Like `read`, for any one segment, and goes on after damage. Raises UnusableError."""
+        self._crc = None
+        return self._with_holes(name, data)
+
+    def _with_holes(self, name: str, data: bytes) -> Iterator[tuple[int, Record | Hole | None]]:
+        offset = self.end_offset = 0
+        written_end = end_of_nonzero(data, 0)
+        while offset < written_end:
+            record, end = _frame_at(data, offset)
+            if record is not None and record.kind == _Kind.CRC and self._crc is None:
+                self._crc = record.crc  # earlier segments may have been purged
+            if record is None or self._crc is None or extend(self._crc, record.data) != record.crc:
+                end, self._crc = _next_intact(data, offset, written_end)
+                yield offset, Hole(offset, end, is_at_end=self._crc is None)
+            else:
+                self._crc, self.end_offset = record.crc, end
+                try:
+                    decoded = self._decode(record)
+                except (DecodeError, ValueError) as error:
+                    raise UnusableError(f"{name} cannot be read at offset {offset}: {error}") from None
+                yield offset, decoded
+            offset = end
 
     def _decode(self, record: etcd.Record) -> Record | None:
         kind = record.kind
@@ -211,6 +226,57 @@ class LogReader:
 def config_in(configuration: etcd.Configuration) -> ConfigState:
     """Converts etcd's form of a Raft configuration."""
     return ConfigState(tuple(sorted(configuration.voters)), tuple(sorted(configuration.learners)))
+
+
+def _frame_end(data: bytes, offset: int) -> int:
+    """Returns where the frame at `offset` ends, which may be beyond the data; 0 if it has no valid length."""
+    top, length = divmod(int.from_bytes(data[offset : offset + _WORD.size], "little"), 1 << _LENGTH_BITS)
+    padding = -length % _WORD.size
+    is_valid = length and top == (padding and _HAS_PADDING + padding)
+    return offset + _WORD.size + length + padding if is_valid else 0
+
+
+def _frame_at(data: bytes, offset: int) -> tuple[etcd.Record | None, int]:
+    """Returns the record at `offset`, not verified, and the end of its frame."""
+    end = _frame_end(data, offset)
+    if not 0 < end <= len(data):
+        return None, 0
+    padding = data[offset + _WORD.size - 1] % _HAS_PADDING
+    try:
+        record = etcd.Record.FromString(data[offset + _WORD.size : end - padding])
+    except DecodeError:
+        return None, end
+    return record if record.kind else None, end
+
+
+def _next_intact(data: bytes, start: int, written_end: int) -> tuple[int, int | None]:
+    """Returns the offset of the first record after `start` that can be verified, and the checksum before it.
+
+    That takes the checksum in the record before. If there is no such pair: `written_end` and None.
+    """
+    searched_bytes = 0
+    for found in _RECORD_START.finditer(data, start + _WORD.size, written_end):
+        offset = found.start() - _WORD.size
+        if offset % _WORD.size:
+            continue
+        before, end = _frame_at(data, offset)
+        record, next_end = _frame_at(data, end) if before is not None else (None, 0)
+        if before and record and record.data and extend(before.crc, record.data) == record.crc:
+            return end, before.crc
+        searched_bytes += max(offset, end, next_end) - offset
+        if searched_bytes > _MAX_SEARCHED_BYTES:
+            break
+    return written_end, None
+
+
+def _not_a_torn_write(data: bytes, offset: int, *, is_last: bool) -> str:
+    """Returns why a crash cannot have left the last, bad record; empty if it can."""
+    start, end = offset + _WORD.size, _frame_end(data, offset)
+    if not end and start <= len(data) and any(data[offset:start]):
+        return "a record has no valid length"
+    if not is_last or (0 < end <= len(data) and not _has_lost_sector(data, start, end)):
+        return "a record fails its checksum"
+    return ""
 
 
 def _has_lost_sector(data: bytes, start: int, end: int) -> bool:

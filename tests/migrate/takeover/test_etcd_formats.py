@@ -115,6 +115,16 @@ def test_a_torn_record_is_refused_unless_its_segment_is_the_last():
         read(first[:-100], second)
 
 
+def test_zeros_before_intact_records_are_never_taken_for_the_end():
+    wal = Wal()
+    for index in range(1, 41):
+        wal.entries(2, index, index).state(2, index)
+    (data,) = wal.segments
+    for start in range(0, len(data) - 6000, 8):  # within records, and where one begins
+        with pytest.raises(UnusableError, match="intact records follow the damage"):
+            read(data[:start] + bytes(4096) + data[start + 4096 :] + bytes(4096))
+
+
 def test_a_flipped_bit_is_refused_or_changes_nothing():
     segments = (
         Wal().entries(2, 1, 2).state(2, 2).cut().entries(2, 3, 3).state(2, 3).cut().state(2, 3).segments
