@@ -132,7 +132,7 @@ class Node(Host, PeerEvents):
         self._shorten_until = time.monotonic() + _WAIT_FOR_PEERS_SECONDS
         self._drained: asyncio.Future[None] | None = None  # set while `next_events` waits
 
-    # LeaseStates cycle ----------------------------------------------------------------------------
+    # Life cycle ----------------------------------------------------------------------------
     def start(self, transport: PeerTransport) -> None:
         """Starts the ticks and the communication with the peers."""
         self.transport = self._snapshots.transport = transport

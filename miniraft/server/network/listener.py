@@ -115,7 +115,7 @@ class Listener:
         self._warnings_until = 0.0
         self._all_closed = asyncio.Event()
 
-    # LeaseStates cycle -------------------------------------------------------------------------------
+    # Life cycle -------------------------------------------------------------------------------
     def bind(self) -> None:
         """Binds the sockets without serving yet. Raises ListenError."""
         try:
