@@ -63,6 +63,7 @@ nav:
       - Failures and guarantees: reliability.md
       - What the client guarantees: client-guarantees.md
       - Measurements: measurements.md
+      - What was run: what-was-run.md
       - Flags of miniraft: reference/flags.md
       - etcdctl-py: reference/etcdctl-py.md
       - etcdutl-py: reference/etcdutl-py.md
