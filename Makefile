@@ -1,5 +1,6 @@
 # make cluster     start three members with TLS on this machine, with a live view; needs only Python 3.11+
 #                  NODES=5 starts five; ARGS=--help lists all options
+# make install     only install miniraft into .venv, which the other targets do when they need it
 # make check       check formatting and types, test the packages that do no I/O: half a minute
 # make test        the same, and all quick tests that need only Python: six minutes
 # make test-all    also the slow tests, and those that need other programs, such as etcd, Docker or a browser
@@ -12,7 +13,7 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 
-.PHONY: cluster check test test-all test-drills test-chart test-lowest lint lint-python proto docs playground bench image clean
+.PHONY: install cluster check test test-all test-drills test-chart test-lowest lint lint-python proto docs playground bench image clean
 
 # More workers than processors, because most tests wait for other processes.
 WORKERS ?= 6
@@ -42,6 +43,8 @@ $(VENV)/installed-dev: $(VENV)/installed
 $(VENV)/installed-playground: $(VENV)/installed
 	$(BIN)/pip install --quiet --disable-pip-version-check --editable '.[playground]'
 	touch $@
+
+install: $(VENV)/installed
 
 cluster: $(VENV)/installed
 	$(BIN)/miniraft cluster $(if $(NODES),--nodes $(NODES)) $(ARGS)

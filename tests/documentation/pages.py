@@ -6,10 +6,12 @@ sh       Commands, which are run in order. They have no `#` comments, which zsh 
              <!-- `put` is refused: no leader -->             It fails, and its output contains this.
              <!-- `miniraft` after Ctrl-C -->                 The latest program is stopped first.
 text     The output of the last command in the sh block before it; `…` matches anything.
+console  A transcript: commands after `$ `, each with its whole output. `…` matches anything, and a number any
+         other number, because process ids and the leader differ from run to run.
 python   Saved as a file if the first line is a comment with a file name.
 
-Other languages (yaml, ini, ...) are ignored. `sh` blocks with a title are examples for other machines, and
-not run.
+Other languages (yaml, ini, ...) are ignored. `sh` and `console` blocks with a title are examples for other
+machines, and not run.
 """
 
 import re
@@ -35,6 +37,9 @@ class Block(NamedTuple):
     @property
     def commands(self):
         """The block's commands, with what its notes expect."""
+        if self.kind == "console":
+            steps = re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", self.text, re.MULTILINE)
+            return [Command(text, output=output) for text, output in steps]
         found, start = commands(self.text), 0
         for line in filter(None, self.notes.splitlines()):
             note = _NOTE.fullmatch(line)
@@ -56,6 +61,7 @@ class Command(NamedTuple):
     prints: tuple[str, ...] = ()
     is_refused: bool = False
     is_after_interrupt: bool = False
+    output: str | None = None  # as a transcript shows it
 
 
 def blocks(page):
@@ -91,6 +97,12 @@ def commands(text):
 
 def _is_unfinished(text):
     return subprocess.run(["bash", "-n"], input=text, text=True, capture_output=True).returncode != 0
+
+
+def is_transcript(shown, printed):
+    """Whether a transcript shows the whole output."""
+    pattern = ".*".join(re.sub(r"\d+", r"\\d+", re.escape(part)) for part in shown.strip().split("…"))
+    return re.fullmatch(pattern, printed.strip(), re.DOTALL) is not None
 
 
 def matches(expected, printed):

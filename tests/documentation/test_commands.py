@@ -173,6 +173,14 @@ def test_a_wrong_page_is_detected(tmp_path):
         assert (problem in done.stdout) if problem else (done.returncode == 0), done.stdout
 
 
+def test_a_transcript_must_show_the_whole_output(tmp_path):
+    page = tmp_path / "page.md"
+    for shown, is_true in (("n2\nup", True), ("n1", False)):
+        page.write_text(f"```console\n$ echo n1; echo up\n{shown}\n```\n")
+        done = run_typist(tmp_path, ENVIRONMENT, page)
+        assert (done.returncode == 0) == is_true, done.stdout
+
+
 @pytest.mark.programs
 def test_zsh_reads_a_comment_as_at_its_prompt(tmp_path):
     require_program("zsh")

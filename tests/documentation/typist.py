@@ -24,7 +24,7 @@ import threading
 import time
 from pathlib import Path
 
-from tests.documentation.pages import blocks, matches
+from tests.documentation.pages import blocks, is_transcript, matches
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.terminal import IN_TERMINAL
 
@@ -164,7 +164,7 @@ class Typist:
 
     def run_block(self, block):
         """Runs or checks one code block."""
-        if block.kind == "sh" and not block.title:
+        if block.kind in ("sh", "console") and not block.title:
             for command in block.commands:
                 print(f"$ {command.text}", flush=True)
                 self.type(command)
@@ -192,6 +192,8 @@ class Typist:
                 raise Broken(f"{command.text}\nended with {code}:\n{self.printed}")
             if missing := [text for text in command.prints if text not in self.printed]:
                 raise Broken(f"{command.text}\ndid not print {missing}, but:\n{self.printed}")
+            if command.output is not None and not is_transcript(command.output, self.printed):
+                raise Broken(f"{command.text}\nshown:\n{command.output}actual output:\n{self.printed}")
 
     def _run_patiently(self, command):
         """Runs a command once. On a busy machine, etcdctl's five seconds may be too few for an answer."""

@@ -84,8 +84,8 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
     # With another clone's project name, `up` would replace its members and `down -v` delete their data.
     assert json.loads(compose("config", "--format", "json"))["name"] == clone.name
     try:
-        (quick_start,) = (one for one in blocks((clone / "README.md").read_text()) if one.kind == "shell")
-        (clone / "quick-start.md").write_text(f"```sh\n{quick_start.text}```{quick_start.notes}\n")
+        (quick_start,) = (one for one in blocks((clone / "README.md").read_text()) if "Docker" in one.title)
+        (clone / "quick-start.md").write_text(f"```console\n{quick_start.text}```\n")
         type_in(clone, environment, clone / "quick-start.md")
         type_in(clone, environment, "docs/docker.md")
     finally:
