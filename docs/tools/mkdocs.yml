@@ -29,6 +29,7 @@ nav:
   - Learn:
       - Your first cluster: first-cluster.md
       - The playground: playground.md
+      - Open the playground: playground/index.html
       - Why a majority: majority.md
       - Everyday commands: guide.md
       - A Kubernetes control plane in HA: kubernetes.md

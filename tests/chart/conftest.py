@@ -21,7 +21,7 @@ def namespace(other_programs, tmp_path_factory):
     require(
         bool(kubeconfig and image),
         "a Kubernetes cluster for tests",
-        "set MINIRAFT_TEST_KUBECONFIG and MINIRAFT_TEST_IMAGE, as in docs/helm.md",
+        "set MINIRAFT_TEST_KUBECONFIG and MINIRAFT_TEST_IMAGE, as in docs/how-it-is-tested.md",
     )
     require_program("kubectl")
     require_program("helm")
