@@ -92,6 +92,7 @@ class StateMachine:
         self.store = store
         self.keyspace = keyspace
         keyspace.counters = self._counters
+        keyspace.max_response_bytes = self._limits.effective_max_response_bytes
         self.authorization.leases = keyspace.leases
         self.alarms = Alarms(store)
 

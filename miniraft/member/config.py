@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 _MAX_COST_PER_REQUEST_BYTE = 64  # even an empty put takes space: see PUT_OVERHEAD_BYTES
 _UNCOMPRESSED_PER_QUOTA = 8  # Kubernetes's objects shrink to about half
+_MIN_RESPONSE_BYTES = 256 * 1024 * 1024  # allowed by default, however small the quota is
+_MAX_MESSAGE_BYTES = 2**31 - 1  # of protobuf, and the most that etcd sends
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +26,7 @@ class Limits:
     """Limits on client requests. The defaults are etcd's."""
 
     max_request_bytes: int = 1572864
+    max_response_bytes: int = 0  # of the pairs in one response; 0: by the quota
     max_txn_operations: int = 128
     max_unapplied_entries: int = 5000  # committed but not applied; beyond it: TooManyRequests
     max_unstored_bytes: int = 256 * 1024 * 1024  # applied but not committed to the store; beyond it: the same
@@ -39,6 +42,12 @@ class Limits:
     def effective_uncompressed_quota_bytes(self) -> int:
         """The quota in force on the data as clients read it, and as backups hold it; negative: none."""
         return self.quota_uncompressed_bytes or max(-1, _UNCOMPRESSED_PER_QUOTA * self.effective_quota_bytes)
+
+    @property
+    def effective_max_response_bytes(self) -> int:
+        """The limit in force. By default it allows every range that etcd could answer under this quota."""
+        quota_bytes = self.effective_quota_bytes if self.quota_backend_bytes >= 0 else _MAX_MESSAGE_BYTES
+        return self.max_response_bytes or min(max(quota_bytes, _MIN_RESPONSE_BYTES), _MAX_MESSAGE_BYTES)
 
     def exceeds_a_quota(self, store: Store, cost_bytes: int) -> bool:
         """Whether the store, with so many more bytes, reaches the quota or the uncompressed quota."""

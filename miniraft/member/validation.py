@@ -129,7 +129,7 @@ def _check_operations(
             if kind == "request_put":
                 check_put(one := operation.request_put)
                 puts.append(one.key)
-                returns_pairs = one.prev_kv
+                returns_pairs = one.prev_kv or one.ignore_value  # which holds a copy until the next commit
             elif kind == "request_range":
                 check_range(one := operation.request_range)
                 returns_pairs = not one.count_only

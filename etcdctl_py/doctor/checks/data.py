@@ -45,7 +45,23 @@ def _sizes(member: Answering) -> str:
     status = member.status
     quota = f", and the quota is {humanize_bytes(member.quota_bytes)}" if member.quota_bytes else ""
     size, in_use = humanize_bytes(status.dbSize), humanize_bytes(status.dbSizeInUse)
-    return f"{member.name}: the file has {size}, of which {in_use} are in use{quota}"
+    text = f"{member.name}: the file has {size}, of which {in_use} are in use{quota}"
+    if (share := _uncompressed_share(member)) >= _NEARLY_FULL:
+        text += f"; uncompressed, the data takes {share:.0%} of --quota-uncompressed-bytes"
+    return text
+
+
+def _uncompressed_share(member: Answering) -> float:
+    """Of the second quota, which only miniraft has; 0 if it is unknown or off."""
+    size_bytes = member.metrics.value("miniraft_db_uncompressed_size_in_bytes") or 0
+    quota_bytes = member.metrics.value("miniraft_quota_uncompressed_bytes") or 0
+    return size_bytes / quota_bytes if quota_bytes > 0 else 0
+
+
+def _quota_share(member: Answering) -> float:
+    """Of the quota that is nearer."""
+    file_share = member.status.dbSize / member.quota_bytes if member.quota_bytes else 0
+    return max(file_share, _uncompressed_share(member))
 
 
 def _compact_revision(member: Answering) -> int | None:
@@ -83,7 +99,7 @@ def _by_themselves(members: list[Answering]) -> str:
 
 
 def _nearly_full(facts: Facts) -> list[Answering]:
-    return [one for one in facts.answering if 0 < _NEARLY_FULL * one.quota_bytes <= one.status.dbSize]
+    return [one for one in facts.answering if _quota_share(one) >= _NEARLY_FULL]
 
 
 def _needs_room(facts: Facts) -> bool:
@@ -93,9 +109,11 @@ def _needs_room(facts: Facts) -> bool:
 @check
 def room(facts: Facts) -> Results:
     """The database has reached its quota, or nearly."""
+    is_uncompressed = any(_uncompressed_share(one) >= _NEARLY_FULL for one in facts.answering)
+    flag = "--quota-uncompressed-bytes" if is_uncompressed else "--quota-backend-bytes"
     advice = (
         f"Compact, which discards all history, and defragment. {_DEFRAG_COST} If that frees too little,"
-        " delete keys ('du' shows what takes the room) or raise --quota-backend-bytes."
+        f" delete keys ('du' shows what takes the room) or raise {flag}."
     )
     if learners := [one.name for one in _nearly_full(facts) if one.status.isLearner]:
         advice += f" A learner refuses to defragment: promote {listed(learners)} first."
@@ -112,7 +130,7 @@ def room(facts: Facts) -> Results:
             (*_freeing(facts), *disarm),
         )
     elif full := _nearly_full(facts):
-        share = max(one.status.dbSize / one.quota_bytes for one in full)
+        share = max(map(_quota_share, full))
         sentence = f"The database takes {share:.0%} of its quota; at 100% the cluster refuses writes."
         yield Finding("quota", True, sentence, tuple(map(_sizes, full)), advice, _freeing(facts))
     if unknown := [one.name for one in facts.answering if not one.status.dbSizeQuota and not one.metrics]:

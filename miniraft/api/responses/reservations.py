@@ -3,6 +3,9 @@
 Reads reserve as they go. A write cannot be undone once it is applied, so it first asks the index for the size
 of what it would return now. So does a read that sorts by value, which holds all pairs before it has the first
 of its result.
+
+A response is one message, which the member holds as a whole. One that would exceed --max-response-bytes is
+refused by the same estimate, before anything is read or written.
 """
 
 from __future__ import annotations
@@ -10,7 +13,7 @@ from __future__ import annotations
 from contextlib import closing
 from typing import TYPE_CHECKING, TypeVar
 
-from miniraft.errors import EtcdError
+from miniraft.errors import Code, EtcdError
 from miniraft.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
 from miniraft.storage.keyspace.ranges import keys_needed
 from miniraft.storage.keyspace.results import RangeResult
@@ -22,6 +25,7 @@ if TYPE_CHECKING:
     from miniraft.api.call import Call
     from miniraft.member.auth.authorization import Authorization
     from miniraft.member.auth.users import Caller
+    from miniraft.member.member import Member
     from miniraft.member.validation import Returning
     from miniraft.storage.keyspace.results import TxnResult
     from miniraft.storage.steps import Steps
@@ -32,6 +36,7 @@ Write = TypeVar("Write", PutRequest, DeleteRangeRequest, TxnRequest)
 _PAIRS_AND_RESPONSE = 2  # copies of a result that is encoded only when it is complete
 _BY_VALUE = RangeRequest.VALUE
 _BUSY_BYTES = 8 * STEP_BYTES
+_UNSTORED_COPIES = 2  # changes that the store's size does not include: pending ones, and those of a commit
 
 
 def reserving(call: Call, read: Steps[Result], *, keeps_pairs: bool = False) -> Steps[Result]:
@@ -66,11 +71,23 @@ def reserve_for_encoding(call: Call, result: TxnResult) -> None:
             call.reserve(size_bytes + call.memory_for(size_bytes))
 
 
-async def reserve_for_sorting(call: Call, returning: Sequence[Returning]) -> None:
-    """Reserves memory for the ranges of a read that are sorted by value. Raises NoRoomError."""
-    ranges = [_range_of(one) for one in returning if getattr(one, "sort_target", None) == _BY_VALUE]
-    if ranges:
-        call.reserve(_PAIRS_AND_RESPONSE * call.memory_for(*await _measure(call, ranges)))
+async def reserve_for_read(call: Call, returning: Sequence[Returning]) -> None:
+    """Refuses a read that is too large, and reserves memory for its ranges that are sorted by value.
+
+    Raises RESOURCE_EXHAUSTED, NoRoomError.
+    """
+    ranges = [*map(_range_of, returning)]
+    if _may_be_too_large(call.service.member, ranges):
+        await _measure(call, ranges)
+    if by_value := [one for one in ranges if one.sort_target == _BY_VALUE]:
+        call.reserve(_PAIRS_AND_RESPONSE * call.memory_for(*await _measure(call, by_value)))
+
+
+def _may_be_too_large(member: Member, ranges: Sequence[RangeRequest]) -> bool:
+    """Spares most reads the search of the index: the whole keyspace is small enough, or their limit is."""
+    max_bytes = member.keyspace.max_response_bytes
+    all_bytes = member.store.uncompressed_bytes() + _UNSTORED_COPIES * member.limits.max_unstored_bytes
+    return len(ranges) * all_bytes > max_bytes and member.keyspace.preview(ranges, max_bytes) is None
 
 
 async def reserve_for_write(
@@ -79,7 +96,10 @@ async def reserve_for_write(
     returning: Sequence[Returning],
     authorize: Callable[[Authorization, Caller, Write], None],
 ) -> None:
-    """Reserves memory for the pairs that a write may return, in either branch. Raises NoRoomError."""
+    """Reserves memory for the pairs that a write may return, in either branch.
+
+    Raises RESOURCE_EXHAUSTED if they are too large, NoRoomError.
+    """
     service = call.route.context.service
     if service.authorization.enabled:
         caller = await call.caller()
@@ -88,7 +108,7 @@ async def reserve_for_write(
         except EtcdError:
             return  # nothing is read for this caller; the verdict that counts is that of the entry's apply
     ranges = [*map(_range_of, returning)]
-    size = service.member.keyspace.preview(ranges)
+    size = service.member.keyspace.preview(ranges, SMALL_RESPONSE_BYTES // 2)
     size_bytes = _PAIRS_AND_RESPONSE * call.memory_for(*(size or await _measure(call, ranges)))
     if size_bytes > _PAIRS_AND_RESPONSE * SMALL_RESPONSE_BYTES or call.claim is not None:
         call.reserve(size_bytes)
@@ -110,4 +130,17 @@ def _range_of(request: Returning) -> RangeRequest:
 
 
 async def _measure(call: Call, ranges: Sequence[RangeRequest]) -> tuple[int, int]:
-    return await call.service.read_in_turns(lambda keyspace: keyspace.preview_in_steps(ranges))
+    """Returns about the size and the number of the pairs. Raises RESOURCE_EXHAUSTED if they are too large."""
+    size_bytes, count = await call.service.read_in_turns(lambda keyspace: keyspace.preview_in_steps(ranges))
+    if size_bytes > call.service.member.keyspace.max_response_bytes:
+        raise too_large(call, f"the request reads about {size_bytes} bytes at once")
+    return size_bytes, count
+
+
+def too_large(call: Call, what: str) -> EtcdError:
+    """Returns the error for a response beyond --max-response-bytes. etcd uses this code beyond 2 GiB."""
+    return EtcdError(
+        Code.RESOURCE_EXHAUSTED,
+        f"etcdserver: {what}, and --max-response-bytes is {call.service.member.keyspace.max_response_bytes}: "
+        "ask for fewer keys (--limit), or without values (--keys-only, no --prev-kv), or raise that flag",
+    )

@@ -15,9 +15,10 @@ from miniraft.api.responses.encoding import (
 )
 from miniraft.api.responses.reservations import (
     reserve_for_encoding,
-    reserve_for_sorting,
+    reserve_for_read,
     reserve_for_write,
     reserving,
+    too_large,
 )
 from miniraft.api.services.plain_get import READ, serve_plain_get
 from miniraft.errors import EtcdError, LearnerUnsupported
@@ -46,6 +47,8 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 
 _KV = "/etcdserverpb.KV/"
+# The estimate before a write misses what is written after it, by other requests or by the same one.
+_APPLIED = "the write was applied, but its response is too large"
 
 
 # Reading --------------------------------------------------------------------------------------
@@ -82,7 +85,7 @@ async def range_(call: Call, request: rpc.RangeRequest) -> bytes | list[bytes]:
 async def _read_in_steps(call: Call, request: rpc.RangeRequest) -> list[bytes]:
     """Reads many or large keys in steps, with other work in between. Returns the response in pieces."""
     if not request.count_only:
-        await reserve_for_sorting(call, [request])
+        await reserve_for_read(call, [request])
     pieces = await call.service.read_in_turns(
         lambda keyspace: range_response_while_reading(
             call.context.headers, reserving(call, keyspace.range_in_steps(request))
@@ -121,6 +124,8 @@ async def _serve_delete_range(call: Call, request: rpc.DeleteRangeRequest) -> li
     if request.prev_kv:
         await reserve_for_write(call, request, [request], Authorization.check_delete_range)
     result = await call.propose(RequestKind.DELETE_RANGE, call.raw)
+    if result.is_too_large:
+        raise too_large(call, _APPLIED)
     return await call.service.in_turns(
         delete_range_response(call.header_field(result.revision), result, Pace())
     )
@@ -163,6 +168,8 @@ async def _serve_txn(call: Call, request: rpc.TxnRequest) -> list[bytes]:
         call.is_read = True
         result = await _read_txn(call, request, returning)
         reserve_for_encoding(call, result)
+    if result.is_too_large:
+        raise too_large(call, "the response is too large" if call.is_read else _APPLIED)
     return await service.in_turns(txn_response(call.header_field(result.revision), result, Pace()))
 
 
@@ -177,7 +184,7 @@ async def _read_txn(call: Call, request: rpc.TxnRequest, ranges: list[Returning]
             service.authorization.check_txn(await call.caller(), request)
         if service.member.keyspace.is_small(request):
             return service.member.keyspace.read_only_txn(request)
-        await reserve_for_sorting(call, ranges)
+        await reserve_for_read(call, ranges)
         result = await service.read_in_turns(
             lambda keyspace: reserving(call, keyspace.read_only_txn_in_steps(request), keeps_pairs=True)
         )

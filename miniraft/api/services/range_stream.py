@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING
 
 from miniraft.api.operation import stream
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from miniraft.api.call import StreamCall
 
 _FIRST_PART_KEYS = 10
+_MAX_PART_BYTES = 16 << 20  # ends a part whose number of keys was chosen for smaller values
 _RANGE_RESPONSE = b"\x0a"  # RangeStreamResponse.range_response
 
 
@@ -60,7 +62,7 @@ async def _send_parts(call: StreamCall, request: rpc.RangeRequest) -> None:
         request.limit = part_keys if left is None else min(part_keys, left)
         began, result = call.context.seconds(), None
         try:
-            result = await _read_part(call, request)
+            result = await _read_part(call, request, sys.maxsize if first is None else _MAX_PART_BYTES)
         finally:
             call.context.range_seconds[result is not None].observe(call.context.seconds() - began)
         await call.require_read(request.key, request.range_end)  # other work may have revoked it
@@ -73,20 +75,20 @@ async def _send_parts(call: StreamCall, request: rpc.RangeRequest) -> None:
             await _send_part(call, call.header_field(first.revision), result._replace(count=first.count))
             return
         sent_bytes = await _send_part(call, b"", RangeResult(0, result.kvs, False, 0))
-        part_keys = _next_part_keys(part_keys, sent_bytes, service.member.limits.max_request_bytes)
+        part_keys = _next_part_keys(len(result.kvs), sent_bytes, service.member.limits.max_request_bytes)
         request.key = KeyValue.FromString(result.kvs[-1]).key + b"\0"
         del result  # not counted while the client does not read
         await call.wait_for_room()
         await service.turns.next()
 
 
-async def _read_part(call: StreamCall, request: rpc.RangeRequest) -> RangeResult:
+async def _read_part(call: StreamCall, request: rpc.RangeRequest, max_bytes: int) -> RangeResult:
     """Reads the pairs of one response, once there is memory for them."""
     while True:
         try:
             return await call.service.read_in_turns(
                 lambda keyspace: with_pairs(
-                    reserving(call, keyspace.range_in_steps(request), keeps_pairs=True)
+                    reserving(call, keyspace.range_in_steps(request), keeps_pairs=True), max_bytes
                 )
             )
         except NoRoomError as error:

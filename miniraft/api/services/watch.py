@@ -143,10 +143,18 @@ class _Sender:
                 if message is None:
                     return
                 self._send(message)
-                if type(message) is Notice and not watches.has_many_notices:
-                    self.has_sent.set()
+                if type(message) is Notice:
+                    self._notice_sent(message)
         except Exception as error:  # noqa: BLE001 (must not fail the write that caused the event)
             call.end(client_error(call.route.endpoint, error))
+
+    def _notice_sent(self, notice: Notice) -> None:
+        if notice.cancel_reason and not notice.created:  # etcd's Go client does not pass the reason on
+            call = self._call
+            client = f"{call.client.host}:{call.client.port}"
+            call.service.host.log("warn", "ended a watch", reason=notice.cancel_reason, client=client)
+        if not self.watches.has_many_notices:
+            self.has_sent.set()
 
     def send_at_once(self, message: EventsMessage) -> bool:
         """See WatchStream. Called only if no other message is pending there."""

@@ -141,6 +141,12 @@ class ServerConfig:
     )
     max_txn_ops: int = flag(COUNT, 128, "Maximum operations in one transaction.")
     max_request_bytes: int = flag(COUNT, 1572864, "Maximum size of a write request in bytes.")
+    max_response_bytes: int = flag(
+        COUNT,
+        0,
+        "Maximum size of the keys and values in one response; 0: --quota-backend-bytes, but at least 256 MiB "
+        "and at most 2 GiB. Not in etcd.",
+    )
     max_response_memory_bytes: int = flag(
         COUNT,
         268435456,

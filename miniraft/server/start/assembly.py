@@ -59,6 +59,7 @@ def member_config(
         token_ttl_ms=(config.auth_token_ttl_seconds or _TOKEN_TTL_SECONDS) * 1000,
         limits=Limits(
             max_request_bytes=config.max_request_bytes,
+            max_response_bytes=config.max_response_bytes,
             max_txn_operations=config.max_txn_ops,
             quota_backend_bytes=config.quota_backend_bytes,
             quota_uncompressed_bytes=config.quota_uncompressed_bytes,

@@ -16,6 +16,7 @@ not need this. Between two steps the following applies:
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from miniraft.errors import Compacted, EtcdError, FutureRevision, LeaseNotFound
@@ -76,6 +77,7 @@ class Keyspace:
         self.leases = Lessor(store)
         self.compaction_hashes: dict[int, RevisionHash] = {}  # of the last compactions, by revision
         self.on_changes: ChangeListener | None = None  # called after every write
+        self.max_response_bytes = sys.maxsize  # a result that would have more `is_too_large`
         self._pairs = Pairs(store, self.leases)
         self._sizes = Sizes(self._pairs)
         self._writing: Transaction | None = None  # the write in steps that is in progress
@@ -154,9 +156,9 @@ class Keyspace:
             raise FutureRevision if revision > current else Compacted
         return (yield from self._pairs.range(request, revision if revision > 0 else current, current))
 
-    def preview(self, ranges: Sequence[RangeRequest]) -> tuple[int, int] | None:
-        """Returns bounds on the size and number of the pairs in some ranges, if their limits are small."""
-        return self._sizes.at_once(ranges)
+    def preview(self, ranges: Sequence[RangeRequest], max_bytes: int) -> tuple[int, int] | None:
+        """Returns bounds on the size and number of the pairs in some ranges, if their limits suffice."""
+        return self._sizes.at_once(ranges, max_bytes)
 
     def preview_in_steps(self, ranges: Sequence[RangeRequest]) -> Steps[tuple[int, int]]:
         """Returns about the size and the number of the pairs in some ranges, by the index.
@@ -177,7 +179,9 @@ class Keyspace:
         return self.pinned(lambda: self._new_transaction().read(request))
 
     def _new_transaction(self) -> Transaction:
-        return Transaction(self._pairs, self.revision + 1, self.compact_revision, True, True)
+        return Transaction(
+            self._pairs, self.revision + 1, self.compact_revision, True, True, self.max_response_bytes
+        )
 
     def pinned(self, read: Callable[[], Steps[Result]]) -> Steps[Result]:
         """Runs a read in steps, and prevents compactions from removing what existed when it started."""
@@ -294,7 +298,12 @@ class Keyspace:
             raise RuntimeError(_ANOTHER_WRITE)
         is_watched = self.on_changes is not None
         transaction = Transaction(
-            self._pairs, self.revision + 1, self.compact_revision, is_watched, is_awaited
+            self._pairs,
+            self.revision + 1,
+            self.compact_revision,
+            is_watched,
+            is_awaited,
+            self.max_response_bytes,
         )
         self._writing, self._store.is_changing = transaction, True
         try:

@@ -6,6 +6,7 @@ at a time, by functions that loop in C: a Python call for each key would cost mo
 
 from __future__ import annotations
 
+import sys
 from itertools import compress, islice
 from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any, Final
@@ -21,6 +22,7 @@ from miniraft.storage.keyspace.key_index import (
     only_places,
     places_of,
 )
+from miniraft.storage.keyspace.results import RangeResult
 from miniraft.storage.steps import PAUSE, STEP_BYTES, STEP_KEYS, Sorting, batches
 from miniraft.storage.store import Bucket
 
@@ -29,7 +31,6 @@ if TYPE_CHECKING:
 
     from miniraft.pb.kv_pb2 import KeyValue
     from miniraft.storage.keyspace.key_index import Entry, Found, KeyCursor
-    from miniraft.storage.keyspace.results import RangeResult
     from miniraft.storage.steps import Steps
     from miniraft.storage.store import Store
 
@@ -78,13 +79,19 @@ def keys_needed(request: RangeRequest) -> int:
     return limit + 1 if request.sort_order == _UNORDERED or is_in_key_order(request) else 0
 
 
-def with_pairs(steps: Steps[RangeResult]) -> Steps[RangeResult]:
-    """Runs the steps of a range, and returns a result that includes the pairs which they yield."""
+def with_pairs(steps: Steps[RangeResult], max_bytes: int = sys.maxsize) -> Steps[RangeResult]:
+    """Runs the steps of a range, and returns a result that includes the pairs which they yield.
+
+    Stops once the pairs exceed `max_bytes`. That result has `more`, but neither revision nor count.
+    """
     pairs: list[bytes] = []
     try:
         while True:
             batch = next(steps)
+            if batch and max_bytes < 0:
+                return RangeResult(0, pairs, True, 0)
             pairs += batch
+            max_bytes -= sum(map(len, batch))
             yield batch
     except StopIteration as end:
         result: RangeResult = end.value

@@ -32,6 +32,7 @@ class DeleteRangeResult(NamedTuple):
     revision: int
     deleted: int
     previous: Sequence[bytes]  # serialized mvccpb.KeyValue, in key order, if requested
+    is_too_large: bool = False  # the keys were deleted, but `previous` is left out
 
 
 @dataclass(slots=True)
@@ -45,6 +46,7 @@ class TxnResult:
     revision: int
     succeeded: bool
     responses: list[RangeResult | PutResult | DeleteRangeResult | TxnResult]
+    is_too_large: bool = False  # the branch was executed, but `responses` is left out
 
 
 class CompactionResult(NamedTuple):

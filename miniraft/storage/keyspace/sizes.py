@@ -13,7 +13,7 @@ from miniraft.pb.rpc_pb2 import RangeRequest
 from miniraft.storage.keyspace.key_index import SIZE, KeyCursor, column, numbers_of
 from miniraft.storage.keyspace.key_ranges import upper_bound
 from miniraft.storage.keyspace.ranges import NO_LIMIT, RangeReader, keys_needed
-from miniraft.storage.steps import PAUSE, SMALL_RESPONSE_BYTES, STEP_BYTES, STEP_KEYS, Pace
+from miniraft.storage.steps import PAUSE, STEP_BYTES, STEP_KEYS, Pace
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -49,8 +49,8 @@ class Sizes:
         self._pairs = pairs
         self._searches: dict[bytes, _Search] = {}  # by request; the most recently used is last
 
-    def at_once(self, ranges: Sequence[RangeRequest]) -> Size | None:
-        """Returns a bound for some ranges if their limits make it small; otherwise None."""
+    def at_once(self, ranges: Sequence[RangeRequest], max_bytes: int) -> Size | None:
+        """Returns a bound for some ranges if their limits keep it within `max_bytes`; otherwise None."""
         count = 0
         for request in ranges:
             limit = request.limit if request.range_end else 1
@@ -58,7 +58,7 @@ class Sizes:
                 return None
             count += limit
         size_bytes = count * self._pairs.largest_bytes
-        return (size_bytes, count) if size_bytes <= SMALL_RESPONSE_BYTES // 2 else None
+        return (size_bytes, count) if size_bytes <= max_bytes else None
 
     def in_steps(self, ranges: Sequence[RangeRequest], oldest: int, current: int) -> Steps[Size]:
         """Returns the total of some ranges. A revision that cannot be read counts as the current one."""

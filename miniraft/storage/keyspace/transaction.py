@@ -51,11 +51,18 @@ class Transaction:
     """
 
     def __init__(
-        self, pairs: Pairs, revision: int, compact_revision: int, is_watched: bool, is_awaited: bool
+        self,
+        pairs: Pairs,
+        revision: int,
+        compact_revision: int,
+        is_watched: bool,
+        is_awaited: bool,
+        max_response_bytes: int,
     ) -> None:
         """`revision` is the revision of the changes; they are kept in `changes` if `is_watched`.
 
-        Unless `is_awaited`, results have no pairs and no responses. All else is the same.
+        Unless `is_awaited`, results have no pairs and no responses. All else is the same. It ceases to be
+        awaited once its results exceed `max_response_bytes`, which may therefore differ between members.
         """
         self.revision = revision
         self.change_count = 0
@@ -63,6 +70,7 @@ class Transaction:
         self._pairs = pairs
         self._compact_revision = compact_revision
         self._is_awaited = is_awaited
+        self._left_bytes = max_response_bytes  # negative: the results are too large
         self._pace = Pace()
 
     @property
@@ -85,7 +93,7 @@ class Transaction:
         begun = counters.operations
         responses = yield from self._run_all(operations)
         counters.transactions += counters.operations - begun > 1
-        return TxnResult(self.seen_revision, succeeded, responses)
+        return TxnResult(self.seen_revision, succeeded, responses, self._left_bytes < 0)
 
     def read(self, request: TxnRequest) -> Steps[TxnResult]:
         """Like `run`, for a transaction whose branches contain only ranges.
@@ -103,7 +111,7 @@ class Transaction:
             responses = yield from self._run_all(operations)
         finally:
             counters.transactions += counters.operations - begun > 1
-        return TxnResult(self.seen_revision, succeeded, responses)
+        return TxnResult(self.seen_revision, succeeded, responses, self._left_bytes < 0)
 
     # Conditions and checks --------------------------------------------------------------------
     def _choose(self, request: TxnRequest) -> Steps[Branch]:
@@ -198,6 +206,7 @@ class Transaction:
                 previous = self.put(request)
                 if previous is not None:
                     read_bytes = len(previous)
+                    self._count_returned([previous] if request.prev_kv else ())
                 if self._is_awaited:
                     responses.append(PutResult(self.revision, previous if request.prev_kv else None))
             elif kind == "request_delete_range":
@@ -210,12 +219,14 @@ class Transaction:
                     revision = request.revision if request.revision > 0 else current
                     found = self._pairs.short_range(request, revision, current)
                     if found is None:
-                        found = yield from with_pairs(self._pairs.range(request, revision, current))
+                        steps = self._pairs.range(request, revision, current)
+                        found = yield from with_pairs(steps, self._left_bytes)
                     else:
                         self._pairs.counters.ranges += 1
                         got += found.kvs
                         keys, read_bytes = self._pairs.work_of(request, found)
                     responses.append(found)
+                    self._count_returned(found.kvs)
             elif kind == "request_txn":
                 # etcd leaves the revision in a nested transaction's header unset.
                 responses.append(TxnResult(0, request[0], (yield from self._run_all(request[1]))))
@@ -226,6 +237,11 @@ class Transaction:
                 yield got
                 got = []
         return responses if self._is_awaited else []
+
+    def _count_returned(self, pairs: Sequence[bytes]) -> None:
+        self._left_bytes -= sum(map(len, pairs))
+        if self._left_bytes < 0:
+            self._is_awaited = False
 
     def put(self, request: PutRequest) -> bytes | None:
         """Writes one key; returns the previous pair if that had to be read."""
@@ -273,6 +289,10 @@ class Transaction:
                 entries = [entry for name in keys if (entry := find(name, self.revision))]
                 for batch in read_pairs(pairs.store, entries):
                     previous += batch
+                    self._count_returned(batch)
+                    if self._left_bytes < 0:
+                        previous = []
+                        break
                     if self._pace.ends_step(len(batch), sum(map(len, batch))):
                         yield PAUSE
             self._delete(keys)
@@ -281,7 +301,10 @@ class Transaction:
             keys = pairs.index.keys(key, end, STEP_KEYS) if len(keys) == STEP_KEYS else []
         pairs.counters.deletes += 1
         return DeleteRangeResult(
-            self.seen_revision, self.change_count - before, previous if request.prev_kv else ()
+            self.seen_revision,
+            self.change_count - before,
+            previous if request.prev_kv else (),
+            self._left_bytes < 0,
         )
 
     def delete_keys(self, keys: Iterable[bytes]) -> Steps[DeleteRangeResult]:

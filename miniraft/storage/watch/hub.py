@@ -4,12 +4,12 @@ A synced watcher receives each change when it is applied, or at the end of its p
 watcher is behind if it requested an earlier revision, or if its stream had no room for its events. It then
 reads the history in small steps until it has caught up. For a slow client only its position is kept in
 memory, because the missed events are in the store. If a compaction removes them, the watch is cancelled
-instead of skipping events.
+instead of skipping events. So it is if its events of one revision are too large for a response.
 """
 
 from __future__ import annotations
 
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
@@ -297,6 +297,12 @@ class WatchHub:
             return
         reading = _Reading(self._keyspace, group)
         yield from reading.read()
+        if reading.last_revision < group[0].next_revision:  # that revision is too large
+            if len(group) > 1:
+                yield from self._replay(group[:1])  # the others have their turns later
+            elif group[0] in self._replaying:
+                group[0].stream.end_too_large(group[0], self._keyspace.max_response_bytes)
+            return
         sent = 0
         for watcher in group:
             if sent > _MAX_EVENTS:
@@ -390,16 +396,29 @@ class _Reading:
             self._watchers.add(watcher)
         self._events = 0
         self._bytes = 0
+        self._left_bytes = keyspace.max_response_bytes
 
     def read(self) -> Steps[None]:
-        """Reads complete revisions until the limits of a step are reached, or up to the current revision."""
+        """Reads complete revisions until the limits of a step are reached, or up to the current revision.
+
+        Ends before a revision whose events are too large for a response, even if that is the first one.
+        """
         last = min(self._first_revision + MAX_REVISIONS - 1, self._keyspace.revision)
         start = revision_key(self._first_revision)
         while self.last_revision == 0:
             start = self._read_some(start, last)
             if self.last_revision == 0:
+                last = main_of(start)  # or each step could end within yet another revision
+                if self._left_bytes < 0:
+                    self._end_before(last)
+                    return
                 self._events = self._bytes = 0
                 yield PAUSE
+
+    def _end_before(self, revision: int) -> None:
+        self.last_revision = revision - 1
+        for watcher, events in self.found.items():
+            self.found[watcher] = [*takewhile(lambda event: event.revision < revision, events)]
 
     def _read_some(self, start: bytes, last: int) -> bytes:
         """Reads until the limits of a step are reached.
@@ -426,6 +445,7 @@ class _Reading:
         if watchers:
             event = _event(self._keyspace, revision, change, watchers)
             self._bytes += len(event.previous or b"")
+            self._left_bytes -= event.size_bytes
             for watcher in watchers:
                 self.found.setdefault(watcher, []).append(event)
 

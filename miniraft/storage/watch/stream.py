@@ -313,6 +313,17 @@ class WatchStream:
         self._forget(watcher)
         self._push_notice(Notice(watcher.watch_id, 0, canceled=True, compact_revision=compact_revision))
 
+    def end_too_large(self, watcher: Watcher, max_bytes: int) -> None:
+        """Ends a watch whose events of the next revision exceed the limit on a response."""
+        self._forget(watcher)
+        revision = watcher.next_revision
+        reason = (
+            f"etcdserver: the events of revision {revision} are too large, and --max-response-bytes is "
+            f"{max_bytes}: watch fewer keys, or without --prev-kv, or from revision {revision + 1} on, or "
+            "raise that flag"
+        )
+        self._push_notice(Notice(watcher.watch_id, self._hub.revision, canceled=True, cancel_reason=reason))
+
     def _push_notice(self, notice: Notice) -> None:
         self._notice_count += 1
         self._push(notice)

@@ -93,6 +93,10 @@ class Client:
         self.connection.writing_paused()
 
 
+def cut(data, size_bytes):
+    return [data[at : at + size_bytes] for at in range(0, len(data), size_bytes)]
+
+
 class Grpc(Client):
     last_stream = -1
 
@@ -108,7 +112,9 @@ class Grpc(Client):
         self.last_stream += 2
         fields = [(key, f"/etcdserverpb.{name}" if key == b":path" else value) for key, value in wire.REQUEST]
         message = request.SerializeToString()
-        body = wire.data(self.last_stream, b"\0" + wire.number(len(message)) + message, wire.END_STREAM)
+        *parts, last = cut(b"\0" + wire.number(len(message)) + message, 16384)
+        body = b"".join(wire.data(self.last_stream, part) for part in parts)
+        body += wire.data(self.last_stream, last, wire.END_STREAM)
         self.connection.receive(wire.headers(self.last_stream, fields, more=headers) + body)
         self.schedule()
         return self

@@ -23,7 +23,7 @@ def test_versions_and_revisions():
     assert put(keyspace, b"k", b"2").revision == 3
     pair = get(keyspace, b"k")
     assert (pair.create_revision, pair.mod_revision, pair.version, pair.value) == (2, 3, 2, b"2")
-    assert delete(keyspace, b"k") == (4, 1, ())
+    assert delete(keyspace, b"k") == (4, 1, (), False)
     put(keyspace, b"k", b"3")
     pair = get(keyspace, b"k")
     assert (pair.create_revision, pair.mod_revision, pair.version) == (5, 5, 1)
@@ -32,8 +32,8 @@ def test_versions_and_revisions():
 def test_deleting_nothing_keeps_the_revision():
     keyspace = new_keyspace()
     put(keyspace, b"k")
-    assert delete(keyspace, b"x", b"z", prev_kv=True) == (2, 0, [])
-    assert delete(keyspace, b"x") == (2, 0, ())
+    assert delete(keyspace, b"x", b"z", prev_kv=True) == (2, 0, [], False)
+    assert delete(keyspace, b"x") == (2, 0, (), False)
     assert keyspace.revision == 2
 
 
@@ -99,11 +99,11 @@ def test_revoking_a_lease_deletes_its_keys_in_one_revision():
         put(keyspace, key, lease=7)
     reported = []
     keyspace.on_changes = lambda revision, changes: reported.append((revision, [c.key for c in changes]))
-    assert delete_keys(keyspace, [b"b", b"gone"]) == (5, 1, ())
+    assert delete_keys(keyspace, [b"b", b"gone"]) == (5, 1, (), False)
     assert keys_by_lease(keyspace) == {7: {b"a", b"c"}}
-    assert delete_keys(keyspace, keyspace.leases.find(7).keys) == (6, 2, ())
+    assert delete_keys(keyspace, keyspace.leases.find(7).keys) == (6, 2, (), False)
     assert reported == [(5, [b"b"]), (6, [b"a", b"c"])]
-    assert delete_keys(keyspace, [b"a"]) == (6, 0, ())
+    assert delete_keys(keyspace, [b"a"]) == (6, 0, (), False)
 
 
 def test_changes_are_reported_once_for_each_write():
