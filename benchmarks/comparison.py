@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from benchmarks.environment import print_progress
 from benchmarks.loads import KEY, VALUE, LoadError
 from benchmarks.measure import idle_share, measure, wait_until_quiet
+from benchmarks.reconnect import CLIENTS, reconnect_seconds
 from benchmarks.results import Results
 from benchmarks.table import short
 
@@ -20,7 +21,8 @@ if TYPE_CHECKING:
 START = "start to first acknowledged write, s"
 MEMORY = "largest member's memory, MB"
 FAILOVER = "leader killed to next acknowledged write, s"
-COSTS = (START, MEMORY, FAILOVER)
+RECONNECT = f"{CLIENTS:,} TLS clients connect under load, s"
+COSTS = (START, MEMORY, RECONNECT, FAILOVER)
 IDLE_SECONDS = 3.0
 
 
@@ -79,6 +81,12 @@ class Comparison:
                 values[system] = cluster.resident_memory_bytes() / 1e6
             elif name == FAILOVER:
                 values[system] = cluster.failover_seconds()
+            elif name == RECONNECT:
+                try:
+                    values[system] = reconnect_seconds(cluster)
+                except (LoadError, OSError) as error:
+                    print_progress(f"  {name}: skipped, {system} failed: {error}")
+                    return
             else:
                 with self._make[system]() as another:
                     values[system] = another.start()

@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 
 KEY = b"benchmark-key"
 VALUE = objects.value(0, 64)
-# A busy member begins one TLS handshake in each turn of its loop, and h2load never stops a connection whose
-# handshake ends after the run. So the warm-up allows this much for each.
+# h2load never stops a connection whose handshake ends after the run, and a busy member of 0.4.0 (--against)
+# takes a turn of its loop for each. So the warm-up allows this much for each.
 _HANDSHAKE_SECONDS = 0.02
 
 
@@ -98,14 +98,16 @@ class H2load(Load):
 
     def command(self, ports: Ports, seconds: float, folder: Path) -> list[str]:
         """See Load."""
+        warm_up = max(warm_up_seconds(seconds), self.tls * self.connections * _HANDSHAKE_SECONDS)
+        times = f"-D{round(seconds * 1000)}ms", f"--warm-up-time={round(warm_up * 1000)}ms"
+        return ["h2load", *times, *self.arguments(ports, folder)]
+
+    def arguments(self, ports: Ports, folder: Path) -> list[str]:
+        """Returns all arguments of h2load but those that say when to stop."""
         body = folder / "body"
         body.write_bytes(b"\0" + len(self.message).to_bytes(4, "big") + self.message)
         origin = f"https://127.0.0.1:{ports.tls}" if self.tls else f"http://127.0.0.1:{ports.grpc}"
-        warm_up = max(warm_up_seconds(seconds), self.tls * self.connections * _HANDSHAKE_SECONDS)
         return [
-            "h2load",
-            f"-D{round(seconds * 1000)}ms",
-            f"--warm-up-time={round(warm_up * 1000)}ms",
             f"-c{self.connections}",
             f"-m{self.streams}",
             f"-d{body}",

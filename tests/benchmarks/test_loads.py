@@ -7,6 +7,7 @@ import pytest
 from benchmarks.__main__ import choose
 from benchmarks.clusters import calls_by_status
 from benchmarks.loads import PUT, H2load, LoadError, Outcome, Run, Wrk, all_loads, percentile
+from benchmarks.reconnect import seconds_in
 
 H2LOAD = """\
 Main benchmark duration is over for thread #0. Stopping all clients.
@@ -94,3 +95,15 @@ def test_rows_are_selected_by_parts_of_their_names():
     assert choose(names, None) == names
     assert choose(names, ["tls PUT, 100x10", "JSON"]) == ["JSON put 64", "JSON range 64", "TLS put, 100×10"]
     assert choose(names, ["defragment"]) == []
+
+
+def test_clients_that_reconnect_count_only_if_all_have_got_the_value():
+    output = """\
+finished in 950.50ms, 1052.08 req/s, 225.01KB/s
+requests: 1000 total, 1000 started, 1000 done, 1000 succeeded, 0 failed, 0 errored, 0 timeout
+traffic: 213.87KB (219000) total, 25.39KB (26000) headers (space savings 48.00%), 120.12KB (123000) data
+"""
+    assert seconds_in(output) == 0.9505
+    for failed in (output.replace("(123000)", "(0)"), output.replace("1000 succeeded", "999 succeeded")):
+        with pytest.raises(LoadError):
+            seconds_in(failed)

@@ -26,6 +26,7 @@ from miniraft.server.network.descriptors import HANDSHAKE_DESCRIPTORS
 from miniraft.server.network.sockets import ListenError, SocketOptions, bound_url, listen, share_a_socket
 from miniraft.server.tls.context import TlsError
 from miniraft.server.tls.handshake import describe_tls_error
+from miniraft.server.tls.pacing import MAX_PER_TURN, HandshakePace
 from miniraft.server.tls.reloading import ReloadingContext
 from miniraft.urls import parse_url
 
@@ -71,6 +72,7 @@ class ListenerOptions:
     http2: Http2Settings = field(default_factory=Http2Settings)
     sockets: SocketOptions = field(default_factory=SocketOptions)
     certificate_check_seconds: float = 1.0  # how often to check the files for changes
+    handshake_turn_seconds: float = 0.01  # the time for TLS handshakes in each turn of the event loop
     flag: str = "--listen-client-urls"  # for error messages
     kind: str = "client"  # what connects here, for the log
     # Limits handshakes and connections without `session`; a new one replaces the oldest. 0: no limit
@@ -109,7 +111,10 @@ class Listener:
         self._sockets: list[tuple[Url, socket.socket]] = []
         self._connections: dict[AcceptedConnection, None] = {}  # oldest first
         self._arrivals: dict[asyncio.Task[None], None] = {}  # connections being set up, oldest first
-        self._handshake = asyncio.Lock()  # held to begin a handshake
+        self._pace = HandshakePace(
+            self.options.handshake_turn_seconds,
+            lambda: 0.0 if self._tls is None else self._tls.context.handshake_seconds,
+        )
         self._tasks: set[asyncio.Task[None]] = set()
         self._warnings_left = 0  # before `_warnings_until`
         self._warnings_until = 0.0
@@ -204,19 +209,28 @@ class Listener:
             asyncio.get_running_loop().add_reader(listener, self._accept, address, listener)
 
     def _accept(self, address: Url, listener: socket.socket) -> None:
-        """Called when a connection is waiting to be accepted."""
+        """Called when connections are waiting to be accepted. Takes as many as can be set up in a turn."""
+        count = self._pace.per_turn if address.is_secure else MAX_PER_TURN
+        if self.options.max_unidentified_connections:
+            count = 1  # or a crowd would replace a peer's connection before it has said who it is
+        for _ in range(count):
+            if not self._accept_one(address, listener):
+                return
+
+    def _accept_one(self, address: Url, listener: socket.socket) -> bool:
+        """Returns whether another connection may be waiting, and can be accepted now."""
         slots = self.options.slots
         if slots is not None and not slots.make_room():
             self._pause(address, listener, _PAUSE_WITHOUT_SLOTS_SECONDS)
-            return
+            return False
         try:
             accepted, caller = listener.accept()
         except (BlockingIOError, ConnectionError):
-            return  # the client has disconnected already
+            return False  # none is waiting, or the client has disconnected already
         except OSError as error:
             _log.error("cannot accept a connection: %s", error)
             self._pause(address, listener, _PAUSE_WITHOUT_DESCRIPTORS_SECONDS)
-            return
+            return False
         accepted.setblocking(False)
         slot = None if slots is None else slots.take(1 if self._tls is None else HANDSHAKE_DESCRIPTORS)
         arrival = asyncio.get_running_loop().create_task(self._set_up(accepted, caller, address, slot))
@@ -228,6 +242,7 @@ class Listener:
             oldest = next(iter(self._arrivals))
             del self._arrivals[oldest]
             oldest.cancel()
+        return True
 
     def _pause(self, address: Url, listener: socket.socket, seconds: float) -> None:
         """Leaves new connections in the kernel's queue for a while."""
@@ -254,7 +269,8 @@ class Listener:
                 with connection.opening():
                     await loop.connect_accepted_socket(lambda: connection, accepted)
                 return
-            await self._await_turn(accepted)
+            await _until_readable(accepted)  # a client that sends nothing must not use up a turn
+            await self._pace.wait()
             connection = AcceptedConnection(self, slot)
             # The event loop closes the other socket before the alert is sent.
             with accepted.dup() as duplicate, connection.opening():
@@ -277,20 +293,8 @@ class Listener:
         """Where an address is served with and without TLS, the client's first byte decides."""
         if not any(share_a_socket(address, other) for other in self._addresses):
             return address.is_secure
-        async with asyncio.timeout(HANDSHAKE_SECONDS):
-            await _until_readable(accepted)
+        await _until_readable(accepted)
         return accepted.recv(1, socket.MSG_PEEK) == bytes([_TLS_RECORD])
-
-    async def _await_turn(self, accepted: socket.socket) -> None:
-        """Waits until a handshake may begin. Raises TimeoutError if the client sends nothing.
-
-        OpenSSL takes about a millisecond to answer the first message. At most one handshake begins per turn
-        of the event loop, so that many new connections do not delay heartbeats.
-        """
-        async with asyncio.timeout(HANDSHAKE_SECONDS):
-            await _until_readable(accepted)
-        async with self._handshake:
-            await asyncio.sleep(0)
 
     def _log_rejection(self, caller: object, error: OSError) -> None:
         """Logs a failed handshake, rate-limited so that clients cannot flood the log."""
@@ -321,11 +325,16 @@ class Listener:
 
 
 async def _until_readable(accepted: socket.socket) -> None:
+    """Raises TimeoutError if the client sends nothing, and OSError if the connection is broken."""
+    with contextlib.suppress(BlockingIOError):
+        accepted.recv(1, socket.MSG_PEEK)
+        return  # usually so on a busy member, where waiting would cost two turns
     loop = asyncio.get_running_loop()
     readable = asyncio.Event()
     loop.add_reader(accepted, readable.set)
     try:
-        await readable.wait()
+        async with asyncio.timeout(HANDSHAKE_SECONDS):
+            await readable.wait()
     finally:
         loop.remove_reader(accepted)
 

@@ -88,7 +88,7 @@ class TlsOptions:
 
 
 # Contexts -------------------------------------------------------------------------------------
-def server_context(tls: TlsOptions) -> ssl.SSLContext:
+def server_context(tls: TlsOptions) -> ServerContext:
     """Returns the context for a listener. Raises TlsError."""
 
     def set_up(context: ssl.SSLContext) -> None:
@@ -96,6 +96,7 @@ def server_context(tls: TlsOptions) -> ssl.SSLContext:
         load_pair(context, f"--{tls.flag_prefix}", tls.cert_file, tls.key_file)
 
     context = ServerContext(ssl.PROTOCOL_TLS_SERVER, set_up)
+    context.num_tickets = 1  # as in Go; OpenSSL's second one only costs time
     _trust_ca_file(context, tls)
     if tls.require_client_certificate:
         context.verify_mode = ssl.CERT_REQUIRED

@@ -12,6 +12,7 @@ import ssl
 import time
 from dataclasses import dataclass
 from pathlib import Path
+from time import thread_time
 from typing import TYPE_CHECKING, Any
 
 from miniraft.certs.contexts import Connection, EtcdContext
@@ -106,8 +107,11 @@ class ServerConnection(Connection):
     """See ServerContext."""
 
     outgoing: ssl.MemoryBIO
+    first_context: ServerContext
+    _seconds = 0.0  # the processor time of the handshake so far
 
     def do_handshake(self, *arguments: Any) -> None:
+        began = thread_time()
         try:
             super().do_handshake(*arguments)
         except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
@@ -115,8 +119,12 @@ class ServerConnection(Connection):
         except ssl.SSLError as error:
             error.alert = self.outgoing.read()  # type: ignore[attr-defined]
             raise
+        finally:
+            self._seconds += thread_time() - began
         if self.session_reused:
             self._check_resumed()
+        else:
+            self.first_context.count_handshake(self._seconds)
 
     def _check_resumed(self) -> None:
         """OpenSSL does not verify a resumed session again. Raises HandshakeRefused."""
@@ -136,6 +144,11 @@ class ServerContext(EtcdContext):
     """
 
     sslobject_class = ServerConnection
+    handshake_seconds = 0.0  # the processor time of a full handshake, as a moving average; 0 before the first
+
+    def count_handshake(self, seconds: float) -> None:
+        """Updates `handshake_seconds`."""
+        self.handshake_seconds = (3 * (self.handshake_seconds or seconds) + seconds) / 4
 
     def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **named: Any) -> Any:
         """See ssl.SSLContext."""

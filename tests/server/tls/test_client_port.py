@@ -1,10 +1,12 @@
 """TLS on the client port: access control, certificate reloading, and stalled handshakes."""
 
+import asyncio
 import contextlib
 import http.client
 import json
 import logging
 import select
+import socket
 import ssl
 import time
 import urllib.request
@@ -13,14 +15,15 @@ from pathlib import Path
 
 import grpc
 import pytest
+import uvloop
 from cryptography.hazmat.primitives import serialization
 
 from miniraft.pb.rpc_pb2 import PutRequest, PutResponse
 from miniraft.server.network import connections
 from miniraft.server.network import listener as listener_module
-from miniraft.server.network.listener import Listener
+from miniraft.server.network.listener import Listener, ListenerOptions
 from miniraft.server.network.sockets import ListenError
-from miniraft.server.tls.context import TlsLimits, TlsOptions
+from miniraft.server.tls.context import TlsLimits, TlsOptions, server_context
 from tests.support.certificates import Authority
 from tests.support.client_api import served
 from tests.support.descriptors import open_sockets
@@ -312,6 +315,45 @@ def test_stalled_handshakes_do_not_block_other_clients(api, authority, sent):
             stack.enter_context(api.connect()).sendall(sent)
         with secure_channel(api.url, authority) as channel:
             put(channel, timeout=listener_module.HANDSHAKE_SECONDS / 2)
+
+
+@pytest.mark.parametrize(("handshake_seconds", "per_turn"), [(0, 1), (1, 1), (0.001, 10), (1e-6, 64)])
+def test_a_turn_begins_as_many_handshakes_as_fit_its_time(authority, handshake_seconds, per_turn):
+    tls = TlsOptions(*files(authority.issue("server")))
+    listener = Listener(None, URLS, tls, ListenerOptions(handshake_turn_seconds=0.01))
+    context, count, begun = listener._tls.context, 2 * per_turn + 1, [0]  # by turn
+    context.count_handshake(handshake_seconds)
+
+    def wrap_bio(*arguments, **named):
+        begun[-1] += 1
+        return type(context).wrap_bio(context, *arguments, **named)
+
+    async def serve():
+        await listener.start()
+        while sum(begun) < count:
+            begun.append(0)
+            await asyncio.sleep(0)
+        await listener.stop(0)
+
+    context.wrap_bio = wrap_bio
+    listener.bind()
+    with contextlib.ExitStack() as stack:
+        address = ("127.0.0.1", int(listener.urls[0].rpartition(":")[2]))
+        for _ in range(count):
+            stack.enter_context(socket.create_connection(address)).sendall(HELLO)
+        uvloop.run(serve())
+    assert max(begun) == per_turn
+
+
+def test_a_handshake_is_timed(authority):
+    context = server_context(TlsOptions(*files(authority.issue("server"))))
+    client = ssl.create_default_context(cafile=authority.cert_file)
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    for end in (client.wrap_bio(down, up, server_hostname="localhost"), context.wrap_bio(up, down, True)) * 2:
+        assert context.handshake_seconds == 0
+        with contextlib.suppress(ssl.SSLWantReadError):
+            end.do_handshake()
+    assert context.handshake_seconds > 0
 
 
 @needs_linux("reads the links in /dev/fd")
