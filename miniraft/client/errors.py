@@ -94,7 +94,7 @@ class InvalidRequestError(EtcdError):
 
 
 class RequestTooLargeError(InvalidRequestError):
-    """The request is larger than the server allows (--max-request-bytes), or has too many operations."""
+    """The request or its response is larger than the server allows, or it has too many operations."""
 
 
 class RefusedError(EtcdError):

@@ -9,8 +9,8 @@ revision, so it cannot deadlock with other reads, and a compaction neither waits
     medium     the main part, or the lane if that is full   until one of the two has room
     large      the main part                                until that has room; then it has the turn
 
-The call that has the turn may grow without limit, so a response larger than the bound is answered too. The
-bound is exceeded by at most that response and one medium one.
+The call that has the turn may grow up to --max-response-bytes (see `reservations.py`), so a response larger
+than the bound is answered too. The bound is exceeded by at most that response and one medium one.
 
 Connections do not report what they have sent: they are polled, so that no path can forget to release memory.
 """

@@ -137,10 +137,10 @@ async def _measure(call: Call, ranges: Sequence[RangeRequest]) -> tuple[int, int
     return size_bytes, count
 
 
-def too_large(call: Call, what: str) -> EtcdError:
-    """Returns the error for a response beyond --max-response-bytes. etcd uses this code beyond 2 GiB."""
+def too_large(call: Call, what: str, code: Code = Code.RESOURCE_EXHAUSTED) -> EtcdError:
+    """Returns the error for a response beyond --max-response-bytes."""
     return EtcdError(
-        Code.RESOURCE_EXHAUSTED,
+        code,
         f"etcdserver: {what}, and --max-response-bytes is {call.service.member.keyspace.max_response_bytes}: "
         "ask for fewer keys (--limit), or without values (--keys-only, no --prev-kv), or raise that flag",
     )

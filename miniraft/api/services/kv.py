@@ -21,7 +21,7 @@ from miniraft.api.responses.reservations import (
     too_large,
 )
 from miniraft.api.services.plain_get import READ, serve_plain_get
-from miniraft.errors import EtcdError, LearnerUnsupported
+from miniraft.errors import Code, EtcdError, LearnerUnsupported
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.commands import RequestKind
 from miniraft.member.validation import (
@@ -47,8 +47,6 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 
 _KV = "/etcdserverpb.KV/"
-# The estimate before a write misses what is written after it, by other requests or by the same one.
-_APPLIED = "the write was applied, but its response is too large"
 
 
 # Reading --------------------------------------------------------------------------------------
@@ -119,13 +117,21 @@ def put(state: StateMachine, request: rpc.PutRequest) -> PutResult:
     return state.keyspace.put(request, state.is_awaited)
 
 
+def _applied_but_too_large(call: Call) -> EtcdError:
+    """The estimate before a write misses what is written after it, by other requests or by the same one.
+
+    Clients would take RESOURCE_EXHAUSTED for a refusal that has changed nothing.
+    """
+    return too_large(call, "the write was applied, but its response is too large", Code.UNKNOWN)
+
+
 async def _serve_delete_range(call: Call, request: rpc.DeleteRangeRequest) -> list[bytes]:
     check_delete_range(request)
     if request.prev_kv:
         await reserve_for_write(call, request, [request], Authorization.check_delete_range)
     result = await call.propose(RequestKind.DELETE_RANGE, call.raw)
     if result.is_too_large:
-        raise too_large(call, _APPLIED)
+        raise _applied_but_too_large(call)
     return await call.service.in_turns(
         delete_range_response(call.header_field(result.revision), result, Pace())
     )
@@ -169,7 +175,7 @@ async def _serve_txn(call: Call, request: rpc.TxnRequest) -> list[bytes]:
         result = await _read_txn(call, request, returning)
         reserve_for_encoding(call, result)
     if result.is_too_large:
-        raise too_large(call, "the response is too large" if call.is_read else _APPLIED)
+        raise too_large(call, "the response is too large") if call.is_read else _applied_but_too_large(call)
     return await service.in_turns(txn_response(call.header_field(result.revision), result, Pace()))
 
 

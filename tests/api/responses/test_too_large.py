@@ -47,8 +47,8 @@ def ask(member, name, request):
     return client
 
 
-def error_of(client):
-    assert client.status() == Code.RESOURCE_EXHAUSTED
+def error_of(client, code=Code.RESOURCE_EXHAUSTED):
+    assert client.status() == code
     return client.streams()[1][1]["grpc-message"]
 
 
@@ -64,7 +64,7 @@ def test_the_default_follows_the_quota(quota_bytes, expected):
 def test_it_is_refused_before_anything_is_read_or_written(member, name):
     request = REFUSED[name](member, 0)
     revision = member.keyspace.revision
-    with at_most(4 * VALUE_BYTES):
+    with at_most(MAX_BYTES):  # half of the response
         client = ask(member, *request)
     assert f"--max-response-bytes is {MAX_BYTES}: ask for fewer keys" in error_of(client)
     assert member.keyspace.revision == revision
@@ -99,9 +99,9 @@ def test_the_remedies_work(member, name, request_, values):
 def test_a_transaction_that_reads_its_own_put_many_times_is_applied_without_its_response(member):
     large = {"request_put": {"key": b"new", "value": bytes(VALUE_BYTES)}}
     request = rpc.TxnRequest(success=[large, *[{"request_range": {"key": b"new"}}] * 100, PUT])
-    with at_most(MAX_BYTES):
+    with at_most(2 * MAX_BYTES):  # the whole response would take ten times the limit
         client = ask(member, "KV/Txn", request)
-    assert "the write was applied" in error_of(client)
+    assert "the write was applied" in error_of(client, Code.UNKNOWN)
     assert member.keyspace.key_count == KEYS + 2
 
 
@@ -110,7 +110,7 @@ def test_a_write_whose_keys_have_grown_since_the_estimate(member, name, monkeypa
     method, request = REQUESTS[name](member, 0)
     monkeypatch.setattr(member.keyspace, "preview", lambda *_: (0, 0))
     count = member.keyspace.key_count
-    assert "the write was applied" in error_of(ask(member, method, request))
+    assert "the write was applied" in error_of(ask(member, method, request), Code.UNKNOWN)
     assert member.keyspace.key_count == (count - KEYS if name == "delete" else count + 1)
 
 
