@@ -129,7 +129,7 @@ MOVED: dict[str, tuple[str, ...]] = {
     "member.report": ("member.monitoring.report",),
     "member.restore": ("member.start.restore",),
     "server.assembly": ("server.start.assembly",),
-    "server.bootstrap": ("server.start.bootstrap",),
+    "server.bootstrap": ("server.start.bootstrap", "server.start.by_flags", "server.start.placement"),
     "server.calls": ("server.network.calls",),
     "server.client_listeners": ("server.network.client_listeners",),
     "server.connections": ("server.network.connections",),

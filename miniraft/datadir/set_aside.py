@@ -5,27 +5,84 @@ from __future__ import annotations
 from shutil import rmtree
 from typing import TYPE_CHECKING
 
+from miniraft.datadir import layout
 from miniraft.datadir.directory import new_directory
+from miniraft.datadir.disk import FolderLock, sync_folder
+from miniraft.datadir.room import free_disk_bytes
+from miniraft.storage.log.segment import SEGMENT_BYTES
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 MAX_COPIES = 2
+SPARE_BYTES = 2 * SEGMENT_BYTES  # for the log's current file and its next one
 _PREFIX = "member.removed-"
 
 
-def set_aside(root: Path, wal: Path | None, *, keep: bool = True) -> Path | None:
-    """Renames `member` to `member.removed-N` and returns that, or deletes it. Atomic, also with a --wal-dir.
+class FormerData:
+    """The copies `member.removed-N` in a data directory and its --wal-dir. Methods block."""
 
-    The directory must not be open. Blocks. Raises OSError, DataDirectoryError.
-    """
-    folders = [root] if wal is None else [root, wal]
-    endings = {path.name.removeprefix(_PREFIX) for folder in folders for path in folder.glob(f"{_PREFIX}*")}
-    numbers = sorted(int(ending) for ending in endings if ending.isdecimal())
-    numbers.append(max(numbers, default=0) + 1)
-    with new_directory(root, wal, set_aside=f"{_PREFIX}{numbers[-1]}"):
-        pass
-    for number in numbers[:-MAX_COPIES] if keep else numbers[-1:]:
-        for folder in folders:
-            rmtree(folder / f"{_PREFIX}{number}", ignore_errors=True)
-    return root / f"{_PREFIX}{numbers[-1]}" if keep else None
+    def __init__(self, root: Path, wal: Path | None) -> None:
+        self._root, self._wal = root, wal
+        self._folders = [root] if wal is None else [root, wal]
+
+    def copies(self) -> list[Path]:
+        """Returns the copies, oldest first."""
+        return [self._root / f"{_PREFIX}{number}" for number in self._numbers()]
+
+    def set_aside(self, *, keep: bool = True) -> Path | None:
+        """Renames `member` to a new copy and returns that, or deletes it. Atomic, also with a --wal-dir.
+
+        The directory must not be open. Raises OSError, DataDirectoryError.
+        """
+        copy = self._root / f"{_PREFIX}{max(self._numbers(), default=0) + 1}"
+        if self._wal is None:
+            self._rename_member(copy)  # this works on a full disk too
+        else:
+            with new_directory(self._root, self._wal, set_aside=copy.name):
+                pass
+        if not keep:
+            self._delete(copy)
+            return None
+        for old in self.copies()[:-MAX_COPIES]:
+            self._delete(old)
+        return copy
+
+    def bytes_to_heal(self) -> int:
+        """Returns the room that a member needs if its cluster has as much data as the largest copy.
+
+        That is room for two keyspaces: one may arrive from the leader while the member has another.
+        """
+        in_member = layout.keyspace_file(self._root).relative_to(self._root / "member")
+        files = [copy / in_member for copy in self.copies()]
+        return SPARE_BYTES + 2 * max((file.stat().st_size for file in files if file.exists()), default=0)
+
+    def make_room(self, needed_bytes: int) -> list[Path]:
+        """Deletes copies, oldest first, until that much is free; returns them. A --wal-dir needs less."""
+        deleted = []
+        for copy in self.copies():
+            is_log_short = self._wal is not None and free_disk_bytes(self._wal) < min(
+                needed_bytes, SPARE_BYTES
+            )
+            if free_disk_bytes(self._root) >= needed_bytes and not is_log_short:
+                break
+            self._delete(copy)
+            deleted.append(copy)
+        return deleted
+
+    def _numbers(self) -> list[int]:
+        names = {path.name for folder in self._folders for path in folder.glob(f"{_PREFIX}*")}
+        endings = (name.removeprefix(_PREFIX) for name in names)
+        return sorted(int(ending) for ending in endings if ending.isdecimal())
+
+    def _rename_member(self, copy: Path) -> None:
+        lock = FolderLock(self._root)
+        try:
+            (self._root / "member").rename(copy)
+            sync_folder(self._root)
+        finally:
+            lock.release()
+
+    def _delete(self, copy: Path) -> None:
+        for folder in self._folders:
+            rmtree(folder / copy.name, ignore_errors=True)

@@ -104,6 +104,7 @@ class Effects:
     - `stop_reason`: the member cannot continue, for instance because it was removed from the cluster or
       an entry is corrupt. Log the reason and stop. Do not commit the store again: it may contain a
       partially applied change.
+    - `is_removed`: it stops because of its removal, which is no failure.
     """
 
     persist: Persist | None = None
@@ -116,6 +117,7 @@ class Effects:
     membership_changed: bool = False
     is_unfinished: bool = False
     stop_reason: str = ""
+    is_removed: bool = False
 
 
 class MembersChanged(NamedTuple):

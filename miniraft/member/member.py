@@ -14,7 +14,7 @@ from miniraft.member.apply import ApplyError, StateMachine
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.committed import CommittedEntries
 from miniraft.member.effects import CompactionFinished, Effects, Persist, merge
-from miniraft.member.identity.recognition import Recognition
+from miniraft.member.identity.recognition import Recognition, keep_in_memory
 from miniraft.member.maintenance.alarms import NOSPACE, alarm_name
 from miniraft.member.maintenance.own_proposals import OwnProposals
 from miniraft.member.membership.member_list import RemovalGracePeriod
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Container, Iterator, Sequence
 
     from miniraft.member.config import MemberConfig
+    from miniraft.member.identity.recognition import StoreIdentity
     from miniraft.member.maintenance.alarms import Alarms
     from miniraft.member.membership.member_list import Cluster
     from miniraft.raft.message import Message
@@ -77,6 +78,7 @@ class Member:
         store: Store,
         first_request_id: int,
         figures: MemberFigures | None = None,
+        store_identity: StoreIdentity = keep_in_memory,
     ) -> None:
         """`first_request_id` must be above every id this member has used before; a timestamp works.
 
@@ -118,6 +120,7 @@ class Member:
             lambda: (raft.log.last_index, raft.leader != 0),
             raft,
             lambda: self.keyspace.revision,
+            store_identity,
         )
         self._applied = CommittedEntries(
             config, raft, self._machine, position, self.figures.applies, self.requests
@@ -161,7 +164,7 @@ class Member:
             self._effects.notes.append(note)
         self.continue_compaction(self.config.compaction_batch_revisions)
         if self._removal_grace is not None and self._removal_grace.is_over(self.raft.leader):
-            self._stop_because(REMOVED)
+            self._stop_because(REMOVED, is_removed=True)
 
     def _tick_raft(self) -> None:
         if not self._ticks_until_campaign:
@@ -270,9 +273,9 @@ class Member:
         self._stopped = True
         self.requests.stop()
 
-    def _stop_because(self, reason: str) -> None:
+    def _stop_because(self, reason: str, *, is_removed: bool = False) -> None:
         self.stop()
-        self._effects.stop_reason = reason
+        self._effects.stop_reason, self._effects.is_removed = reason, is_removed
 
     # Effects ----------------------------------------------------------------------------------
     def drain(self) -> Effects:

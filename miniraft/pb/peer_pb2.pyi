@@ -150,8 +150,12 @@ class InstallSnapshotReply(_message.Message):
     def __init__(self, is_durable: _Optional[bool] = ...) -> None: ...
 
 class DescribeRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("member_name", "peer_urls")
+    MEMBER_NAME_FIELD_NUMBER: _ClassVar[int]
+    PEER_URLS_FIELD_NUMBER: _ClassVar[int]
+    member_name: str
+    peer_urls: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, member_name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class MemberDescription(_message.Message):
     __slots__ = ("id", "name", "peer_urls", "client_urls", "is_learner", "incarnation", "held_index")

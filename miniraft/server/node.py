@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import time
 from concurrent.futures import ThreadPoolExecutor
+from enum import Enum, auto
 from random import SystemRandom
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -59,6 +60,14 @@ _WAIT_FOR_PEERS_SECONDS = 5.0  # a peer that connects later does not shorten the
 _WORKER_THREADS = 2  # for hashing passwords
 
 
+class StopCause(Enum):
+    """Why a member has stopped by itself."""
+
+    FAILURE = auto()
+    REMOVED = auto()  # it has applied its own removal
+    DISOWNED = auto()  # another member says that the cluster has gone on without it
+
+
 class Node(Host, PeerEvents):
     """The `Host` of one member, which also handles the events of its transport (`PeerEvents`).
 
@@ -83,7 +92,7 @@ class Node(Host, PeerEvents):
         self.random = SystemRandom()
         self.member = member
         self.service = Service(member, self, assembly.service_settings(config))
-        self.is_reported_removed = False  # whether it has stopped because a peer said so
+        self.stop_cause: StopCause | None = None  # set by `fail`
         self.stopped: asyncio.Future[str] = self._loop.create_future()
         self._config = config
         self.storage_figures = figures
@@ -165,11 +174,11 @@ class Node(Host, PeerEvents):
         if not self.stopped.done():
             self.stopped.set_result("")
 
-    def fail(self, reason: str) -> None:
+    def fail(self, reason: str, cause: StopCause = StopCause.FAILURE) -> None:
         """Stops the member immediately: nothing more is sent, written or acknowledged."""
         if self._failed:
             return
-        self._failed = True
+        self._failed, self.stop_cause = True, cause
         log.event("error", "the member stops", reason=reason, member_id=f"{self.member.member_id:x}")
         self._committer.freeze()
         if self._ticker is not None:
@@ -301,8 +310,9 @@ class Node(Host, PeerEvents):
     def on_removed(self, member_id: int, text: str) -> None:
         if not self.member.is_leaving and not self._failed:
             recognition = self.member.recognition  # it gives no verdict on the word of an earlier release
-            self.is_reported_removed = recognition.is_removed or not recognition.is_turned_away
-            self.fail(f"member {self.service.name_of(member_id)} reports: {text}")
+            is_removed = recognition.is_removed or not recognition.is_turned_away
+            cause = StopCause.DISOWNED if is_removed else StopCause.FAILURE
+            self.fail(f"member {self.service.name_of(member_id)} reports: {text}", cause)
 
     def on_turned_away(self, text: str) -> None:
         self.fail(text)
@@ -347,7 +357,8 @@ class Node(Host, PeerEvents):
         if effects.notes or effects.compacted_snapshot or effects.membership_changed:
             self._carry_out_rare_effects(effects)
         if effects.stop_reason:
-            self.fail(effects.stop_reason)  # without a commit, because an entry may be partially applied
+            # Without a commit, because an entry may be partially applied.
+            self.fail(effects.stop_reason, StopCause.REMOVED if effects.is_removed else StopCause.FAILURE)
         else:
             self._committer.schedule()
         if effects.is_unfinished:

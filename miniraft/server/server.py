@@ -1,8 +1,7 @@
 """Starts and stops a member, as a process or within another program.
 
-Startup order: data directory, client and peer ports, peer API (it answers Describe before the member has
-found its cluster, so that members that start together can find each other), log and keyspace, member,
-streams to the peers, and the client API once the member is ready.
+`RunningServer._start` has the steps of a start, in their order. How the member comes to belong to a cluster
+is decided once for the process: see `start/placement.py`.
 """
 
 from __future__ import annotations
@@ -16,12 +15,10 @@ from functools import partial
 from pathlib import Path
 from random import SystemRandom
 from typing import TYPE_CHECKING
-from urllib.parse import urlsplit
 
 from miniraft.api.metrics.figures import Metrics
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.datadir.layout import peers_file
-from miniraft.datadir.set_aside import set_aside
 from miniraft.errors import EtcdError
 from miniraft.member.identity.remedies import add_member
 from miniraft.member.maintenance.corruption_checks import (
@@ -31,7 +28,6 @@ from miniraft.member.maintenance.corruption_checks import (
     check_once,
     check_periodically,
 )
-from miniraft.member.member import REMOVED
 from miniraft.member.monitoring.figures import MemberFigures
 from miniraft.member.start.bootstrap import BootstrapError
 from miniraft.member.start.restore import RestoreError, restore_member
@@ -39,28 +35,23 @@ from miniraft.pb import peer_pb2
 from miniraft.raft.state import InvariantViolation
 from miniraft.server.bridge import run
 from miniraft.server.keyspace.replacement import replace_keyspace
-from miniraft.server.network.client_listeners import ClientListeners
-from miniraft.server.network.descriptors import Shares, descriptor_limit, raise_descriptor_limit
-from miniraft.server.network.listener import Listener, ListenerOptions
+from miniraft.server.network.descriptors import raise_descriptor_limit
 from miniraft.server.network.sockets import ListenError
-from miniraft.server.node import Node
+from miniraft.server.node import Node, StopCause
+from miniraft.server.peers import introductions
 from miniraft.server.peers.address_book import AddressBook
-from miniraft.server.peers.dialing import PEER_HTTP2
 from miniraft.server.peers.handshake import LocalMember
 from miniraft.server.peers.link import MAX_PAUSE_WHILE_DOWN_SECONDS
-from miniraft.server.peers.server import PeerServer
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.process import notify_systemd, process_metrics
 from miniraft.server.reporting import early_warnings, log
 from miniraft.server.signals import StopSignals
 from miniraft.server.start import assembly
-from miniraft.server.start.bootstrap import DisownedError, bootstrap, store_identity
-from miniraft.server.start.readiness import (
-    find_own_move,
-    wait_for_promotion,
-    wait_until_ready,
-    warn_of_move,
-)
+from miniraft.server.start.bootstrap import bootstrap, store_identity
+from miniraft.server.start.by_flags import ByFlags
+from miniraft.server.start.placement import DisownedError
+from miniraft.server.start.ports import is_any_port, open_ports
+from miniraft.server.start.readiness import find_own_move, wait_until_ready, warn_of_move
 from miniraft.server.start.remedies import with_remedy
 from miniraft.storage.log.records import WalError
 from miniraft.storage.store import StoreDamaged
@@ -73,8 +64,8 @@ if TYPE_CHECKING:
     from miniraft.member.member import Member
     from miniraft.server.config.settings import ServerConfig
     from miniraft.server.start.bootstrap import BootstrapResult
-    from miniraft.server.start.self_heal import SelfHeal
-    from miniraft.server.tls.context import TlsOptions
+    from miniraft.server.start.placement import Placement
+    from miniraft.server.start.ports import Ports
 
 _MAX_REPLACEMENTS = 3  # of the keyspace in one start, in case the disk damages every copy
 _DRAIN_ELECTION_TIMEOUTS = 2  # the time for pending requests when the member stops, in election timeouts
@@ -98,27 +89,30 @@ class StartError(Exception):
 class RunningServer:
     """One running member. Created by `start_server` or `run_server`."""
 
-    node: Node  # the member's driver; set by `prepare`
-    peer_urls: tuple[str, ...] = ()  # the URLs of the peer API, with the actual ports
+    node: Node  # the member's driver; set by `prepare`, like the next two
+    _ports: Ports
+    _config: ServerConfig  # of this run
 
     def __init__(
-        self, config: ServerConfig, damage: StoreDamaged | None = None, self_heal: SelfHeal | None = None
+        self, flags: ServerConfig, damage: StoreDamaged | None = None, placement: Placement | None = None
     ) -> None:
         """`damage`: found in the keyspace by an earlier run; the keyspace is replaced first."""
-        self._config = config
+        self.placement = placement or _placement_for(flags)
+        self._flags = flags
         self._damage = damage
-        self._tls: TlsOptions
         self._resources = contextlib.AsyncExitStack()
-        self.self_heal = self_heal or _self_heal_for(config)
-        self._clients: ClientListeners
-        self._metrics = Metrics(extensive=config.metrics == "extensive")
         self._has_node = self._has_served = False
-        self._has_known_address = not all(map(_is_any_port, config.listen_peer_urls))
+        self._has_known_address = not all(map(is_any_port, flags.listen_peer_urls))
 
     @property
     def client_urls(self) -> list[str]:
         """The URLs for clients, with the actual ports."""
-        return self._clients.urls
+        return self._ports.clients.urls
+
+    @property
+    def peer_urls(self) -> tuple[str, ...]:
+        """The URLs of the peer API, with the actual ports."""
+        return self._ports.peer_urls
 
     def how_to_add(self) -> str:
         """Returns how to add this member to its cluster again."""
@@ -128,10 +122,15 @@ class RunningServer:
     async def prepare(self) -> None:
         """Starts everything, but serves only viewers. Raises StartError after stopping what was started."""
         try:
-            await self._prepare_healing()
+            try:
+                await self._start(self._damage)
+            except DisownedError as error:
+                await self._resources.aclose()
+                await self.placement.set_aside(has_data=error.has_data)
+                await self._start(damage=None)
         except _START_ERRORS as error:
             await self._resources.aclose()
-            raise StartError(with_remedy(error, self._config.data_directory, self._config.wal_dir)) from error
+            raise StartError(with_remedy(error, self._flags.data_directory, self._flags.wal_dir)) from error
         except BaseException:
             await self._resources.aclose()
             raise
@@ -141,7 +140,8 @@ class RunningServer:
         node = self.node
         if not await wait_until_ready(node, self._config, has_known_address=self._has_known_address):
             return False
-        if self.self_heal is not None and not await wait_for_promotion(node):
+        await self.placement.wait_before_serving(node)
+        if node.stopped.done():
             return False
         if self._config.feature("InitialCorruptCheck"):
             try:
@@ -154,152 +154,78 @@ class RunningServer:
         # Before the first tick, tokens have no time: right for replayed ones, which expire, but not for new.
         node.member.authorization.tokens.advance(node.now_ms())
         log.event("info", "ready to serve client requests")
-        self._clients.release()
+        self._ports.clients.release()
         return True
 
-    async def _prepare_healing(self) -> None:
-        config = self._config
-        try:
-            await self._prepare()
-        except DisownedError as error:
-            await self._resources.aclose()
-            wal = Path(config.wal_dir) if config.wal_dir else None
-            if kept := await asyncio.to_thread(
-                set_aside, Path(config.data_directory), wal, keep=error.has_data
-            ):
-                log.event("info", "self-heal: the former data is set aside", folder=str(kept))
-            self._config, self._damage = config, None
-            await self._prepare()
-
-    async def _prepare(self) -> None:
-        config = self._config
-        wal_directory = Path(config.wal_dir) if config.wal_dir else None
-        folder = DataDirectory(
-            Path(config.data_directory), wal_directory, unsafe_no_fsync=config.unsafe_no_fsync, log=log.event
+    async def _start(self, damage: StoreDamaged | None) -> None:
+        folder = self._lock_directory()
+        on_early_call = self.placement.note_caller if self.placement.waits_for_place else None
+        ports = self._ports = await open_ports(
+            self._flags, folder.root, self._resources, self._describe, on_early_call
         )
-        self._resources.callback(folder.release)
-        if config.auto_tls or config.peer_auto_tls:
-            from miniraft.server.tls.self_signed import with_self_signed  # slow to import and rarely needed
+        config = self._config = self.placement.begin_run(ports.config, ports.peer_tls)
+        warnings = early_warnings.EarlyWarnings(config)
+        metrics = self._new_metrics(warnings)
+        if self.placement.waits_for_place:
+            await ports.clients.start_monitoring(None, metrics)
 
-            config = with_self_signed(config, folder.root)
-        self._tls = assembly.peer_tls(config)
-        clients = self._clients = ClientListeners(config)
-        clients.bind()
-        self._resources.push_async_callback(clients.stop)
-        peer_server = await self._listen_to_peers(config)
-        config = self._config = _with_real_ports(config, self.peer_urls, clients.urls)
-        metrics = self._metrics
-        checks, started_at = early_warnings.EarlyWarnings(config), time.time()
-        metrics.process = lambda: (*process_metrics(started_at), *checks.metrics())
-        if self.self_heal is not None:
-            config = self._config = self.self_heal.configure(config, self._tls)
-            await clients.start_monitoring(None, metrics)
-        started, member = await self._load_member(folder, peer_server)
+        started, member = await self._load_member(folder, damage)
         folder.keep()
         if not started.is_restart:
             self._resources.callback(self._discard_if_turned_away, folder)
-        node = Node(member, started.wal, folder, config, metrics.storage)
+
+        node = self.node = Node(member, started.wal, folder, config, metrics.storage)
         self._resources.push_async_callback(node.stop)
-        member.recognition.store_identity = partial(store_identity, folder)
-        transport = self._connect(node, peer_server, folder)
-        metrics.peers = lambda: transport.statistics
-        self.node, self._has_node = node, True
-        node.start(transport)
-        self._run_in_background(checks.run(member))
-        if config.auto_defragment:
-            self._run_in_background(run(node.defragmenter.run()))
-        if self.self_heal is not None:
-            self._run_in_background(self.self_heal.watch_over(node))
-        if config.corrupt_check_time_seconds:
-            period_ms = int(config.corrupt_check_time_seconds * 1000)
-            self._run_in_background(
-                run(check_periodically(node.service, period_ms, partial(check_once, node.service)))
-            )
-        if config.feature("CompactHashCheck"):
-            period_ms = int(config.compact_hash_check_time_seconds * 1000)
-            self._run_in_background(
-                run(check_periodically(node.service, period_ms, CompactionCheck(node.service).check))
-            )
-        await clients.start_monitoring(node.service, metrics)
-        await clients.start(node.service, metrics, node.delays.request_blocked)
+        node.start(self._connect_to_peers(folder))
+        self._has_node = True
+        self._start_background_work(warnings)
+        await ports.clients.start_monitoring(node.service, metrics)
+        await ports.clients.start(node.service, metrics, node.delays.request_blocked)
 
-    def _discard_if_turned_away(self, folder: DataDirectory) -> None:
-        """Leaves the directory empty, as the remedies need it, if the member has taken no part."""
-        is_turned_away = self._has_node and self.node.member.recognition.is_turned_away
-        if is_turned_away and not self._has_served and not self.node.transport.local.met:
-            folder.discard()
-
-    async def _listen_to_peers(self, config: ServerConfig) -> PeerServer:
-        server = PeerServer(self._describe, self._tls, assembly.partition_key(config))
-        # PeerServer checks the names instead, so that the caller receives the reason for a refusal.
-        tls = replace(self._tls, allowed_hostnames=(), allowed_common_names=())
-        options = ListenerOptions(
-            PEER_HTTP2,
-            flag="--listen-peer-urls",
-            kind="peer",
-            max_unidentified_connections=Shares.of(descriptor_limit()).strangers,
+    def _lock_directory(self) -> DataDirectory:
+        flags = self._flags
+        wal = Path(flags.wal_dir) if flags.wal_dir else None
+        folder = DataDirectory(
+            Path(flags.data_directory), wal, unsafe_no_fsync=flags.unsafe_no_fsync, log=log.event
         )
-        listener = Listener(server, config.listen_peer_urls, tls, options)
-        await listener.start()
-        self._resources.push_async_callback(listener.stop, grace_seconds=1.0)
-        self.peer_urls = tuple(listener.urls)
-        for url in self.peer_urls:
-            log.event("info", "serving peer traffic", address=url)
-        return server
+        self._resources.callback(folder.release)
+        return folder
 
     def _describe(self) -> peer_pb2.DescribeReply:
-        """Returns the answer to the peer API's Describe."""
-        if not self._has_node:
-            is_empty = self.self_heal is not None and self.self_heal.healer.is_empty
-            return peer_pb2.DescribeReply(
-                member_name=self._config.name, server_version=SERVER_VERSION, is_empty=is_empty
-            )
-        member = self.node.member
-        own = member.cluster.member(member.member_id)
-        reply = peer_pb2.DescribeReply(
-            bootstrapped=member.applied_snapshot.index > 0,
-            cluster_id=member.cluster_id,
-            member_id=member.member_id,
-            member_name=own.name if own is not None else "",
-            server_version=SERVER_VERSION,
-            cluster_version=member.cluster.version,
-            leader_id=member.raft.leader,
-            term=member.raft.term,
-            applied_index=member.applied_snapshot.index,
-            introduction=self.node.transport.local.introduction(0),
+        if self._has_node:
+            return introductions.describe(self.node.member, self.node.transport.local.introduction(0))
+        return peer_pb2.DescribeReply(
+            member_name=self._flags.name, server_version=SERVER_VERSION, is_empty=self.placement.is_empty
         )
-        for known in member.cluster.members():
-            reply.members.add(
-                id=known.id,
-                name=known.name,
-                peer_urls=known.peer_urls,
-                client_urls=known.client_urls,
-                is_learner=known.is_learner,
-                incarnation=known.incarnation,
-                held_index=known.held_index,
-            )
-        return reply
+
+    def _new_metrics(self, warnings: early_warnings.EarlyWarnings) -> Metrics:
+        started_at = time.time()
+        return Metrics(
+            extensive=self._config.metrics == "extensive",
+            peers=lambda: self.node.transport.statistics if self._has_node else {},
+            process=lambda: (*process_metrics(started_at), *warnings.metrics()),
+        )
 
     async def _load_member(
-        self, folder: DataDirectory, peer_server: PeerServer
+        self, folder: DataDirectory, damage: StoreDamaged | None
     ) -> tuple[BootstrapResult, Member]:
         """Loads or creates the data on disk, and restores the member; replaces a damaged keyspace."""
-        config, damage, replacements = self._config, self._damage, 0
+        config, tls, replacements = self._config, self._ports.peer_tls, 0
         while True:
             if damage is not None:
                 if replacements == _MAX_REPLACEMENTS:
                     raise damage
                 replacements += 1
-                await replace_keyspace(config, folder, self._tls, peer_server, damage)
+                await replace_keyspace(config, folder, tls, self._ports.peer_server, damage)
             try:
                 with folder.reading_store():
-                    started = await bootstrap(config, folder, self._tls, self.self_heal)
-                    return started, self._restore(config, started)
+                    started = await bootstrap(config, folder, tls, self.placement)
+                    return started, self._restore(folder, started)
             except StoreDamaged as error:
                 damage = error
 
-    def _restore(self, config: ServerConfig, started: BootstrapResult) -> Member:
-        figures = MemberFigures(time.perf_counter, config.warning_apply_duration_seconds)
+    def _restore(self, folder: DataDirectory, started: BootstrapResult) -> Member:
+        config = self._config
         try:
             settings = assembly.member_config(config, started.cluster_id, started.member_id, started.identity)
             if started.is_restart and self._has_known_address:
@@ -311,7 +237,8 @@ class RunningServer:
                 SystemRandom(),
                 assembly.first_request_id(started.member_id),
                 int(time.monotonic() * 1000),
-                figures,
+                MemberFigures(time.perf_counter, config.warning_apply_duration_seconds),
+                store_identity=partial(store_identity, folder),
             )
             if started.assumed_members:
                 member.cluster.assume(started.assumed_members)
@@ -321,17 +248,45 @@ class RunningServer:
             raise
         return member
 
-    def _connect(self, node: Node, server: PeerServer, folder: DataDirectory) -> PeerTransport:
-        member, urls = node.member, tuple(self._config.initial_advertise_peer_urls)
+    def _discard_if_turned_away(self, folder: DataDirectory) -> None:
+        """Leaves the directory empty, as the remedies need it, if the member has taken no part."""
+        is_turned_away = self._has_node and self.node.member.recognition.is_turned_away
+        if is_turned_away and not self._has_served and not self.node.transport.local.met:
+            folder.discard()
+
+    def _connect_to_peers(self, folder: DataDirectory) -> PeerTransport:
+        config, member, ports = self._config, self.node.member, self._ports
+        move = find_own_move(member, config)
+        if move is not None:
+            self._run_in_background(warn_of_move(member, config))
         local = LocalMember(
-            member.cluster_id, member.member_id, self._config.name, urls, member.cluster.is_removed
+            member.cluster_id,
+            member.member_id,
+            config.name,
+            tuple(config.initial_advertise_peer_urls),
+            member.cluster.is_removed,
+            recognition=member.recognition,
+            other_urls={} if move is None else move.other_urls,
+            address_book=AddressBook(peers_file(folder.root)),
         )
-        local.recognition = member.recognition
-        local.address_book = AddressBook(peers_file(folder.root))
-        if (move := find_own_move(member, self._config)) is not None:
-            local.other_urls = move.other_urls
-            self._run_in_background(warn_of_move(member, self._config))
-        return PeerTransport(local, node, self._tls, server, folder.snapshots)
+        return PeerTransport(local, self.node, ports.peer_tls, ports.peer_server, folder.snapshots)
+
+    def _start_background_work(self, warnings: early_warnings.EarlyWarnings) -> None:
+        config, node = self._config, self.node
+        self._run_in_background(warnings.run(node.member))
+        self._run_in_background(self.placement.watch_over(node))
+        if config.auto_defragment:
+            self._run_in_background(run(node.defragmenter.run()))
+        if config.corrupt_check_time_seconds:
+            period_ms = int(config.corrupt_check_time_seconds * 1000)
+            self._run_in_background(
+                run(check_periodically(node.service, period_ms, partial(check_once, node.service)))
+            )
+        if config.feature("CompactHashCheck"):
+            period_ms = int(config.compact_hash_check_time_seconds * 1000)
+            self._run_in_background(
+                run(check_periodically(node.service, period_ms, CompactionCheck(node.service).check))
+            )
 
     def _run_in_background(self, work: Coroutine[Any, Any, None] | asyncio.Future[None]) -> None:
         self._resources.callback(asyncio.ensure_future(work).cancel)
@@ -345,7 +300,8 @@ class RunningServer:
         """
         if hand_over and self._has_node and not self.node.stopped.done():
             await self._hand_over()
-            await self._clients.drain(_DRAIN_ELECTION_TIMEOUTS * self._config.election_timeout_ms / 1000)
+            election_timeout_seconds = self._config.election_timeout_ms / 1000
+            await self._ports.clients.drain(_DRAIN_ELECTION_TIMEOUTS * election_timeout_seconds)
         await self._resources.aclose()
 
     async def _hand_over(self) -> None:
@@ -388,8 +344,8 @@ async def run_server(config: ServerConfig) -> int:
     """
     raise_descriptor_limit()
     loop = asyncio.get_running_loop()
-    self_heal = _self_heal_for(config)
-    stop = StopSignals(self_heal.leave if self_heal is not None and config.statefulset else None)
+    placement = _placement_for(config)
+    stop = StopSignals(placement.leave if config.statefulset else None)
     stop_requested = stop.requested
     log.event(
         "info",
@@ -402,7 +358,7 @@ async def run_server(config: ServerConfig) -> int:
     early_warnings.warn_of_slow_checksums()
     damage: StoreDamaged | None = None
     while True:
-        server = RunningServer(config, damage, self_heal)
+        server = RunningServer(config, damage, placement)
         prepared = loop.create_task(server.prepare())
         if not await _done_before(prepared, stop_requested):
             prepared.cancel()
@@ -422,9 +378,9 @@ async def run_server(config: ServerConfig) -> int:
         gc.unfreeze()  # the objects of the run that ended
 
 
-def _self_heal_for(config: ServerConfig) -> SelfHeal | None:
+def _placement_for(config: ServerConfig) -> Placement:
     if not (config.self_heal or config.statefulset):
-        return None
+        return ByFlags()
     from miniraft.server.start.self_heal import SelfHeal  # slow to import
 
     return SelfHeal(config)
@@ -454,17 +410,18 @@ async def _serve_until_stopped(server: RunningServer, stop_requested: asyncio.Ev
     if reason and server.node.damage is not None:
         await server.stop()
         raise server.node.damage
-    if reason and server.self_heal is not None and server.self_heal.goes_on_after(server.node, reason):
+    if reason and server.placement.goes_on_after(server.node):
         await server.stop()
         return None
     notify_systemd("STOPPING=1")
     await server.stop(hand_over=not reason)
-    is_removed = reason == REMOVED or server.node.is_reported_removed
-    if reason == REMOVED:
+    cause = server.node.stop_cause
+    if cause is StopCause.REMOVED:
         reason += f": to use it again, run {server.how_to_add()}"
     if reason:
         log.event("fatal", "stopped", error=reason)
-        return 0 if is_removed else 1  # as etcd: it is no failure that another start could mend
+        # As in etcd, a removal is no failure: another start could not mend it.
+        return 1 if cause is StopCause.FAILURE else 0
     log.event("info", "stopped")
     return 0
 
@@ -475,22 +432,6 @@ async def _done_before(work: asyncio.Future[Any], stop_requested: asyncio.Event)
     await asyncio.wait([work, stop], return_when=asyncio.FIRST_COMPLETED)
     stop.cancel()
     return work.done()
-
-
-def _with_real_ports(
-    config: ServerConfig, peer_urls: tuple[str, ...], client_urls: list[str]
-) -> ServerConfig:
-    """Replaces port 0 in the advertised URLs with the actual ports."""
-    changes: dict[str, Any] = {}
-    if any(_is_any_port(url) for url in config.initial_advertise_peer_urls):
-        changes["initial_advertise_peer_urls"] = peer_urls
-    if any(_is_any_port(url) for url in config.advertise_client_urls):
-        changes["advertise_client_urls"] = tuple(client_urls)
-    return replace(config, **changes) if changes else config
-
-
-def _is_any_port(url: str) -> bool:
-    return urlsplit(url).port == 0
 
 
 def _tune_garbage_collection() -> None:

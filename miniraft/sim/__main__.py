@@ -35,10 +35,22 @@ def main(arguments: list[str] | None = None) -> int:
         action="store_true",
         help="run pods with --self-heal, which are scaled and lose volumes",
     )
+    parser.add_argument(
+        "--auto-defragment",
+        action="store_true",
+        help="long runs with few faults, in which members take turns to defragment",
+    )
     parser.add_argument("--trace", action="store_true", help="print every event")
     parsed = parser.parse_args(arguments)
     safety_ms = None if parsed.seconds is None else parsed.seconds * 1000
-    overrides = Overrides(parsed.nodes, safety_ms, parsed.operators, parsed.watches, parsed.self_heal or None)
+    overrides = Overrides(
+        parsed.nodes,
+        safety_ms,
+        parsed.operators,
+        parsed.watches,
+        parsed.self_heal or None,
+        parsed.auto_defragment or None,
+    )
     try:
         draw_options(parsed.seed, overrides)
     except ValueError as error:

@@ -64,11 +64,14 @@ class Options:
     accept_removed_peers: bool = False  # messages from removed members reach Raft
     self_heal: bool = False  # the servers are `nodes` pods: see `faults/statefulset.py`
     statefulset: bool = False  # and read their number, which changes
+    outdated_flags: bool = False  # without `statefulset`: once all pods vote, their flags lack the later ones
+    auto_defragment: bool = False  # see `cluster/defragmentation.py`; needs a membership that does not change
     # Faults
     lost_volume_rate: float = 0.0  # these four need `self_heal`
     pod_restart_rate: float = 0.0
     scale_rate: float = 0.0
     api_outage_rate: float = 0.0
+    slow_look_share: float = 0.03  # a healer's questions and answers that take up to a second
     crash_rate: float = 0.15
     all_crash_rate: float = 0.02
     stop_rate: float = 0.05
@@ -123,6 +126,7 @@ class Overrides(NamedTuple):
     operators: int | None = None
     watch_clients: int | None = None
     self_heal: bool | None = None
+    auto_defragment: bool | None = None
 
 
 USERS = ("", "root", "alice", "bob")  # the first is anonymous
@@ -295,13 +299,15 @@ _THEMES: dict[str, dict[str, tuple[Any, ...]]] = {
 }
 # Laid over the theme. The checkers cannot tell the faults that damage a directory from a lost volume.
 _SELF_HEAL: dict[str, tuple[Any, ...]] = {
-    "statefulset": (True, True, True, False),
+    "statefulset": (True, True, False),
     "nodes": (2, 3, 3, 3, 5, 5),
     "safety_ms": (12_000, 20_000),
     "lost_volume_rate": (0.1, 0.3, 1.0),
     "pod_restart_rate": (0.0, 0.2, 0.6),
     "scale_rate": (0.1, 0.2, 0.5),
     "api_outage_rate": (0.0, 0.1),
+    "slow_look_share": (0.03, 0.03, 0.5),
+    "probe_interval_us": ((200_000, 500_000), (500_000, 2_000_000)),
     "commit_us": (*[(500, 5_000), (500, 50_000)] * 2, (500, 1_500_000)),  # some learners are slow
     "clients": (1, 2),
     "think_us": ((50_000, 600_000),),
@@ -312,6 +318,18 @@ _SELF_HEAL: dict[str, tuple[Any, ...]] = {
     "operators": (0,),
     **dict.fromkeys(("mix_up_rate", "rollback_rate", "bit_flip_rate", "value_damage_rate"), (0.0,)),
     "after_rollback_share": (0.0,),
+}
+# Laid over the theme. Members take turns only while the cluster is whole, and a turn takes seconds.
+_AUTO_DEFRAGMENT: dict[str, Any] = {
+    "nodes": 3,
+    "safety_ms": 40_000,
+    "operators": 0,
+    "clients": 1,
+    "think_us": (100_000, 1_000_000),
+    "lease_clients": 0,
+    "lock_clients": 0,
+    "watch_clients": 0,
+    "drop_share": 0.0,
 }
 
 
@@ -331,8 +349,19 @@ def draw_options(seed: int, overrides: Overrides = Overrides()) -> Options:  # n
         calm = healing.choice((0.1, 0.3, 1.0))  # the other faults must leave time to heal
         values = {name: value * calm if name in _USUAL else value for name, value in values.items()}
         values |= {name: healing.choice(choices) for name, choices in _SELF_HEAL.items()}
+    if overrides.auto_defragment:
+        if overrides.operators or overrides.self_heal:
+            raise ValueError("--auto-defragment needs members that stay: omit --operators and --self-heal")
+        values = {name: value / 20 if name.endswith("_rate") else value for name, value in values.items()}
+        values |= _AUTO_DEFRAGMENT
     values |= {name: value for name, value in overrides._asdict().items() if value is not None}
-    return replace(_draw_sizes_and_clients(random), **values)
+    options = replace(_draw_sizes_and_clients(random), **values)
+    if options.self_heal:
+        return replace(
+            options, outdated_flags=not options.statefulset and Random(f"{seed} flags").random() < 0.7
+        )
+    is_drawn = not options.operators and Random(f"{seed} flags").random() < 0.5
+    return replace(options, auto_defragment=options.auto_defragment or is_drawn)
 
 
 def _draw_sizes_and_clients(random: Random) -> Options:

@@ -193,9 +193,8 @@ def run_one(seed: int, overrides: Overrides, echo: Callable[[str], None] | None 
         return False, f"seed {seed}: ERROR: {format_exc()}to replay: {replay_command(seed, overrides)}"
     healed = ""
     if (pods := simulation.pods) is not None:
-        healed = (
-            f" {pods.lost_volumes} lost volumes{' (a majority)' * pods.is_stuck}, {pods.resizes} new sizes,"
-        )
+        majority = " (a majority)" if pods.is_stuck else ""
+        healed = f" {pods.lost_volumes} lost volumes{majority}, {pods.resizes} new sizes,"
     return True, (
         f"seed {seed}: {options.nodes} servers, {simulation.scheduler.now_us / 1e6:.1f} virtual seconds,"
         f" {len(simulation.raft.leaders)} leaders, {simulation.raft.last_committed} entries,"
@@ -215,5 +214,8 @@ def replay_command(seed: int, overrides: Overrides = Overrides()) -> str:  # noq
         "watches": overrides.watch_clients,
     }
     flags = [f"--{name} {value}" for name, value in given.items() if value is not None]
-    flags += ["--self-heal"] * bool(overrides.self_heal)
+    if overrides.self_heal:
+        flags.append("--self-heal")
+    if overrides.auto_defragment:
+        flags.append("--auto-defragment")
     return " ".join(["python -m miniraft.sim", *flags, "--trace"])

@@ -37,7 +37,7 @@ HEALING_ACTIONS = (
     *(healing.LoseVolume, healing.RemoveWanted, membership.MoveLeader, partitions.Partition),
     *(maintenance.Defragment, maintenance.Compact, recovery.BackUp, recovery.Restore),
     *(outages.Kill, outages.StopAll, outages.RollingRestart, outages.FillDisk, mistakes.StartOldCopy),
-    *(access.EnableAuthentication, access.DisableAuthentication),
+    *(access.EnableAuthentication, access.DisableAuthentication, healing.OutdateFlags),
 )
 _INTERRUPTED_SHARE = 0.4
 
@@ -69,7 +69,8 @@ def make_plan(seed, count, is_etcd=False, has_etcd=True, self_heal=False):
     plan = Plan(shape.members, _flags(random), Security.plan(random), [])
     shape.has_users = plan.security.login is not None
     kinds = HEALING_ACTIONS if self_heal else ACTIONS
-    plan.flags.extend(["--self-heal"] * self_heal)
+    if self_heal:
+        plan.flags.append("--self-heal")
     for _ in range(count):
         (kind,) = random.choices(kinds, [kind.weight(shape) for kind in kinds])
         action = kind.plan(random, shape)

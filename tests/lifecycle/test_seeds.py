@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.lifecycle.actions.access import Expel
-from tests.lifecycle.actions.healing import LoseVolume, RemoveWanted
+from tests.lifecycle.actions.healing import LoseVolume, OutdateFlags, RemoveWanted
 from tests.lifecycle.actions.outages import StopAll
 from tests.lifecycle.actions.takeover import TakeOver
 from tests.lifecycle.plan import ACTIONS, make_plan
@@ -54,10 +54,13 @@ def test_miniraft_loses_nothing(seed):
 def test_members_with_self_heal_lose_nothing():
     def heals_twice(seed):
         plan = make_plan(seed, 3, self_heal=True)
-        interrupted = {type(one.action) for one in plan.sequence if one.interruption}
-        return len(plan.first_members) == 3 and {LoseVolume, RemoveWanted} <= interrupted
+        removal, flags, loss, _ = plan.sequence
+        kinds = [type(one.action) for one in (removal, flags, loss)]
+        if len(plan.first_members) != 3 or kinds != [RemoveWanted, OutdateFlags, LoseVolume]:
+            return False
+        return removal.interruption and loss.interruption and loss.action.name == "m1"
 
-    result = run_tester("--seed", next(filter(heals_twice, range(10_000))), "--actions", 3, "--self-heal")
+    result = run_tester("--seed", next(filter(heals_twice, range(100_000))), "--actions", 3, "--self-heal")
     assert result.returncode == 0, result.stdout + result.stderr
 
 

@@ -1,7 +1,8 @@
 """Measures the simulator's strength: prints, for each planted bug, the first default seed that finds it.
 
 A seed finds a bug if its run, with the options that `python -m miniraft.sim` draws for it, reports a
-violation with the bug and none without it. A bug in healing gets `--self-heal`. Fails if one is not found.
+violation with the bug and none without it. A bug in healing gets `--self-heal`, and one in defragmentation
+`--auto-defragment`. Fails if one is not found.
 """
 
 import argparse
@@ -35,9 +36,9 @@ def planted_bugs():
     }
 
 
-def is_violated(seed, self_heal=None):
+def is_violated(seed, overrides=Overrides()):  # noqa: B008 (it is immutable)
     try:
-        Simulation(seed, draw_options(seed, Overrides(self_heal=self_heal))).run()
+        Simulation(seed, draw_options(seed, overrides)).run()
     except Violation:
         return True
     return False
@@ -47,12 +48,13 @@ is_violated_without_a_bug = cache(is_violated)
 
 
 def finds(bug, seed):
-    self_heal = "healing" in planted_bugs()[bug].__module__ or None
+    module = planted_bugs()[bug].__module__
+    overrides = Overrides(self_heal="healing" in module, auto_defragment="defragmentation" in module)
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setattr(planted, "search", lambda _texts, _options: None)
         planted_bugs()[bug](monkeypatch)
-        is_reported = is_violated(seed, self_heal)
-    return is_reported and not is_violated_without_a_bug(seed, self_heal)
+        is_reported = is_violated(seed, overrides)
+    return is_reported and not is_violated_without_a_bug(seed, overrides)
 
 
 def finding_seeds(bug, seeds, limit):

@@ -13,6 +13,10 @@ pytestmark = pytest.mark.slow
 
 PODS = replace(CALM, self_heal=True, statefulset=True, clients=1, think_us=(100_000, 600_000))
 LOSSES = replace(PODS, lost_volume_rate=1.0, pod_restart_rate=2.0)
+GROWN = replace(LOSSES, statefulset=False, outdated_flags=True, pod_restart_rate=0.0)
+SLOW_LOOKS = replace(
+    PODS, statefulset=False, nodes=5, slow_look_share=0.5, probe_interval_us=(500_000, 2_000_000)
+)
 SCALING = replace(PODS, scale_rate=0.4)
 
 
@@ -39,7 +43,36 @@ def test_a_run_with_pods_repeats_exactly():
 
 def test_a_cluster_that_is_founded_without_all_answers(monkeypatch):
     monkeypatch.setattr(decisions, "_why_not_found", lambda *_: "")
-    expect_violation("second cluster", LOSSES)
+    expect_violation("second cluster", replace(LOSSES, pod_restart_rate=0.0, safety_ms=25_000))
+
+
+def test_a_founder_that_does_not_listen_first(monkeypatch):
+    monkeypatch.setattr(healer, "LISTEN_MS", 0)
+    expect_violation("have it as a member", GROWN)
+
+
+def test_a_founder_that_knows_only_its_flags(monkeypatch):
+    monkeypatch.setattr(healer.Healer, "note_caller", lambda *_: None)
+    expect_violation("have it as a member", GROWN)
+
+
+def test_a_leader_that_knows_only_its_flags(monkeypatch):
+    monkeypatch.setattr(decisions, "addresses_to_keep", lambda _: {})
+    expect_violation("healing: ", GROWN)
+
+
+def test_a_leader_that_acts_on_answers_from_before_a_change(monkeypatch):
+    next_step, newest = decisions.next_step, []
+
+    def is_outdated(_members, service):
+        newest[:] = service.member.cluster.members()
+        return not service.leads
+
+    monkeypatch.setattr(healer, "_is_outdated", is_outdated)
+    monkeypatch.setattr(
+        decisions, "next_step", lambda wanted, now: next_step(wanted, now._replace(members=newest))
+    )
+    expect_violation("though it has its volume and is wanted", SLOW_LOOKS)
 
 
 def test_a_restart_that_is_taken_for_a_lost_volume(monkeypatch):

@@ -46,14 +46,20 @@ class PeerStatistics:
 
 
 class Metrics:
-    """The sources of one member's metrics. Callbacks for peers and process are set when the member starts."""
+    """The sources of one member's metrics."""
 
-    def __init__(self, *, extensive: bool = False) -> None:
+    def __init__(
+        self,
+        *,
+        extensive: bool = False,
+        peers: Callable[[], Mapping[int, PeerStatistics]] = dict,
+        process: Callable[[], Iterable[Metric]] = tuple,
+    ) -> None:
         """`extensive` (`--metrics=extensive`) adds a latency histogram for each RPC."""
         self.is_extensive = extensive
         self.storage = StorageFigures()
-        self.peers: Callable[[], Mapping[int, PeerStatistics]] = dict  # by member id
-        self.process: Callable[[], Iterable[Metric]] = tuple  # CPU, memory and file descriptors
+        self.peers = peers  # by member id
+        self.process = process  # CPU, memory and file descriptors
 
         # Health endpoints: (type, name) -> last result; (type, name, status) -> count
         self.health_success = 0

@@ -2,6 +2,9 @@
 
 Both follow from the wanted members and from what answers at their addresses. `healer.py` asks and acts.
 
+Flags describe a member's first start, and the cluster may have changed since. So the voters of today are
+wanted too, and a member that has called an empty one counts like one in its flags.
+
 Only the first wanted member founds a cluster, alone, and only when all others say that they are empty. So
 founding is one write to one disk, and no crash leaves it half done. Every other member begins as a learner
 and is promoted after the log has recorded its directory. An empty directory can therefore never pass for a
@@ -11,10 +14,13 @@ voter that was added here, whatever outdated member list it finds.
 from __future__ import annotations
 
 import re
+from collections import Counter
 from enum import Enum, auto
+from shlex import quote
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.member.identity.ids import format_id
+from miniraft.member.identity.ids import format_id, is_healed_member_id
+from miniraft.member.identity.remedies import quote_urls
 from miniraft.member.membership.member_list import Cluster, voters_of
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import RESTORED_INDEX
@@ -44,7 +50,7 @@ class Wanted(NamedTuple):
 
     members: Mapping[str, tuple[str, ...]]  # the peer URLs, by name
     statefulset: str = ""  # if set, its other pods are not wanted; otherwise nobody is unwanted
-    leaving: Mapping[str, tuple[str, ...]] = {}  # such pods that may still run
+    leaving: Mapping[str, tuple[str, ...]] = {}  # not wanted, but may have data: such pods, and callers
 
     def name_of(self, member: MemberInfo) -> str:
         """Returns the name under which a listed member is wanted, or ""."""
@@ -55,6 +61,17 @@ class Wanted(NamedTuple):
         """Whether this is a pod beyond the size of the StatefulSet."""
         is_pod = ordinal_of(name, self.statefulset) is not None
         return is_pod and bool(self.members) and name not in self.members
+
+
+def addresses_to_keep(members: Sequence[MemberInfo]) -> dict[str, tuple[str, ...]]:
+    """Returns the members that --self-heal wants even if the flags lack them: all but operators' learners."""
+    counts = Counter(member.name for member in members)
+    return {
+        member.name: member.peer_urls
+        for member in members
+        if member.name and counts[member.name] == 1  # an empty member is known only by its name
+        if not member.is_learner or is_healed_member_id(member.id)
+    }
 
 
 def ordinal_of(name: str, statefulset: str) -> int | None:
@@ -170,7 +187,7 @@ def place_for_empty(name: str, wanted: Wanted, sightings: Sightings, *, may_foun
     clusters = [seen for seen in sightings.values() if seen.members]
     if not clusters:
         if reason := _why_not_found(name, wanted, sightings):
-            return Place(Start.WAIT, reason=reason)
+            return Place(Start.WAIT, reason=reason, fix=_fix_for_outsiders(wanted, sightings))
         if not may_found:
             return Place(Start.WAIT, reason="no member has data, but --initial-cluster-state is existing")
         if name != min(wanted.members):
@@ -187,7 +204,10 @@ def place_for_empty(name: str, wanted: Wanted, sightings: Sightings, *, may_foun
         reason = f"this directory is empty, and cluster {format_id(cluster.cluster_id)} has no leader"
         return Place(Start.WAIT, reason=reason, fix=LOST_MAJORITY)
     reason = f"this directory is empty: the leader has to {'replace' if has_run else 'add'} this member"
-    fix = f"see the leader's log; it needs --self-heal too, and {name} among its wanted members"
+    fix = "see the leader's log; it needs --self-heal too"
+    if own is None:
+        command = f"etcdctl member add {quote(name)} --peer-urls={quote_urls(wanted.members[name])}"
+        fix += f", and {name} among its wanted members. Or run '{command}'"
     return Place(Start.WAIT, reason=reason, fix=fix)
 
 
@@ -220,6 +240,12 @@ def _why_not_found(name: str, wanted: Wanted, sightings: Sightings) -> str:
         return f"a new cluster needs all other members empty, but there is data at {', '.join(with_data)}"
     if silent := [other for other in others if other not in sightings]:
         return f"a new cluster needs all members, but there is no answer from {', '.join(silent)}"
+    return ""
+
+
+def _fix_for_outsiders(wanted: Wanted, sightings: Sightings) -> str:
+    if outsiders := sorted(wanted.leaving.keys() - wanted.members.keys() - sightings.keys()):
+        return f"start {', '.join(outsiders)}; if they are gone for good, restart this member"
     return ""
 
 

@@ -7,21 +7,26 @@ from typing import TYPE_CHECKING, Protocol
 from miniraft.errors import EtcdError
 from miniraft.member.healing import decisions
 from miniraft.member.healing.decisions import Change, Holding, Place, Sighting, Situation, Start, Wanted
-from miniraft.member.identity.ids import added_member_id, format_id
+from miniraft.member.identity.ids import format_id, healed_member_id
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.tasks import gather
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Mapping, Sequence
+    from collections.abc import Awaitable, Container, Mapping, Sequence
     from typing import Any
 
     from miniraft.member.healing.decisions import Step
+    from miniraft.member.membership.member_list import MemberInfo
     from miniraft.member.service import Service
 
+    Addresses = dict[str, tuple[str, ...]]  # peer URLs, by name
+
 MAX_LEAVE_MS = 45_000  # a pod has 60 s to stop
+LISTEN_MS = 3_000  # before a founding; members call a missing peer every second, and give a call two seconds
+_MAX_CALLERS, _MAX_CALLER_URLS, _MAX_NAME_LENGTH = 32, 8, 253  # a caller can claim anything
 _BUSY_MS, _IDLE_MS = 200, 1_000  # between two looks
 _BUSY_FOR_MS = 10_000  # after a start or a change
-_ABSENT_MS = 30_000  # until a learner that does not answer loses its turn
+ABSENT_MS = 30_000  # until a learner that does not answer loses its turn
 _RETRY_MS = 5_000  # before a member that was turned away runs again
 _SIZE_WAIT_MS = 5_000  # for the size of the StatefulSet, after a signal
 _QUIET_MS, _REPEAT_MS = 10_000, 300_000  # until a wait is a warning, and between two equal warnings
@@ -58,53 +63,90 @@ class Healer:
 
     def __init__(self, name: str, around: Surroundings, *, may_found: bool = True) -> None:
         self.is_empty = False  # what it tells others: see `Sighting`
-        self.was_turned_away = False  # set by the driver: the last run ended for its directory
+        self.is_running = False  # its member runs, so it names itself when it looks at others
+        self._was_turned_away = False
         self._name = name
         self._around = around
         self._may_found = may_found
         self._may_be_listed = True
-        self._with_data: dict[str, tuple[str, ...]] = {}  # no cluster is founded until these are empty too
+        self._callers: Addresses = {}  # no cluster is founded until these are empty too
+        self._with_data: Addresses = {}  # nor until these are
+        self._last_listed: Addresses = {}  # the last member list that it has had or seen
+        self._replaced: dict[str, MemberInfo] = {}  # by name: removed by this leader, and not added again yet
         self._silent_since_ms: dict[int, int] = {}  # by member id, while this member leads
         self._waiting = ("", 0)  # for what, and when to warn of it
 
     # A start ----------------------------------------------------------------------------------
-    async def find_place(self, held: Holding | None) -> Place:
-        """Waits until the member can go on, without a time limit. `held`: None for an empty directory."""
-        if held is not None and held.applied_index and not (self.was_turned_away or held.is_unused_restore):
+    def note_caller(self, name: str, peer_urls: Sequence[str]) -> None:
+        """Notes that a member of some cluster has called while this one does not run."""
+        has_room = name in self._callers or len(self._callers) < _MAX_CALLERS
+        if has_room and peer_urls and 0 < len(name) <= _MAX_NAME_LENGTH:
+            self._callers[name] = tuple(peer_urls[:_MAX_CALLER_URLS])
+
+    def note_turned_away(self) -> None:
+        """Notes that the last run has ended because of its data directory."""
+        self._was_turned_away = True
+
+    async def find_place(self, held: Holding | None, *, has_former_data: bool = False) -> Place:
+        """Waits until the member can go on, without a time limit.
+
+        `held`: None for an empty directory. `has_former_data`: it has set data aside before.
+        """
+        if held is not None and held.applied_index and not (self._was_turned_away or held.is_unused_restore):
             return Place(Start.RESUME)
         began_ms = self._around.now_ms()
         self.is_empty = held is None
         try:
             while True:
-                place = await self._decide(held)
+                place = await self._decide(held, has_former_data=has_former_data)
                 self._may_be_listed = held is not None and not decisions.is_disowned(held, place.cluster)
                 waited_ms = self._around.now_ms() - began_ms
                 if place.start is Start.WAIT:
                     self._report(place.reason, place.fix)
+                elif _would_found(place, held) and waited_ms < LISTEN_MS:
+                    self._report("before it founds a cluster, it listens for one that has a member here")
                 # Without a leader, a member that lags may need the vote of one that was removed.
-                elif place.start is not Start.RESUME or not self.was_turned_away or waited_ms >= _RETRY_MS:
+                elif place.start is not Start.RESUME or not self._was_turned_away or waited_ms >= _RETRY_MS:
                     break
                 await self._around.sleep(_BUSY_MS if waited_ms < _BUSY_FOR_MS else _IDLE_MS)
         finally:
             self.is_empty = False
-        self._may_be_listed, self.was_turned_away = True, False
-        self._with_data.clear()
+        self._may_be_listed, self._was_turned_away = True, False
         self._report("")
         return place
 
-    async def _decide(self, held: Holding | None) -> Place:
+    async def _decide(self, held: Holding | None, *, has_former_data: bool) -> Place:
         wanted = await self._around.read_wanted()
         if wanted is None:
             if held is not None and held.applied_index and not held.is_unused_restore:
                 return Place(Start.RESUME)
             return Place(Start.WAIT, reason="the size of the StatefulSet is not known")
-        wanted = wanted._replace(leaving={**wanted.leaving, **self._with_data})
-        addresses = {**wanted.members, **wanted.leaving}
+        sightings = await self._survey_all(wanted)
+        others = {**wanted.leaving, **self._with_data, **_without_pods(self._callers, wanted)}
+        wanted = wanted._replace(leaving=others)
+        if held is not None:
+            return decisions.place_for_held(self._name, wanted, sightings, held)
+        place = decisions.place_for_empty(self._name, wanted, sightings, may_found=self._may_found)
+        if place.start is Start.FOUND and has_former_data and not wanted.statefulset:
+            reason = "this member has belonged to a cluster, and no member of that answers"
+            fix = "start them; to found a new cluster, remove member.removed-* from the data directory"
+            return Place(Start.WAIT, reason=reason, fix=fix)
+        return place
+
+    async def _survey_all(self, wanted: Wanted) -> dict[str, Sighting]:
+        """Looks at the wanted members, and wherever else it has heard of a cluster."""
+        heard_of = (_without_pods(self._callers, wanted), _without_pods(self._last_listed, wanted))
+        addresses: Addresses = {}
+        for source in (wanted.members, wanted.leaving, self._with_data, *heard_of):
+            for name, urls in source.items():
+                addresses[name] = tuple(dict.fromkeys((*addresses.get(name, ()), *urls)))
         sightings = await self._survey(addresses)
-        self._with_data |= {name: addresses[name] for name, seen in sightings.items() if seen.members}
-        if held is None:
-            return decisions.place_for_empty(self._name, wanted, sightings, may_found=self._may_found)
-        return decisions.place_for_held(self._name, wanted, sightings, held)
+        clusters = {name: seen for name, seen in sightings.items() if seen.members}
+        self._with_data |= {name: addresses[name] for name in clusters}
+        if clusters:
+            newest = max(clusters.values(), key=lambda seen: seen.applied_index)
+            self._last_listed = decisions.addresses_to_keep(newest.members)
+        return sightings
 
     async def _survey(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Sighting]:
         async def look_at(name: str) -> Sighting | None:
@@ -120,9 +162,20 @@ class Healer:
     # A running member -------------------------------------------------------------------------
     async def run(self, service: Service) -> str:
         """Makes changes while the member leads. Returns a reason to stop once its cluster has disowned it."""
+        self._callers.clear()
+        self._with_data.clear()
+        self._last_listed = {}
+        self.is_running = True
+        try:
+            return await self._run(service)
+        finally:
+            self.is_running = False
+
+    async def _run(self, service: Service) -> str:
         around, raft = self._around, service.member.raft
         busy_until_ms = around.now_ms() + _BUSY_FOR_MS
         while True:
+            await self._note_members(service.member.cluster.members())
             committed = raft.committed
             await around.sleep(_BUSY_MS if around.now_ms() < busy_until_ms else _IDLE_MS)
             if service.leads:
@@ -135,6 +188,25 @@ class Healer:
             elif await self._is_disowned(service):
                 return "its cluster has a leader, and has gone on without this data directory"
 
+    async def _note_members(self, members: Sequence[MemberInfo]) -> None:
+        """Remembers where the cluster is. Warns if the flags alone would not find it."""
+        for member in members:
+            if member.name in self._replaced and member.id != self._replaced[member.name].id:
+                del self._replaced[member.name]
+        earlier, self._last_listed = self._last_listed, decisions.addresses_to_keep(members)
+        if not self._may_found or self._last_listed.keys() <= earlier.keys():
+            return
+        wanted = await self._around.read_wanted()
+        if wanted is None or wanted.statefulset:
+            return
+        if missing := sorted(self._last_listed.keys() - wanted.members.keys()):
+            self._around.log(
+                "warn",
+                f"self-heal: --initial-cluster lacks {', '.join(missing)}. If this member loses its data "
+                "while they are down, it may found a second cluster",
+                fix="restart it with --initial-cluster-state=existing, or list all members",
+            )
+
     async def _lead(self, service: Service, committed: int) -> bool:
         """Returns whether there was something to change. `committed`: the commit index a moment ago."""
         member, host = service.member, service.host
@@ -146,9 +218,11 @@ class Healer:
             return member_id == member.member_id or host.connected_since_ms(member_id) is not None
 
         members = member.cluster.members()
+        kept = {} if wanted.statefulset else self._addresses_to_keep(members)
+        wanted = _with_members(wanted, kept)
         present = {wanted.name_of(listed) for listed in members if is_connected(listed.id)}
-        sightings = await self._survey({n: urls for n, urls in wanted.members.items() if n not in present})
-        if not service.leads or members != member.cluster.members():
+        wanted, sightings = await self._look_for_missing(wanted, present, kept)
+        if _is_outdated(members, service):
             return True
         sightings |= dict.fromkeys(present, Sighting())  # they answer, however far behind they are
         active = {
@@ -166,6 +240,8 @@ class Healer:
         self._report("")
         deed = _DEEDS[step.change].format(step.name or format_id(step.member_id))
         self._around.log("info", f"self-heal: {deed}", reason=step.reason)
+        if step.change is Change.REMOVE:
+            self._replaced |= {listed.name: listed for listed in members if listed.id == step.member_id}
         try:
             await _carry_out(service, step, wanted)
         except EtcdError as error:
@@ -173,11 +249,28 @@ class Healer:
             await self._around.sleep(_IDLE_MS)
         return True
 
+    def _addresses_to_keep(self, members: Sequence[MemberInfo]) -> Addresses:
+        replaced = decisions.addresses_to_keep(list(self._replaced.values()))
+        return replaced | decisions.addresses_to_keep(members)
+
+    async def _look_for_missing(
+        self, wanted: Wanted, present: Container[str], kept: Addresses
+    ) -> tuple[Wanted, dict[str, Sighting]]:
+        """A member that has moved since the flags were written is wanted where it answers."""
+        missing = {name: urls for name, urls in wanted.members.items() if name not in present}
+        sightings = await self._survey(missing)
+        silent = [name for name in missing if name not in sightings and name in kept]
+        moved = await self._survey(
+            {name: kept[name] for name in silent if set(kept[name]) != set(missing[name])}
+        )
+        members = {**wanted.members, **{name: kept[name] for name in moved}}
+        return wanted._replace(members=members), sightings | moved
+
     def _absent(self, silent: Sequence[int]) -> list[int]:
         """Returns those of the members that are silent now which have been so for long."""
         now_ms = self._around.now_ms()
         self._silent_since_ms = {one: self._silent_since_ms.get(one, now_ms) for one in silent}
-        return [one for one, since_ms in self._silent_since_ms.items() if now_ms >= since_ms + _ABSENT_MS]
+        return [one for one, since_ms in self._silent_since_ms.items() if now_ms >= since_ms + ABSENT_MS]
 
     async def _is_disowned(self, service: Service) -> bool:
         """For a member without a leader, whose own list may have none of the present members."""
@@ -230,12 +323,46 @@ class Healer:
             self._around.log("warn", f"self-heal waits: {reason}", **({"fix": fix} if fix else {}))
 
 
+def _would_found(place: Place, held: Holding | None) -> bool:
+    if held is None:
+        return place.start is Start.FOUND
+    return place.start is Start.RESUME and held.is_unused_restore
+
+
+def _without_pods(addresses: Addresses, wanted: Wanted) -> Addresses:
+    """Kubernetes says which pods there are today, so hearsay about them does not count."""
+    return {
+        name: urls
+        for name, urls in addresses.items()
+        if decisions.ordinal_of(name, wanted.statefulset) is None
+    }
+
+
+def _with_members(wanted: Wanted, kept: Addresses) -> Wanted:
+    """Adds the members that the flags know neither by name nor by address."""
+    known_urls = {url for urls in wanted.members.values() for url in urls}
+    others = {
+        name: urls
+        for name, urls in kept.items()
+        if name not in wanted.members and known_urls.isdisjoint(urls)
+    }
+    return wanted._replace(members={**wanted.members, **others})
+
+
+def _is_outdated(members: Sequence[MemberInfo], service: Service) -> bool:
+    """Whether answers that were asked for with this member list must be dropped.
+
+    A member that said that it was empty may have joined since, and would be removed for that.
+    """
+    return not service.leads or members != service.member.cluster.members()
+
+
 async def _carry_out(service: Service, step: Step, wanted: Wanted) -> None:
     if step.change is Change.HAND_OVER:
         await service.transfer_leadership(step.member_id)
     elif step.change is Change.ADD:
         urls = wanted.members[step.name]
-        member_id = added_member_id(urls, int(service.host.unix_seconds()))
+        member_id = healed_member_id(urls, int(service.host.unix_seconds()))
         await service.changes.make_planned(
             ConfigChange(kind=ConfigChange.ADD_LEARNER, member_id=member_id, name=step.name, peer_urls=urls)
         )

@@ -8,6 +8,7 @@ by the time in whole Unix seconds. The cluster id is the same over the ids of th
 from __future__ import annotations
 
 import hashlib
+import zlib
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.errors import MemberUrlsInvalid
@@ -57,6 +58,24 @@ def bootstrap_member_id(peer_urls: Sequence[str], cluster_token: str) -> int:
 def added_member_id(peer_urls: Sequence[str], unix_seconds: int) -> int:
     """Returns the id of a member added to a running cluster at the given time."""
     return bootstrap_member_id(peer_urls, str(unix_seconds))
+
+
+def healed_member_id(peer_urls: Sequence[str], unix_seconds: int) -> int:
+    """Returns the id of a member that --self-heal adds: its second half is the checksum of the first.
+
+    So every later leader can tell such a learner from one that an operator has added, and means to promote.
+    """
+    return _with_checksum(added_member_id(peer_urls, unix_seconds))
+
+
+def is_healed_member_id(member_id: int) -> bool:
+    """Whether --self-heal has added this member."""
+    return member_id == _with_checksum(member_id)
+
+
+def _with_checksum(member_id: int) -> int:
+    first_half = member_id >> 32
+    return first_half << 32 | zlib.crc32(first_half.to_bytes(4, "big"))
 
 
 def cluster_id(member_ids: Iterable[int]) -> int:

@@ -32,6 +32,8 @@ if TYPE_CHECKING:
     from miniraft.member.membership.member_list import Cluster
     from miniraft.raft.raft import Raft
 
+    StoreIdentity = Callable[[DirectoryIdentity], bool]  # makes a change durable; returns whether it could
+
 # How long a new directory waits for objections before it is established
 ALONE_WAIT_MS = 300_000
 ABSENT_PEER_WAIT_MS = 2_000  # members that are started together come up within this time
@@ -57,7 +59,7 @@ def facts_in(own: Introduction, peer: Introduction) -> Fact:
         (Fact.SOLE_VOTER, own.log.is_alone),
         (Fact.HAS_LEADER, own.has_leader),
         (Fact.PEER_IS_MEMBER, known is not None),
-        (Fact.PEER_IS_KNOWN, known is not None and 0 != known.directory_id == peer.directory.id),
+        (Fact.PEER_IS_KNOWN, known is not None and _is_recorded(peer.directory, known.directory_id)),
         (Fact.PEER_ESTABLISHED, peer.directory.is_established),
         (Fact.PEER_RESTORED, peer.directory.lineage != 0),
         (Fact.PEER_HAS_LEADER, peer.has_leader),
@@ -69,6 +71,10 @@ def facts_in(own: Introduction, peer: Introduction) -> Fact:
     )
 
 
+def _is_recorded(directory: DirectoryIdentity, recorded_id: int) -> bool:
+    return recorded_id != 0 and recorded_id == directory.id
+
+
 def _those(*facts: tuple[Fact, bool]) -> Fact:
     return Fact(sum(fact.value for fact, holds in facts if holds))
 
@@ -78,6 +84,11 @@ def objection(own: Introduction, own_urls: Sequence[str], peer: Introduction) ->
     verdict = compare(own, peer)
     action = action_for(verdict.difference if verdict else None, facts_in(own, peer) | Fact.LISTED)
     return _LAST_WORDS[action](own, peer, own_urls) if action in _LAST_WORDS else ""
+
+
+def keep_in_memory(_directory: DirectoryIdentity) -> bool:
+    """The `StoreIdentity` of a member without a data directory."""
+    return True
 
 
 class Recognition:
@@ -92,14 +103,14 @@ class Recognition:
         state: Callable[[], tuple[int, bool]],
         raft: Raft | None = None,
         revision: Callable[[], int] = lambda: 1,
+        store_identity: StoreIdentity = keep_in_memory,
     ) -> None:
         """`ids`: of cluster and member. `state` returns the end of the log and whether there is a leader.
 
         `raft`: None while the member only fetches a keyspace.
         """
         self.directory = directory
-        # Makes a change durable, and returns whether it could. Set by the driver.
-        self.store_identity: Callable[[DirectoryIdentity], bool] = lambda _directory: True
+        self.store_identity = store_identity
         self.is_turned_away = False  # whether a verdict has stopped the member
         self.is_removed = False  # whether that verdict was that the cluster has removed the member
         self.has_met_leader = False  # whether a listed peer has said that it has or is one
@@ -220,7 +231,10 @@ class Recognition:
 
     def note_starting(self, member_id: int, *, is_starting: bool) -> None:
         """Notes whether the last attempt to meet a peer failed because it is still starting."""
-        (self._starting.add if is_starting else self._starting.discard)(member_id)
+        if is_starting:
+            self._starting.add(member_id)
+        else:
+            self._starting.discard(member_id)
 
     def tick(self, now_ms: int) -> str:
         """Establishes a directory that its cluster has recorded. Returns a reason to stop, or ""."""
@@ -243,7 +257,7 @@ class Recognition:
     def establish_if_all_heard(self) -> None:
         """Does not wait for the next tick if the cluster has recorded the directory, and no peer is left."""
         own = self._cluster.member(self._member_id)
-        is_recorded = own is not None and 0 != own.directory_id == self.directory.id
+        is_recorded = own is not None and _is_recorded(self.directory, own.directory_id)
         if is_recorded and not (self.directory.is_established or self.is_turned_away or self._wait_ms()):
             self._establish()
 

@@ -15,6 +15,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.member.identity.ids import format_id
+from miniraft.member.identity.recognition import keep_in_memory
 from miniraft.member.member import Member
 from miniraft.member.membership.member_list import Cluster
 from miniraft.member.position import load_position
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from random import Random
 
     from miniraft.member.config import MemberConfig
+    from miniraft.member.identity.recognition import StoreIdentity
     from miniraft.member.monitoring.figures import MemberFigures
     from miniraft.raft.state import SnapshotMetadata
     from miniraft.storage.log.recovery import RecoveredLog
@@ -57,6 +59,7 @@ def restore_member(
     first_request_id: int,
     now_ms: int,
     figures: MemberFigures | None = None,
+    store_identity: StoreIdentity = keep_in_memory,
 ) -> Member:
     """Returns the member that wrote this log and this store, ready for its first tick.
 
@@ -76,7 +79,7 @@ def restore_member(
     )
     raft.snapshot_available(position)
     cluster = Cluster(store, config.max_learners)
-    member = Member(config, raft, Keyspace(store), cluster, store, first_request_id, figures)
+    member = Member(config, raft, Keyspace(store), cluster, store, first_request_id, figures, store_identity)
     member.start(now_ms)
     return member
 

@@ -28,7 +28,8 @@ from miniraft.server.peers.address_book import AddressBook
 from miniraft.server.peers.handshake import LocalMember, RefusalKind, Refused
 from miniraft.server.peers.transport import PeerEvents, PeerTransport
 from miniraft.server.reporting import log
-from miniraft.server.start.bootstrap import fetch_members, other_urls, store_identity
+from miniraft.server.start.bootstrap import store_identity
+from miniraft.server.start.by_flags import fetch_members, other_urls
 from miniraft.storage.memory_store import MemoryStore
 
 if TYPE_CHECKING:
@@ -71,18 +72,24 @@ async def replace_keyspace(
         if not others:
             raise damage
         log.event("warn", "the keyspace is damaged: replacing it with another member's", error=str(damage))
-        local = LocalMember(cluster_id, member_id, config.name, tuple(config.initial_advertise_peer_urls))
-        local.address_book = AddressBook(peers_file(folder.root))
         known = Cluster(MemoryStore())
         known.assume(members)
-        local.recognition = Recognition(
+        recognition = Recognition(
             (cluster_id, member_id),
             config.name,
             folder.read_identity(),
             known,
             lambda: (recovered.last_index, False),
+            store_identity=partial(store_identity, folder),  # it may be an old copy, too
         )
-        local.recognition.store_identity = partial(store_identity, folder)  # it may be an old copy, too
+        local = LocalMember(
+            cluster_id,
+            member_id,
+            config.name,
+            tuple(config.initial_advertise_peer_urls),
+            recognition=recognition,
+            address_book=AddressBook(peers_file(folder.root)),
+        )
         request = _CopyRequest(recovered.snapshot.index)
         transport = PeerTransport(local, request, tls, server, folder.snapshots)
         try:

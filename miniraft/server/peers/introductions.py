@@ -12,9 +12,11 @@ from miniraft.member.identity.introduction import Introduction, Record, records_
 from miniraft.member.identity.log_summary import MAX_FINGERPRINTS, Fingerprint, LogSummary
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.pb import peer_pb2
+from miniraft.version import SERVER_VERSION
 
 if TYPE_CHECKING:
     from miniraft.http.exchange import Headers
+    from miniraft.member.member import Member
 
 _METADATA_KEY = b"miniraft-introduction-bin"
 _MAX_RECORDS = 32  # so that a refusal fits into the limit on headers
@@ -81,6 +83,34 @@ def in_hello(hello: peer_pb2.Hello) -> Introduction:
     if not hello.HasField("introduction"):
         return Introduction(hello.cluster_id, hello.member_id, hello.member_name)
     return _decode(hello.introduction)._replace(cluster_id=hello.cluster_id, member_id=hello.member_id)
+
+
+def describe(member: Member, introduction: peer_pb2.Introduction | None) -> peer_pb2.DescribeReply:
+    """Returns a running member's answer to Describe."""
+    own = member.cluster.member(member.member_id)
+    reply = peer_pb2.DescribeReply(
+        bootstrapped=member.applied_snapshot.index > 0,
+        cluster_id=member.cluster_id,
+        member_id=member.member_id,
+        member_name=own.name if own is not None else "",
+        server_version=SERVER_VERSION,
+        cluster_version=member.cluster.version,
+        leader_id=member.raft.leader,
+        term=member.raft.term,
+        applied_index=member.applied_snapshot.index,
+        introduction=introduction,
+    )
+    for known in member.cluster.members():
+        reply.members.add(
+            id=known.id,
+            name=known.name,
+            peer_urls=known.peer_urls,
+            client_urls=known.client_urls,
+            is_learner=known.is_learner,
+            incarnation=known.incarnation,
+            held_index=known.held_index,
+        )
+    return reply
 
 
 def in_description(description: peer_pb2.DescribeReply) -> Introduction:

@@ -31,14 +31,16 @@ async def ask(connection: ClientConnection, question: str, encoded: bytes, timeo
         raise PeerUnreachableError(str(error)) from error
 
 
-async def describe_peer(url: str, tls: TlsOptions, timeout_ms: int) -> peer_pb2.DescribeReply:
+async def describe_peer(
+    url: str, tls: TlsOptions, timeout_ms: int, request: bytes = b""
+) -> peer_pb2.DescribeReply:
     """Calls Describe on the member at `url`. Raises PeerUnreachableError."""
     connection: ClientConnection | None = None
     try:
         await prepare(url)
         async with asyncio.timeout(timeout_ms / 1000):
             connection = await dial(url, tls)
-            answer = await connection.ask(SERVICE + DESCRIBE, b"", timeout_ms)
+            answer = await connection.ask(SERVICE + DESCRIBE, request, timeout_ms)
         return peer_pb2.DescribeReply.FromString(answer)
     except (EtcdError, OSError) as error:
         silent = isinstance(error, TimeoutError) and not str(error)

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import hmac
 import time
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, TypeVar, cast
 
 from google.protobuf.message import DecodeError
@@ -50,7 +50,7 @@ from miniraft.server.peers.snapshots import receive_snapshot_file
 from miniraft.server.reporting import log
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterator
+    from collections.abc import Callable, Container, Iterator, Sequence
 
     from miniraft.http.exchange import Exchange, RequestHead
     from miniraft.http.http2 import Http2Connection, Http2Stream
@@ -78,9 +78,17 @@ class PeerServer(Application):
     max_message_bytes = UNIDENTIFIED_MESSAGE_BYTES
 
     def __init__(
-        self, describe: Callable[[], peer_pb2.DescribeReply], tls: TlsOptions, partition_key: bytes = b""
+        self,
+        describe: Callable[[], peer_pb2.DescribeReply],
+        tls: TlsOptions,
+        partition_key: bytes = b"",
+        on_early_call: Callable[[str, Sequence[str]], None] | None = None,
     ) -> None:
-        """`partition_key`: the token that a call of Cut must have; empty: all are refused."""
+        """`partition_key`: the token that a call of Cut must have; empty: all are refused.
+
+        `on_early_call` gets the name and peer URLs that a member claims when it calls before this one runs.
+        """
+        self._on_early_call = on_early_call
         self.transport: PeerTransport | None = None
         self._partition_key = partition_key
         self._describe = describe
@@ -138,6 +146,10 @@ class PeerServer(Application):
         except DecodeError as error:
             raise EtcdError(Code.INVALID_ARGUMENT, f"invalid Hello: {error}") from None
         hello = cast("peer_pb2.Hello", getattr(opening, "hello", opening))
+        if self.transport is None and self._on_early_call is not None:
+            with suppress(Refused):  # it is refused below, as not ready
+                await self._check_certificate(call)
+                self._on_early_call(hello.member_name, hello.peer_urls)
         transport, member_id = self._ready(), hello.member_id
         transport.note_call(hello, call.connection.caller.host)
         try:
@@ -231,6 +243,7 @@ class PeerServer(Application):
         is_received = False
         began = time.monotonic()
         statistics.snapshots_receiving += 1
+        transport.missed_snapshot_bytes = 0
         try:
             with self._replacing_earlier(INSTALL_SNAPSHOT, sender, call):
                 path = await receive_snapshot_file(
@@ -242,6 +255,7 @@ class PeerServer(Application):
                 )
             is_received = True
         except EtcdError as error:
+            transport.missed_snapshot_bytes = opening.total_bytes
             log.event(
                 "error", "cannot receive a snapshot", logger="peer", peer=f"{sender:x}", error=error.message
             )
@@ -270,7 +284,12 @@ class PeerServer(Application):
     # Calls for anyone -----------------------------------------------------------------------
     async def _answer_describe(self, call: ServedCall) -> None:
         await self._check_certificate(call)
-        await call.read()
+        try:
+            request = peer_pb2.DescribeRequest.FromString(await call.read() or b"")
+        except DecodeError as error:
+            raise EtcdError(Code.INVALID_ARGUMENT, f"invalid request: {error}") from None
+        if self.transport is None and self._on_early_call is not None:
+            self._on_early_call(request.member_name, request.peer_urls)
         call.send_message(self._describe().SerializeToString())
 
     async def _answer_confirm(self, call: ServedCall) -> None:

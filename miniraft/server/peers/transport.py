@@ -103,6 +103,7 @@ class PeerTransport:
         self.events = events
         self.snapshot_folder = snapshot_folder
         self.statistics: dict[int, PeerStatistics] = {}  # of every peer seen so far
+        self.missed_snapshot_bytes = 0  # the size of the last snapshot, if it could not be received
         self._tls = tls
         self._server = server
         self._links: dict[int, PeerLink] = {}  # also to peers not in the member list: see `_use_claims`

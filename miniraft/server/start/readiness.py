@@ -53,7 +53,7 @@ async def wait_until_ready(node: Node, config: ServerConfig, *, has_known_addres
     check_at = repeat_at = began + _FIRST_LOG_SECONDS
     logged = None
     is_expected = has_known_address and node.member.recognition.may_be_expected
-    ready_at = began + _ALONE_SECONDS * is_expected
+    ready_at = began + _ALONE_SECONDS if is_expected else began
     while not node.stopped.done():
         if node.member.advance_start(node.now_ms()):
             node.wake()
@@ -71,12 +71,11 @@ async def wait_until_ready(node: Node, config: ServerConfig, *, has_known_addres
     return False
 
 
-async def wait_for_promotion(node: Node) -> bool:
-    """Lets the clients of a learner wait a while, instead of refusing them. Returns False if it stops."""
+async def wait_for_promotion(node: Node) -> None:
+    """Lets the clients of a learner wait a while, instead of refusing them."""
     until = time.monotonic() + _PROMOTION_SECONDS
     while node.member.is_learner and time.monotonic() < until and not node.stopped.done():
         await node.next_events(until - time.monotonic())
-    return not node.stopped.done()
 
 
 def find_own_move(member: Member, config: ServerConfig) -> Move | None:

@@ -1,104 +1,176 @@
-"""Gives the `Healer` its real surroundings: the flags or the StatefulSet, and the peer ports."""
+"""The placement of --self-heal: gives the `Healer` its real surroundings, and carries out what it decides."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import math
 import time
 from dataclasses import replace
 from pathlib import Path
+from random import SystemRandom
 from typing import TYPE_CHECKING, Any
 
+from miniraft.datadir.set_aside import SPARE_BYTES, FormerData
 from miniraft.member.healing.decisions import FORCE_FILE, Holding, Sighting, Start, Wanted, ordinal_of, pods
 from miniraft.member.healing.healer import Healer, Surroundings
 from miniraft.member.host import PeerUnreachableError
-from miniraft.member.identity.ids import format_id
-from miniraft.member.member import REMOVED
+from miniraft.member.identity.ids import format_id, new_identity
+from miniraft.member.position import load_position
+from miniraft.member.start.bootstrap import new_cluster
+from miniraft.pb import peer_pb2
 from miniraft.server.bridge import Background, run
+from miniraft.server.node import StopCause
 from miniraft.server.peers import introductions
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.reporting import log
-from miniraft.server.start.bootstrap import DisownedError
+from miniraft.server.start.placement import DisownedError, Found, Join, Placement
+from miniraft.server.start.readiness import wait_for_promotion
 from miniraft.server.start.statefulset import UnknownSizeError, read_size
 from miniraft.tasks import Future
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from miniraft.member.healing.decisions import Place
+    from miniraft.member.identity.ids import DirectoryIdentity
+    from miniraft.member.membership.member_list import MemberInfo
     from miniraft.server.config.settings import ServerConfig
     from miniraft.server.node import Node
     from miniraft.server.tls.context import TlsOptions
+    from miniraft.storage.log.recovery import RecoveredLog
+    from miniraft.storage.store import Store
 
 _DESCRIBE_TIMEOUT_MS = 2_000
 _LOOK_SECONDS = 3.0  # with the lookup of the name, which goes on and is kept if it takes longer
 _REPEAT_SECONDS = 300.0  # between two equal warnings
 _PATIENCE_SECONDS = 10.0  # until an address that does not answer is a warning
+_ROOM_TO_START_BYTES = 1 << 20  # for an empty data directory
+_ROOM_CHECK_SECONDS = 0.1
 
 
-class SelfHeal(Surroundings):
+def _remove(file: Path) -> bool:
+    """Returns whether the file existed."""
+    try:
+        file.unlink()
+    except FileNotFoundError:
+        return False
+    return True
+
+
+class SelfHeal(Placement, Surroundings):
     """--self-heal for one process."""
 
-    _tls: TlsOptions  # set by `configure`
+    ignores_flags_at_restart = False
+    waits_for_place = True
+    _tls: TlsOptions  # set by `begin_run`
 
     def __init__(self, config: ServerConfig) -> None:
-        self.healer = Healer(config.name, self, may_found=config.initial_cluster_state == "new")
+        self._healer = Healer(config.name, self, may_found=config.initial_cluster_state == "new")
         self._config = config
+        self._former = FormerData(
+            Path(config.data_directory), Path(config.wal_dir) if config.wal_dir else None
+        )
         self._work = Background()
-        self._is_disowned = False
         self._failures: dict[str, tuple[float, float]] = {}  # by subject: the last one, and when to warn
 
-    # For the server ---------------------------------------------------------------------------
-    def configure(self, config: ServerConfig, tls: TlsOptions) -> ServerConfig:
-        """Returns the configuration for one run. Uses up the file that asks for --force-new-cluster."""
+    # Placement --------------------------------------------------------------------------------
+    @property
+    def is_empty(self) -> bool:
+        return self._healer.is_empty
+
+    def note_caller(self, name: str, peer_urls: Sequence[str]) -> None:
+        self._healer.note_caller(name, peer_urls)
+
+    def begin_run(self, config: ServerConfig, tls: TlsOptions) -> ServerConfig:
+        """See `Placement`. Uses up the file that asks for --force-new-cluster."""
         self._config, self._tls = config, tls
-        if config.statefulset:  # whom to ask for a copy if the keyspace is lost, and with it the member list
-            count = max(3, 1 + (ordinal_of(config.name, config.statefulset) or 0))
-            entries = (f"{name}={url}" for name, urls in self._pods(count).members.items() for url in urls)
-            config = replace(config, initial_cluster=",".join(entries))
-        with contextlib.suppress(FileNotFoundError):
-            Path(config.data_directory, FORCE_FILE).unlink()  # first, so that a refusal does not last
-            config = replace(config, force_new_cluster=True)
-        return config
+        is_forced = _remove(Path(config.data_directory, FORCE_FILE))  # first, so that a refusal does not last
+        self._config = replace(
+            config,
+            initial_cluster=self._likely_pods() if config.statefulset else config.initial_cluster,
+            force_new_cluster=config.force_new_cluster or is_forced,
+        )
+        return self._config
 
-    async def find_place(self, held: Holding | None) -> Place:
-        """See `Healer.find_place`. Raises DisownedError."""
-        place = await run(self.healer.find_place(held))
-        if place.start is Start.SET_ASIDE and held is not None:
-            log.event(
-                "warn",
-                "self-heal: the cluster has gone on without this data directory; the member joins anew",
-                cluster_id=format_id(place.cluster.cluster_id),
-                former_member_id=format_id(held.member_id),
-            )
-            raise DisownedError(has_data=held.applied_index > 0)
-        return place
+    def _likely_pods(self) -> str:
+        """Returns whom to ask for a copy if the keyspace is lost, and with it the member list."""
+        count = max(3, 1 + (ordinal_of(self._config.name, self._config.statefulset) or 0))
+        return ",".join(f"{name}={url}" for name, urls in self._pods(count).members.items() for url in urls)
 
-    async def leave(self) -> None:
-        """See `Healer.leave`."""
-        await run(self.healer.leave())
+    async def place_empty(self, store: Store) -> Found | Join:
+        if load_position(store).index:
+            raise DisownedError(has_data=False)  # an interrupted founding, whose ids are not drawn again
+        place = await run(self._healer.find_place(None, has_former_data=bool(self._former.copies())))
+        if place.member is not None:
+            cluster = place.cluster
+            if cluster.has_leader:
+                await self._make_room(self._former.bytes_to_heal())
+            return Join(place.member, cluster.cluster_id, cluster.lineage, cluster.members)
+        config, random = self._config, SystemRandom()
+        alone = {config.name: config.initial_members[config.name]}
+        # New ids, so that no volume of an earlier cluster at these addresses passes for a member's.
+        token = f"{config.initial_cluster_token} {random.getrandbits(64)}"
+        return Found(new_cluster(alone, config.name, token), new_identity(random))
+
+    async def place_restarted(
+        self, recovered: RecoveredLog, store: Store, identity: DirectoryIdentity
+    ) -> tuple[MemberInfo, ...]:
+        held = Holding.on_disk(recovered, store, identity)
+        place = await run(self._healer.find_place(held))
+        if place.start is not Start.SET_ASIDE:
+            return place.cluster.members
+        log.event(
+            "warn",
+            "self-heal: the cluster has gone on without this data directory; the member joins anew",
+            cluster_id=format_id(place.cluster.cluster_id),
+            former_member_id=format_id(held.member_id),
+        )
+        raise DisownedError(has_data=held.applied_index > 0)
+
+    async def set_aside(self, *, has_data: bool) -> None:
+        await self._make_room(_ROOM_TO_START_BYTES)
+        if kept := await asyncio.to_thread(self._former.set_aside, keep=has_data):
+            log.event("info", "self-heal: the former data is set aside", folder=str(kept))
+        await self._make_room(_ROOM_TO_START_BYTES)
 
     async def watch_over(self, node: Node) -> None:
-        """Runs beside a member until it is cancelled."""
-        self._is_disowned = False
+        keeping_room = asyncio.ensure_future(self._keep_room(node))
         try:
-            reason = await run(self.healer.run(node.service))
+            reason = await run(self._healer.run(node.service))
         except Exception as bug:  # noqa: BLE001 (a member that no longer heals must not look well)
             node.fail(f"self-heal has failed: {bug!r}")
         else:
-            self._is_disowned = True
-            node.fail(reason)
+            node.fail(reason, StopCause.DISOWNED)
+        finally:
+            keeping_room.cancel()
 
-    def goes_on_after(self, node: Node, reason: str) -> bool:
-        """Whether a member that has stopped for this reason looks for a new place, instead of exiting."""
+    async def wait_before_serving(self, node: Node) -> None:
+        await wait_for_promotion(node)
+
+    def goes_on_after(self, node: Node) -> bool:
         recognition = node.member.recognition
         is_new = recognition.is_turned_away and not recognition.directory.is_established
-        is_removed = reason == REMOVED or node.is_reported_removed or self._is_disowned
-        self.healer.was_turned_away = is_removed or is_new
-        if self.healer.was_turned_away:
-            log.event("info", "self-heal: no command is needed; the member joins anew if it is wanted")
-        return self.healer.was_turned_away
+        if node.stop_cause is StopCause.FAILURE and not is_new:
+            return False
+        self._healer.note_turned_away()
+        log.event("info", "self-heal: no command is needed; the member joins anew if it is wanted")
+        return True
+
+    async def leave(self) -> None:
+        await run(self._healer.leave())
+
+    # Room to heal -----------------------------------------------------------------------------
+    async def _keep_room(self, node: Node) -> None:
+        """Watches the disk while data arrives: the cluster may have more than the former data suggests."""
+        member = node.member
+        while (member.is_learner or not member.is_caught_up) and self._former.copies():
+            if member.raft.leader:
+                await self._make_room(SPARE_BYTES + node.transport.missed_snapshot_bytes)
+            await asyncio.sleep(_ROOM_CHECK_SECONDS)
+
+    async def _make_room(self, needed_bytes: int) -> None:
+        """Only while the cluster is known to have a leader, and so to need no former data."""
+        for copy in await asyncio.to_thread(self._former.make_room, needed_bytes):
+            log.event("warn", "self-heal: former data is deleted, to make room to heal", folder=str(copy))
 
     # Surroundings -----------------------------------------------------------------------------
     def now_ms(self) -> int:
@@ -134,11 +206,16 @@ class SelfHeal(Surroundings):
         return pods(config.statefulset, (config.name, config.initial_advertise_peer_urls), replicas, running)
 
     async def _look_at(self, name: str, urls: Sequence[str]) -> Sighting | None:
-        problem = ""
+        problem, request = "", peer_pb2.DescribeRequest()
+        if self._healer.is_running:
+            request.member_name = self._config.name
+            request.peer_urls.extend(self._config.initial_advertise_peer_urls)
         for url in urls:
             try:
                 async with asyncio.timeout(_LOOK_SECONDS):
-                    answer = await describe_peer(url, self._tls, _DESCRIBE_TIMEOUT_MS)
+                    answer = await describe_peer(
+                        url, self._tls, _DESCRIBE_TIMEOUT_MS, request.SerializeToString()
+                    )
             except (PeerUnreachableError, TimeoutError) as error:
                 problem = str(error) or f"{url} does not answer within {_LOOK_SECONDS:g} s"
                 continue

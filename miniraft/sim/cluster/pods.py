@@ -26,7 +26,7 @@ Result = TypeVar("Result")
 
 _GRACE_US = 60_000_000  # from SIGTERM to SIGKILL
 _TIMEOUT_US = 2_000_000  # of a question to a peer or to the API server
-_SLOW_SHARE = 0.03  # questions and answers that take up to half of that
+_MAX_REDIAL_MS = 1_000
 
 
 class PodServer(SimServer):
@@ -64,7 +64,10 @@ class Pod(Surroundings):
         self.name, self.url = name, peer_url(name)
         self.server: PodServer | None = None
         self.healer: Healer | None = None  # None while the process is down
-        self.exists = self.is_terminating = self.has_lost_volume = False
+        self.exists = self.is_terminating = self.has_lost_volume = self.has_former_data = False
+        self.not_before_us = 0  # its machine is down until then
+        self.looks_since_us = self.runs_since_us = 0  # for a place; its member
+        self.callers: list[Pod] = []  # those that have called since it began to look for a place
         self.company: Sequence[Pod] = ()  # the pods that existed when it last read the size
         self._owner, self._world, self._random = owner, owner.world, random
         self._tasks: list[Task] = []
@@ -73,7 +76,8 @@ class Pod(Surroundings):
     # For the kubelet --------------------------------------------------------------------------
     def start(self) -> None:
         """Starts the process, if the pod exists and has none."""
-        if self.exists and self.healer is None:
+        is_held_up = self._world.scheduler.now_us < self.not_before_us and not self._world.network.is_healed
+        if self.exists and self.healer is None and not is_held_up:
             self.healer = Healer(self.name, self)
             self._run(self._find_place(self.healer))
 
@@ -108,7 +112,7 @@ class Pod(Surroundings):
     def lose_volume(self) -> None:
         """Ends the process, and empties the volume."""
         self._trace("loses its volume")
-        self.has_lost_volume = True
+        self.has_lost_volume, self.has_former_data = True, False
         self.end_process()
         self._empty()
 
@@ -117,7 +121,7 @@ class Pod(Surroundings):
         if self._watch is not None:
             self._watch.cancel()
         if self.healer is not None:
-            self.healer.was_turned_away = True
+            self.healer.note_turned_away()
             self._run(self._find_place(self.healer))
 
     def _empty(self) -> None:
@@ -143,17 +147,22 @@ class Pod(Surroundings):
 
     async def _find_place(self, healer: Healer) -> None:
         await self.sleep(0)  # not within the fault or the batch that has ended the last run
-        place = await healer.find_place(self._holding())
+        self.callers, self.looks_since_us = [], self._world.scheduler.now_us
+        calls = self._run(self._be_called())
+        place = await healer.find_place(self._holding(), has_former_data=self.has_former_data)
         if place.start is Start.SET_ASIDE:
             self._owner.check_set_aside(self)
             self._trace("sets its directory aside")
+            self.has_former_data = True
             self._empty()
-            place = await healer.find_place(None)
+            place = await healer.find_place(None, has_former_data=True)
+        calls.cancel()
         server = self.server or self._new_directory(place)
         if server is None:
             return
         server.assumed = place.cluster.members
         server.start()
+        self.runs_since_us = self._world.scheduler.now_us
         if log_exists(server.persistence.disk):
             self.server = server
         if server.process is None:  # the disk has failed
@@ -161,6 +170,24 @@ class Pod(Surroundings):
             self.end_process()
         else:
             self._watch = self._run(self._watch_over(healer, server))
+
+    async def _be_called(self) -> None:
+        """Members keep calling the addresses in their member lists."""
+        while True:
+            await self.sleep(self._random.randrange(_MAX_REDIAL_MS))
+            for other in self._owner.pods.values():
+                if other.lists(self):
+                    self._note_call(other)
+
+    def lists(self, other: Pod) -> bool:
+        """Whether a member runs in this pod, and has the other pod's address in its member list."""
+        member = None if self.server is None else self.server.member
+        return member is not None and any(other.url in one.peer_urls for one in member.cluster.members())
+
+    def _note_call(self, caller: Pod) -> None:
+        if self.healer is not None and not self.healer.is_running:
+            self.callers.append(caller)
+            self.healer.note_caller(caller.name, (caller.url,))
 
     def _holding(self) -> Holding | None:
         if self.server is None:
@@ -229,11 +256,17 @@ class Pod(Surroundings):
         return self._ask(partial(self._owner.wanted_by, self))
 
     def look_at(self, name: str, urls: Sequence[str]) -> Future[Sighting | None]:  # noqa: ARG002 (follow from it)
+        is_named = self.healer is not None and self.healer.is_running
+
         def describe() -> Sighting | None:
             other = self._owner.pods[name]
             ends = [pod.server.member_id for pod in (self, other) if pod.server is not None]
             is_cut = len(ends) == 2 and self._world.network.is_cut(*ends)
-            return None if is_cut else other.describe()
+            if is_cut:
+                return None
+            if is_named:
+                other._note_call(self)
+            return other.describe()
 
         return self._ask(describe)
 
@@ -243,7 +276,7 @@ class Pod(Surroundings):
         world, random = self._world, self._random
 
         def delay_us() -> int:
-            is_slow = not world.network.is_healed and random.random() < _SLOW_SHARE
+            is_slow = not world.network.is_healed and random.random() < world.options.slow_look_share
             return random.randrange(_TIMEOUT_US // 2) if is_slow else random.randint(*world.options.delay_us)
 
         if not world.network.is_healed and random.random() < world.options.drop_share / 4:

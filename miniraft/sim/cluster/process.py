@@ -14,19 +14,19 @@ from miniraft.api.call import ClientGone
 from miniraft.api.context import Context
 from miniraft.api.operations import OPERATIONS
 from miniraft.errors import Code, EtcdError, KnownError
-from miniraft.member.host import Host
+from miniraft.member.host import ASK_SPACE, Host
 from miniraft.member.maintenance.corruption_checks import check_before_serving
-from miniraft.member.member import REMOVED
 from miniraft.member.service import Service, ServiceSettings
 from miniraft.raft.narration import Narrator
 from miniraft.raft.state import HardState
 from miniraft.sim.clients.credentials import credential_settings
+from miniraft.sim.cluster.defragmentation import SimDefragmenter
 from miniraft.sim.cluster.network import Connections
 from miniraft.sim.world import Violation
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.store import StoreDamaged
 from miniraft.storage.watch.pauses import PauseRule
-from miniraft.tasks import Future, Task
+from miniraft.tasks import Cancelled, Future, Task
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -57,6 +57,11 @@ class _NoFiles(KnownError):
     message = "a simulated member has no files to read from"
 
 
+def _raise_error(_result: None, error: BaseException | None) -> None:
+    if error is not None and not isinstance(error, Cancelled):
+        raise error
+
+
 class Process(Host):
     """A member with its API and peer connections. Active only between `start` and `end`."""
 
@@ -68,10 +73,12 @@ class Process(Host):
         self.random = server.random
         self.is_paused = False
         self.is_serving = True
+        self.defragmenter: SimDefragmenter | None = None
         self._server = server
         self._world = world
         self._tick_us = int(TICK_MS * 1000 * (1 + server.clock_drift))
         self._has_ended = False
+        self._defragmenting: Task | None = None
         self._deferred: list[Callable[[], None]] = []  # actions that wait for the end of a pause
         self._is_drain_scheduled = False
         self._narrator = Narrator(server.member_id, TICK_MS, world.names.__getitem__)
@@ -89,6 +96,9 @@ class Process(Host):
         member.watches.max_messages = self.random.choice(_MAX_WATCH_MESSAGES)
         if pause_us := self._world.options.watch_pause_us:
             member.watches.pauses.rule = PauseRule(min_messages=1, member_us=pause_us)
+        if self._world.options.auto_defragment:
+            self.defragmenter = SimDefragmenter(service, self._server, self._world)
+            self._defragmenting = Task(self.defragmenter.run(), _raise_error)
         self.later(self.random.randrange(self._tick_us), self._tick)
         self.wake()
 
@@ -120,6 +130,8 @@ class Process(Host):
     def end(self) -> None:
         """Ends the process and all its client calls."""
         self._has_ended = True
+        if self._defragmenting is not None:
+            self._defragmenting.cancel()
         for call in list(self.api.waiting):
             call.end(ClientGone())
 
@@ -197,7 +209,11 @@ class Process(Host):
         self, rpc: tuple[str, bytes], answered: Callable[[bytes, BaseException | None], None]
     ) -> None:
         """Handles a peer's RPC (method and request)."""
-        Task(self.api.service.answer_peer(*rpc), answered)
+        method, request = rpc
+        if method == ASK_SPACE and self.defragmenter is not None:
+            Task(self.defragmenter.answer(), answered)
+        else:
+            Task(self.api.service.answer_peer(method, request), answered)
 
     def _check_change(self, change: ConfigChange) -> None:
         self.api.service.changes.check(change)
@@ -224,7 +240,8 @@ class Process(Host):
         if server.is_damaged and effects.stop_reason:
             server.destroy(effects.stop_reason)
             return
-        if effects.stop_reason not in ("", REMOVED) and not (server.is_stand_in or server.may_be_turned_away):
+        has_failed = bool(effects.stop_reason) and not effects.is_removed
+        if has_failed and not (server.is_stand_in or server.may_be_turned_away):
             raise Violation(f"{server.name} stops: {effects.stop_reason}")
         if effects.membership_changed:
             self.connections.membership_changed()

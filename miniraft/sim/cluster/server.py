@@ -188,9 +188,14 @@ class SimServer:
             first_request_id = (self.member_id & 0xFFFF) << 48 | self.incarnation << 32
         config = _config(self._world.options, setup, persistence.identity)
         member = restore_member(
-            config, recovered, persistence.store, self.random, first_request_id, process.now_ms()
+            config,
+            recovered,
+            persistence.store,
+            self.random,
+            first_request_id,
+            process.now_ms(),
+            store_identity=persistence.store_identity,
         )
-        member.recognition.store_identity = persistence.store_identity
         if peers:
             member.cluster.assume(peers)
         return recovered, member
@@ -227,8 +232,14 @@ class SimServer:
     def _meet_without_keyspace(self, peer: Member, last_index: int) -> None:
         """As `server/keyspace/replacement.py` does. After the copy, an old log would no longer look short."""
         ids, identity = (self.setup.cluster_id, self.member_id), self.persistence.identity
-        recognition = Recognition(ids, self.name, identity, peer.cluster, lambda: (last_index, False))
-        recognition.store_identity = self.persistence.store_identity
+        recognition = Recognition(
+            ids,
+            self.name,
+            identity,
+            peer.cluster,
+            lambda: (last_index, False),
+            store_identity=self.persistence.store_identity,
+        )
         recognition.meet(peer.recognition.introduce(self.member_id), is_listed=True)
 
     def _trace_start(self, recovered: RecoveredLog) -> None:

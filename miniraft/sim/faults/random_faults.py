@@ -273,12 +273,12 @@ class Faults:
             self._end_later(partial(self._start, server))
 
     def _damage_value(self) -> None:
-        """Damages a stored value, provided that a majority stays intact.
+        """Damages a stored value, provided that a majority stays intact: neither damaged nor an old copy.
 
         The member detects the damage when it reads the value, and copies another member's keyspace.
         """
         servers = self._world.all_servers.values()
-        damaged = sum(server.persistence.store.holds_damage for server in servers)
+        damaged = sum(server.persistence.store.holds_damage or server.is_behind for server in servers)
         is_one_lost = any(server.is_lost or server.is_damaged for server in servers)
         if 2 * (damaged + 1) < len(servers) and not is_one_lost and not self._options.operators:
             server = self._random.choice(self._servers)

@@ -2,8 +2,10 @@
 
 The size changes, volumes are lost, pods are deleted and killed, and the API server fails. The guarantees:
 
-- no cluster is founded while a pod that exists has the data of one;
-- a member is removed only if its volume was lost, its pod was beyond the size, or it is a learner;
+- no cluster is founded while a pod that exists has the data of one; with flags that are out of date, while
+  a member runs that has the founder in its list, or after one has called it;
+- a member is removed only if its volume was lost, its pod was beyond the size, or it is a learner that has
+  had time to lose its turn;
 - a directory is set aside only if its member was removed or has run with another one;
 - once the faults end, the voters become the pods, unless a majority has lost its volumes;
 - without faults, any change of the size succeeds in one step.
@@ -15,6 +17,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from miniraft.member.healing import decisions
+from miniraft.member.healing.healer import ABSENT_MS, LISTEN_MS
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import new_cluster
 from miniraft.pb.log_pb2 import ConfigChange
@@ -60,7 +63,9 @@ class StatefulSet(Servers):
         self._waiting = []
         names = [f"{_NAME}-{ordinal}" for ordinal in range(max(self.size, *_SIZES))]
         self.pods = {name: Pod(self, name, Random(f"{seed} {name}")) for name in names}
+        self._added_us: dict[int, int] = {}  # by member id
         self._api_is_back_us = 0
+        self._has_grown = self._has_outdated_flags = False
         self._may_go: set[int] = set()  # the members whose volume was lost, or whose pod was not wanted
         self._surplus: set[Pod] = set()  # the pods that have been beyond the size
         founder = self.pods[names[0]]
@@ -108,6 +113,9 @@ class StatefulSet(Servers):
             elif self._faults.is_healed or self._random.random() < 0.4:
                 pod.exists = True
                 pod.start()
+        if self.world.options.outdated_flags and not self._has_grown and not self._problems():
+            self.world.trace.add("faults", "each pod's flags list only itself and those before it")
+            self._has_grown = self._has_outdated_flags = True
         self.world.scheduler.after(self._random.randrange(_STEP_US), self._control)
 
     def wanted_by(self, pod: Pod) -> Wanted | None:
@@ -115,6 +123,9 @@ class StatefulSet(Servers):
         if self.world.scheduler.now_us < self._api_is_back_us and not self._faults.is_healed:
             return None
         pod.company = [other for other in self.pods.values() if other.exists or other in self._wanted_pods]
+        if self._has_outdated_flags:  # as if the cluster had grown from one member, by `member add`
+            pod.company = self._wanted_pods[: self._wanted_pods.index(pod) + 1]
+            return decisions.Wanted({other.name: (other.url,) for other in pod.company})
         running = sum(other.exists for other in self.pods.values())
         wanted = decisions.pods(_NAME, (pod.name, (pod.url,)), self.size, running)
         return wanted if self.world.options.statefulset else decisions.Wanted(wanted.members)
@@ -139,8 +150,10 @@ class StatefulSet(Servers):
             self._may_go.add(pod.server.member_id)
             pod.lose_volume()
             if self._random.random() < _ALL_DOWN_SHARE:
+                back_us = self.world.scheduler.now_us + self._random.choice((0, 1, 2, 2)) * LISTEN_MS * 1000
                 for other in self.pods.values():
                     other.end_process()
+                    other.not_before_us = 0 if other is pod else back_us
 
     def _intact(self, *, only_wanted: bool = False) -> set[int]:
         pods = self._wanted_pods if only_wanted else self.pods.values()
@@ -166,6 +179,12 @@ class StatefulSet(Servers):
         """Returns the first member; None if all data within reach is lost, and the run with it."""
         if with_data := [other.name for other in pod.company if other.server is not None]:
             raise Violation(f"second cluster: {pod.name} founds one, although {with_data} have data")
+        others = (other for other in self.pods.values() if other.runs_since_us < pod.looks_since_us)
+        witnesses = [*pod.callers, *(other for other in others if other.lists(pod))]
+        if with_data := [other.name for other in witnesses if other.server is not None]:
+            raise Violation(
+                f"second cluster: {pod.name} founds one, although {with_data} have it as a member"
+            )
         if pod is not self._founder.pod:
             raise Violation(f"second cluster: {pod.name} founds one, although it is not the first pod")
         self.is_stuck |= self._founder.is_lost
@@ -191,20 +210,33 @@ class StatefulSet(Servers):
             return
         change = ConfigChange.FromString(entry.data)
         server = self.world.all_servers.get(change.member_id)
+        now_us = self.world.scheduler.now_us
+        added_us = self._added_us.setdefault(change.member_id, now_us)
+        if change.kind != ConfigChange.REMOVE or not isinstance(server, PodServer):
+            return
         is_voter = change.member_id in self._membership.newest.voters
-        if change.kind != ConfigChange.REMOVE or not is_voter or not isinstance(server, PodServer):
+        if not is_voter and now_us >= added_us + ABSENT_MS * 1000:
             return
         if change.member_id not in self._may_go and server.pod not in self._surplus:
             raise Violation(f"{server.name} is removed, though it has its volume and is wanted")
 
     def settle(self) -> None:
         """Follows the remedy for pods that left too early, then scales once more. Raises Violation."""
+        if self._has_outdated_flags and self._is_between_removal_and_addition():
+            self._has_outdated_flags = False  # only the leader that removed it knew that it is wanted
         if not self.size or not self._has_majority(self._intact(only_wanted=True)):
             self.scale(len(self.pods) if self.world.options.statefulset else self.size)
         self._converge()
         if self.world.options.statefulset and not self.is_stuck:
             self.scale(self._random.choice([size for size in _SIZES if size]))
             self._converge()
+
+    def _is_between_removal_and_addition(self) -> bool:
+        """Whether a pod is not in the member list, or an entry in some log may still remove it."""
+        servers = [pod.server for pod in self._wanted_pods if pod.server is not None]
+        changes = (change for server in servers for change in _unapplied_changes(server))
+        is_removing = any(change.kind == ConfigChange.REMOVE for change in changes)
+        return is_removing or len(self._membership.newest.members) < self.size
 
     def _converge(self) -> None:
         scheduler = self.world.scheduler

@@ -29,6 +29,7 @@ class Shape:
     backups: int = 0
     has_users: bool = False  # whether authentication is ever enabled
     visitors: int = 0
+    has_outdated_flags: bool = False
     names_used: int = field(init=False)
 
     def __post_init__(self):

@@ -1,10 +1,11 @@
-"""What members with --self-heal mend by themselves. The operator only waits."""
+"""What members with --self-heal mend by themselves. The operator waits, or does what their log says."""
 
 from dataclasses import dataclass
 
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from tests.lifecycle.actions.base import Action
+from tests.lifecycle.cluster import initial_cluster
 
 
 class _Healed(Action):
@@ -22,13 +23,57 @@ def _members(operator, but):
     return operator.any_voter(but).call(rpcs.MEMBER_LIST, request).members
 
 
+def _is_unwanted_by_some(operator, member):
+    return any(member.peer_url not in " ".join(other.flags) for other in operator.cluster.members.values())
+
+
+def _asks_to_be_added(member):
+    last_wait = member.process.output().rpartition("self-heal waits")[2] if member.process else ""
+    return f"etcdctl member add {member.name}" in last_wait
+
+
 def _wait_for_new_voter(operator, member):
     def is_back():
         listed = _members(operator, member)
+        is_listed = any(member.peer_url in one.peerURLs for one in listed)
+        # If the leader's flags lack the member, and that leader has not removed it itself
+        if not is_listed and _is_unwanted_by_some(operator, member) and _asks_to_be_added(member):
+            request = pb.MemberAddRequest(peerURLs=[member.peer_url])
+            operator.any_voter(member).call(rpcs.MEMBER_ADD, request)
         return any(one.name == member.name and member.id != one.ID and not one.isLearner for one in listed)
 
     operator.request("healing", member, is_back)
     operator.wait_until_serving(member)
+
+
+@dataclass
+class OutdateFlags(Action):
+    """Gives the members the flags that they would have if the cluster had grown from one by `member add`."""
+
+    @staticmethod
+    def weight(shape):
+        return 0 if shape.has_outdated_flags else 15
+
+    @classmethod
+    def plan(cls, _random, shape):
+        shape.has_outdated_flags = True
+        return cls()
+
+    def __str__(self):
+        return "restart all with flags that list only the members before them"
+
+    def run(self, operator):
+        members = list(operator.cluster.members.values())
+        operator.cluster.stop(members)
+        for count, member in enumerate(members, 1):
+            state = "new" if count == 1 else "existing"
+            member.flags = (
+                f"--initial-cluster={initial_cluster(members[:count])}",
+                f"--initial-cluster-state={state}",
+            )
+            member.start()
+        for member in members:
+            operator.wait_until_serving(member)
 
 
 @dataclass

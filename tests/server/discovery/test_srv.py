@@ -9,9 +9,8 @@ from miniraft.member.identity.ids import bootstrap_member_id, cluster_id
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.discovery.srv import find_members, look_up
 from miniraft.server.server import StartError, start_server
-from miniraft.server.start.bootstrap import bootstrap
-from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.store import Bucket
+from tests.server.start.test_bootstrap_decisions import bootstrap_by_flags
 from tests.support.dns_server import dns_records
 from tests.support.servers import TestCluster, as_asyncio, linearizable_get, put
 from tests.support.waiting import eventually
@@ -111,7 +110,7 @@ def test_members_start_with_the_same_state_without_knowing_each_others_names(tmp
 
     async def first_state(name):
         folder = DataDirectory(tmp_path / name)
-        started = await bootstrap(cluster.config(name), folder, TlsOptions())
+        started = await bootstrap_by_flags(cluster.config(name), folder)
         state = [list(started.store.scan(bucket)) for bucket in Bucket]
         started.wal.close()
         started.store.close()

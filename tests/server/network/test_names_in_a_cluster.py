@@ -14,7 +14,7 @@ from miniraft.server.network import names
 from miniraft.server.peers import handshake
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.server import StartError
-from miniraft.server.start import bootstrap, readiness
+from miniraft.server.start import by_flags, readiness
 from miniraft.server.tls.context import TlsOptions
 from tests.support.certificates import Authority
 from tests.support.free_ports import free_port
@@ -40,7 +40,7 @@ def test_a_cluster_forms_and_grows_although_lookups_take_longer_than_any_timeout
 ):
     monkeypatch.setattr("miniraft.server.peers.link.CONNECT_TIMEOUT_SECONDS", 1.0)
     monkeypatch.setattr("miniraft.server.peers.link.MAX_CONNECT_TIMEOUT_SECONDS", 1.0)
-    monkeypatch.setattr(bootstrap, "_MAX_DESCRIBE_TIMEOUT_MS", 1000)
+    monkeypatch.setattr(by_flags, "_MAX_DESCRIBE_TIMEOUT_MS", 1000)
     resolver.before_answer = lambda: time.sleep(1.2)
 
     class Named(TestCluster):

@@ -16,6 +16,7 @@ from miniraft.raft.state import ConfigState, HardState, SnapshotMetadata
 from miniraft.server.network.listener import Listener
 from miniraft.server.peers.server import PeerServer
 from miniraft.server.start.bootstrap import bootstrap
+from miniraft.server.start.by_flags import ByFlags
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.store import Bucket
 from miniraft.urls import parse_initial_cluster
@@ -35,6 +36,11 @@ async def fake_peer(url, reply):
     await listener.stop(1)
 
 
+def bootstrap_by_flags(config, folder):
+    placement = ByFlags()
+    return bootstrap(placement.begin_run(config, NO_TLS), folder, NO_TLS, placement)
+
+
 class StartingMember:
     """m1 is to be started; m2 is its peer."""
 
@@ -52,7 +58,7 @@ class StartingMember:
         self.initial = new_cluster(parse_initial_cluster(self.initial_cluster), "m1", "etcd-cluster")
 
     async def start(self):
-        return await bootstrap(self.config, self.folder, NO_TLS)
+        return await bootstrap_by_flags(self.config, self.folder)
 
     def description(self, *, started=(), without="", **changes):
         fields = {"bootstrapped": True, "cluster_id": self.initial.cluster_id, "member_name": "m2"}

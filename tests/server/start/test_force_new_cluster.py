@@ -13,11 +13,11 @@ from miniraft.member.start.bootstrap import BootstrapError, plan_new_cluster
 from miniraft.member.start.restore import restore_member
 from miniraft.raft.state import ConfigState, HardState, RaftConfig
 from miniraft.server.server import start_server
-from miniraft.server.start.bootstrap import bootstrap, write_new_cluster
+from miniraft.server.start.bootstrap import write_new_cluster
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.log.write_ahead_log import create_log, open_log
 from tests.member.start.test_force_new_cluster import THREE, ConfigChange, change, log_of, store_of
-from tests.server.start.test_bootstrap_decisions import StartingMember, fake_peer
+from tests.server.start.test_bootstrap_decisions import StartingMember, bootstrap_by_flags, fake_peer
 from tests.support.lossy_disk import LossyDisk, PowerLost
 
 NO_TLS = TlsOptions()
@@ -86,7 +86,7 @@ def test_a_disk_error_aborts_the_start():
 
 # Other members --------------------------------------------------------------------------------
 def forced(m1):
-    return bootstrap(replace(m1.config, force_new_cluster=True), m1.folder, NO_TLS)
+    return bootstrap_by_flags(replace(m1.config, force_new_cluster=True), m1.folder)
 
 
 async def formed(tmp_path):

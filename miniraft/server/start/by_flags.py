@@ -1,0 +1,235 @@
+"""How a member finds its cluster without --self-heal: as in etcd, by the flags of its first start.
+
+| data directory | --initial-cluster-state | what happens                                                |
+|----------------|-------------------------|-------------------------------------------------------------|
+| has a log      | ignored                 | it restarts as the member that the log names                |
+| empty          | new                     | it forms a new cluster, unless a peer objects: then the     |
+|                |                         | start fails with instructions. A member that was removed    |
+|                |                         | and added again joins                                       |
+| empty          | existing                | it asks the others for its id, and waits for the leader     |
+
+Peers that are down now can object later, by the same rule: `member/identity/recognition.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import replace
+from random import SystemRandom
+from typing import TYPE_CHECKING
+
+from miniraft.member.host import PeerUnreachableError
+from miniraft.member.identity.ids import format_id, new_identity
+from miniraft.member.position import load_position
+from miniraft.member.start.bootstrap import (
+    BootstrapError,
+    check_objections,
+    find_own_member,
+    new_cluster,
+    was_added_again,
+)
+from miniraft.server.discovery import DiscoveryError
+from miniraft.server.network.names import await_match, describe_unresolved, find_match
+from miniraft.server.peers import introductions
+from miniraft.server.peers.questions import describe_peer
+from miniraft.server.reporting import log
+from miniraft.server.start.placement import Found, Join, Placement
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Sequence
+
+    from miniraft.member.identity.ids import DirectoryIdentity
+    from miniraft.member.identity.introduction import Introduction
+    from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.member.start.bootstrap import FirstState
+    from miniraft.pb import peer_pb2
+    from miniraft.server.config.settings import ServerConfig
+    from miniraft.server.tls.context import TlsOptions
+    from miniraft.storage.log.recovery import RecoveredLog
+    from miniraft.storage.store import Store
+
+_DESCRIBE_TIMEOUT_MS = 1000
+_MAX_DESCRIBE_TIMEOUT_MS = 10_000  # as in etcd; reached by doubling, so that a silent member delays little
+_JOIN_SECONDS = 30.0
+_JOIN_PAUSE_SECONDS = 0.5
+
+
+class ByFlags(Placement):
+    """See the table above."""
+
+    _config: ServerConfig  # both set by `begin_run`
+    _tls: TlsOptions
+
+    def begin_run(self, config: ServerConfig, tls: TlsOptions) -> ServerConfig:
+        self._config, self._tls = config, tls
+        return config
+
+    async def place_empty(self, _store: Store) -> Found | Join:
+        config = await _with_discovered_members(self._config)
+        if config.initial_cluster_state == "existing":
+            return await _join_cluster(config, self._tls)
+        return await _form_cluster(config, self._tls)
+
+    async def place_restarted(
+        self, recovered: RecoveredLog, store: Store, _identity: DirectoryIdentity
+    ) -> tuple[MemberInfo, ...]:
+        if load_position(store).index:
+            return ()
+        # It was stopped before it received anything from the leader, so it does not know its peers yet.
+        return await fetch_members(self._config, self._tls, recovered.metadata.cluster_id)
+
+
+async def _form_cluster(config: ServerConfig, tls: TlsOptions) -> Found | Join:
+    first = new_cluster(config.initial_members, config.name, config.initial_cluster_token)
+    if config.discovery_srv:  # SRV records have no member names, and all members must start with equal data
+        first = first._replace(members=tuple(member._replace(name="") for member in first.members))
+    peers = await _running_peers(first, tls)
+    if was_added_again(first, peers):
+        return await _join_cluster(config, tls)
+    identity = new_identity(SystemRandom())
+    check_objections(first, config.name, identity, peers)
+    return Found(first, identity)
+
+
+async def _join_cluster(config: ServerConfig, tls: TlsOptions) -> Join:
+    urls = config.initial_members.get(config.name, config.initial_advertise_peer_urls)
+
+    async def lists_this_member(answer: peer_pb2.DescribeReply) -> bool:
+        return (await find_match(urls, [one.peer_urls for one in answer.members])).position is not None
+
+    description = await _find_cluster(config, tls, lists_this_member)
+    members, peer = introductions.members_in(description), introductions.in_description(description)
+    match = await await_match(urls, [member.peer_urls for member in members])
+    if match.unresolved:
+        raise BootstrapError(
+            f"cannot tell which member of the running cluster has the peer URLs {','.join(urls)}: "
+            f"{describe_unresolved(match)}. Add the name to DNS, or write the URLs in --initial-cluster as "
+            "'etcdctl member list' shows them; if this member is not listed, add it with 'etcdctl member add'"
+        )
+    if match.position is not None:
+        urls = members[match.position].peer_urls
+    own = find_own_member(members, config.name, urls, has_leader=peer.has_leader)
+    return Join(own, description.cluster_id, peer.directory.lineage, members)
+
+
+async def _with_discovered_members(config: ServerConfig) -> ServerConfig:
+    """Returns the configuration with the members found by the discovery flags, if any are set.
+
+    With a discovery service, waits until all members have registered. Raises BootstrapError.
+    """
+    try:
+        if config.discovery_srv:
+            from miniraft.server.discovery.srv import find_members
+
+            found = await find_members(
+                config.discovery_srv,
+                config.discovery_srv_name,
+                config.name,
+                config.initial_advertise_peer_urls,
+            )
+            entries = [f"{name}={url}" for name, urls in found.items() for url in urls]
+            for entry in entries:
+                log.event("info", "got bootstrap from DNS for etcd-server", node=entry)
+            return replace(config, initial_cluster=",".join(entries))
+        if config.discovery_endpoints:
+            from miniraft.server.discovery.service import join_cluster
+
+            token = config.discovery_token
+            log.event("info", "Bootstrapping cluster using v3 discovery.", discovery_token=token)
+            members = await join_cluster(config)
+            log.event("info", "discovery joined cluster successfully", cluster=members)
+            return replace(config, initial_cluster=members, initial_cluster_token=token)
+    except DiscoveryError as error:
+        raise BootstrapError(f"discovery failed: {error}") from error
+    return config
+
+
+# Queries to peers ---------------------------------------------------------------------------
+async def _running_peers(
+    first: FirstState, tls: TlsOptions
+) -> list[tuple[Introduction, Sequence[MemberInfo]]]:
+    """Returns what answers at the other addresses of a new cluster, each with its member list."""
+    others = [member for member in first.members if member.id != first.member_id]
+    answers = await asyncio.gather(*(describe_running(member.peer_urls, tls) for member in others))
+    return [
+        (introductions.in_description(answer), introductions.members_in(answer))
+        for answer in answers
+        if answer is not None
+    ]
+
+
+async def describe_running(urls: Sequence[str], tls: TlsOptions) -> peer_pb2.DescribeReply | None:
+    """Returns the description of the member at one of these URLs, or None if it is down or still starting."""
+    for url in urls:
+        with contextlib.suppress(PeerUnreachableError):
+            description = await describe_peer(url, tls, _DESCRIBE_TIMEOUT_MS)
+            if description.bootstrapped:
+                return description
+    return None
+
+
+async def _find_cluster(
+    config: ServerConfig, tls: TlsOptions, is_wanted: Callable[[peer_pb2.DescribeReply], Awaitable[bool]]
+) -> peer_pb2.DescribeReply:
+    """Asks the other members of --initial-cluster until one knows its cluster.
+
+    An answer that `is_wanted` is preferred: another one may be from a follower that lags, or from a stranger.
+    """
+    urls = other_urls(config)
+    if not urls:
+        raise BootstrapError(
+            "--initial-cluster-state=existing needs the other members in --initial-cluster: "
+            "'etcdctl member add' prints the value to use"
+        )
+    answers: dict[str, str] = {}
+    known: peer_pb2.DescribeReply | None = None
+    timeout_ms, deadline = _DESCRIBE_TIMEOUT_MS, time.monotonic() + _JOIN_SECONDS
+    while time.monotonic() < deadline:
+        for url in urls:
+            try:
+                description = await describe_peer(url, tls, timeout_ms)
+            except PeerUnreachableError as error:
+                answers[url] = str(error)
+                continue
+            if description.bootstrapped:
+                if await is_wanted(description):
+                    return description
+                known = description
+            answers[url] = f"{url} is still starting and does not know its cluster yet"
+        if known is not None:
+            return known
+        if timeout_ms == _DESCRIBE_TIMEOUT_MS:
+            log.event(
+                "warn", "no member of the cluster answers yet, retrying", answers=list(answers.values())
+            )
+        timeout_ms = min(2 * timeout_ms, _MAX_DESCRIBE_TIMEOUT_MS)
+        await asyncio.sleep(_JOIN_PAUSE_SECONDS)
+    raise BootstrapError(
+        "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given "
+        f"URLs ({'; '.join(answers.values())}); start the other members, or correct --initial-cluster"
+    )
+
+
+async def fetch_members(config: ServerConfig, tls: TlsOptions, cluster_id: int) -> tuple[MemberInfo, ...]:
+    """Fetches the member list from one of the other members. Raises BootstrapError."""
+
+    async def is_own_cluster(answer: peer_pb2.DescribeReply) -> bool:
+        return answer.cluster_id == cluster_id
+
+    description = await _find_cluster(config, tls, is_own_cluster)
+    if description.cluster_id != cluster_id:
+        raise BootstrapError(
+            f"cluster ID mismatch: the data directory belongs to cluster {format_id(cluster_id)}, "
+            f"{description.member_name} to cluster {format_id(description.cluster_id)}; correct "
+            f"--initial-cluster, or start with an empty data directory"
+        )
+    return introductions.members_in(description)
+
+
+def other_urls(config: ServerConfig) -> list[str]:
+    """Returns the peer URLs of the other members in --initial-cluster."""
+    own = set(config.initial_advertise_peer_urls)
+    listed = config.initial_members.items()
+    return [url for name, urls in listed for url in urls if name != config.name and url not in own]

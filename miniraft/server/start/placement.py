@@ -1,0 +1,98 @@
+"""How a member comes to belong to a cluster. A process has one `Placement`, which its flags choose.
+
+`by_flags.py` is etcd's way, and `self_heal.py` that of --self-heal. Both decide; `bootstrap.py` then writes
+the data directory.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from miniraft.member.identity.ids import DirectoryIdentity
+    from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.member.start.bootstrap import FirstState
+    from miniraft.server.config.settings import ServerConfig
+    from miniraft.server.node import Node
+    from miniraft.server.tls.context import TlsOptions
+    from miniraft.storage.log.recovery import RecoveredLog
+    from miniraft.storage.store import Store
+
+
+class Found(NamedTuple):
+    """The member is one of the first members of a new cluster."""
+
+    first: FirstState
+    identity: DirectoryIdentity
+
+
+class Join(NamedTuple):
+    """The member takes the place that a running cluster has for it."""
+
+    own: MemberInfo
+    cluster_id: int
+    lineage: int
+    members: tuple[MemberInfo, ...]
+
+
+class DisownedError(Exception):
+    """The start has ended because the data directory has to be set aside, which needs it closed."""
+
+    def __init__(self, *, has_data: bool) -> None:
+        super().__init__()
+        self.has_data = has_data
+
+
+class Placement(ABC):
+    """Outlives the runs of a member in one process. The methods are in the order in which a run calls them.
+
+    Their defaults are those of a member that has nothing more to do once it has found its cluster.
+    """
+
+    ignores_flags_at_restart = True  # the --initial-cluster flags
+    waits_for_place = False  # without a time limit; it then notes callers, and /livez succeeds meanwhile
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether to tell peers that this member has no log, and waits for a leader to give it a place."""
+        return False
+
+    def note_caller(self, name: str, peer_urls: Sequence[str]) -> None:  # noqa: B027 (optional)
+        """Called when a member of some cluster has called, and this one does not run yet."""
+
+    @abstractmethod
+    def begin_run(self, config: ServerConfig, tls: TlsOptions) -> ServerConfig:
+        """Called once the ports are open. Returns the configuration for this run."""
+
+    @abstractmethod
+    async def place_empty(self, store: Store) -> Found | Join:
+        """Decides for a directory without a log. Raises BootstrapError, DisownedError."""
+
+    @abstractmethod
+    async def place_restarted(
+        self, recovered: RecoveredLog, store: Store, identity: DirectoryIdentity
+    ) -> tuple[MemberInfo, ...]:
+        """Returns once a directory with a log may be used; with the member list, if it has none yet.
+
+        Raises BootstrapError, DisownedError.
+        """
+
+    async def set_aside(self, *, has_data: bool) -> None:
+        """Empties the data directory after a DisownedError, once it is closed. Raises OSError."""
+        raise NotImplementedError
+
+    async def watch_over(self, node: Node) -> None:  # noqa: B027 (optional)
+        """Runs beside the member until it is cancelled."""
+
+    async def wait_before_serving(self, node: Node) -> None:  # noqa: B027 (optional)
+        """Called when the member is ready. Returns when it is to serve clients, or has stopped."""
+
+    def goes_on_after(self, node: Node) -> bool:  # noqa: ARG002 (for other placements)
+        """Whether a member that has stopped by itself looks for a new place, instead of exiting."""
+        return False
+
+    async def leave(self) -> None:  # noqa: B027 (optional)
+        """Returns when a pod that was asked to stop may do so."""
