@@ -56,6 +56,7 @@ VARIES = {
     "etcd_server_heartbeat_send_failures_total": "heartbeats that left late, as on a busy machine",
     "etcd_server_slow_": "likewise, slow operations",
     "etcd_mvcc_db_total_size_": "another format",
+    "miniraft_db_uncompressed_size_": "etcd does not compress",
     "etcd_mvcc_db_open_read_transactions": "a momentary value",
     "etcd_network_peer_": "another protocol",
     "etcd_network_client_grpc_": "includes member ids, whose encoded length varies",
