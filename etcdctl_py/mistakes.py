@@ -125,12 +125,12 @@ _V2_FLAGS = {
     "-r": "--prefix",
     "-u": "--user",
 }
+_SERVER_FLAGS = {"trusted-ca-file": "--cacert", "listen-client-urls": "--endpoints"}
 _FORMER_FLAGS = {
     **{old: f"{_V2}. Use: {new}" for old, new in _V2_FLAGS.items()},
     **dict.fromkeys(("forever", "-f"), f"{_V2}. Leave it out: a watch runs until it is interrupted."),
     "no-sync": f"{_V2}. Leave it out: only the given endpoints are used.",
-    "trusted-ca-file": "is a flag of the server. Use: --cacert",
-    "listen-client-urls": "is a flag of the server. Use: --endpoints",
+    **{old: f"is a flag of the server. Use: {new}" for old, new in _SERVER_FLAGS.items()},
 }
 
 
@@ -138,6 +138,11 @@ def former_commands(path: str, words: Iterable[str]) -> list[str]:
     """Returns advice for the first of the words that was a command of the group `path`, if there is one."""
     former = _FORMER_COMMANDS.get(path, {})
     return [f"'{word}' {former[word]}" for word in words if word in former][:1]
+
+
+def replacement_of(name: str) -> str:
+    """Returns what to write instead of such a flag, which is often another flag; "" if there is nothing."""
+    return _SERVER_FLAGS.get(name) or _V2_FLAGS.get(name, "")
 
 
 def former_flag(name: str) -> str:

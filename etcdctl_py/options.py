@@ -174,11 +174,10 @@ def _discover(domain: str, suffix: str, is_insecure: bool) -> list[str]:
 
 def _former(name: str) -> str:
     """Returns a sentence about the variable that replaces one of API version 2, or ""."""
-    from etcdctl_py.mistakes import former_flag
+    from etcdctl_py.mistakes import replacement_of
 
-    advice = former_flag(name.removeprefix("ETCDCTL_").lower().replace("_", "-"))
-    new = advice.partition("Use: --")[2]
-    return f" Use {variable(new)}." if any(flag.long == new for flag in GLOBAL_FLAGS) else ""
+    new = replacement_of(name.removeprefix("ETCDCTL_").lower().replace("_", "-"))
+    return next((f" Use {variable(flag.long)}." for flag in GLOBAL_FLAGS if f"--{flag.long}" == new), "")
 
 
 def _check_conflict(flag: Flag, given: Mapping[str, Any]) -> None:

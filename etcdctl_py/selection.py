@@ -59,7 +59,11 @@ class Selection(NamedTuple):
     def words(self, command: str, *flags: str) -> list[str]:
         """Returns a command for the same keys."""
         name = [] if self.namespace and self.name == kubernetes.ROOT else [to_text(self.name)]
-        choice = ["--namespace", to_text(self.namespace)] if self.namespace else ["--prefix"] * self.is_prefix
+        choice = []
+        if self.namespace:
+            choice = ["--namespace", to_text(self.namespace)]
+        elif self.is_prefix:
+            choice = ["--prefix"]
         if self.name.startswith(b"-"):
             return [command, *choice, *flags, "--", *name]
         return [command, *name, *choice, *flags]
@@ -116,7 +120,7 @@ def progress_if_long(call: Invocation, label: str) -> Iterator[OnProgress]:
 
 def counted(count: int, noun: str) -> str:
     """Returns "1 key" or "2 keys"."""
-    return f"{count} {noun}{'s' * (count != 1)}"
+    return f"1 {noun}" if count == 1 else f"{count} {noun}s"
 
 
 # JSON ---------------------------------------------------------------------------------------
@@ -129,7 +133,8 @@ def write_json_list(call: Invocation, head: dict[str, Any], name: str, items: It
     """Writes an object whose last field is a list, an item on each line. The caller writes the `}`."""
     call.console.write(f'{to_json(head)[:-1]},"{name}":['.encode())
     for number, item in enumerate(items):
-        call.console.write(f"{',' * bool(number)}\n{to_json(item)}".encode())
+        separator = "," if number else ""
+        call.console.write(f"{separator}\n{to_json(item)}".encode())
     call.console.write(b"\n]")
 
 

@@ -45,7 +45,8 @@ def summary(key: bytes, value: bytes, *, show_secrets: bool = False) -> str:
     if found := kubernetes.read_object(value):
         name = b"/".join(filter(None, (found.namespace, found.name)))
         labels = ",".join(f"{word(label)}={word(text)}" for label, text in found.labels.items())
-        parts = (word(found.kind), word(name), labels and f"[{labels}]", "Terminating" * found.is_terminating)
+        state = "Terminating" if found.is_terminating else ""
+        parts = (word(found.kind), word(name), labels and f"[{labels}]", state)
         return " ".join(filter(None, parts))
     if not show_secrets and is_secret(key, value):
         return HIDDEN

@@ -126,7 +126,13 @@ class NumberError(ValueError):
 
     def __init__(self, function: str, text: str, problem: str) -> None:
         super().__init__(f"strconv.{function}: parsing {quote_text(text)}: {problem}")
-        self.problem = problem
+
+
+class OutOfRangeError(NumberError):
+    """A number that is well written, but too large."""
+
+    def __init__(self, function: str, text: str) -> None:
+        super().__init__(function, text, "value out of range")
 
 
 def parse_bool(text: str) -> bool:
@@ -146,8 +152,9 @@ def parse_int(text: str, base: int = 10) -> int:
     negative = text.startswith("-")
     digits = text[1:] if text[:1] in {"-", "+"} else text
     number = _magnitude("ParseInt", text, digits, base)
-    if number > (2**63 if negative else 2**63 - 1):
-        raise NumberError("ParseInt", text, "value out of range")
+    limit = 2**63 if negative else 2**63 - 1
+    if number > limit:
+        raise OutOfRangeError("ParseInt", text)
     return -number if negative else number
 
 
@@ -155,7 +162,7 @@ def parse_uint(text: str, base: int = 10) -> int:
     """Parses an unsigned 64-bit integer; a sign is invalid. Raises NumberError."""
     number = _magnitude("ParseUint", text, text, base)
     if number > 2**64 - 1:
-        raise NumberError("ParseUint", text, "value out of range")
+        raise OutOfRangeError("ParseUint", text)
     return number
 
 
@@ -165,7 +172,7 @@ def _magnitude(function: str, text: str, digits: str, base: int) -> int:
     if not re.fullmatch(_DIGITS[base], digits):
         raise NumberError(function, text, "invalid syntax")
     if len(digits) > 4096:
-        raise NumberError(function, text, "value out of range")
+        raise OutOfRangeError(function, text)
     return int(digits, base)
 
 

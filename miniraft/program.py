@@ -84,7 +84,9 @@ def python_command(statement: str, *arguments: str) -> list[str]:
         f"import sys; sys.path.insert(0, {folder!a}); import miniraft, etcdctl_py; del sys.path[0]; "
         f"sys.path += [entry for entry in {installed!a} if entry not in sys.path]; "
     )
-    inherited = ["-E"] * bool(sys.flags.ignore_environment) + ["-s"] * bool(sys.flags.no_user_site)
+    inherited = ["-E"] if sys.flags.ignore_environment else []
+    if sys.flags.no_user_site:
+        inherited.append("-s")
     return [sys.executable, "-P", *inherited, "-c", start + statement, *arguments]
 
 

@@ -130,7 +130,9 @@ def _row(group: Group, bar: str, name: str) -> str:
 
 def _file_lines(call: Invocation, usage: Usage, size_bytes: int) -> Iterator[str]:
     parts = usage.file_parts()
-    uncounted = ["other keys"] * bool(usage.base) + ["uncounted history"] * (not usage.is_exact)
+    uncounted = ["other keys"] if usage.base else []
+    if not usage.is_exact:
+        uncounted.append("uncounted history")
     names = {"live": "live data", "history": "history", "free": "free space"}
     names["other"] = ", ".join([*uncounted, "the database's own structures"])
     yield f"\nThe member's file has {humanize_bytes(size_bytes)}:"

@@ -136,7 +136,10 @@ def _show(call: Invocation, events: Iterable[Event], compact_revision: int) -> N
         details = "(its value is compacted)"
         if pair is not None:
             details = values.summary(event.key, pair.value, show_secrets=call.flags["show-secrets"])
-            details = "was " * event.deleted + details + (f"  lease {pair.lease:016x}" if pair.lease else "")
+            if event.deleted:
+                details = f"was {details}"
+            if pair.lease:
+                details += f"  lease {pair.lease:016x}"
         version = pair.version if pair else "-"
         line(f"{event.revision:8}  {_kind(event):7}  {version:>7}  {values.word(event.key)}  {details}")
         if call.flags["diff"]:

@@ -44,7 +44,8 @@ def key_range(
         raise bad_arguments(
             "too many arguments, only accept one argument when `--prefix` or `--from-key` is set"
         )
-    key, end = (*map(to_bytes, arguments[:2]), b"")[:2]
+    key = to_bytes(arguments[0])
+    end = to_bytes(arguments[1]) if len(arguments) > 1 else b""
     if with_prefix or from_key:
         keys = prefix(key) if with_prefix else range_from(key)
         key, end = keys.start, keys.end

@@ -76,7 +76,10 @@ def revert(call: Invocation) -> None:
                 where=selection.where,
                 progress=progress,
             )
-        (_write_plan if is_json else _show_plan)(call, selection, plan)
+        if is_json:
+            _write_plan(call, selection, plan)
+        else:
+            _show_plan(call, selection, plan)
         report: dict[str, Any] = {}
         try:
             for warning in _warnings(call, selection, plan, client, source or client):
@@ -130,7 +133,9 @@ def _show_plan(call: Invocation, selection: Selection, plan: RevertPlan[Sync]) -
     past = f"revision {plan.to_revision}" + (f" of {flags['from']}" if flags["from"] else "")
     if not plan.steps:
         state = "no key is missing" if flags["only-deleted"] else "nothing differs"
-        line(f"Nothing to do for {selection}: compared with {past}, {state}{' else' * bool(plan.expired)}.")
+        if plan.expired:
+            state += " else"
+        line(f"Nothing to do for {selection}: compared with {past}, {state}.")
         return
     line(f"Plan to take {selection} back to {past}:\n")
     counts = Counter(step.action for step in plan.steps)

@@ -217,7 +217,9 @@ def _lines(report: dict[str, Any], limit: int) -> Iterator[str]:
             yield f"Not counted: {_word(one['name'])}: {quote(one['error'].encode())[1:-1]}"
     for table, title in _TABLES.items():
         rows = report[table]
-        heads = f"{'REQ/S':>7} {'WRITE/S':>7} {'ERR/S':>5} {'IN/S':>7} {'OUT/S':>7} " * (table != "watches")
+        heads = f"{'REQ/S':>7} {'WRITE/S':>7} {'ERR/S':>5} {'IN/S':>7} {'OUT/S':>7} "
+        if table == "watches":
+            heads = ""
         yield ""
         yield f"{heads}WATCHES  {title}"
         for row in rows[: limit or None]:

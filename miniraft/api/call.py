@@ -567,6 +567,13 @@ def _parse(kind: type[Request], raw: bytes) -> Request:
         ) from None
 
 
+class UnexpectedError(EtcdError):
+    """What a client gets for a bug in the server."""
+
+    def __init__(self) -> None:
+        super().__init__(Code.UNKNOWN, "unexpected error in the server: its log has the details")
+
+
 def client_error(endpoint: Endpoint, error: BaseException) -> EtcdError:
     """Returns the error to send to the client when an operation has raised `error`.
 
@@ -578,4 +585,4 @@ def client_error(endpoint: Endpoint, error: BaseException) -> EtcdError:
     if isinstance(error, OSError):  # from the store, which logs it: the member is about to stop
         return ServerStopped()
     _log.error("unexpected error in %s", endpoint.operation.path, exc_info=error)
-    return EtcdError(Code.UNKNOWN, "unexpected error in the server: its log has the details")
+    return UnexpectedError()

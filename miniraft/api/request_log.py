@@ -67,6 +67,7 @@ def _words(message: Message) -> Iterator[str]:
                 yield f"{name}:{known.name if known else str(value).lower()}"
             elif name in _SHOWN:
                 text = value.encode() if isinstance(value, str) else value
-                yield f"{name}:{quote(text[:_MAX_TEXT_BYTES])}{'...' * (len(text) > _MAX_TEXT_BYTES)}"
+                more = "..." if len(text) > _MAX_TEXT_BYTES else ""
+                yield f"{name}:{quote(text[:_MAX_TEXT_BYTES])}{more}"
             elif name == "value":
                 yield f"value_size:{len(value)}"

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import http.client
-from contextlib import closing, suppress
+from contextlib import suppress
+from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -11,14 +11,13 @@ from miniraft.certs.contexts import certificates_in
 from miniraft.certs.hosts import CertificateNames
 from miniraft.client.transport.certificates import Pem, make_context, secure
 from miniraft.client.transport.endpoints import connect, uses_tls
+from miniraft.fetch import Request
 
 if TYPE_CHECKING:
     import ssl
     from collections.abc import Callable
 
     from miniraft.client.transport.certificates import File
-
-MAX_PAGE_BYTES = 16_000_000
 
 
 class Certificate(NamedTuple):
@@ -66,18 +65,11 @@ def certificate_at(url: str, timeout_seconds: float, cert: File | None, key: Fil
 def read_page(url: str, path: str, timeout_seconds: float, context: Callable[[], ssl.SSLContext]) -> str:
     """Returns a page of an endpoint. `context` is called if it uses TLS. Raises OSError and ValueError."""
     host = "localhost" if url.startswith("unix") else url.partition("://")[2]
-    try:
-        with closing(http.client.HTTPConnection(host)) as connection:
-            connection.sock = connect(url, timeout_seconds)
-            if uses_tls(url):
-                connection.sock = secure(connection.sock, url, context(), timeout_seconds)
-            connection.request("GET", path)
-            with connection.getresponse() as response:
-                if response.status != http.HTTPStatus.OK:
-                    raise ValueError(f"HTTP status {response.status}")
-                page = response.read(MAX_PAGE_BYTES + 1)
-    except http.client.HTTPException:
-        raise ValueError("no answer in HTTP/1") from None
-    if len(page) > MAX_PAGE_BYTES:
-        raise ValueError(f"the page has more than {MAX_PAGE_BYTES:,} bytes")
-    return page.decode(errors="replace")
+    connection = connect(url, timeout_seconds)
+    if uses_tls(url):
+        with connection:  # the secured socket takes its place
+            connection = secure(connection, url, context(), timeout_seconds)
+    answer = Request(path).send_on(connection, host)
+    if answer.status != HTTPStatus.OK:
+        raise ValueError(f"HTTP status {answer.status}")
+    return answer.text

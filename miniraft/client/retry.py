@@ -137,7 +137,8 @@ class Retry:
         ):
             raise explain(UnavailableError(failure.code, failure.message), str(self)) from None
         left = self.deadline - now
-        if left < (_MIN_ATTEMPT_SECONDS if self._repeatable else self._timeout * _MIN_WRITE_ATTEMPT_SHARE):
+        needed = _MIN_ATTEMPT_SECONDS if self._repeatable else self._timeout * _MIN_WRITE_ATTEMPT_SHARE
+        if left < needed:
             text = f"{self} (gave up after {round(self._timeout, 3):g} s)"
             raise explain(UnavailableError(failure.code, failure.message), text) from None
         return verdict, min(self._delay(), left / 2)

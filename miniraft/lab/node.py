@@ -9,11 +9,12 @@ The node's folder is what /etc/kubernetes is on a node of kubeadm:
 
 from __future__ import annotations
 
-import http.client
 import ssl
+from http import HTTPStatus
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.certs import CertificateError
+from miniraft.fetch import Request
 from miniraft.lab import pki
 from miniraft.lab.settings import kubectl_environment
 from miniraft.local.layout import HOST
@@ -155,13 +156,8 @@ class Node(NamedTuple):
     def is_ready(self) -> bool:
         """Returns whether the API server says that it is ready, which includes its access to etcd. Blocks."""
         context = ssl.create_default_context(cafile=self.pki / "ca.crt")
-        connection = http.client.HTTPSConnection(
-            HOST, self.port, timeout=READY_TIMEOUT_SECONDS, context=context
-        )
         try:
-            connection.request("GET", "/readyz")
-            return connection.getresponse().status == http.client.OK
-        except (OSError, http.client.HTTPException):
+            answer = Request("/readyz").send(HOST, self.port, context, READY_TIMEOUT_SECONDS)
+        except (OSError, ValueError):
             return False
-        finally:
-            connection.close()
+        return answer.status == HTTPStatus.OK

@@ -46,7 +46,8 @@ class LocalCluster:
     def flags(self, name: str) -> list[str]:
         """Returns the flags of a member's next start."""
         newcomer, peers = self._newcomer
-        return [*self.layout.member_flags(self.layout.member(name), peers * (name == newcomer)), *self._flags]
+        initial_cluster = peers if name == newcomer else ""
+        return [*self.layout.member_flags(self.layout.member(name), initial_cluster), *self._flags]
 
     def process(self, name: str) -> Process:
         """Returns a member's process. Raises ClusterError."""

@@ -330,7 +330,8 @@ class Change:
                 except RpcFailure as failure:
                     is_unsure = failure.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
                     if not (why or is_unsure or failure.message in _PASSING) or failure.is_permanent:
-                        advice = f"; run `{owner.etcdctl} member` as root" * (failure.message in _NEED_ROOT)
+                        needs_root = failure.message in _NEED_ROOT
+                        advice = f"; run `{owner.etcdctl} member` as root" if needs_root else ""
                         raise ClusterError(f"the cluster refused: {failure.message}{advice}") from None
                     why = failure.message
                     if why == errors.UnhealthyCluster.message and not is_told:

@@ -121,11 +121,15 @@ class Process:
 
     async def carry_out(self, command: str) -> None:
         """Carries out kill, stop, pause, resume or restart, and waits for the effect."""
-        if command in ("pause", "resume"):
-            (self.pause if command == "pause" else self.resume)()
-            return
-        if command != "restart" or self.state.is_alive:
-            (self.kill if command == "kill" else self.stop)()
+        if command == "pause":
+            self.pause()
+        elif command == "resume":
+            self.resume()
+        elif command == "kill":
+            self.kill()
+            await self.ended()
+        elif command == "stop" or self.state.is_alive:
+            self.stop()
             await self.ended()
         if command == "restart":
             self.start()

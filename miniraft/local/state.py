@@ -38,8 +38,10 @@ class ProcessState(StrEnum):
         """Returns whether one of COMMANDS, given to many processes at once, applies to one in this state."""
         if command == "restart":
             return self is not ProcessState.RUNNING
-        if command in ("pause", "resume"):
-            return self is (ProcessState.RUNNING if command == "pause" else ProcessState.PAUSED)
+        if command == "pause":
+            return self is ProcessState.RUNNING
+        if command == "resume":
+            return self is ProcessState.PAUSED
         return self.is_alive or self.is_scheduled
 
 

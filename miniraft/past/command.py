@@ -194,7 +194,8 @@ def _describe(member: Member, scratch: Path, urls: Sequence[Url]) -> list[tuple[
 def _announce(lines: Sequence[tuple[str, str]], urls: Sequence[str]) -> None:
     text = "".join(f"{heading + ':':<11}{_printable(sentence)}\n" for heading, sentence in lines)
     # The terminal of an operator has variables for the live cluster, with which flags would conflict.
-    alone = 'env -i PATH="$PATH" ' * any(name.startswith("ETCDCTL_") for name in os.environ)
+    has_variables = any(name.startswith("ETCDCTL_") for name in os.environ)
+    alone = 'env -i PATH="$PATH" ' if has_variables else ""
     click.echo(
         f"{text}\nServing read-only at {', '.join(urls)} until Ctrl-C. Try:\n"
         f"  {alone}etcdctl-py --endpoints {shlex.quote(urls[0])} get '' --prefix --keys-only --limit 20"

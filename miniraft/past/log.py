@@ -142,7 +142,7 @@ class Log:
         for number, segment in enumerate(segments):
             head = reader.begin(segment, reader.chain if number else None)
             self.owner = head.metadata
-            if not number and head.first_index == head.snapshot.index + 1 > 1:
+            if not number and head.snapshot.index > 0 and head.first_index == head.snapshot.index + 1:
                 yield from ((0, 0, record) for record in _counting_at_once(head.snapshot))
             for kind, payload in reader.records():
                 try:

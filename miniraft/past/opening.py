@@ -182,7 +182,13 @@ class _Opening:
         is_short = self._seen < self._first and not commits.term_at(self._first)
         if is_short and not self._is_own_log:
             raise self._different(f"the log ends with entry {self._seen}, before the backup", log)
+        self._describe_replay(log, commits, stop, revision)
+        if is_short:
+            doubt = "the log ends before the database, so it is damaged: later writes may be lost"
+            self._lines.append(("In doubt", doubt))
+        self._judge(replay, log, last_put)
 
+    def _describe_replay(self, log: Log, commits: Commits, stop: PastError | None, revision: int) -> None:
         if log.owner.member_id:
             name = self._members.get(log.owner.member_id) or f"{log.owner.member_id:x}"
             self._lines.append(("Cluster", f"{log.owner.cluster_id:x}; the log is that of member {name}"))
@@ -196,9 +202,6 @@ class _Opening:
             self._lines.append(("Note", f"the replay ends at revision {revision}: {stop.cause}"))
         elif log.torn_end:
             self._lines.append(("Note", f"the log ends with an incomplete record: {log.torn_end}"))
-        short = "the log ends before the database, so it is damaged: later writes may be lost"
-        self._lines += [("In doubt", short)] * is_short
-        self._judge(replay, log, last_put)
 
     def _committed(self, log: Log, commits: Commits) -> Iterator[Entry]:
         with Progress("replaying the log") as progress:

@@ -72,7 +72,7 @@ class Replay:
         applied = machine.apply(entry)
         if not isinstance(applied, Applied):
             applied = run(applied)
-        if before == self._last_revision != self.keyspace.revision:
+        if before == self._last_revision and self.keyspace.revision != before:
             self._at_last = {bucket: [*self._store.scan(bucket)] for bucket in _WITHOUT_HISTORY}
             self._revoked_after_last = machine.lease_changes.copy()
         machine.lease_changes.clear()

@@ -192,5 +192,5 @@ def _fields(message: raft.Message, names: dict[int, str]) -> dict[str, Any]:
             for one in entries[:_MAX_SHOWN_ENTRIES]
         ]
         more = len(entries) - len(shown)
-        found["entries"] = shown + [f"and {more} more"] * (more > 0)
+        found["entries"] = [*shown, f"and {more} more"] if more else shown
     return found

@@ -36,8 +36,8 @@ class Action(NamedTuple):
             text = _words(self.path, json.loads(self.body))
         except (ValueError, TypeError, KeyError, RecursionError):
             text = f"{self.path} {self.body}"
-        is_long = len(text) > _MAX_WORDS_CHARACTERS
-        return printable(text[:_MAX_WORDS_CHARACTERS]) + "…" * is_long
+        more = "…" if len(text) > _MAX_WORDS_CHARACTERS else ""
+        return printable(text[:_MAX_WORDS_CHARACTERS]) + more
 
 
 def _words(path: str, body: Any) -> str:

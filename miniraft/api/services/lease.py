@@ -127,7 +127,8 @@ async def time_to_live(call: Call, request: rpc.LeaseTimeToLiveRequest) -> list[
     keys: list[bytes] | None = []
     if request.keys and times is not None:
         # A leader that has answered by itself has had a read index for that, and has applied it.
-        keys = await _keys(call, request.ID, is_current=0 < leading_term == service.leading_term)
+        is_current = leading_term > 0 and leading_term == service.leading_term
+        keys = await _keys(call, request.ID, is_current=is_current)
     if times is None or keys is None:
         return [call.header_field() + _time_to_live(request.ID, _UNKNOWN_TTL, 0)]
     start = call.header_field() + _time_to_live(request.ID, times[1], times[0])

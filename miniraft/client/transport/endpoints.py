@@ -104,7 +104,10 @@ def connect(endpoint: str, timeout: float) -> socket.socket:
         except OSError as error:
             errors[is_proxied] = error
         else:
-            (_proxied.add if is_proxied else _proxied.discard)(endpoint)
+            if is_proxied:
+                _proxied.add(endpoint)
+            else:
+                _proxied.discard(endpoint)
             return connection
     direct, proxied = (errors[way].strerror or str(errors[way]) for way in (False, True))
     raise OSError(f"{direct}; through the proxy in {proxy.variable}: {proxied}")

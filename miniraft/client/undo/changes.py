@@ -149,7 +149,8 @@ class Changes(Feed[Mode, Event]):
         except RpcFailure as failure:
             self._drop_replay()
             if failure.message == ABOVE_CALLS_LIMIT:
-                self._max_response_bytes *= 2 if self._wants_fragments else 1
+                if self._wants_fragments:
+                    self._max_response_bytes *= 2
                 self._wants_fragments = True
             elif not self._is_over:
                 self._retry = self._retry or connection.retry(connection.timeout, repeatable=True)

@@ -163,7 +163,8 @@ class Planner:
         drop_leases: bool,
     ) -> RevertPlan[Any]:
         """Returns the plan. Raises CompactedError, InvalidRequestError, OtherHistoryError."""
-        if to_revision < (0 if self._has_source else 1):
+        lowest = 0 if self._has_source else 1
+        if to_revision < lowest:
             raise ValueError(f"to_revision must be at least 1, or 0 with a source, not {to_revision}")
         newest = await current_revision(self._source, self._keys)
         self._to_revision = to_revision or newest
@@ -254,10 +255,15 @@ class Planner:
             return
         if then is None or then.create_revision != now.create_revision:
             self._contradict(f"it lacks {now.key!r:.200} as created at revision {now.create_revision}")
-        elif then != now if now.mod_revision <= self._to_revision else then.version >= now.version:
+        elif not self._is_earlier_state(then, now):
             self._contradict(f"it has other changes of {now.key!r:.200} up to revision {self._to_revision}")
         else:
             self._is_confirmed = True
+
+    def _is_earlier_state(self, then: KeyValue, now: KeyValue) -> bool:
+        if now.mod_revision <= self._to_revision:  # the key has not changed since
+            return then == now
+        return then.version < now.version
 
     def _contradict(self, problem: str) -> None:
         if not self._allow_other_history:

@@ -76,7 +76,8 @@ class Continuity:
             if self.last is not None:
                 pair, is_deleted = self.last
                 found = await connection.perform(get(pair.key, revision=pair.mod_revision))
-                if found != (None if is_deleted else pair):
+                expected = None if is_deleted else pair
+                if found != expected:
                     return False
         with suppress(CompactedError):
             if self._has_puts and self.quiet_from <= self.revision:

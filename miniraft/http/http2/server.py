@@ -134,7 +134,8 @@ class Http2Server(Http2Connection):
             return
         gap_ms = self._now_ms + self._tick_ms - self._last_ping_ms
         self._last_ping_ms = self._now_ms
-        if gap_ms < (self._settings.min_ping_gap_ms if self.streams else _MIN_IDLE_PING_GAP_MS):
+        min_gap_ms = self._settings.min_ping_gap_ms if self.streams else _MIN_IDLE_PING_GAP_MS
+        if gap_ms < min_gap_ms:
             self.early_pings += 1
             if self.early_pings > _MAX_EARLY_PINGS:
                 raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too_many_pings")

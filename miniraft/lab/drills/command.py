@@ -53,7 +53,8 @@ def command(context: click.Context) -> None:
         for topic, drills in itertools.groupby(all_drills().items(), lambda item: item[1].topic):
             click.echo(click.style(topic, bold=True))
             for name, kind in drills:
-                click.echo(f"  {name:16}{kind.title}{' (needs Kubernetes)' * kind.needs_kubernetes}")
+                needs = " (needs Kubernetes)" if kind.needs_kubernetes else ""
+                click.echo(f"  {name:16}{kind.title}{needs}")
         click.echo(f"\nBegin one with: {_program()} drill start NAME")
 
 

@@ -168,7 +168,8 @@ class StaticPod(Container):
             for name, content in all_files.items()
             if program_of(name, content, self._components) == self.program
         }
-        if files == self._seen != self._applied:  # unchanged for a round, so no editor is writing it
+        is_settled = files == self._seen  # unchanged for a round, so no editor is writing it
+        if is_settled and files != self._applied:
             self._apply(files)
         self._seen = files
 
@@ -224,8 +225,12 @@ class StaticPod(Container):
         for mount in self.pod.mounts:
             is_file = mount.kind.startswith("File")
             if not mount.host.exists() and mount.kind.endswith("OrCreate"):
-                mount.host.touch() if is_file else mount.host.mkdir(mode=0o700, parents=True)
-            if not (mount.host.is_file() if is_file else mount.host.is_dir()):
+                if is_file:
+                    mount.host.touch()
+                else:
+                    mount.host.mkdir(mode=0o700, parents=True)
+            has_right_type = mount.host.is_file() if is_file else mount.host.is_dir()
+            if not has_right_type:
                 self._reason = "ContainerCreating"
                 problem = (
                     f"is no {'file' if is_file else 'directory'}" if mount.host.exists() else "does not exist"

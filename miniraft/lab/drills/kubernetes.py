@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import http.client
 import json
 import re
 import ssl
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
+from miniraft.fetch import Request
 from miniraft.lab.drills import control, pki
 from miniraft.lab.drills.api_objects import CONTROL_PLANE
 from miniraft.lab.drills.judge import NotYet, Unsolved
@@ -191,12 +191,8 @@ def _request(
 ) -> tuple[int, str]:
     """Returns the status and text of the answer, or 0 and why there is none."""
     kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-    connection = http.client.HTTPSConnection(HOST, port, timeout=_TIMEOUT_SECONDS, context=context)
+    request = Request(path, method, {"Content-Type": kind}, None if body is None else json.dumps(body))
     try:
-        connection.request(method, path, None if body is None else json.dumps(body), {"Content-Type": kind})
-        response = connection.getresponse()
-        return response.status, response.read().decode(errors="replace")
-    except (OSError, http.client.HTTPException) as error:
+        return request.send(HOST, port, context, _TIMEOUT_SECONDS)
+    except (OSError, ValueError) as error:
         return 0, str(error)
-    finally:
-        connection.close()

@@ -247,7 +247,9 @@ def _is_path(flag: str) -> bool:
 
 
 def _check_flags(settings: Settings) -> None:
-    refused = [*settings.retired, *["config-file"] * bool(settings.config_file)]
+    refused = list(settings.retired)
+    if settings.config_file:
+        refused.append("config-file")
     for name, value in settings.values.items():
         if FLAGS[name].kind is URLS:
             check_loopback(name, value)

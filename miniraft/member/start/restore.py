@@ -48,7 +48,8 @@ def is_in_log(recovered: RecoveredLog, position: SnapshotMetadata) -> bool:
     offset = position.index - recovered.snapshot.index
     if not 0 <= offset <= len(recovered.entries):
         return False
-    return position.term == (recovered.entries[offset - 1].term if offset else recovered.snapshot.term)
+    term = recovered.entries[offset - 1].term if offset else recovered.snapshot.term
+    return position.term == term
 
 
 def restore_member(

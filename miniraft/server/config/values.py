@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import unquote, urlsplit
 
-from miniraft.gotext import NumberError, parse_bool, parse_duration, parse_int, parse_uint
+from miniraft.gotext import NumberError, OutOfRangeError, parse_bool, parse_duration, parse_int, parse_uint
 from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
@@ -84,8 +84,10 @@ def _read(parse: Callable[[str], Value], text: str) -> Value:
     """Parses a value; errors have the wording of Go's flag package."""
     try:
         return parse(text)
-    except NumberError as error:
-        raise ValueError(OUT_OF_RANGE if error.problem == OUT_OF_RANGE else PARSE_ERROR) from None
+    except OutOfRangeError:
+        raise ValueError(OUT_OF_RANGE) from None
+    except NumberError:
+        raise ValueError(PARSE_ERROR) from None
 
 
 def boolean(text: str) -> bool:

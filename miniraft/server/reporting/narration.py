@@ -168,7 +168,7 @@ def _members_changed(note: MembersChanged) -> LogEvent:
     fields |= {"quorum_before": majority(len(before)), "quorum": majority(len(after)), "voters": len(after)}
     spare = len(after) - majority(len(after))
     spare_now = spare - sum(not voter.name for voter in after)
-    level = "warn" if spare_now < 0 or spare_now == 0 < spare else "info"
+    level = "warn" if spare_now < 0 or (spare_now == 0 and spare > 0) else "info"
     return LogEvent(level, f"{done} {name}: {_quorum_effect(before, after)}", fields)
 
 

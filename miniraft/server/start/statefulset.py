@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import http.client
 import json
 import os
 import ssl
-from contextlib import closing
+from http import HTTPStatus
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote
+
+from miniraft.fetch import Request
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 MAX_REPLICAS = 32
 _TIMEOUT_SECONDS = 2.0
-_MAX_ANSWER_BYTES = 4 << 20
 
 
 class Size(NamedTuple):
@@ -49,26 +49,24 @@ def read_size(name: str, account: Path) -> Size:
     if not (token.isascii() and token.isprintable()):  # the error of http.client would show it
         raise UnknownSizeError(f"{account / 'token'} holds no token: correct --service-account-dir")
     path = f"/apis/apps/v1/namespaces/{quote(namespace, safe='')}/statefulsets/{quote(name, safe='')}"
+    request = Request(path, headers={"Authorization": f"Bearer {token}"})
     try:
-        connection = http.client.HTTPSConnection(host, int(port), timeout=_TIMEOUT_SECONDS, context=context)
-        with closing(connection):
-            connection.request("GET", path, headers={"Authorization": f"Bearer {token}"})
-            response = connection.getresponse()
-            status, body = response.status, response.read(_MAX_ANSWER_BYTES)
-    except (OSError, ValueError, http.client.HTTPException) as error:
+        status, body = request.send(host, int(port), context, _TIMEOUT_SECONDS)
+    except (OSError, ValueError) as error:
         raise UnknownSizeError(
             f"cannot ask the API server at {host}:{port} ({error}): check that the pod may reach it"
         ) from error
-    if status == http.client.NOT_FOUND:
+    if status == HTTPStatus.NOT_FOUND:
         return Size(0)
-    if status != http.client.OK:
-        is_refused = status in (http.client.UNAUTHORIZED, http.client.FORBIDDEN)
-        fix = ": the pod's service account needs a Role that allows get on this StatefulSet" * is_refused
-        raise UnknownSizeError(f"the API server answers GET {path} with {status}{fix}")
+    if status != HTTPStatus.OK:
+        problem = f"the API server answers GET {path} with {status}"
+        if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+            problem += ": the pod's service account needs a Role that allows get on this StatefulSet"
+        raise UnknownSizeError(problem)
     return size_in(body)
 
 
-def size_in(body: bytes) -> Size:
+def size_in(body: str | bytes) -> Size:
     """Returns the size of a StatefulSet in JSON. Raises UnknownSizeError."""
     try:
         found = json.loads(body)

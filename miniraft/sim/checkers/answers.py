@@ -14,6 +14,7 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from miniraft.api.call import UnexpectedError
 from miniraft.api.operations import COMMANDS
 from miniraft.errors import (
     DeadlineExceeded,
@@ -124,7 +125,7 @@ class AnswerChecker:
         error_text = "" if error is None else error.message
         self.counts[f"{type(invocation.request).__name__} {'failed' if error_text else 'done'}"] += 1
         self._world.trace.add("client", f"{invocation}: {error_text or f'done at entry {index}'}")
-        if error_text.startswith("unexpected error"):
+        if isinstance(error, UnexpectedError):
             raise Violation(f"{invocation} fails with an {error_text}")
         if error is None and self._world.options.users:
             self._access.check_allowed(

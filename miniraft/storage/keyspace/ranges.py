@@ -225,7 +225,8 @@ class RangeReader:
         """Returns the positions of the first `count` sort targets, in their order."""
         positions, target = range(len(targets)), targets.__getitem__
         if count == 1 and targets:
-            return [(max if self._is_descending else min)(positions, key=target)]
+            first_of = max if self._is_descending else min
+            return [first_of(positions, key=target)]
         return sorted(positions, key=target, reverse=self._is_descending)[:count]
 
     def _rows_by_value(self, pairs: list[bytes], count: int) -> list[_Row]:

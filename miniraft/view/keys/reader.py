@@ -162,9 +162,10 @@ class Reader:
         """An accident may take many revisions, so the command is for the folder, except after one put."""
         if (one.puts, one.deletions) == (1, 0):
             selection = Selection(one.keys[0][0], is_prefix=False)
+        flags = [] if one.puts else ["--only-deleted"]
         return asdict(one) | {
             "keys": [shown.named(key) | {"isDeleted": is_deleted} for key, is_deleted in one.keys],
-            "revert": self._lines.revert(selection, one.revision - 1, *["--only-deleted"] * (not one.puts)),
+            "revert": self._lines.revert(selection, one.revision - 1, *flags),
             "isOfFolder": selection.is_prefix,
         }
 

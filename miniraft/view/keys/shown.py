@@ -27,7 +27,9 @@ MAX_SHOWN_GROUPS = 40
 def named(key: bytes, folder: bytes = b"") -> Fields:
     """Returns a key or prefix, with its name relative to a folder."""
     rest = key[len(folder) :]
-    name = values.word(rest[:MAX_NAME_BYTES]) + "…" * (len(rest) > MAX_NAME_BYTES)
+    name = values.word(rest[:MAX_NAME_BYTES])
+    if len(rest) > MAX_NAME_BYTES:
+        name += "…"
     return {"id": key.hex() if len(key) <= MAX_KEY_BYTES else None, "name": name}
 
 
@@ -36,7 +38,9 @@ def path(key: bytes) -> list[Fields]:
     ends = [place + 1 for place, byte in enumerate(key[:MAX_NAME_BYTES]) if byte == ord("/")]
     starts = [0, *ends]
     parts = [named(key[:end], key[:start]) for start, end in zip(starts, ends, strict=False)]
-    return parts + [named(key, key[: starts[-1]])] * (len(key) > starts[-1])
+    if len(key) > starts[-1]:
+        parts.append(named(key, key[: starts[-1]]))
+    return parts
 
 
 def version(pair: KeyValue) -> Fields:

@@ -241,7 +241,8 @@ class History:
         self.end += 1
         while queue is self._pulses and queue[0][1]["time"] < record["time"] - PULSES_KEPT_MS:
             self._drop(queue)
-        if len(queue) > (MAX_LOG_RECORDS if queue is self._logs else self._capacity):
+        capacity = MAX_LOG_RECORDS if queue is self._logs else self._capacity
+        if len(queue) > capacity:
             self._drop(queue)
 
     def _drop(self, queue: deque[tuple[int, Record]]) -> None:

@@ -74,7 +74,8 @@ def _unstarted(member: Member, names_by_peer_url: Mapping[str, str]) -> str:
 def changes(before: Sequence[Listed], after: Sequence[Listed]) -> Iterator[tuple[str, str]]:
     """Yields the name and a sentence for each member that was removed, added, promoted or moved."""
     voters = sum(not member.is_learner for member in after)
-    sums = f"{voters} voter{'s' * (voters != 1)}, quorum {majority(voters)}"
+    noun = "voter" if voters == 1 else "voters"
+    sums = f"{voters} {noun}, quorum {majority(voters)}"
     earlier, now = {member.id: member for member in before}, {member.id for member in after}
     for member in before:
         if member.id not in now:

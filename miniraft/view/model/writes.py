@@ -44,7 +44,8 @@ class Writes:
         self._pause_ms = min(2 * self._pause_ms, MAX_PAUSE_MS) if count > 1 else MIN_PAUSE_MS
         self._quiet_until_ms = now_ms + self._pause_ms
         if last is None:
-            return self._time_ms, 0, f"{count} write{'s' * (count > 1)}, now at revision {self._revision}"
+            noun = "writes" if count > 1 else "write"
+            return self._time_ms, 0, f"{count} {noun}, now at revision {self._revision}"
         what = f'{last.operation} "{key_text(last.key)}"' if last.key else last.operation
         many = f"{count} writes, the last: " if count > 1 else ""
         return self._time_ms, last.origin, f"{many}{what} (entry {last.index}, term {last.term})"

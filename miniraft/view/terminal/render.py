@@ -87,7 +87,7 @@ def render(
 def _title(view: ClusterView) -> str:
     page = f"; in the browser: {view.page_url}" if view.page_url else ""
     count = sum(member.is_listed for member in view.members)
-    members = f"{count} member{'s' * (count != 1)}{page}"
+    members = f"1 member{page}" if count == 1 else f"{count} members{page}"
     return (
         f"miniraft cluster: {members}; data in {view.folder}" if view.folder else f"miniraft view: {members}"
     )

@@ -87,7 +87,8 @@ class ExternalEtcd(Drill):
         ]
         for host in hosts:
             data = self.site.short(host.data)
-            lines += [f"rm -r {data}"] * (self.site.cause == "old-data")
+            if self.site.cause == "old-data":
+                lines.append(f"rm -r {data}")
             lines += [
                 f"etcdutl snapshot restore etcd.db --data-dir {data} --name {host.name} \\",
                 f"    --initial-advertise-peer-urls {host.peer_url} \\",
