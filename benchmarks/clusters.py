@@ -61,7 +61,7 @@ def spawn(command: Sequence[str], **options: Any) -> subprocess.Popen[str]:
 
 
 class Cluster:
-    """Three members of one system; a context manager that stops them and deletes their data."""
+    """The members of one system; a context manager that stops them and deletes their data."""
 
     def __init__(
         self,
@@ -71,17 +71,21 @@ class Cluster:
         *,
         shared_ports: bool = False,
         flags: Sequence[str] = (),
+        size: int = 3,
     ) -> None:
-        """With `shared_ports`, JSON is served on the gRPC port, as etcd does by default."""
+        """With `shared_ports`, JSON is served on the gRPC port, as etcd does by default.
+
+        Only a `size` of three has members to fail over to, restart or replace.
+        """
         self.name = name
         self.folder = Path(tempfile.mkdtemp(prefix=f"benchmark-{name}-"))
         self._command = command
         self._certificate = certificate
         self._shared_ports = shared_ports
         self._flags = flags
-        self._held = HeldPorts(12)
+        self._held = HeldPorts(4 * size)
         numbers = iter(self._held.numbers)
-        self.ports = [Ports(next(numbers), next(numbers), next(numbers), next(numbers)) for _ in range(3)]
+        self.ports = [Ports(next(numbers), next(numbers), next(numbers), next(numbers)) for _ in range(size)]
         if shared_ports:
             self.ports = [ports._replace(json=ports.grpc) for ports in self.ports]
         self.processes: list[subprocess.Popen[str]] = []
@@ -95,7 +99,7 @@ class Cluster:
     def start(self) -> float:
         """Starts the members; returns the seconds until the first acknowledged put."""
         began = time.monotonic()
-        self.processes = [self._spawn(number) for number in range(3)]
+        self.processes = [self._spawn(number) for number in range(len(self.ports))]
         while True:
             try:
                 self.put(0, b"ready", b"", timeout_seconds=1.0)

@@ -51,12 +51,19 @@ def missing(etcd: Path | None, *, alone: bool = False, tools: bool = True) -> st
 
 
 def systems(
-    etcd: Path | None, certificate: Path, *, shared_ports: bool = False, flags: Sequence[str] = ()
+    etcd: Path | None,
+    certificate: Path,
+    *,
+    shared_ports: bool = False,
+    flags: Sequence[str] = (),
+    size: int = 3,
 ) -> dict[str, Callable[[], Cluster]]:
     """Returns a function for each system that creates a cluster. Both use the same flags."""
     commands = {MINIRAFT: [sys.executable, "-m", "miniraft"]} | ({ETCD: [str(etcd)]} if etcd else {})
     return {
-        system: partial(Cluster, system, command, certificate, shared_ports=shared_ports, flags=flags)
+        system: partial(
+            Cluster, system, command, certificate, shared_ports=shared_ports, flags=flags, size=size
+        )
         for system, command in commands.items()
     }
 
@@ -81,14 +88,15 @@ def unpack(commit: str, folder: Path) -> tuple[str, list[str]]:
     return name, ["env", "-C", str(folder), f"PYTHONPATH={folder}", sys.executable, "-m", "miniraft"]
 
 
-def about(etcd: Path | None, extent: str) -> str:
+def about(etcd: Path | None, extent: str, *, is_one_member: bool = False) -> str:
     """Describes the compared versions, the machine and the date. `extent` describes the duration."""
     commit = _output("git", "-C", str(REPOSITORY), "rev-parse", "--short", "HEAD")
     version = _output(str(etcd), "--version").partition("\n")[0].rpartition(" ")[2] if etcd else ""
     file_system = _output("df", "--output=fstype", tempfile.gettempdir()).rpartition("\n")[2]
+    members, likewise = ("One member", "one") if is_one_member else ("Three members", "three")
     return (
-        f"Three members of {MINIRAFT} ({f'{commit}, ' if commit else ''}Python {platform.python_version()})"
-        f"{f' and three of {ETCD} {version}' if etcd else ''} on {os.cpu_count()} processors, "
+        f"{members} of {MINIRAFT} ({f'{commit}, ' if commit else ''}Python {platform.python_version()})"
+        f"{f' and {likewise} of {ETCD} {version}' if etcd else ''} on {os.cpu_count()} processors, "
         f"data on {file_system}; {extent}; {datetime.now(UTC):%Y-%m-%d}."
     )
 
