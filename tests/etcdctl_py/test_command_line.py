@@ -301,7 +301,8 @@ def test_a_command_imports_no_slow_modules(server, words):
         "etcdctl_py.commands.keys"
     }
     ours = sorted(name for name in loaded if name.startswith(("miniraft", "etcdctl_py")))
-    assert len(ours) <= 54, f"import what only other commands need in their functions: {ours}"
+    files = [name for name in ours if not (REPOSITORY / name.replace(".", "/")).is_dir()]
+    assert len(files) <= 46, f"import what only other commands need in their functions: {ours}"
 
 
 def test_hints_follow_the_error_and_are_indented():
