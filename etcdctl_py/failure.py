@@ -68,9 +68,12 @@ _TIMED_OUT = (
 _ADVICE = {
     errors.NoSpace.message: (
         "The store has reached its quota, and writes are refused until space is freed. Three steps:",
-        "  1. etcdctl-py compaction <revision>   (the revision from 'endpoint status -w fields')",
-        "  2. etcdctl-py defrag --cluster        (returns the freed space)",
-        "  3. etcdctl-py alarm disarm            (allows writes again)",
+        "  1. etcdctl-py compaction <revision> --physical --command-timeout=30m",
+        "     (drops the history; 'endpoint status -w fields' shows the revision)",
+        "  2. etcdctl-py defrag --cluster --command-timeout=30m",
+        "     (returns the freed space)",
+        "  3. etcdctl-py alarm disarm",
+        "     (allows writes again)",
         "Members of miniraft that run with --auto-defragment do steps 2 and 3 by themselves.",
     ),
     errors.NoLeader.message: (

@@ -29,10 +29,29 @@ Result = TypeVar("Result")
 _LOG_POSITION_KEYS = frozenset((APPLIED_INDEX_KEY, TERM_KEY))  # in the table `meta`
 
 
+def all_runs(transaction: Any, tables: Tables, name: str) -> Runs:
+    """Yields all pairs that a transaction sees, verified and unpacked. Raises StoreDamaged."""
+    try:
+        for bucket in Bucket:
+            for keys, stored, _ in plain_runs(transaction, tables, bucket, name):
+                yield bucket, (keys, [value[:-CHECKSUM_BYTES] for value in stored])
+    except lmdb.Error as error:
+        raise as_os_error(error, Path(name)) from error
+
+
 class CommittedState:
     """A store as of one commit. Can be used once, in any thread; LMDB keeps its pages until then."""
 
-    def __init__(self, environment: Any, tables: Tables, name: str, *, unsafe_no_fsync: bool) -> None:
+    def __init__(
+        self,
+        environment: Any,
+        tables: Tables,
+        name: str,
+        on_end: Callable[[CommittedState], None],
+        *,
+        unsafe_no_fsync: bool,
+    ) -> None:
+        self._on_end = on_end
         self._environment = environment
         self._tables = tables
         self._name = name
@@ -73,7 +92,7 @@ class CommittedState:
 
     def read(self, consume: Callable[[Runs], None]) -> None:
         """Passes all pairs, verified, to a function such as `LmdbStore.load`. Blocks. Raises StoreDamaged."""
-        self._use(lambda: consume(self._runs()))
+        self._use(lambda: consume(all_runs(self._transaction, self._tables, self._name)))
 
     def abandon(self) -> None:
         """Ends the use of the state. Waits for a thread that is using it."""
@@ -93,6 +112,7 @@ class CommittedState:
         if self._transaction is not None:
             self._transaction.abort()
             self._transaction = None
+            self._on_end(self)
 
     def _copy_to(self, path: Path, *, sync: bool) -> None:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, FILE_MODE)
@@ -110,14 +130,6 @@ class CommittedState:
             raise
         finally:
             os.close(descriptor)
-
-    def _runs(self) -> Runs:
-        try:
-            for bucket in Bucket:
-                for keys, stored, _ in plain_runs(self._transaction, self._tables, bucket, self._name):
-                    yield bucket, (keys, [value[:-CHECKSUM_BYTES] for value in stored])
-        except lmdb.Error as error:
-            raise as_os_error(error, Path(self._name)) from error
 
     def _hash(self) -> int:
         checksum: int = 0

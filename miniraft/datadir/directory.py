@@ -308,12 +308,15 @@ class DataDirectory:
     def defragment(self, store: LmdbStore) -> None:
         """Defragments a store that nothing else is using."""
         self.write_defragmented(store)
-        store.use_defragmented().close()
+        store.use_defragmented().close_when_unused()
 
     def defragment_at_start(self, store: LmdbStore, threshold_megabytes: int) -> None:
         """Applies --bootstrap-defrag-threshold-megabytes; 0: never defragment."""
+        if not threshold_megabytes:
+            return
+        store.count_gaps()
         before_bytes = store.size_bytes()
-        if not threshold_megabytes or before_bytes - store.size_in_use_bytes() < threshold_megabytes << 20:
+        if before_bytes - store.size_in_use_bytes() < threshold_megabytes << 20:
             return
         try:
             self.defragment(store)

@@ -12,6 +12,7 @@ end it. That lock is all that binds a transaction to a thread, but py-lmdb docum
 from __future__ import annotations
 
 import threading
+from itertools import chain
 from time import perf_counter, sleep
 from typing import TYPE_CHECKING, Any, Final
 
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
 
     from miniraft.datadir.lmdb_file import Tables
     from miniraft.datadir.lmdb_store import LmdbStore
+    from miniraft.datadir.reclaiming import Work
     from miniraft.datadir.uncommitted import Changes
 
     Layer = list[Changes]  # one for each bucket
@@ -39,12 +41,14 @@ _NO_MORE: Final = object()
 class LmdbCommit(Commit):
     """A write transaction, and the changes it commits."""
 
-    def __init__(self, store: LmdbStore, layers: list[Layer]) -> None:
+    def __init__(self, store: LmdbStore, layers: list[Layer], reclaiming: Work) -> None:
         self.layer_count = len(layers)
         self.written = False
         self._store = store
         self._layers = layers
+        self._reclaiming = reclaiming
         self._transaction: Any = None
+        self._reclaiming_parts: Iterator[None] = iter(())  # which come first
         self._parts: Iterator[None] = iter(())
         self._failure: OSError | None = None
         self._is_abandoned = False
@@ -62,18 +66,27 @@ class LmdbCommit(Commit):
         if self._transaction is None and not self._is_abandoned:
             try:
                 self._transaction, self._parts = self._store.begin_write(self._layers)
+                self._reclaiming_parts = self._reclaiming(self._transaction)
             except lmdb.Error as error:
                 self._failure = self._store.fail_commit(error)
 
+    def reclaim(self, budget_seconds: float) -> bool:
+        """Frees room for this long, on the event loop. Called after `open`; returns whether there is more."""
+        return self._advance(self._reclaiming_parts, budget_seconds)
+
     def fill(self, budget_seconds: float = LOOP_BUDGET_SECONDS) -> None:
         """Makes as many changes as fit into `budget_seconds`, on the event loop. Called after `open`."""
+        self._advance(chain(self._reclaiming_parts, self._parts), budget_seconds)
+
+    def _advance(self, parts: Iterator[None], budget_seconds: float) -> bool:
         until = perf_counter() + budget_seconds
         try:
-            while perf_counter() < until:
-                if next(self._parts, _NO_MORE) is _NO_MORE:
-                    break
+            while self._failure is None and perf_counter() < until:
+                if next(parts, _NO_MORE) is _NO_MORE:
+                    return False
         except lmdb.Error as error:
             self._failure = self._store.fail_commit(error)
+        return self._failure is None
 
     def write(self) -> None:
         with self._running:
@@ -83,7 +96,7 @@ class LmdbCommit(Commit):
             try:
                 if self._failure is not None:
                     raise self._failure
-                for _ in self._parts:
+                for _ in chain(self._reclaiming_parts, self._parts):
                     pass
                 self._transaction.commit()
                 self.written = True
@@ -116,7 +129,7 @@ class LmdbCommit(Commit):
 
     def _abort(self) -> None:
         if self._transaction is not None and not self.written:
-            self._parts = iter(())
+            self._reclaiming_parts = self._parts = iter(())
             self._transaction.abort()
             self._transaction = None
 

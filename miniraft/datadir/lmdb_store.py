@@ -10,7 +10,8 @@ then syncs that page. So a crash leaves the last commit or the one before, never
 (tests/datadir/test_power_loss.py). With syncing off it can leave a mix, which is corrupt.
 
 Room. Large values of the bucket KEY are compressed and cut up in the file (packing.py). Callers never see
-that: only `size_bytes` and `size_in_use_bytes` count the packed bytes.
+that: only `size_bytes` and `size_in_use_bytes` count the packed bytes. Compacted revisions are dropped by
+the commits, a few pages at a time (reclaiming.py).
 
 Damage. Every value is stored with a checksum over key and value, verified on every read. A store that
 is found to be damaged refuses further use: see server/keyspace/replacement.py.
@@ -21,7 +22,6 @@ from __future__ import annotations
 import errno
 import sys
 from bisect import bisect_left
-from contextlib import closing
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, Final
 
@@ -30,7 +30,6 @@ from google_crc32c import extend
 from google_crc32c import value as crc32c
 
 from miniraft import system
-from miniraft.datadir.committed_state import CommittedState
 from miniraft.datadir.lmdb_commit import LmdbCommit, make_changes
 from miniraft.datadir.lmdb_file import (
     CHECKSUM_BYTES,
@@ -38,13 +37,13 @@ from miniraft.datadir.lmdb_file import (
     MAP_STEP_BYTES,
     SMALLEST_MAP_BYTES,
     as_os_error,
-    check_length,
     checked_runs,
     create_file,
-    open_file,
-    open_tables,
 )
-from miniraft.datadir.packing import MARKER, PackedValues, Packer, storing
+from miniraft.datadir.open_file import OpenFile
+from miniraft.datadir.packing import MARKER, PackedValues
+from miniraft.datadir.reclaiming import Reclaimer, copy_allowance_bytes, no_work
+from miniraft.datadir.rewriting import LOAD_BYTES, load_some, rewrite, rewrite_in_process
 from miniraft.datadir.room import NoRoomError, has_address_space, is_address_space_limited, no_address_space
 from miniraft.datadir.uncommitted import Changes, merge
 from miniraft.storage.store import BUCKET_NAMES, MAX_KEY_BYTES, Bucket, CheckedStore, StoreDamaged
@@ -53,17 +52,16 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
     from pathlib import Path
 
+    from miniraft.datadir.committed_state import CommittedState
     from miniraft.datadir.lmdb_commit import Layer
-    from miniraft.datadir.lmdb_file import Tables
-
-    Runs = Iterator[tuple[Bucket, tuple[Sequence[bytes], Sequence[bytes]]]]
+    from miniraft.datadir.reclaiming import Work
+    from miniraft.datadir.rewriting import Runs
 
 MAX_LAYER_OPERATIONS: Final = 16_384
 _VALUES_AT_ONCE = 64
 _LARGE_VALUES_AT_ONCE = 8  # each may have a megabyte or more
 _WITHOUT_CHECKSUM = slice(-CHECKSUM_BYTES)
-_LOAD_BYTES = 32 << 20
-_REWRITTEN_SHARE = 0.25  # of a store: a defragmentation rewrites it if large values take this much
+_REWRITTEN_APART_BYTES = 8 << 20  # a smaller store is written anew before a process would have started
 _OPERATION_OVERHEAD_BYTES = 150  # the approximate memory of a change, without key and value
 _SPARE_ADDRESS_BYTES = 256 << 20  # not given to the map, so that requests still find memory
 
@@ -85,13 +83,12 @@ class LmdbStore(CheckedStore):
         self._unsafe_no_fsync = unsafe_no_fsync
         if not path.exists():
             create_file(path)
-        self._environment, self._map_bytes = open_file(path, map_bytes, unsafe_no_fsync=unsafe_no_fsync)
+        self._file = OpenFile(path, map_bytes, unsafe_no_fsync=unsafe_no_fsync)
+        self._reclaimer = Reclaimer()
         try:
-            check_length(self._environment, path)
-            self._tables = open_tables(self._environment, path)
-            self._begin_reader()
+            self._begin_with_file()
         except Exception:
-            self._environment.close()
+            self._file.close()
             raise
         self._layers: list[Layer] = []
         self._values: list[list[dict[bytes, bytes | None]]] = [[] for _ in Bucket]  # of the layers
@@ -101,10 +98,9 @@ class LmdbStore(CheckedStore):
         self._pending_bytes = 0
         self._commit: LmdbCommit | None = None
         self._committing = 0, 0  # its operations and bytes
-        self._states: list[CommittedState] = []  # handed out
-        # A defragmented file that has replaced the old one but is not in use yet: environment, map size and
-        # tables.
-        self._defragmented: tuple[Any, int, Tables] | None = None
+        self._readers_at_reclaiming: list[CommittedState] = []  # they keep the pages that it has copied
+        self._defragmented: OpenFile | None = None  # has replaced the old file, but is not in use yet
+        self._replaced: list[OpenFile] = []  # earlier files that are still being read
 
     # Reads --------------------------------------------------------------------------------
     def get(self, bucket: Bucket, key: bytes) -> bytes | None:
@@ -240,6 +236,12 @@ class LmdbStore(CheckedStore):
         if 0 < len(key) <= MAX_KEY_BYTES:
             self._set(bucket, key, None)
 
+    def drop(self, places: list[bytes], *, is_last: bool) -> None:
+        self._reclaimer.add(places, is_last=is_last)
+
+    def pending_drops(self) -> int:
+        return self._reclaimer.pending_drops
+
     def _set(self, bucket: Bucket, key: bytes, value: bytes | None) -> None:
         if self.failure is not None:
             raise self.refusal()
@@ -271,26 +273,47 @@ class LmdbStore(CheckedStore):
         """See `Store.begin_commit`. Raises NoRoomError if the map cannot grow; the changes stay pending."""
         if self.failure is not None:
             raise self.refusal()
-        if self._commit is not None or self.is_changing or self._defragmented or not self._pending_operations:
+        if self._commit is not None or self.is_changing or self._defragmented:
             return None
-        if not self._make_room(self._pending_bytes):
+        allowance_bytes = 0
+        if self.can_reclaim():
+            free_bytes = self._size_bytes - self._used_bytes
+            allowance_bytes = copy_allowance_bytes(self._size_bytes, free_bytes, self._pending_bytes)
+        elif not self._pending_operations:
             return None
-        commit = self._commit = LmdbCommit(self, self._layers[::-1])
+        if not self._make_room(self._pending_bytes + allowance_bytes):
+            return None
+        reclaiming = self._reclaiming(allowance_bytes) if allowance_bytes else no_work
+        commit = self._commit = LmdbCommit(self, self._layers[::-1], reclaiming)
         self._committing = self._pending_operations, self._pending_bytes
         self._pending_layers = self._pending_operations = self._pending_bytes = 0
         self._add_layer()
         return commit
 
+    def can_reclaim(self) -> bool:
+        """Whether a commit would free room, or prepare for that, even without pending changes.
+
+        While a thread reads, no page that is copied becomes free. So each reader lets one such commit pass.
+        """
+        return self._reclaimer.has_work and all(state.is_over for state in self._readers_at_reclaiming)
+
+    def _reclaiming(self, allowance_bytes: int) -> Work:
+        self._readers_at_reclaiming = self._file.states
+        changes = [layer[Bucket.KEY].between(b"", None) for layer in self._layers]
+        first_new = min((next(some)[0] for some in changes if some is not None), default=None)
+        return self._reclaimer.work(allowance_bytes, self._used_bytes, first_new)
+
     def begin_write(self, layers: Sequence[Layer]) -> tuple[Any, Iterator[None]]:
         """Begins a transaction; returns it and an iterator that makes the changes, one part per step."""
-        transaction = self._environment.begin(write=True)
-        return transaction, make_changes(transaction, self._tables, layers)
+        transaction = self._file.environment.begin(write=True)
+        return transaction, make_changes(transaction, self._file.tables, layers)
 
     def finish_commit(self, commit: LmdbCommit) -> None:
         """Implements `Commit.finish`."""
         if commit is not self._commit or not commit.written:
             raise ValueError("only the running commit can be finished, once its write has returned")
         self._commit = None
+        self._reclaimer.committed()
         del self._layers[self._pending_layers :]
         self._list_values()
         self._reader.abort()
@@ -299,6 +322,7 @@ class LmdbStore(CheckedStore):
     def retract_commit(self) -> None:
         """Makes the changes of the running commit pending again, after its `write` raised NoRoomError."""
         self._commit = None
+        self._reclaimer.failed()
         self._pending_operations += self._committing[0]
         self._pending_bytes += self._committing[1]
         # Without this, every attempt would leave one more layer for reads to search.
@@ -326,7 +350,7 @@ class LmdbStore(CheckedStore):
             commit.write()
             commit.finish()
 
-    def load(self, runs: Runs, *, packs: bool = True) -> None:
+    def load(self, runs: Runs) -> None:
         """Writes many pairs to a new store, given as runs of keys and values in ascending order per bucket.
 
         Twice as fast as `put`, because it does not hold the changes in memory. Blocks. Uses several
@@ -334,31 +358,13 @@ class LmdbStore(CheckedStore):
         """
         is_over = False
         while not is_over:
-            self._make_room(2 * _LOAD_BYTES)
+            self._make_room(2 * LOAD_BYTES)
             try:
-                with self._environment.begin(write=True) as transaction:
-                    packer = Packer(transaction, self._tables)
-                    is_over = self._load_some(transaction, runs, packer if packs else None)
-                    packer.finish()
+                is_over = load_some(self._file, runs)
             except lmdb.Error as error:
                 raise self.fail(error) from error
             self._reader.abort()
             self._begin_reader()
-
-    def _load_some(self, transaction: Any, runs: Runs, packer: Packer | None) -> bool:
-        """Writes about _LOAD_BYTES; returns whether everything has been written."""
-        written_bytes = 0
-        for bucket, (keys, values) in runs:
-            stored_form = storing(packer if bucket is Bucket.KEY else None, values)
-            pairs = list(zip(keys, map(stored_form, keys, values), strict=True))
-            with transaction.cursor(self._databases[bucket]) as cursor:
-                _, added = cursor.putmulti(pairs, dupdata=False, append=True)
-            if added != len(pairs):
-                raise lmdb.Error(f"only {added} of {len(pairs)} pairs were in ascending order")
-            written_bytes += sum(map(len, values))
-            if written_bytes >= _LOAD_BYTES:
-                return False
-        return True
 
     def fail(self, error: lmdb.Error) -> OSError:
         """Makes the store refuse further use; returns `error` as an OSError."""
@@ -372,26 +378,32 @@ class LmdbStore(CheckedStore):
             self.failure = converted
         return converted
 
+    def _begin_with_file(self) -> None:
+        """Raises StoreDamaged."""
+        with self._file.environment.begin() as transaction:
+            self._reclaimer.use(self._file.tables, transaction)
+        self._begin_reader()
+
     def _begin_reader(self) -> None:
         """Raises StoreDamaged."""
-        self._reader: Any = self._environment.begin()
-        self._databases = self._tables.buckets
+        self._reader: Any = self._file.environment.begin()
+        self._databases = self._file.tables.buckets
         try:
-            self._packed = PackedValues(self._reader, self._tables)
+            self._packed = PackedValues(self._reader, self._file.tables)
         except lmdb.Error as error:
             raise self.fail(error) from error
-        page_bytes = self._environment.stat()["psize"]
-        stats = [self._reader.stat(database) for database in (*self._databases, *self._tables.packing)]
+        page_bytes = self._file.environment.stat()["psize"]
+        stats = [self._reader.stat(database) for database in (*self._databases, *self._file.tables.packing)]
         self._has_large = [stat["overflow_pages"] > 0 for stat in stats]  # plain values larger than a page
         self._has_packed = [bucket is Bucket.KEY and self._packed.count > 0 for bucket in Bucket]
-        self._key_stat = stats[Bucket.KEY]
-        key_pages = sum(self._key_stat[kind] for kind in ("branch_pages", "leaf_pages", "overflow_pages"))
+        key_pages = sum(stats[Bucket.KEY][kind] for kind in ("branch_pages", "leaf_pages", "overflow_pages"))
         self._uncompressed_bytes: int = key_pages * page_bytes + self._packed.added_bytes
         in_use = 2  # the meta pages
-        for stat in (self._environment.stat(), *stats):
+        for stat in (self._file.environment.stat(), *stats):
             in_use += stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
-        self._size_in_use_bytes: int = in_use * page_bytes
-        self._size_bytes: int = (self._environment.info()["last_pgno"] + 1) * page_bytes
+        self._used_bytes: int = in_use * page_bytes  # of all pages that are not free
+        self._size_in_use_bytes: int = self._used_bytes - self._reclaimer.gap_bytes(self._reader)
+        self._size_bytes: int = (self._file.environment.info()["last_pgno"] + 1) * page_bytes
 
     def _make_room(self, changed_bytes: int) -> bool:
         """Grows the map well before a commit could fill it; LMDB copies each page that it changes.
@@ -399,19 +411,19 @@ class LmdbStore(CheckedStore):
         Returns whether there is enough room: the map cannot grow while a thread reads. Raises NoRoomError.
         """
         needed = self._size_bytes + 4 * changed_bytes + SMALLEST_MAP_BYTES // 4
-        if needed <= self._map_bytes:
+        if needed <= self._file.map_bytes:
             return True
         if self.has_active_readers():
             return False
-        step_bytes = MAP_STEP_BYTES if is_address_space_limited() else self._map_bytes
-        grown_bytes = max(needed, self._map_bytes + step_bytes)
+        step_bytes = MAP_STEP_BYTES if is_address_space_limited() else self._file.map_bytes
+        grown_bytes = max(needed, self._file.map_bytes + step_bytes)
         # Asked first, because LMDB gives up the old map before it finds that there is no room for the new.
-        if not has_address_space(grown_bytes - self._map_bytes + _SPARE_ADDRESS_BYTES):
+        if not has_address_space(grown_bytes - self._file.map_bytes + _SPARE_ADDRESS_BYTES):
             raise no_address_space(self._path, grown_bytes)
-        self._map_bytes = -(-grown_bytes >> 20) << 20  # whole pages
+        self._file.map_bytes = -(-grown_bytes >> 20) << 20  # whole pages
         self._reader.abort()  # the map may move, so there must be no reader
         try:
-            self._environment.set_mapsize(self._map_bytes)
+            self._file.environment.set_mapsize(self._file.map_bytes)
         except lmdb.Error as error:
             raise self.fail(error) from error
         self._begin_reader()
@@ -426,6 +438,14 @@ class LmdbStore(CheckedStore):
         """See `Store.size_in_use_bytes`. As of the last finished commit."""
         return self._size_in_use_bytes
 
+    def count_gaps(self) -> None:
+        """Makes `size_in_use_bytes` exact in a store that was just opened, without commits. Blocks."""
+        try:
+            self._reclaimer.count_now(self._reader, self._used_bytes)
+        except lmdb.Error as error:
+            raise self.fail(error) from error
+        self._size_in_use_bytes = self._used_bytes - self._reclaimer.gap_bytes(self._reader)
+
     def uncompressed_bytes(self) -> int:
         """See `Store.uncompressed_bytes`. As of the last finished commit."""
         return self._uncompressed_bytes
@@ -437,100 +457,71 @@ class LmdbStore(CheckedStore):
 
     def unpacked_bytes(self) -> int:
         """Returns at least the size of all committed data, as callers see it: about that of a snapshot."""
-        return self._size_in_use_bytes + self._packed.added_bytes
+        return self._used_bytes + self._packed.added_bytes
+
+    def copied_bytes(self) -> int:
+        """Returns the size of LMDB's own copy, which keeps the gaps in each page."""
+        return self._used_bytes
 
     def committed_state(self) -> CommittedState:
         """Returns the last committed state, for a thread to use while commits continue.
 
-        Raises ValueError while a commit is running, because it might or might not be included.
+        It outlasts a defragmentation. Raises ValueError while a commit is running, because that might or
+        might not be included.
         """
         if self.failure is not None:
             raise self.refusal()
         if self._commit is not None:
             raise ValueError("the last committed state is not known while a commit is running")
-        state = CommittedState(
-            self._environment, self._tables, self.name, unsafe_no_fsync=self._unsafe_no_fsync
-        )
-        self._states.append(state)
-        return state
+        return self._file.new_state(self.name)
 
     def has_active_readers(self) -> bool:
         """Whether a `committed_state` is in use: its pages are kept and the map cannot grow until it ends."""
-        self._states = [state for state in self._states if not state.is_over]
-        return bool(self._states)
+        return bool(self._file.states)
 
     def prepare_defragmented(self, copy: Path) -> None:
-        """Writes a copy without unused pages, and opens it. Blocks. Raises OSError.
+        """Writes the store anew, into full pages, and opens that copy. Blocks. Raises OSError.
 
         Runs in a thread while no commit is running; none begins before `use_defragmented` or
         `drop_defragmented`. In between, the caller renames the copy to this store's name.
         """
-        if not self._is_worth_rewriting():
-            self.committed_state().copy_to(copy)
-        else:
-            try:
-                rewrite(self.committed_state(), copy, sync=not self._unsafe_no_fsync)
-            except StoreDamaged as error:
-                self.failure = error
-                raise
-        environment, map_bytes = open_file(copy, self._map_bytes, unsafe_no_fsync=self._unsafe_no_fsync)
         try:
-            self._defragmented = environment, map_bytes, open_tables(environment, copy)
-        except BaseException:
-            environment.close()
+            if self._used_bytes >= _REWRITTEN_APART_BYTES or is_address_space_limited():
+                rewrite_in_process(self._path, copy)
+            else:
+                rewrite(self.committed_state(), copy)
+        except StoreDamaged as error:
+            self.failure = error
             raise
-
-    def _is_worth_rewriting(self) -> bool:
-        """LMDB's own copy is much faster for small values, but keeps each page as it is.
-
-        Only rewriting packs the values of earlier releases, and closes the gaps that removed parts have left.
-        """
-        stat = self._key_stat
-        large_bytes: int = stat["overflow_pages"] * stat["psize"] + self._packed.added_bytes
-        return large_bytes >= _REWRITTEN_SHARE * self._size_in_use_bytes and not is_address_space_limited()
+        if not self._unsafe_no_fsync:
+            with copy.open("rb") as file:
+                system.sync(file.fileno())
+        self._defragmented = OpenFile(copy, self._file.map_bytes, unsafe_no_fsync=self._unsafe_no_fsync)
 
     def drop_defragmented(self) -> None:
         """Closes a copy that will not be used, if there is one."""
         if self._defragmented is not None:
-            self._defragmented[0].close()
+            self._defragmented.close()
             self._defragmented = None
 
-    def use_defragmented(self) -> Any:
-        """Switches to the new file. Returns the old environment, to be closed in a thread."""
+    def use_defragmented(self) -> OpenFile:
+        """Switches to the new file. Returns the old one, for `close_when_unused` in a thread."""
         if self._defragmented is None:
             raise ValueError("the new file has not been written")
         self._reader.abort()
-        old = self._environment
-        self._environment, self._map_bytes, self._tables = self._defragmented
-        self._defragmented = None
-        self._begin_reader()
+        old, self._file, self._defragmented = self._file, self._defragmented, None
+        self._replaced = [file for file in (*self._replaced, old) if file.states]
+        self._readers_at_reclaiming = []
+        self._begin_with_file()
         return old
 
     def close(self) -> None:
         """See `Store.close`. Waits for threads that use the file."""
         if self._commit is not None:
             self._commit.abandon()
-        for state in self._states:
-            state.abandon()
         if self.failure is None:
             self.failure = OSError(errno.EBADF, "the store was closed")
         self._reader.abort()
-        self._environment.close()
+        for file in (*self._replaced, self._file):
+            file.close()
         self.drop_defragmented()
-
-
-def rewrite(state: CommittedState, path: Path, *, packs: bool = True, sync: bool = False) -> None:
-    """Writes a state to a new file, pair by pair. Without `packs`, releases before 0.3.0 can read it.
-
-    Blocks. Raises OSError, including StoreDamaged; no file is left then.
-    """
-    try:
-        with closing(LmdbStore(path, unsafe_no_fsync=True)) as store:
-            state.read(lambda runs: store.load(runs, packs=packs))
-        if sync:
-            with path.open("rb") as file:
-                system.sync(file.fileno())
-    except BaseException:
-        state.abandon()
-        path.unlink(missing_ok=True)
-        raise

@@ -27,6 +27,7 @@ from google_crc32c import extend
 from google_crc32c import value as crc32c
 from lz4.block import LZ4BlockError, compress, decompress
 
+from miniraft.datadir.leaves import PAGE_HEADER_BYTES, largest_value_bytes
 from miniraft.datadir.lmdb_file import CHECKSUM_BYTES, checked_runs, with_checksum
 from miniraft.storage.store import Bucket
 
@@ -49,7 +50,6 @@ _COMPRESSION_GAIN = 8  # compression must save this part of a value: an eighth
 _ROUNDING_LOSS = 32  # and rounding to pages may waste this part
 _LONG_KEY_BYTES = 512
 _RUN_BYTES = 256 << 10
-_PAGE_HEADER_BYTES, _NODE_BYTES = 16, 10  # LMDB's overhead for a page, and for a pair in a leaf
 
 
 class PackedValues:
@@ -127,7 +127,7 @@ class Packer(PackedValues):
             compressed = compress(stored, store_size=False)
             if len(compressed) <= len(stored) - len(stored) // _COMPRESSION_GAIN:
                 data, flags, may_be_plain = compressed, _IS_COMPRESSED, False
-        half_bytes = (self._page_bytes - _PAGE_HEADER_BYTES) // 2 - _NODE_BYTES - len(key)
+        half_bytes = largest_value_bytes(self._page_bytes, key)
         pages_end, half_end = self._cuts(len(data), half_bytes)
         if may_be_plain and (len(data) <= half_bytes or pages_end == len(data)):
             return stored
@@ -147,7 +147,7 @@ class Packer(PackedValues):
         last_bytes = half_bytes - _HEADER.size - CHECKSUM_BYTES  # the most that a head holds
         if size_bytes <= last_bytes:
             return 0, 0
-        pages, used_bytes = divmod(size_bytes + _PAGE_HEADER_BYTES, self._page_bytes)
+        pages, used_bytes = divmod(size_bytes + PAGE_HEADER_BYTES, self._page_bytes)
         wasted_bytes = -used_bytes % self._page_bytes
         # A half page and a head of more than a third would take a whole page too.
         if wasted_bytes <= max(size_bytes // _ROUNDING_LOSS, self._page_bytes // 6):

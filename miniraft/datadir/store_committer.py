@@ -1,6 +1,7 @@
 """Decides when the keyspace is committed, and runs the commits in a thread.
 
 A commit begins `interval_ms` after its first change, or earlier when enough changes are pending.
+While the store frees the room of a compaction, one commit follows the other.
 Copies for followers and hashes are made concurrently, in other threads.
 
 A commit that finds no room is tried again later. Its changes stay in memory, and the log keeps them durable.
@@ -10,12 +11,12 @@ from __future__ import annotations
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from miniraft.datadir.lmdb_store import rewrite
+from miniraft.datadir.rewriting import rewrite
 from miniraft.datadir.room import NoRoomError, require_disk
 from miniraft.member.monitoring.figures import StorageFigures
 from miniraft.storage.store import StoreDamaged
@@ -33,6 +34,8 @@ Result = TypeVar("Result")
 
 _FEW_LAYERS = 2
 _RETRY_SECONDS = 0.01
+_RECLAIMING_PAUSE_SECONDS = 0.001
+_MAX_RECLAIMING_SECONDS = 0.02  # of the event loop, at a time
 _NO_ROOM_SECONDS = 1.0  # until the next attempt, at least
 _NO_ROOM_PAUSES = 5  # and that many times as long as the failed one took
 # Hashes, and exports for clients, that run at once; others wait. Each takes one of LMDB's 126 reader slots,
@@ -91,8 +94,10 @@ class StoreCommitter:
         self._idle = asyncio.Event()  # no commit is running, and nothing uses the file exclusively
         self._idle.set()
         self._paused = False
+        self._not_replacing = asyncio.Event()
+        self._not_replacing.set()
         self._reads: set[asyncio.Future[Any]] = set()  # copies and hashes under way
-        self._exclusive_waiters = 0  # callers that wait in `exclusive`: no commit begins before them
+        self._idle_waiters = 0  # no commit begins before them, or commits in a row would keep them waiting
 
     def schedule(self) -> None:
         """Called after writes: begins a commit if one is due, or schedules one."""
@@ -103,14 +108,16 @@ class StoreCommitter:
             self._fail(store.failure)
             return
         operations = store.pending_operations()
-        if not operations:
+        can_reclaim = store.can_reclaim()
+        if not operations and not can_reclaim:
             return
+        is_batch_full = operations >= policy.operation_limit or store.pending_bytes() >= policy.bytes_limit
         if self.shortage is not None:
             if store.pending_bytes() >= policy.max_pending_bytes:
                 self._fail(self.shortage)
             elif self._timer is None:
                 self._timer = self._loop.call_later(self._no_room_seconds, self._interval_over)
-        elif operations >= policy.operation_limit or store.pending_bytes() >= policy.bytes_limit:
+        elif can_reclaim or is_batch_full:
             is_writing = not self._begin() and self._task is not None and not self._task.done()
             if is_writing and store.pending_bytes() >= policy.max_pending_bytes:
                 self._fail(TimeoutError(f"the disk hangs, and {store.pending_bytes()} bytes wait for it"))
@@ -118,8 +125,9 @@ class StoreCommitter:
             self._timer = self._loop.call_later(policy.interval_ms / 1000, self._interval_over)
 
     async def pause(self) -> None:
-        """Waits until the store is no longer in use; no commit begins until `resume`."""
+        """Waits until the store is no longer in use. Until `resume` or `freeze`, new users of it wait."""
         self._paused = True
+        self._not_replacing.clear()
         await self._idle.wait()
         await self._wait_for_reads()
 
@@ -129,10 +137,12 @@ class StoreCommitter:
         self.committed = committed
         self.shortage = None
         self._paused = False
+        self._not_replacing.set()
 
     def freeze(self) -> None:
         """Prevents further commits, because the changes in memory may be incomplete."""
         self._paused = True
+        self._not_replacing.set()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -143,7 +153,7 @@ class StoreCommitter:
         `check`: see `CommittedState.copy_to`. `is_plain`: without packed values, for a member of a release
         before 0.3.0. Commits continue meanwhile. Raises OSError.
         """
-        size_bytes = self.store.unpacked_bytes() if is_plain else self.store.size_in_use_bytes()
+        size_bytes = self.store.unpacked_bytes() if is_plain else self.store.copied_bytes()
         require_disk(path.parent, size_bytes, "a copy of the keyspace")
         async with self.exclusive():
             state, committed = self.store.committed_state(), self.committed
@@ -177,14 +187,11 @@ class StoreCommitter:
     async def exclusive(self) -> AsyncIterator[None]:
         """Gives the caller exclusive use of the store's file: no commit runs, and writes stay in memory.
 
-        Raises OSError while the store is being replaced or closed.
+        Waits while the store is being replaced, so `store` may be another one afterwards. Raises OSError if
+        it is being closed.
         """
-        self._exclusive_waiters += 1
-        try:
-            await self._wait_until_idle()
-            self._idle.clear()
-        finally:
-            self._exclusive_waiters -= 1
+        await self._wait_until_idle()
+        self._idle.clear()
         try:
             yield
         finally:
@@ -202,22 +209,29 @@ class StoreCommitter:
             await asyncio.sleep(_RETRY_SECONDS)  # a change is incomplete, or the file is in exclusive use
             await self._wait_until_idle()
         await self._wait_until_idle()
+        self.schedule()
         if (shortage := self.shortage) is not None:
             raise NoRoomError(shortage.errno, shortage.strerror, shortage.filename)
 
     async def _wait_until_idle(self) -> None:
-        while not self._idle.is_set():
-            await self._idle.wait()
+        self._idle_waiters += 1
+        try:
+            while not (self._idle.is_set() and self._not_replacing.is_set()):
+                await self._not_replacing.wait()
+                await self._idle.wait()
+        finally:
+            self._idle_waiters -= 1
         if self._paused:
-            raise OSError("the keyspace is being replaced or closed")
+            raise OSError("the keyspace is being closed")
 
     async def close(self) -> None:
         """Commits pending changes, unless frozen, and ends the thread. The store stays open."""
-        await self._idle.wait()
-        if not self._paused:
+        self._not_replacing.set()  # a replacement has been given up
+        with suppress(OSError):  # it is frozen
+            await self._wait_until_idle()
             self._begin()
-            await self._idle.wait()
         self.freeze()
+        await self._idle.wait()
         await self._wait_for_reads()
         self._thread.shutdown()
 
@@ -228,7 +242,7 @@ class StoreCommitter:
 
     def _begin(self) -> bool:
         """Begins a commit if possible; returns whether it did. Otherwise the changes stay pending."""
-        if self._paused or self._exclusive_waiters or not self._idle.is_set():
+        if self._paused or self._idle_waiters or not self._idle.is_set():
             return False
         applied = self._applied()
         try:
@@ -252,6 +266,7 @@ class StoreCommitter:
         began = perf_counter()
         try:
             await self.in_thread(commit.open)
+            await self._reclaim(commit)
             commit.fill()
             await self.in_thread(lambda: self._write(commit))
             commit.finish()
@@ -275,6 +290,15 @@ class StoreCommitter:
         self.schedule()
         if commit.layer_count > _FEW_LAYERS:
             await asyncio.to_thread(commit.release)
+
+    async def _reclaim(self, commit: LmdbCommit) -> None:
+        """Takes as much of the event loop's time as all other work, so that it keeps up with any load."""
+        budget_seconds = _RECLAIMING_PAUSE_SECONDS
+        while commit.reclaim(budget_seconds):
+            paused_at = perf_counter()
+            await asyncio.sleep(_RECLAIMING_PAUSE_SECONDS)
+            paused_seconds = max(perf_counter() - paused_at, _RECLAIMING_PAUSE_SECONDS)
+            budget_seconds = min(paused_seconds, _MAX_RECLAIMING_SECONDS)
 
     def _fail(self, error: OSError) -> None:
         self.freeze()

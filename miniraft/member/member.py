@@ -391,6 +391,8 @@ class Member:
         if keyspace.is_compacting:
             try:
                 if self.figures.compactions.time(keyspace.compact_step, limit):
+                    if self.shortage:  # the rest has to wait for room on the disk, but no client does
+                        self.requests.compaction_finished()
                     return
             except StoreDamaged as damage:
                 self._stop_because(str(damage))

@@ -13,6 +13,9 @@ if TYPE_CHECKING:
     from miniraft.server.config.settings import ServerConfig
     from miniraft.storage.watch.hub import WatchHub
 
+_STEPS_PER_CHANGE = 6  # a revision is hashed, found in the index and dropped; twice that, to gain ground
+_MAX_EXTRA_REVISIONS = 20_000
+
 
 class Ticker:
     """Calls `on_tick` at a fixed interval, without drift or bursts.
@@ -89,7 +92,10 @@ class WatchReplayer:
 
 
 class CompactionPacer:
-    """Drops compacted revisions in batches, with a pause for other work after each one."""
+    """Drops compacted revisions in batches, with a pause for other work after each one.
+
+    A batch grows with the writes since the last one, so that compactions keep up with any rate of writes.
+    """
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, member: Member, config: ServerConfig, wake: Callable[[], None]
@@ -98,11 +104,13 @@ class CompactionPacer:
         self._member = member
         self._config = config
         self._wake = wake
+        self._changes_before = 0  # at the last batch
         self._timer: asyncio.TimerHandle | None = None
 
     def resume(self) -> None:
         """Starts to work on an unfinished compaction, unless the next batch is already scheduled."""
         if self._timer is None and self._member.compaction_unfinished:
+            self._changes_before = self._changes()
             self._step()
 
     def stop(self) -> None:
@@ -110,9 +118,16 @@ class CompactionPacer:
         if self._timer is not None:
             self._timer.cancel()
 
+    def _changes(self) -> int:
+        counters = self._member.keyspace.counters
+        return counters.puts + counters.deletes
+
     def _step(self) -> None:
         self._timer = None
-        self._member.continue_compaction(self._config.compaction_batch_limit)
+        batch, changes = self._config.compaction_batch_limit, self._changes()
+        extra = min(_STEPS_PER_CHANGE * (changes - self._changes_before), _MAX_EXTRA_REVISIONS)
+        self._changes_before = changes
+        self._member.continue_compaction(batch + extra)
         self._wake()
         if self._member.compaction_unfinished:
             self._timer = self._loop.call_later(self._config.compaction_sleep_interval_seconds, self._step)

@@ -117,6 +117,13 @@ class MemoryStore(CheckedStore):
             self._buckets[bucket].pop(key, None)
             self._change(bucket, key, None)
 
+    def drop(self, places: list[bytes], *, is_last: bool) -> None:  # noqa: ARG002
+        for place in places:
+            self.delete(Bucket.KEY, place)
+
+    def pending_drops(self) -> int:
+        return 0
+
     def pending_operations(self) -> int:
         return len(self._pending)
 

@@ -116,6 +116,16 @@ class Store(Protocol):
     def delete(self, bucket: Bucket, key: bytes) -> None:
         """Removes `key` if it exists."""
 
+    def drop(self, places: list[bytes], *, is_last: bool) -> None:
+        """Removes compacted revisions from the bucket KEY: at once, or in the course of later commits.
+
+        The places of one compaction come in ascending order, and are removed in that order, so a crash never
+        leaves a pair without the deletion that followed it. Until then, reads may still find them.
+        """
+
+    def pending_drops(self) -> int:
+        """Returns about how many revisions wait to be dropped; 0 only when the sizes show the result."""
+
     def scan(
         self, bucket: Bucket, start: bytes = b"", end: bytes | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
@@ -141,7 +151,7 @@ class Store(Protocol):
         """Returns the size allocated on disk (Status.dbSize)."""
 
     def size_in_use_bytes(self) -> int:
-        """Returns the part of that size that contains data (Status.dbSizeInUse)."""
+        """Returns about the size that a defragmentation would leave (Status.dbSizeInUse)."""
 
     def uncompressed_bytes(self) -> int:
         """Returns about the size that the keys and their history would have if no value were compressed."""

@@ -14,7 +14,7 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from miniraft.datadir import lmdb_commit, lmdb_file, lmdb_store
+from miniraft.datadir import lmdb_commit, lmdb_file, lmdb_store, rewriting
 from miniraft.datadir.lmdb_file import SMALLEST_MAP_BYTES, verify_store
 from miniraft.datadir.lmdb_store import MAX_LAYER_OPERATIONS, LmdbStore
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
@@ -37,7 +37,7 @@ def filled(path, count=2000, **options):
 
 
 def test_a_load_may_span_several_transactions(tmp_path, monkeypatch):
-    monkeypatch.setattr(lmdb_store, "_LOAD_BYTES", 10_000)
+    monkeypatch.setattr(rewriting, "LOAD_BYTES", 10_000)
     keys = [number.to_bytes(8, "big") for number in range(500)]
     values = [bytes(number) for number in range(500)]
     runs = [(Bucket.KEY, (keys[start : start + 7], values[start : start + 7])) for start in range(0, 500, 7)]

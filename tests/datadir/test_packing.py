@@ -10,8 +10,9 @@ import pytest
 from miniraft.datadir import lmdb_commit
 from miniraft.datadir.directory import DataDirectory
 from miniraft.datadir.lmdb_file import TABLE_COUNT, with_checksum
-from miniraft.datadir.lmdb_store import LmdbStore, rewrite
+from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.datadir.packing import MARKER
+from miniraft.datadir.rewriting import rewrite
 from miniraft.migrate.snapshot.contents import StoreContents, open_contents
 from miniraft.migrate.snapshot.export import write_snapshot
 from miniraft.pb.kv_pb2 import KeyValue

@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import threading
+from contextlib import closing
 
 import pytest
 
@@ -210,13 +211,26 @@ def test_commits_continue_during_a_copy(tmp_path, monkeypatch):
     run_with_timeout(scenario())
 
 
-def test_nothing_is_copied_while_the_store_is_replaced(tmp_path):
+@pytest.mark.parametrize("is_replaced", [True, False])
+def test_a_copy_waits_while_the_store_is_replaced(tmp_path, is_replaced):
     async def scenario():
-        owner = Owner(tmp_path / "db")
+        owner, new = Owner(tmp_path / "db"), LmdbStore(tmp_path / "new")
+        new.put(Bucket.META, b"k", b"new")
+        new.commit_now()
         await owner.committer.pause()
-        with pytest.raises(OSError, match="being replaced"):
-            await owner.committer.copy_to(tmp_path / "copy")
+        copying = asyncio.ensure_future(owner.committer.copy_to(tmp_path / "copy"))
+        await asyncio.sleep(0)
+        if is_replaced:
+            owner.committer.resume(new, owner.committer.committed)
+            await copying
+            with closing(LmdbStore(tmp_path / "copy")) as copy:
+                assert copy.get(Bucket.META, b"k") == b"new"
+        else:
+            owner.committer.freeze()
+            with pytest.raises(OSError, match="being closed"):
+                await copying
         await owner.committer.close()
         owner.store.close()
+        new.close()
 
     run_with_timeout(scenario())

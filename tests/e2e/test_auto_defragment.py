@@ -1,12 +1,13 @@
 """--auto-defragment on real processes. `python -m tests.e2e.rewriting` is the long run."""
 
 import json
+import re
 import sys
 from contextlib import suppress
 
 import pytest
 
-from miniraft.client import NoSpaceError
+from miniraft.client import NoSpaceError, put
 from tests.promises.releases import export, launcher
 from tests.support.doctor import Patient, make_certificates
 from tests.support.values import incompressible
@@ -39,16 +40,37 @@ def fill(client):
     return client.get_range("none").revision
 
 
+def fill_with_keys_that_stay(client):
+    """Writes one new key for every two rewrites, until NOSPACE. After a compaction, no page is empty."""
+    with suppress(NoSpaceError):
+        for number in range(1000):
+            keys = [f"hot/{one}" if one % 3 else f"kept/{number}/{one}" for one in range(120)]
+            client.transaction(then=[put(key, incompressible(300)) for key in keys])
+
+
+def test_the_steps_in_the_log_end_the_alarm(tmp_path):
+    with Patient(tmp_path, MINIRAFT, 1, *FLAGS) as cluster:
+        client, (member,) = cluster.client, cluster.members
+        fill_with_keys_that_stay(client)
+        advice = until(lambda: re.search("alarm NOSPACE: .*", member.log_file.read_text()), "the advice")[0]
+        steps = re.findall(r"\d\. etcdctl ([-\w =]+\w)", advice)
+        assert len(steps) == 3
+        for step in steps:
+            assert cluster.run(*step.split()).code == 0
+        assert cluster.status(member).db_size < QUOTA_BYTES * 0.6
+        client.put("key", "again")
+
+
 def test_one_member_waits_for_room_and_then_ends_the_alarm(tmp_path):
     with Patient(tmp_path, MINIRAFT, 1, *FLAGS, AUTO) as cluster:
         client, (member,) = cluster.client, cluster.members
-        fill(client)
+        fill_with_keys_that_stay(client)
         wait_for_reason(member, "n1 is still at its quota")
         assert client.maintenance.alarms()
         assert not events(member, DONE)
         assert "--auto-defragment is on" in cluster.examine()["findings"]["alarm-nospace"]["advice"]
 
-        client.compact(client.get("key").mod_revision)
+        client.compact(client.get_range("none").revision)
         until(lambda: not client.maintenance.alarms(), "the end of the alarm")
         assert cluster.status(member).db_size < QUOTA_BYTES / 2
         client.put("key", "again")

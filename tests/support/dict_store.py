@@ -40,6 +40,13 @@ class DictStore:
         self.operations += 1
         self.buckets[bucket].pop(key, None)
 
+    def drop(self, places, *, is_last):
+        for place in places:
+            self.delete(Bucket.KEY, place)
+
+    def pending_drops(self):
+        return 0
+
     def scan(self, bucket, start=b"", end=None):
         values = self.buckets[bucket]
         for key in values.irange(start, end, inclusive=(True, False)):

@@ -1,7 +1,7 @@
 """Operations on the whole store: defragmentation, hashes, snapshots for clients.
 
-Unlike etcd, a member continues to serve clients during a defragmentation. The store's thread copies the
-file without its unused pages, and the copy replaces the file. Meanwhile writes accumulate in memory, as
+Unlike etcd, a member continues to serve clients during a defragmentation. The keyspace is written anew,
+into full pages, and that copy replaces the file. Meanwhile writes accumulate in memory, as
 between two commits, and are acknowledged: the log makes them durable.
 """
 
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
 
 Result = TypeVar("Result")
 
-_COMPACTION_WAIT_SECONDS = 10.0
 _POLL_SECONDS = 0.02
 
 
@@ -46,9 +45,11 @@ class Maintenance:
         self._folder = folder
         self._figures = figures
         self._background = Background()
+        self._is_closing = False
 
     async def close(self) -> None:
         """Waits for a running defragmentation or hash, and cancels other work."""
+        self._is_closing = True
         await self._background.close()
 
     def defragment(self) -> Future[None]:
@@ -65,24 +66,21 @@ class Maintenance:
 
     async def _defragment(self) -> None:
         """Frees unused space. Raises OSError; the store is unchanged then."""
+        await self._wait_for_compaction()
         began = time.monotonic()
-        until = began + _COMPACTION_WAIT_SECONDS
-        # A running compaction is about to free more space.
-        while self._member.compaction_unfinished and time.monotonic() < until:  # noqa: ASYNC110 (no event)
-            await asyncio.sleep(_POLL_SECONDS)
         with suppress(NoRoomError):  # a smaller file may be what the commit needs
             await self._committer.flush()  # so that recent deletions free space too
-        store = self._committer.store
-        before_bytes, in_use_bytes = store.size_bytes(), store.size_in_use_bytes()
-        log.event("info", "defragmenting", size_bytes=before_bytes, in_use_bytes=in_use_bytes)
-        self._figures.is_defragmenting = True
-        try:
-            async with self._committer.exclusive():
+        async with self._committer.exclusive():
+            store = self._committer.store
+            before_bytes, in_use_bytes = store.size_bytes(), store.size_in_use_bytes()
+            log.event("info", "defragmenting", size_bytes=before_bytes, in_use_bytes=in_use_bytes)
+            self._figures.is_defragmenting = True
+            try:
                 await self._committer.in_thread(lambda: self._folder.write_defragmented(store))
                 old = store.use_defragmented()
-        finally:
-            self._figures.is_defragmenting = False
-        await asyncio.to_thread(old.close)
+            finally:
+                self._figures.is_defragmenting = False
+        await asyncio.to_thread(old.close_when_unused)
         self._figures.defragment_seconds.observe(time.monotonic() - began)
         log.event(
             "info",
@@ -91,6 +89,16 @@ class Maintenance:
             freed_bytes=before_bytes - store.size_bytes(),
             took_seconds=round(time.monotonic() - began, 3),
         )
+
+    async def _wait_for_compaction(self) -> None:
+        """A running compaction is about to free more space. It cannot go on without room on the disk."""
+        member, revision = self._member, self._member.keyspace.compact_revision
+        if member.keyspace.finished_compaction < revision:
+            log.event("info", "the defragmentation waits for a compaction to finish", revision=revision)
+        while member.keyspace.finished_compaction < revision and self._committer.shortage is None:
+            if self._is_closing:
+                raise OSError("the member is stopping")
+            await asyncio.sleep(_POLL_SECONDS)
 
     async def _hash_store(self) -> int:
         began = time.monotonic()

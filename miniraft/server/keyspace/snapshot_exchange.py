@@ -191,6 +191,8 @@ class SnapshotExchange:
         """Cancels running transfers and installations. The next start finishes an installation."""
         for task in self._tasks:
             task.cancel()
+        if self._installing:
+            self._committer.freeze()  # whoever waits for the new store would wait for ever
 
     async def close(self) -> None:
         """Like `cancel`, but waits until they have ended."""

@@ -163,12 +163,13 @@ class _Export:
         self._process = process
         self._progress = asyncio.Event()
         self._kill_reason = ""
+        self._state: CommittedState | None = None
         self._following = asyncio.create_task(self._follow())
         self._following.add_done_callback(lambda _: on_end())
 
     async def begin(self, state: CommittedState, changes: list[Part]) -> None:
         """Tells the process to start reading the store's file; releases the state when it has finished."""
-        self._following.add_done_callback(lambda _: state.abandon())
+        self._state = state
         stdin = self._process.stdin
         stdin.write(b"\n")
         with contextlib.suppress(ConnectionError):  # it has failed; `wait_for` raises its error
@@ -187,7 +188,12 @@ class _Export:
             if await self._process.wait() or self.done_bytes != self.total_bytes:
                 raise OSError(f"the snapshot could not be created: {self._kill_reason or error}")
         finally:
+            await self._release_state()
             self._progress.set()
+
+    async def _release_state(self) -> None:
+        if self._state is not None:
+            await asyncio.to_thread(self._state.abandon)  # which may close a large file that was replaced
 
     async def wait_for(self, done_bytes: int) -> None:
         """Waits until `done_bytes` of the file are written. Raises OSError if the process has failed."""
@@ -208,6 +214,7 @@ class _Export:
         self.kill()
         await self._process.wait()
         await asyncio.gather(self._following, return_exceptions=True)
+        await self._release_state()  # if the process had ended before it got one
 
 
 async def _read(descriptor: int, starts: range, digest: hashlib._Hash) -> list[bytes]:

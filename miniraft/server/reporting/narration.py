@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from miniraft.member.service import Service
     from miniraft.raft.observation import Observation
 
+_DEFRAG = "etcdctl defrag --cluster --command-timeout=30m"  # etcdctl would give up after five seconds
 _QUOTA_STEPS = (90, 80)  # percent
 _HYSTERESIS = 5  # percent below a step before it is reported again
 
@@ -204,7 +205,7 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int, is_uncompress
         message = (
             f"alarm NOSPACE: the keyspace of {member} has reached {quota}, so all members reject puts and "
             f"new leases. To recover: 1. etcdctl compact {revision} (drops old revisions)  "
-            f"2. etcdctl defrag --cluster (frees their space)  3. etcdctl alarm disarm. If that is not "
+            f"2. {_DEFRAG} (frees their space)  3. etcdctl alarm disarm. If that is not "
             f"enough, delete keys first, or restart the members with a larger {flag}. "
             f"Members with --auto-defragment do steps 2 and 3 by themselves"
         )
@@ -251,7 +252,7 @@ class QuotaWatch(_Steps):
         return LogEvent(
             "warn",
             f"the keyspace takes {share}% of its quota; at 100% writes are rejected. To free space: "
-            f"etcdctl compact {revision}, then etcdctl defrag --cluster; or raise --quota-backend-bytes",
+            f"etcdctl compact {revision}, then {_DEFRAG}; or raise --quota-backend-bytes",
             {
                 "size_bytes": size_bytes,
                 "in_use_bytes": in_use_bytes,

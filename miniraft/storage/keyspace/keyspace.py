@@ -20,6 +20,7 @@ import sys
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from miniraft.errors import Compacted, EtcdError, FutureRevision, LeaseNotFound
+from miniraft.storage.keyspace.dropped import DroppedPlaces
 from miniraft.storage.keyspace.encoding import is_tombstone, key_of, main_of, revision_key
 from miniraft.storage.keyspace.hashes import HashWork
 from miniraft.storage.keyspace.pairs import Pairs
@@ -58,6 +59,7 @@ Result = TypeVar("Result")
 SCHEDULED_COMPACTION_KEY = b"scheduledCompactRev"
 FINISHED_COMPACTION_KEY = b"finishedCompactRev"
 _RESTORE_COMPACTION_BATCH: Final = 10000
+_MAX_PENDING_DROPS: Final = 50_000  # in the store
 _MAX_COMPACTION_HASHES: Final = 10  # as in etcd
 _ANOTHER_WRITE: Final = "another write is in progress: complete it first"
 
@@ -72,7 +74,10 @@ class Keyspace:
     """
 
     def __init__(self, store: Store) -> None:
-        """Loads the leases and keys from the store, and completes a compaction that was interrupted."""
+        """Loads the leases and keys from the store, and completes a compaction that was interrupted.
+
+        If the store needs commits to drop the revisions, that part is left to `compact_step`.
+        """
         self._store = store
         self.leases = Lessor(store)
         self.compaction_hashes: dict[int, RevisionHash] = {}  # of the last compactions, by revision
@@ -84,15 +89,16 @@ class Keyspace:
         self._pins: dict[int, int] = {}  # compact revision when a read started -> number of such reads
         # An interrupted compaction may have removed the revisions of the last writes. The current revision
         # must not decrease, so it is at least the scheduled compaction's.
-        self._finished_compaction = self._stored_revision(FINISHED_COMPACTION_KEY)
+        self.finished_compaction = self._stored_revision(FINISHED_COMPACTION_KEY)
         scheduled_compaction = self._stored_revision(SCHEDULED_COMPACTION_KEY)
-        self.compact_revision = max(scheduled_compaction, self._finished_compaction)  # -1 before any
+        self.compact_revision = max(scheduled_compaction, self.finished_compaction)  # -1 before any
         self._visited_compaction = -1  # the last compaction for which the index was or is being visited
+        self._dropped: DroppedPlaces | None = None  # by that visit, until the store has removed them
         self._compaction_hash: HashWork | None = None  # must be complete before anything is dropped
         last_written = self._pairs.restore(self.compact_revision)
         self.revision = max(1, last_written, self.compact_revision)  # 1 in an empty store
         self._pairs.index.end_restore(self.revision, self.compact_revision)
-        while self.compact_step(_RESTORE_COMPACTION_BATCH):
+        while self.compact_step(_RESTORE_COMPACTION_BATCH) and not store.pending_drops():
             pass
 
     def _stored_revision(self, name: bytes) -> int:
@@ -102,7 +108,7 @@ class Keyspace:
     @property
     def is_compacting(self) -> bool:
         """Whether a recorded compaction is not complete yet."""
-        return self._finished_compaction != self.compact_revision
+        return self.finished_compaction != self.compact_revision
 
     @property
     def key_count(self) -> int:
@@ -361,21 +367,26 @@ class Keyspace:
                     del self.compaction_hashes[next(iter(self.compaction_hashes))]
                 self._compaction_hash = None
             return True
-        index = self._pairs.index
-        if not index.is_compacting and self._visited_compaction != self.compact_revision:
+        if not self._drop_some(max(limit, 1)) or self._pairs.index.forget_before(self._visited_compaction):
+            return True
+        self._dropped, self.finished_compaction = None, self._visited_compaction
+        self._store.put(Bucket.META, FINISHED_COMPACTION_KEY, revision_key(self.finished_compaction))
+        return self.is_compacting
+
+    def _drop_some(self, limit: int) -> bool:
+        """Drops revisions from the index, and after the last of them from the store. Returns whether done."""
+        index, store = self._pairs.index, self._store
+        if self._dropped is None:
             index.begin_compaction()
-            self._visited_compaction = self.compact_revision
-        dropped = index.compact_step(self.compact_revision, limit)
-        self.counters.compacted_revisions += len(dropped)
-        for place in dropped:
-            self._store.delete(Bucket.KEY, place)
-        if index.is_compacting or self._visited_compaction != self.compact_revision:
-            return True
-        if index.forget_before(self.compact_revision):
-            return True
-        self._finished_compaction = self.compact_revision
-        self._store.put(Bucket.META, FINISHED_COMPACTION_KEY, revision_key(self.compact_revision))
-        return False
+            self._dropped, self._visited_compaction = DroppedPlaces(), self.compact_revision
+        if index.is_compacting:
+            places = index.compact_step(self.compact_revision, limit)
+            self._dropped.add(places)
+            self.counters.compacted_revisions += len(places)
+        has_more = not index.is_compacting and not self._dropped.is_exhausted
+        if has_more and store.pending_drops() < _MAX_PENDING_DROPS:
+            store.drop(self._dropped.take(limit), is_last=self._dropped.is_exhausted)
+        return self._dropped.is_exhausted and not store.pending_drops()
 
     # Hashes -----------------------------------------------------------------------------------
     def hash_kv(self, revision: int) -> RevisionHash:

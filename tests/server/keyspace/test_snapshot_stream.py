@@ -102,7 +102,7 @@ def test_the_store_can_be_defragmented_during_a_snapshot(tmp_path):
                 await committer.in_thread(lambda: committer.store.prepare_defragmented(tmp_path / "new"))
                 (tmp_path / "new").replace(tmp_path / "db")
                 old = committer.store.use_defragmented()
-            await asyncio.to_thread(old.close)
+            await asyncio.to_thread(old.close_when_unused)
             return data + b"".join([blob async for blob, _ in blobs])
 
     (tmp_path / "got").write_bytes(run(tmp_path, defragment, keys=3000, value=bytes(2000)))

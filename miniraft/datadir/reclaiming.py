@@ -1,0 +1,246 @@
+"""Frees the room of compacted revisions, a bounded number of pages in each commit.
+
+LMDB copies every page that a commit changes, and can use the old page again only two commits later. A
+compaction that was committed at once would therefore double the file. The work has three stages:
+
+1. Drop: delete the revisions, in the order of the file.
+2. Count: find out how many leaves the remaining records need. That gives the size "in use".
+3. Refill: if a table has many more leaves than it needs, write its records again (`leaves.py`).
+
+A file that was just opened begins at the second stage. None of this state is stored: after a crash, the
+keyspace drops again what is left of an unfinished compaction.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import deque
+from dataclasses import dataclass
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final
+
+from miniraft.datadir.leaves import RECORD_OVERHEAD_BYTES, LeafCount, largest_value_bytes, refill
+from miniraft.datadir.packing import MARKER, Packer
+from miniraft.storage.store import Bucket
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Iterator
+
+    from miniraft.datadir.leaves import Record
+    from miniraft.datadir.lmdb_file import Tables
+
+    Work = Callable[[Any], Iterator[None]]  # makes changes in a write transaction, a small part in each step
+
+# What one commit may copy. The file grows by at most three times as much.
+_MIN_COPIED_BYTES: Final = 256 << 10
+_COPIED_SHARE: Final = 1 / 200  # of the file
+_MAX_REUSED_BYTES: Final = 8 << 20  # if the file has the free pages for it
+
+_FEW_LEAVES: Final = 64  # a table that is no larger is not counted
+_GAPS_WORTH_REFILLING: Final = 1 / 12  # of the pages in use; so at most 12 pages are written to free one
+_REFILLED_PAGES: Final = 128  # in one piece, which leaves about one page of gaps at its ends
+_MIN_REFILLED_PAGES: Final = 8
+_COUNTED_PARTS: Final = 100  # in one commit
+_PART_RECORDS: Final = 250
+_PART_RECORDS_OF_LARGE: Final = 16  # each may have a megabyte or more
+_PART_BYTES: Final = 256 << 10
+_SPARSEST: Final = 3  # a leaf may take this many times the size of its records
+
+
+def copy_allowance_bytes(file_bytes: int, free_bytes: int, changed_bytes: int) -> int:
+    """Returns how much a commit may copy to free room. It grows with the other changes, to keep up."""
+    reused_bytes = min(free_bytes // 4, _MAX_REUSED_BYTES)
+    return max(_MIN_COPIED_BYTES, int(file_bytes * _COPIED_SHARE), reused_bytes, 2 * changed_bytes)
+
+
+def no_work(_transaction: Any) -> Iterator[None]:
+    """The `Work` of a commit that frees nothing."""
+    return iter(())
+
+
+@dataclass(slots=True)
+class _Table:
+    """What is known about the leaves of one table, and how far the work on it has come."""
+
+    handle: Any
+    leaves: int = 0  # at the last count
+    needed_leaves: int = 0  # likewise
+    lasting_gaps: int = 0  # in leaves: what the last refill could not free
+    count: LeafCount | None = None  # the running count
+    refill_end: bytes | None = None  # the last key of the running refill
+    was_refilled: bool = False  # since the last count
+    counted_to: bytes = b""  # the next key of the count
+    refilled_to: bytes = b""
+
+
+class Reclaimer:
+    """The work that remains on one store. `work` runs in a commit, and `committed` or `failed` follows."""
+
+    def __init__(self) -> None:
+        self._places: list[bytes] = []  # to drop, in ascending order
+        self._dropped = 0  # of these, by the running commit
+        self._awaits_places = False  # the compaction has more
+        self._awaits_count = False  # the compaction ends with a count
+        self._tables: list[_Table] = []
+
+    def use(self, tables: Tables, transaction: Any) -> None:
+        """Begins with a file that was opened, or has replaced the previous one."""
+        self._file_tables = tables
+        halves, _pages, _totals = tables.packing  # `key.pages` has few leaves
+        self._tables = [_Table(tables.buckets[Bucket.KEY]), _Table(halves)]
+        self._page_bytes: int = transaction.stat(halves)["psize"]
+        for table in self._tables:
+            if transaction.stat(table.handle)["leaf_pages"] > _FEW_LEAVES:
+                table.count = LeafCount(self._page_bytes)
+
+    def add(self, places: list[bytes], *, is_last: bool) -> None:
+        """See `Store.drop`."""
+        self._places += places
+        self._awaits_places = not is_last
+        self._awaits_count |= bool(places)
+
+    @property
+    def pending_drops(self) -> int:
+        """See `Store.pending_drops`."""
+        return len(self._places) or int(self._awaits_count)
+
+    @property
+    def has_work(self) -> bool:
+        """Whether a commit would make progress."""
+        if self._places or self._awaits_places:
+            return bool(self._places)
+        return self._awaits_count or any(table.count or table.refill_end for table in self._tables)
+
+    def gap_bytes(self, transaction: Any) -> int:
+        """Returns the room in the leaves that writing the file anew would free, as far as it is known."""
+        gaps = 0
+        for table in self._tables:
+            leaves = min(table.leaves, transaction.stat(table.handle)["leaf_pages"])  # later ones are full
+            gaps += max(0, leaves - table.needed_leaves)
+        return gaps * self._page_bytes
+
+    def work(self, allowance_bytes: int, used_bytes: int, first_new: bytes | None) -> Work:
+        """Returns the work for a commit that begins now, with the changes that are pending now.
+
+        `used_bytes`: the size of all pages that are not free. `first_new`: the first place that is not in
+        the file yet; it can be dropped only by a later commit.
+        """
+        places = self._places[: None if first_new is None else bisect_left(self._places, first_new)]
+        if self._places:
+            return lambda transaction: self._drop(transaction, places, allowance_bytes)
+        if counted := [table for table in self._tables if table.count]:
+            return lambda transaction: self._count(transaction, counted[0], used_bytes)
+        if refilled := [table for table in self._tables if table.refill_end]:
+            return lambda transaction: self._refill(transaction, refilled[0], allowance_bytes)
+        return no_work
+
+    def count_now(self, transaction: Any, used_bytes: int) -> None:
+        """Completes the counts that are running. Blocks. Raises lmdb.Error."""
+        for table in self._tables:
+            while table.count:
+                deque(self._count(transaction, table, used_bytes), maxlen=0)
+
+    def committed(self) -> None:
+        """Called when the commit with the last `work` is on disk."""
+        del self._places[: self._dropped]
+        self._dropped = 0
+        if not self._awaits_places and not any(table.count for table in self._tables):
+            self._awaits_count = bool(self._places)
+
+    def failed(self) -> None:
+        """Called when that commit has found no room. A refill can wait for the next compaction."""
+        self._dropped = 0
+        for table in self._tables:
+            table.refill_end = None
+
+    # The stages, which yield after every small part and raise lmdb.Error ----------------------------
+    def _drop(self, transaction: Any, places: list[bytes], allowance_bytes: int) -> Iterator[None]:
+        for table in self._tables:
+            table.count, table.counted_to = LeafCount(self._page_bytes), b""
+        packer, read_bytes = Packer(transaction, self._file_tables), 0
+        # A jump ends in a leaf that is not copied yet, and a deletion may take records from its neighbour.
+        jump_bytes = self._page_bytes * (4 if packer.count else 2)
+        with transaction.cursor(self._tables[0].handle) as cursor:
+            for place in places:
+                if cursor.key() != place:
+                    allowance_bytes -= self._pass_kept(cursor, place, jump_bytes)
+                    if allowance_bytes < 0:
+                        break
+                if cursor.key() == place or cursor.set_key(place):
+                    if packer.count:
+                        stored = cursor.value()
+                        packer.remove(place, stored)
+                        read_bytes += len(stored)
+                    cursor.delete()
+                self._dropped += 1
+                read_bytes += _PART_BYTES // _PART_RECORDS
+                if read_bytes >= _PART_BYTES:
+                    read_bytes = 0
+                    yield
+        packer.finish()
+
+    def _pass_kept(self, cursor: Any, place: bytes, jump_bytes: int) -> int:
+        """Moves towards a place; returns about what is copied for the sake of the records in between."""
+        copied_bytes = 0
+        while key := cursor.key():
+            if key >= place:
+                return copied_bytes
+            value = cursor.value()
+            copied_bytes += _SPARSEST * (len(key) + len(value))
+            if value[0] == MARKER:  # it may have a leaf of `key.halves`
+                copied_bytes += self._page_bytes
+            if copied_bytes >= jump_bytes or not cursor.next():
+                break
+        return jump_bytes
+
+    def _count(self, transaction: Any, table: _Table, used_bytes: int) -> Iterator[None]:
+        stat, count = transaction.stat(table.handle), table.count or LeafCount(self._page_bytes)
+        at_once = _PART_RECORDS_OF_LARGE if stat["overflow_pages"] else _PART_RECORDS
+        with transaction.cursor(table.handle) as cursor:
+            records = cursor.iternext() if cursor.set_range(table.counted_to) else iter(())
+            for _ in range(_COUNTED_PARTS):
+                if not (part := list(islice(records, at_once))):
+                    break
+                count.add(part)
+                table.counted_to = part[-1][0] + b"\0"
+                yield
+            else:
+                return
+        table.leaves, table.needed_leaves, table.count = stat["leaf_pages"], count.leaves, None
+        gaps = table.leaves - table.needed_leaves
+        table.lasting_gaps = gaps if table.was_refilled else min(gaps, table.lasting_gaps)
+        table.was_refilled = False
+        worthwhile_leaves = max(_FEW_LEAVES, _GAPS_WORTH_REFILLING * used_bytes / self._page_bytes)
+        if table.refill_end is None and gaps - table.lasting_gaps >= worthwhile_leaves:
+            table.refilled_to, table.refill_end = b"", table.counted_to
+
+    def _refill(self, transaction: Any, table: _Table, allowance_bytes: int) -> Iterator[None]:
+        with transaction.cursor(table.handle) as cursor:
+            while table.refill_end is not None and allowance_bytes >= _MIN_COPIED_BYTES // 2:
+                piece_bytes = min(allowance_bytes, _REFILLED_PAGES * self._page_bytes)
+                records, size_bytes = yield from self._next_piece(cursor, table, piece_bytes)
+                if size_bytes >= _MIN_REFILLED_PAGES * self._page_bytes:
+                    yield from refill(cursor, records, self._page_bytes)
+                allowance_bytes -= max(size_bytes, self._page_bytes)
+                if not cursor.set_range(table.refilled_to) or table.refilled_to >= table.refill_end:
+                    table.refill_end, table.was_refilled = None, True
+                    table.count, table.counted_to = LeafCount(self._page_bytes), b""
+                yield
+
+    def _next_piece(
+        self, cursor: Any, table: _Table, most_bytes: int
+    ) -> Generator[None, None, tuple[list[Record], int]]:
+        """Returns the next records, and the room they need. A value with pages of its own ends the piece."""
+        records: list[Record] = []
+        size_bytes = 0
+        for key, value in cursor.iternext() if cursor.set_range(table.refilled_to) else ():
+            table.refilled_to = key + b"\0"
+            if len(value) > largest_value_bytes(self._page_bytes, key):
+                break
+            records.append((key, value))
+            size_bytes += RECORD_OVERHEAD_BYTES + len(key) + len(value)
+            if size_bytes >= most_bytes:
+                break
+            if not len(records) % _PART_RECORDS:
+                yield
+        return records, size_bytes
