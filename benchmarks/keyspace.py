@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from benchmarks import objects
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.steps import run

@@ -37,9 +37,9 @@ from typing import TYPE_CHECKING
 from miniraft.datadir import layout
 from miniraft.datadir.disk import LOCK_FILE_NAME, FolderLock, RealDisk, make_folder, replace_file, sync_folder
 from miniraft.datadir.identity import read_identity, write_identity
+from miniraft.datadir.keyspace.lmdb_file import check_structure, create_file
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.datadir.layout import FORMAT, OUTGOING_PREFIX, TRANSFER_SUFFIX
-from miniraft.datadir.lmdb_file import check_structure, create_file
-from miniraft.datadir.lmdb_store import LmdbStore
 from miniraft.datadir.room import NoRoomError, require_disk
 from miniraft.datadir.staging import Staging
 from miniraft.datadir.upgrade import UpgradeError, upgrade

@@ -13,7 +13,7 @@ from miniraft.member.identity.ids import DirectoryIdentity, directory_id_in, for
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from miniraft.datadir.lmdb_store import LmdbStore
+    from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 
 _RESTORED_BIT = 1 << 32  # above the hash, so that a restored lineage is never 0
 

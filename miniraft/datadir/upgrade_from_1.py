@@ -23,8 +23,8 @@ import lmdb
 
 from miniraft.datadir import layout
 from miniraft.datadir.disk import RealDisk, make_folder, sync_folder
-from miniraft.datadir.lmdb_file import create_file, unchecked_runs, verify_store
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_file import create_file, unchecked_runs, verify_store
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.member.position import APPLIED_INDEX_KEY
 from miniraft.member.start.bootstrap import FIRST_INDEX
 from miniraft.progress import AtIntervals, percent

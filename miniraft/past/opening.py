@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from miniraft.datadir.lmdb_store import LmdbStore
+    from miniraft.datadir.keyspace.lmdb_store import LmdbStore
     from miniraft.past.databases import Database
     from miniraft.past.etcd_rules import Release
     from miniraft.past.log import Log

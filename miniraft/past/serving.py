@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from miniraft.api.application import ApiOptions, ClientApi
 from miniraft.api.metrics.figures import Metrics
 from miniraft.api.operations import COMMANDS, OPERATIONS
-from miniraft.datadir.store_committer import CommitPolicy, StoreCommitter
+from miniraft.datadir.keyspace.store_committer import CommitPolicy, StoreCommitter
 from miniraft.errors import Code, EtcdError
 from miniraft.member.config import Limits, MemberConfig
 from miniraft.member.host import Host, PeerUnreachableError
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from miniraft.datadir.directory import DataDirectory
-    from miniraft.datadir.lmdb_store import LmdbStore
+    from miniraft.datadir.keyspace.lmdb_store import LmdbStore
     from miniraft.member.host import SnapshotFile
     from miniraft.member.member import Member
     from miniraft.server.network.listener import Listener

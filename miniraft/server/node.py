@@ -18,9 +18,9 @@ from enum import Enum, auto
 from random import SystemRandom
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.store_committer import StoreCommitter
 from miniraft.datadir.log_writer import LogWriter
-from miniraft.datadir.store_committer import StoreCommitter
 from miniraft.errors import ServerStopped
 from miniraft.member.host import ASK_SPACE, SEND_KEYSPACE, Host
 from miniraft.member.maintenance.defragmentation import Defragmenter

@@ -1,6 +1,6 @@
 """The interface of the ordered key-value store that holds the keyspace.
 
-There are two implementations: `datadir/lmdb_store.py` on disk, and `storage/memory_store.py` in memory
+There are two implementations: `datadir/keyspace/lmdb_store.py` on disk, and `memory_store.py` in memory
 for the simulator and tests, where a crash loses uncommitted writes. Both pass the same tests.
 
 Writes are buffered in memory and immediately visible to reads. Periodically (every 100 ms or 10,000

@@ -15,7 +15,7 @@ import pytest
 
 from miniraft.datadir import layout
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError, new_directory, remove_undecided
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.datadir.staging import InDoubtError, NotEmptyError, Staging
 from miniraft.member.position import load_position, store_position
 from miniraft.member.start.restore import check_fit
@@ -359,7 +359,9 @@ def test_a_defragmentation_whose_rename_fails(base, monkeypatch, has_renamed):
 
 def test_only_the_data_directory_spells_the_keyspaces_path_or_opens_it():
     sources = [
-        path for path in (ROOT / "miniraft").rglob("*.py") if path.parent.name not in ("datadir", "storage")
+        path
+        for path in (ROOT / "miniraft").rglob("*.py")
+        if not {"datadir", "storage"} & {*path.relative_to(ROOT).parts}
     ]
     words = ('"snap" / "db"', "LmdbStore(", ".prepare_defragmented(", "create_file(")
     assert [(path.name, word) for path in sources for word in words if word in path.read_text()] == []

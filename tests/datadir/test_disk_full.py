@@ -6,7 +6,7 @@ import os
 import pytest
 
 from miniraft.datadir.disk import RealDisk
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.datadir.room import NoRoomError
 from miniraft.storage.log.records import WalError
 from miniraft.storage.log.write_ahead_log import create_log, log_exists, open_log

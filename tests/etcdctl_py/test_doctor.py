@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 
 from miniraft.client import NoSpaceError, rpcs
 from miniraft.client import messages as pb
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.storage.store import Bucket
 from tests.support.doctor import NO_SYNC, Patient, make_certificates
 from tests.support.etcdctl import run_ours

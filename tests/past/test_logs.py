@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from miniraft.datadir.disk import RealDisk
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.member.commands import RequestKind
 from miniraft.member.position import store_position
 from miniraft.member.proposals import encode_proposal

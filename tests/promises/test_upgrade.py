@@ -10,8 +10,8 @@ import pytest
 from miniraft.datadir import upgrade_from_1
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.datadir.identity import read_identity
+from miniraft.datadir.keyspace.lmdb_file import create_file
 from miniraft.datadir.layout import FORMAT
-from miniraft.datadir.lmdb_file import create_file
 from miniraft.datadir.upgrade import STEPS
 from miniraft.storage.store import Bucket
 from miniraft.testing import Etcd

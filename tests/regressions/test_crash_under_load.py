@@ -7,7 +7,7 @@ entries. Index and data must be committed in one transaction.
 import contextlib
 import shutil
 
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.member.position import load_position
 from miniraft.storage.keyspace.keyspace import Keyspace
 from tests.support.member_processes import Processes, Writer, initial_cluster

@@ -29,7 +29,7 @@ OVERWRITTEN = 40
 # Starts a member that kills itself at {step}.
 PROGRAM = """
 import os, pathlib, runpy, signal, time
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 
 def die():
     time.sleep(0.3)  # writes acknowledged meanwhile are only in the log

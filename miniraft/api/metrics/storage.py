@@ -50,7 +50,7 @@ def _sizes(member: Member, metrics: Metrics) -> Iterable[Metric]:
         "Quota of the keyspace before compression.",
         member.limits.effective_uncompressed_quota_bytes,
     )
-    # All reads share one transaction: see datadir/lmdb_store.py.
+    # All reads share one transaction: see datadir/keyspace/lmdb_store.py.
     yield gauge("etcd_mvcc_db_open_read_transactions", "Read transactions open.", 1)
     yield gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log.", storage.log_written_bytes)
     yield gauge(

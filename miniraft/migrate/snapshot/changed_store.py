@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.datadir.uncommitted import merge
+from miniraft.datadir.keyspace.uncommitted import merge
 from miniraft.migrate.bolt.pages import LEAF_ELEMENT
 from miniraft.migrate.bolt.writer import packed, pages_needed
 from miniraft.migrate.snapshot.contents import StoreContents

@@ -18,8 +18,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import lmdb
 
 from miniraft.datadir.disk import FolderLock
-from miniraft.datadir.layout import is_own_directory, keyspace_file, received_files
-from miniraft.datadir.lmdb_file import (
+from miniraft.datadir.keyspace.lmdb_file import (
     CHECKSUM_BYTES,
     TABLE_COUNT,
     find_tables,
@@ -28,7 +27,8 @@ from miniraft.datadir.lmdb_file import (
     verify_store,
     with_checksum,
 )
-from miniraft.datadir.packing import PackedValues, plain_runs
+from miniraft.datadir.keyspace.packing import PackedValues, plain_runs
+from miniraft.datadir.layout import is_own_directory, keyspace_file, received_files
 from miniraft.migrate.bolt.pages import LEAF_ELEMENT
 from miniraft.migrate.bolt.reader import Database
 from miniraft.migrate.bolt.writer import Packed, packed, pages_needed
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from miniraft.datadir.lmdb_file import Tables
+    from miniraft.datadir.keyspace.lmdb_file import Tables
     from miniraft.migrate.bolt.pages import Run
     from miniraft.progress import OnProgress
 

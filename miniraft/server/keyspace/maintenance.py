@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable
 
     from miniraft.datadir.directory import DataDirectory
-    from miniraft.datadir.store_committer import StoreCommitter
+    from miniraft.datadir.keyspace.store_committer import StoreCommitter
     from miniraft.member.member import Member
     from miniraft.member.monitoring.figures import StorageFigures
     from miniraft.tasks import Future

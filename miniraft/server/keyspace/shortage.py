@@ -17,7 +17,7 @@ from miniraft.storage.log.segment import SEGMENT_BYTES
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from miniraft.datadir.store_committer import StoreCommitter
+    from miniraft.datadir.keyspace.store_committer import StoreCommitter
     from miniraft.member.member import Member
     from miniraft.storage.log.write_ahead_log import WriteAheadLog
 

@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from typing import Any
 
     from miniraft.datadir.directory import DataDirectory
-    from miniraft.datadir.lmdb_store import LmdbStore
+    from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+    from miniraft.datadir.keyspace.store_committer import StoreCommitter
     from miniraft.datadir.log_writer import LogWriter
-    from miniraft.datadir.store_committer import StoreCommitter
     from miniraft.member.effects import Persist
     from miniraft.member.member import Member
     from miniraft.member.monitoring.figures import StorageFigures

@@ -23,16 +23,16 @@ import socket
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
+from miniraft.datadir.keyspace.store_committer import MAX_READERS
 from miniraft.datadir.room import NoRoomError, free_disk_bytes
-from miniraft.datadir.store_committer import MAX_READERS
 from miniraft.program import module_command
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable, Iterator
     from pathlib import Path
 
-    from miniraft.datadir.committed_state import CommittedState
-    from miniraft.datadir.store_committer import StoreCommitter
+    from miniraft.datadir.keyspace.committed_state import CommittedState
+    from miniraft.datadir.keyspace.store_committer import StoreCommitter
 
     Part = tuple[bytes, dict[bytes, bytes | None]]  # the name of a bucket, and changes to it
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.application import ApiOptions
 from miniraft.api.operations import COMMANDS
-from miniraft.datadir.store_committer import CommitPolicy
+from miniraft.datadir.keyspace.store_committer import CommitPolicy
 from miniraft.http.http2 import Http2Settings
 from miniraft.member.auth.credentials import CredentialSettings
 from miniraft.member.config import Limits, MemberConfig

@@ -25,7 +25,7 @@ from miniraft.storage.log.recovery import RecoveredLog
 
 if TYPE_CHECKING:
     from miniraft.datadir.directory import DataDirectory
-    from miniraft.datadir.lmdb_store import LmdbStore
+    from miniraft.datadir.keyspace.lmdb_store import LmdbStore
     from miniraft.member.membership.member_list import MemberInfo
     from miniraft.member.start.bootstrap import NewCluster
     from miniraft.server.config.settings import ServerConfig

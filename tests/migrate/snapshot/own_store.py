@@ -1,6 +1,6 @@
 """Builds a populated miniraft store without a server."""
 
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.member.position import store_position
 from miniraft.member.start.bootstrap import new_cluster, seed_store
 from miniraft.migrate.snapshot.contents import StoreContents

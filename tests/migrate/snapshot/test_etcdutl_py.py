@@ -8,7 +8,7 @@ import pytest
 
 from etcdctl_py.console import Console
 from miniraft.datadir.disk import FolderLock, RealDisk
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.migrate.etcdutl import commands
 from miniraft.migrate.snapshot.restore import RestoreRequest, restore_snapshot
 from miniraft.pb.kv_pb2 import KeyValue

@@ -11,7 +11,7 @@ import pytest
 from miniraft.datadir.directory import DataDirectory
 from miniraft.datadir.disk import FolderLock, RealDisk
 from miniraft.datadir.identity import read_identity
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.member.commands import RequestKind
 from miniraft.member.position import load_position
 from miniraft.migrate.bolt.pages import BoltError

@@ -8,7 +8,7 @@ from http.client import HTTPConnection
 
 import pytest
 
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.member.membership.member_list import decode_member
 from miniraft.migrate.snapshot.contents import BoltContents, open_contents, value_of
 from miniraft.storage.store import Bucket

@@ -13,9 +13,9 @@ import threading
 import pytest
 
 from miniraft.datadir import directory
-from miniraft.datadir.committed_state import CommittedState
 from miniraft.datadir.directory import DataDirectory
-from miniraft.datadir.lmdb_commit import LmdbCommit
+from miniraft.datadir.keyspace.committed_state import CommittedState
+from miniraft.datadir.keyspace.lmdb_commit import LmdbCommit
 from miniraft.errors import EtcdError
 from miniraft.member.commands import RequestKind
 from miniraft.member.maintenance.corruption_checks import hash_keyspace

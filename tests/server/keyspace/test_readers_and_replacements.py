@@ -10,8 +10,8 @@ import pytest
 
 from miniraft.client import Client, prefix
 from miniraft.client import put as put_operation
-from miniraft.datadir.committed_state import CommittedState
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.committed_state import CommittedState
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.server.keyspace import snapshot_stream
 from miniraft.storage.store import Bucket
 from tests.server.keyspace.test_disk_faults import SMALL

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from miniraft.datadir.directory import DataDirectory
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.member.position import load_position, store_config, store_position
 from miniraft.member.start.bootstrap import BootstrapError, new_cluster
 from miniraft.pb import peer_pb2

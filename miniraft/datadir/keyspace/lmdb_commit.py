@@ -18,16 +18,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
 
-from miniraft.datadir.packing import Packer, storing
+from miniraft.datadir.keyspace.packing import Packer, storing
 from miniraft.storage.store import Bucket, Commit
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from miniraft.datadir.lmdb_file import Tables
-    from miniraft.datadir.lmdb_store import LmdbStore
-    from miniraft.datadir.reclaiming import Work
-    from miniraft.datadir.uncommitted import Changes
+    from miniraft.datadir.keyspace.lmdb_file import Tables
+    from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+    from miniraft.datadir.keyspace.reclaiming import Work
+    from miniraft.datadir.keyspace.uncommitted import Changes
 
     Layer = list[Changes]  # one for each bucket
 

@@ -12,15 +12,15 @@ from google_crc32c import extend
 
 from miniraft import system
 from miniraft.datadir.disk import FILE_MODE, sync_folder
-from miniraft.datadir.lmdb_file import CHECKSUM_BYTES, as_os_error
-from miniraft.datadir.packing import plain_runs
+from miniraft.datadir.keyspace.lmdb_file import CHECKSUM_BYTES, as_os_error
+from miniraft.datadir.keyspace.packing import plain_runs
 from miniraft.member.position import APPLIED_INDEX_KEY, TERM_KEY
 from miniraft.storage.store import BUCKET_NAMES, Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from miniraft.datadir.lmdb_file import Tables
+    from miniraft.datadir.keyspace.lmdb_file import Tables
 
     Runs = Iterator[tuple[Bucket, tuple[list[bytes], list[bytes]]]]
 

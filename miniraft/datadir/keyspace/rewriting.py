@@ -17,10 +17,16 @@ from typing import TYPE_CHECKING, Final
 
 import lmdb
 
-from miniraft.datadir.committed_state import all_runs
-from miniraft.datadir.lmdb_file import SMALLEST_MAP_BYTES, TABLE_COUNT, as_os_error, create_file, find_tables
-from miniraft.datadir.open_file import OpenFile
-from miniraft.datadir.packing import Packer, storing
+from miniraft.datadir.keyspace.committed_state import all_runs
+from miniraft.datadir.keyspace.lmdb_file import (
+    SMALLEST_MAP_BYTES,
+    TABLE_COUNT,
+    as_os_error,
+    create_file,
+    find_tables,
+)
+from miniraft.datadir.keyspace.open_file import OpenFile
+from miniraft.datadir.keyspace.packing import Packer, storing
 from miniraft.datadir.room import NoRoomError
 from miniraft.program import module_command
 from miniraft.storage.store import Bucket, StoreDamaged
@@ -28,7 +34,7 @@ from miniraft.storage.store import Bucket, StoreDamaged
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from miniraft.datadir.committed_state import CommittedState
+    from miniraft.datadir.keyspace.committed_state import CommittedState
 
     Runs = Iterator[tuple[Bucket, tuple[Sequence[bytes], Sequence[bytes]]]]
 

@@ -19,15 +19,15 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from miniraft.datadir.leaves import RECORD_OVERHEAD_BYTES, LeafCount, largest_value_bytes, refill
-from miniraft.datadir.packing import MARKER, Packer
+from miniraft.datadir.keyspace.leaves import RECORD_OVERHEAD_BYTES, LeafCount, largest_value_bytes, refill
+from miniraft.datadir.keyspace.packing import MARKER, Packer
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator
 
-    from miniraft.datadir.leaves import Record
-    from miniraft.datadir.lmdb_file import Tables
+    from miniraft.datadir.keyspace.leaves import Record
+    from miniraft.datadir.keyspace.lmdb_file import Tables
 
     Work = Callable[[Any], Iterator[None]]  # makes changes in a write transaction, a small part in each step
 

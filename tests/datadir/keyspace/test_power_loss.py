@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from miniraft.datadir.lmdb_file import verify_store
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_file import verify_store
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.storage.store import Bucket
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
@@ -150,7 +150,7 @@ TRACED = """
 import os, sys, threading
 from pathlib import Path
 from miniraft.storage.store import Bucket
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 
 store = LmdbStore(Path(sys.argv[1]), unsafe_no_fsync=sys.argv[2] == "unsafe")
 for number in range(4):
@@ -178,7 +178,7 @@ def trace(path, mode):
         capture_output=True,
         text=True,
         timeout=PATIENCE_SECONDS,
-        cwd=Path(__file__).parents[2],
+        cwd=Path(__file__).parents[3],
         check=False,
     )
     require("ptrace" not in finished.stderr, "tracing", "allow ptrace here")

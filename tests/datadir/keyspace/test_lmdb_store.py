@@ -14,9 +14,9 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from miniraft.datadir import lmdb_commit, lmdb_file, lmdb_store, rewriting
-from miniraft.datadir.lmdb_file import SMALLEST_MAP_BYTES, verify_store
-from miniraft.datadir.lmdb_store import MAX_LAYER_OPERATIONS, LmdbStore
+from miniraft.datadir.keyspace import lmdb_commit, lmdb_file, lmdb_store, rewriting
+from miniraft.datadir.keyspace.lmdb_file import SMALLEST_MAP_BYTES, verify_store
+from miniraft.datadir.keyspace.lmdb_store import MAX_LAYER_OPERATIONS, LmdbStore
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.store import Bucket, StoreDamaged
@@ -148,7 +148,7 @@ def test_a_full_map_is_a_full_disk_and_loses_nothing_committed(tmp_path, monkeyp
 def test_a_limited_address_space_gets_a_smaller_map(tmp_path):
     script = (
         "import resource, sys; from pathlib import Path\n"
-        "from miniraft.datadir.lmdb_store import LmdbStore\n"
+        "from miniraft.datadir.keyspace.lmdb_store import LmdbStore\n"
         "resource.setrlimit(resource.RLIMIT_AS, (4 << 30, 4 << 30))\n"
         "LmdbStore(Path(sys.argv[1])).close()\n"
         "print('opened')\n"
@@ -158,7 +158,7 @@ def test_a_limited_address_space_gets_a_smaller_map(tmp_path):
         capture_output=True,
         text=True,
         timeout=PATIENCE_SECONDS,
-        cwd=Path(__file__).parents[2],
+        cwd=Path(__file__).parents[3],
     )
     assert finished.stdout == "opened\n", finished.stderr
 

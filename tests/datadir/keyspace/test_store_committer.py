@@ -7,10 +7,10 @@ from contextlib import closing
 
 import pytest
 
-from miniraft.datadir.committed_state import CommittedState
-from miniraft.datadir.lmdb_commit import LmdbCommit
-from miniraft.datadir.lmdb_store import LmdbStore
-from miniraft.datadir.store_committer import CommitPolicy, StoreCommitter
+from miniraft.datadir.keyspace.committed_state import CommittedState
+from miniraft.datadir.keyspace.lmdb_commit import LmdbCommit
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.store_committer import CommitPolicy, StoreCommitter
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 from miniraft.storage.store import Bucket
 from tests.support.patience import PATIENCE_SECONDS

@@ -9,8 +9,8 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING
 
-from miniraft.datadir.committed_state import CommittedState
-from miniraft.datadir.lmdb_file import check_length, open_file, open_tables
+from miniraft.datadir.keyspace.committed_state import CommittedState
+from miniraft.datadir.keyspace.lmdb_file import check_length, open_file, open_tables
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from miniraft.datadir.directory import DataDirectory
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.storage.store import Bucket
 from tests.support.store_commits import commit_all
 from tests.support.values import incompressible

@@ -11,8 +11,8 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from miniraft.datadir.lmdb_commit import LmdbCommit
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.lmdb_commit import LmdbCommit
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import MAX_KEY_BYTES, Bucket, Store
 from tests.support.values import incompressible

@@ -27,14 +27,14 @@ from google_crc32c import extend
 from google_crc32c import value as crc32c
 from lz4.block import LZ4BlockError, compress, decompress
 
-from miniraft.datadir.leaves import PAGE_HEADER_BYTES, largest_value_bytes
-from miniraft.datadir.lmdb_file import CHECKSUM_BYTES, checked_runs, with_checksum
+from miniraft.datadir.keyspace.leaves import PAGE_HEADER_BYTES, largest_value_bytes
+from miniraft.datadir.keyspace.lmdb_file import CHECKSUM_BYTES, checked_runs, with_checksum
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from miniraft.datadir.lmdb_file import CheckedRun, Tables
+    from miniraft.datadir.keyspace.lmdb_file import CheckedRun, Tables
 
 MARKER: Final = 0xFF
 _MARKED = bytes([MARKER])  # every value that begins otherwise is less

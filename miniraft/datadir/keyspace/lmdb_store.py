@@ -7,7 +7,7 @@ processes.
 
 Power loss. LMDB syncs the pages of a commit before it writes the meta page that refers to them, and
 then syncs that page. So a crash leaves the last commit or the one before, never a mix
-(tests/datadir/test_power_loss.py). With syncing off it can leave a mix, which is corrupt.
+(tests/datadir/keyspace/test_power_loss.py). With syncing off it can leave a mix, which is corrupt.
 
 Room. Large values of the bucket KEY are compressed and cut up in the file (packing.py). Callers never see
 that: only `size_bytes` and `size_in_use_bytes` count the packed bytes. Compacted revisions are dropped by
@@ -30,8 +30,8 @@ from google_crc32c import extend
 from google_crc32c import value as crc32c
 
 from miniraft import system
-from miniraft.datadir.lmdb_commit import LmdbCommit, make_changes
-from miniraft.datadir.lmdb_file import (
+from miniraft.datadir.keyspace.lmdb_commit import LmdbCommit, make_changes
+from miniraft.datadir.keyspace.lmdb_file import (
     CHECKSUM_BYTES,
     MAP_BYTES,
     MAP_STEP_BYTES,
@@ -40,22 +40,22 @@ from miniraft.datadir.lmdb_file import (
     checked_runs,
     create_file,
 )
-from miniraft.datadir.open_file import OpenFile
-from miniraft.datadir.packing import MARKER, PackedValues
-from miniraft.datadir.reclaiming import Reclaimer, copy_allowance_bytes, no_work
-from miniraft.datadir.rewriting import LOAD_BYTES, load_some, rewrite, rewrite_in_process
+from miniraft.datadir.keyspace.open_file import OpenFile
+from miniraft.datadir.keyspace.packing import MARKER, PackedValues
+from miniraft.datadir.keyspace.reclaiming import Reclaimer, copy_allowance_bytes, no_work
+from miniraft.datadir.keyspace.rewriting import LOAD_BYTES, load_some, rewrite, rewrite_in_process
+from miniraft.datadir.keyspace.uncommitted import Changes, merge
 from miniraft.datadir.room import NoRoomError, has_address_space, is_address_space_limited, no_address_space
-from miniraft.datadir.uncommitted import Changes, merge
 from miniraft.storage.store import BUCKET_NAMES, MAX_KEY_BYTES, Bucket, CheckedStore, StoreDamaged
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
     from pathlib import Path
 
-    from miniraft.datadir.committed_state import CommittedState
-    from miniraft.datadir.lmdb_commit import Layer
-    from miniraft.datadir.reclaiming import Work
-    from miniraft.datadir.rewriting import Runs
+    from miniraft.datadir.keyspace.committed_state import CommittedState
+    from miniraft.datadir.keyspace.lmdb_commit import Layer
+    from miniraft.datadir.keyspace.reclaiming import Work
+    from miniraft.datadir.keyspace.rewriting import Runs
 
 MAX_LAYER_OPERATIONS: Final = 16_384
 _VALUES_AT_ONCE = 64

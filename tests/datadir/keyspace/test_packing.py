@@ -7,12 +7,12 @@ from random import Random
 import lmdb
 import pytest
 
-from miniraft.datadir import lmdb_commit
 from miniraft.datadir.directory import DataDirectory
-from miniraft.datadir.lmdb_file import TABLE_COUNT, with_checksum
-from miniraft.datadir.lmdb_store import LmdbStore
-from miniraft.datadir.packing import MARKER
-from miniraft.datadir.rewriting import rewrite
+from miniraft.datadir.keyspace import lmdb_commit
+from miniraft.datadir.keyspace.lmdb_file import TABLE_COUNT, with_checksum
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.packing import MARKER
+from miniraft.datadir.keyspace.rewriting import rewrite
 from miniraft.migrate.snapshot.contents import StoreContents, open_contents
 from miniraft.migrate.snapshot.export import write_snapshot
 from miniraft.pb.kv_pb2 import KeyValue

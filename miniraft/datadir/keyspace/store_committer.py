@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from miniraft.datadir.rewriting import rewrite
+from miniraft.datadir.keyspace.rewriting import rewrite
 from miniraft.datadir.room import NoRoomError, require_disk
 from miniraft.member.monitoring.figures import StorageFigures
 from miniraft.storage.store import StoreDamaged
@@ -25,9 +25,9 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
     from pathlib import Path
 
-    from miniraft.datadir.committed_state import CommittedState
-    from miniraft.datadir.lmdb_commit import LmdbCommit
-    from miniraft.datadir.lmdb_store import LmdbStore
+    from miniraft.datadir.keyspace.committed_state import CommittedState
+    from miniraft.datadir.keyspace.lmdb_commit import LmdbCommit
+    from miniraft.datadir.keyspace.lmdb_store import LmdbStore
     from miniraft.raft.state import SnapshotMetadata
 
 Result = TypeVar("Result")

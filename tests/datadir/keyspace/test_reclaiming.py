@@ -7,9 +7,9 @@ from random import Random
 import pytest
 
 from benchmarks import objects
-from miniraft.datadir import lmdb_store
-from miniraft.datadir.lmdb_file import verify_store
-from miniraft.datadir.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace import lmdb_store
+from miniraft.datadir.keyspace.lmdb_file import verify_store
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.storage.keyspace.encoding import revision_key
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.store import Bucket, StoreDamaged
