@@ -98,8 +98,10 @@ def _run_seed(seed, options):
     (folder / "sequence.txt").write_text("\n".join([*lines, outcome["failure"] or "passed", ""]))
     place = f"seed {seed} ({seed - options.seed + 1} of {options.runs})"
     if outcome["failure"]:
-        switches = " --etcd" * options.etcd + " --no-tmpfs" * options.no_tmpfs
-        switches += f" --plant {options.plant}" * bool(options.plant) + " --self-heal" * options.self_heal
+        given = {" --etcd": options.etcd, " --no-tmpfs": options.no_tmpfs, " --self-heal": options.self_heal}
+        switches = "".join(switch for switch, is_given in given.items() if is_given)
+        if options.plant:
+            switches += f" --plant {options.plant}"
         count = min(max(outcome["action"], 1), options.actions)
         again = f"python -m tests.lifecycle --seed {seed} --actions {count}{switches}"
         heading = f"{place} FAILED in the last of these actions (times in UTC):"
@@ -107,7 +109,8 @@ def _run_seed(seed, options):
         return outcome
     took = f"{time.monotonic() - began:.0f} s, {outcome['processor_seconds']:.0f} s of processor time"
     calls = f"{outcome['writes']} writes, {outcome['refusals']} forbidden calls refused"
-    _say(f"{place} passed: {calls}, {took}" + f"; logs: {folder}" * options.keep)
+    logs = f"; logs: {folder}" if options.keep else ""
+    _say(f"{place} passed: {calls}, {took}{logs}")
     if not options.keep:
         shutil.rmtree(folder)
     return outcome
@@ -130,9 +133,10 @@ def main(words=None):
         outcomes = list(jobs.map(lambda seed: _run_seed(seed, options), seeds))
     failed = [str(seed) for seed, outcome in zip(seeds, outcomes, strict=True) if outcome["failure"]]
     writes, seconds = (sum(outcome[name] for outcome in outcomes) for name in ("writes", "processor_seconds"))
+    failures = f"; failed: {', '.join(failed)}" if failed else ""
     _say(
         f"{len(seeds) - len(failed)} of {len(seeds)} seeds passed, with {writes} acknowledged writes and "
-        f"{seconds:.0f} s of processor time" + f"; failed: {', '.join(failed)}" * bool(failed)
+        f"{seconds:.0f} s of processor time{failures}"
     )
     return 1 if failed else 0
 

@@ -98,7 +98,9 @@ class _Forbidding(Action):
             return (
                 f" after a copy of {self.away}, which goes back to it and misses {self.missed_megabytes} MiB"
             )
-        return f" while {self.away} is {self.state} and misses {self.missed_megabytes} MiB" * bool(self.away)
+        if not self.away:
+            return ""
+        return f" while {self.away} is {self.state} and misses {self.missed_megabytes} MiB"
 
     def _wait_until_admitted(self, operator, visitor):
         """`visitor` is a function of the member, because a change of any user makes a JWT invalid."""

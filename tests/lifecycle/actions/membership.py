@@ -143,11 +143,11 @@ class Remove(Action):
     @staticmethod
     def _choose(random, shape):
         name = random.choice(shape.members) if len(shape.voters) > 1 else shape.learner
-        states = (
-            ["running"]
-            + ["leading"] * (name in shape.voters)
-            + ["dead", "down for a while"] * shape.can_spare(name)
-        )
+        states = ["running"]
+        if name in shape.voters:
+            states.append("leading")
+        if shape.can_spare(name):
+            states += ["dead", "down for a while"]
         return name, random.choice(states)
 
     def __str__(self):
@@ -226,7 +226,9 @@ class MovePeerUrl(Action):
     @classmethod
     def plan(cls, random, shape):
         name = random.choice(shape.members)
-        times = ["before its stop"] + ["before its start", "after its start"] * shape.can_spare(name)
+        times = ["before its stop"]
+        if shape.can_spare(name):
+            times += ["before its start", "after its start"]
         fault = "it lists an updated learner as a voter (etcd issue 21694)" if name == shape.learner else None
         return cls(name, random.choice(times), fault)
 

@@ -115,9 +115,9 @@ class Restore(Action):
         return cls(number, [*shape.voters], token, random.random() < 0.3, last)
 
     def __str__(self):
-        options = ", bumping the revision" * self.is_bumped + f", {self.names[-1]} {self.last}" * (
-            self.last != "on time"
-        )
+        options = ", bumping the revision" if self.is_bumped else ""
+        if self.last != "on time":
+            options += f", {self.names[-1]} {self.last}"
         return f"restore backup {self.number} on {', '.join(self.names)} with the token {self.token}{options}"
 
     def run(self, operator):
