@@ -17,6 +17,7 @@ from etcdctl_py.commands.snapshot import downloaded
 from etcdctl_py.failure import CommandError, ExitCode, SilentExit
 from etcdctl_py.flags import Flag, Kind
 from etcdctl_py.output import unsupported
+from etcdctl_py.splits import Standpoint, sides_of
 from miniraft import errors
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
@@ -147,6 +148,7 @@ def _show_json(output: Output, saved: Saved) -> None:
 def _sources(call: Invocation) -> list[Source]:
     """Returns the healthy members among the endpoints, the best first. Reports the others."""
     cluster, endpoints = call.cluster, call.options.endpoints
+    standpoints: dict[str, Standpoint] = {}
 
     def examine(endpoint: str) -> Source | CommandError:
         try:
@@ -158,6 +160,9 @@ def _sources(call: Invocation) -> list[Source]:
                 return CommandError("the alarm CORRUPT is raised: the members' data differ")
             # Linearizable, so the member has every write that was acknowledged before.
             header = member.send(rpcs.RANGE, pb.RangeRequest(key=b"health", count_only=True)).header
+            listed = member.send(rpcs.MEMBER_LIST, pb.MemberListRequest())
+            if listed.header.member_id == status.header.member_id:  # not so behind a balancer
+                standpoints[endpoint] = Standpoint(endpoint, status, listed.members)
         except CommandError as error:
             return error
         return Source(status.leader == header.member_id, endpoint, header.cluster_id, header.revision)
@@ -171,6 +176,12 @@ def _sources(call: Invocation) -> list[Source]:
         notes = [f"{source.endpoint}: cluster {source.cluster_id:x}" for source in sources]
         raise CommandError(
             "the endpoints belong to different clusters", notes=(*notes, "Give those of one in --endpoints.")
+        )
+    if len(sides := sides_of(standpoints[one] for one in endpoints if one in standpoints)) > 1:
+        notes = [f"side {n}: {', '.join(one.url for one in side)}" for n, side in enumerate(sides, 1)]
+        raise CommandError(
+            f"no backup was made: the cluster has split, and {len(sides)} leaders take different writes",
+            notes=(*notes, "'etcdctl-py doctor' says how to save each side, and how to end the split."),
         )
     for endpoint, failure in failures.items():
         call.console.error_line(f"Warning: {endpoint} is not healthy: {failure.summary}")

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from etcdctl_py.command import command
 from etcdctl_py.command_lines import command_line
 from etcdctl_py.failure import CommandError, ExitCode, SilentExit, bad_arguments
-from etcdctl_py.flags import DURATION, LIST, Flag, switch
+from etcdctl_py.flags import DURATION, LIST, Flag, string, switch
 from etcdctl_py.options import GLOBAL_FLAGS, Options
 from etcdctl_py.selection import counted, to_json, wants_json
 
@@ -31,6 +31,7 @@ _WIDTH = 100
     Flag("sample", DURATION, 3.0, "how long to watch disks, peers and progress, up to 1h"),
     Flag("metrics-urls", LIST, [], "where members serve /metrics, if not at their client URLs"),
     switch("hashes", "compare the members' data even beyond 100 MB, which reads all of it; =false: never"),
+    string("lost", "name of a member whose data is lost for good: print the commands that replace it"),
 )
 def doctor(call: Invocation) -> None:
     """Say what is wrong with the cluster, and print the commands that mend it.
@@ -84,6 +85,7 @@ def _settings(call: Invocation) -> Settings:
         hashes=call.given.get("hashes"),
         has_network=not call.cluster.in_this_thread,
         sleep=call.cluster.sleep,
+        lost=call.flags["lost"],
     )
 
 

@@ -55,6 +55,7 @@ def save(call: Invocation) -> None:
     The file is written as <filename>.part and renamed when it is complete. To inspect and restore it:
       etcdutl-py snapshot status <filename>
       etcdutl-py snapshot restore <filename> --data-dir <new directory>
+    Only miniraft can start on that directory. For etcd, restore with its own etcdutl.
 
     With - as <filename>, it goes to standard output, and is complete only if the exit code is 0:
       snapshot save - | gzip > backup.db.gz

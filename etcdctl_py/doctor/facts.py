@@ -9,6 +9,7 @@ from etcdctl_py.doctor.report import Command, Unchecked
 
 if TYPE_CHECKING:
     from etcdctl_py.doctor.metrics import Metrics
+    from etcdctl_py.splits import Standpoint
     from miniraft.client import messages as pb
     from miniraft.client.inspection import Certificate
     from miniraft.client.transport.diagnosis import Cause
@@ -57,6 +58,11 @@ class Answering:
         return self.last.metrics
 
     @property
+    def is_miniraft(self) -> bool:
+        """Whether it is known to be miniraft. Only the metrics tell."""
+        return bool(self.metrics.label("miniraft_version", "version"))
+
+    @property
     def answered_twice(self) -> bool:
         """Whether the latest status is of the second look."""
         return self.status is not self.first.status
@@ -76,6 +82,7 @@ class Failure(NamedTuple):
     cause: Cause
     metrics: Metrics  # a member without a leader lets no user log in, but still shows these
     member_id: int = 0  # 0: a given endpoint that the member list does not have
+    other_cluster_id: int = 0  # if a member of another cluster answers there
 
     @property
     def is_silent(self) -> bool:
@@ -101,6 +108,8 @@ class Facts:
     sample_seconds: float = 0.0  # between the two looks
     clusters: dict[int, list[str]] = field(default_factory=dict)  # given URLs by id; the first is examined
     members: list[pb.Member] = field(default_factory=list)
+    sides: list[list[Standpoint]] = field(default_factory=list)  # several: the cluster has split
+    lost: str = ""  # the name or id of a member whose data the user has given up
     answering: list[Answering] = field(default_factory=list)
     failures: list[Failure] = field(default_factory=list)
     certificates: list[Seen] = field(default_factory=list)
@@ -110,6 +119,11 @@ class Facts:
     def is_backup(self) -> bool:
         """Whether `miniraft open` serves this from files."""
         return any(OPENED_PEER_URL in member.peerURLs for member in self.members)
+
+    @property
+    def is_miniraft(self) -> bool:
+        """Whether all members that answer are miniraft. Otherwise the advice is that for etcd."""
+        return bool(self.answering) and all(one.is_miniraft for one in self.answering)
 
     @property
     def voters(self) -> list[pb.Member]:

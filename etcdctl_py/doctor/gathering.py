@@ -13,6 +13,7 @@ from etcdctl_py.cluster import in_parallel
 from etcdctl_py.doctor.facts import Answering, Facts, Failure, Hash, Look, Seen
 from etcdctl_py.doctor.metrics import Metrics
 from etcdctl_py.doctor.report import Unchecked
+from etcdctl_py.splits import Standpoint, sides_of
 from miniraft.client import CompactedError, EtcdError, UnavailableError, rpcs
 from miniraft.client import messages as pb
 from miniraft.client.transport.endpoints import address, host_and_port, uses_tls
@@ -55,6 +56,7 @@ class Settings:
     hashes: bool | None = None  # whether to compare them; None: if the database is small
     has_network: bool = True  # False for simulated members: no sockets and no threads
     sleep: Callable[[float], object] = time.sleep
+    lost: str = ""  # the name or id of a member whose data is lost for good
 
 
 def gather(client: Client, endpoints: Sequence[str], settings: Settings) -> Facts:
@@ -66,7 +68,7 @@ class _Gatherer:
     def __init__(self, client: Client, settings: Settings) -> None:
         self._client = client.within(settings.timeout_seconds, wait_for_ready=False)
         self._settings = settings
-        self._facts = Facts(sample_seconds=settings.sample_seconds)
+        self._facts = Facts(sample_seconds=settings.sample_seconds, lost=settings.lost)
         self._context = cache(self._make_context)
         self._metrics_urls: dict[str, str] = {}  # by member id
         self._metrics_problems: dict[str, str] = {}  # by URL
@@ -80,7 +82,9 @@ class _Gatherer:
         self._first_look(answers)
         if facts.answering and not facts.is_backup:
             self._second_look()
-            self._compare_hashes()
+            self._find_sides(answers)
+            if len(facts.sides) < 2:
+                self._compare_hashes()
         if self._settings.has_network:
             self._read_certificates()
         self._note_missing_metrics()
@@ -115,9 +119,9 @@ class _Gatherer:
         return {url: answer for url, answer in answers.items() if ids.get(url, chosen) == chosen}
 
     def _list_members(self, answers: dict[str, pb.StatusResponse | EtcdError]) -> None:
-        """Asks the voter that has applied the most, for its own list: that needs no leader."""
+        """Asks a voter for its own list, which needs no leader. Best is one that has one, and is ahead."""
         voters = {
-            url: one.raftAppliedIndex
+            url: (bool(one.leader), one.raftAppliedIndex)
             for url, one in answers.items()
             if not isinstance(one, EtcdError) and not one.isLearner
         }
@@ -167,6 +171,9 @@ class _Gatherer:
         from miniraft.client.transport.diagnosis import Cause
 
         if not isinstance(answer, EtcdError):
+            if (cluster_id := answer.header.cluster_id) != next(iter(self._facts.clusters)):
+                other = Cause(f"a member of another cluster, {cluster_id:x}, answers there", "")
+                return Failure(url, other, Metrics(), member_id, cluster_id)
             advice = "Correct its --advertise-client-urls, or give its address in --endpoints."
             return Failure(url, Cause("another member answers there", advice), Metrics(), member_id)
         cause = self._probe(url) if isinstance(answer, UnavailableError) else None
@@ -253,6 +260,25 @@ class _Gatherer:
             unchecked.append(Unchecked(what, f"no metrics at {url} ({why}){advice}"))
 
     # Whether they agree ---------------------------------------------------------------------
+    def _find_sides(self, answers: dict[str, pb.StatusResponse | EtcdError]) -> None:
+        """Asks at every URL, because two that have the same member id may be different members."""
+        facts = self._facts
+        statuses = {
+            url: one
+            for url, one in answers.items()
+            if not isinstance(one, EtcdError) and one.header.cluster_id == next(iter(facts.clusters))
+        } | {one.url: one.status for one in facts.answering}
+
+        def standpoint(url: str) -> Standpoint | None:
+            with suppress(EtcdError):  # a learner does not list the members
+                listed = self._client.at(url).call(rpcs.MEMBER_LIST, pb.MemberListRequest())
+                if listed.header.member_id == statuses[url].header.member_id:  # not so behind a balancer
+                    return Standpoint(url, statuses[url], listed.members)
+            return None
+
+        if len({one.leader for one in statuses.values()}) > 1 or len(statuses) > len(facts.answering):
+            facts.sides = sides_of(filter(None, self._each(standpoint, list(statuses))))
+
     def _compare_hashes(self) -> None:
         facts = self._facts
         members = [one for one in facts.answering if not one.status.isLearner and not facts.is_behind(one)]

@@ -4,7 +4,6 @@ A test waits until the cluster is in the state that it has caused. Slowness is a
 delay, so a loaded machine only adds to it.
 """
 
-import datetime as dt
 import shutil
 import signal
 import sys
@@ -14,14 +13,21 @@ from contextlib import closing, contextmanager
 from types import SimpleNamespace
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
 
 from miniraft.client import NoSpaceError, rpcs
 from miniraft.client import messages as pb
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.storage.store import Bucket
-from tests.support.doctor import NO_SYNC, Patient, make_certificates
+from tests.support.doctor import (
+    NO_SYNC,
+    Patient,
+    assert_clean,
+    assert_recovers,
+    follows,
+    force_new_cluster_out_of_sight,
+    issue_again,
+    make_certificates,
+)
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
@@ -34,16 +40,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.slow
 
 QUOTA_BYTES = 4_000_000
-
-
-def assert_clean(patient, *flags, at=None):
-    report = patient.examine(*flags, at=at)
-    assert (report["findings"], report["unchecked"]) == ({}, [])
-
-
-def assert_recovers(patient):
-    patient.wait_for()
-    assert_clean(patient)
+SMALL = (f"--quota-backend-bytes={QUOTA_BYTES}", "--backend-batch-interval=10ms")
 
 
 @contextmanager
@@ -114,13 +111,15 @@ def test_a_large_database_is_hashed_only_on_request(three, monkeypatch):
     assert_clean(three, "--hashes")
 
 
+@follows("even-count")
 def test_five_healthy_members_and_then_an_even_count(program, tmp_path):
     with Patient(tmp_path, program, 5) as five:
         assert_clean_idle_and_busy(five)
         gone = five.by_role()[-1]
         gone.kill()
         five.members.remove(gone)
-        five.run_line(five.wait_for("unreachable")["unreachable"]["commands"][0])  # four still have a spare
+        lost = five.give_up(five.wait_for("unreachable")["unreachable"])  # four still have a spare
+        five.run_line(lost["commands"][0])
         even = five.wait_for("even-count")["even-count"]
         assert not even["needs_action"]
         five.follow(even)
@@ -131,6 +130,7 @@ def test_five_healthy_members_and_then_an_even_count(program, tmp_path):
 
 
 # Members ------------------------------------------------------------------------------------
+@follows("unreachable", "no-spare", "learner")
 def test_a_lost_member_is_replaced_step_by_step(three):
     lost = three.by_role()[-1]
     lost.kill()
@@ -140,7 +140,9 @@ def test_a_lost_member_is_replaced_step_by_step(three):
     text = three.run("doctor", "--sample=0s").out.decode()
     assert f"Problem: Member {lost.name} does not answer." in text
     assert text.endswith("\n2 problems to mend.\n")
-    printed = three.follow(found["unreachable"])
+    assert found["unreachable"]["advice"].startswith("Start the member again")
+    assert "member remove" not in text
+    printed = three.follow(three.give_up(found["unreachable"]))
     three.wait_for("never-started", at=[one.url for one in three.members if one is not lost])
     three.join(lost, printed)
     learner = three.wait_for("learner")["learner"]
@@ -150,6 +152,7 @@ def test_a_lost_member_is_replaced_step_by_step(three):
     assert_recovers(three)
 
 
+@follows("never-started")
 def test_a_member_that_never_started_is_removed(three):
     url = three.members[0].url
     three.run_line(f"etcdctl-py --endpoints={url} member add n4 --peer-urls=http://127.0.0.1:{free_port()}")
@@ -166,6 +169,7 @@ def test_a_member_that_hangs(three):
     assert_recovers(three)
 
 
+@follows("no-leader")
 def test_no_leader(three):
     for one in three.members[1:]:
         one.kill()
@@ -181,6 +185,7 @@ def test_no_leader(three):
     assert_recovers(three)
 
 
+@follows("different-clusters", "bad-endpoint")
 def test_endpoints_of_another_cluster_and_of_none(three, single):
     urls = [one.url for one in three.members]
     for name, stranger in (
@@ -191,8 +196,31 @@ def test_endpoints_of_another_cluster_and_of_none(three, single):
         assert list(found) == [name]
         assert stranger in str(found[name])
         assert three.follow(found[name]).endswith("Nothing needs action.\n")
+    assert_clean(three)
 
 
+@follows("split")
+@pytest.mark.parametrize("name", ["etcd"])
+def test_two_leaders_under_one_cluster_id(name, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with Patient(tmp_path, PROGRAMS[name](), 3) as patient:
+        forced = force_new_cluster_out_of_sight(patient)
+        others = patient.members[1:]
+        patient.client.at(forced.url).put("only", "on the new side")
+        patient.client.at(others[0].url).put("only", "on the old side")
+        assert list(patient.examine(at=[others[0].url])["findings"]) == ["split"]
+        assert "the cluster has split" in patient.run("backup", "backups").last_error
+        patient.follow(patient.wait_for("split")["split"])
+        assert b"on the new side" in (tmp_path / "side-1.db").read_bytes()
+        assert b"on the old side" in (tmp_path / "side-2.db").read_bytes()
+        for one in others:
+            one.kill()
+        del forced.flags[-2:]
+        patient.restart(forced)
+        assert_clean(patient, at=[forced.url])
+
+
+@follows("slow-peers", "lagging")
 def test_a_member_that_lags_and_slow_peers(program, tmp_path):
     with Patient(tmp_path, program, 3, "--election-timeout=3000", "--pre-vote", links=True) as patient:
         for one in patient.members:
@@ -236,14 +264,27 @@ def held_back(patient, behind):
     assert_recovers(patient)
 
 
+@follows("frequent-elections")
 def test_frequent_elections(three):
     for _ in range(6):
         three.client.cluster.move_leader(three.status(three.by_role()[1]).member_id)
     found = three.wait_for("frequent-elections")["frequent-elections"]
     assert found["needs_action"]
-    assert "restart the members one by one" in found["advice"]
+    assert "restart the members one by one with a longer --election-timeout" in found["advice"]
+    for one in three.members:
+        one.flags.append("--election-timeout=1500")
     three.restart(*three.members)
     assert_recovers(three)
+    for one in three.members:
+        one.flags.pop()
+
+
+def move_to_a_quick_disk(patient, member, program):
+    member.kill()
+    moved = member.data.rename(member.data.with_name("ssd"))
+    member.program = program
+    member.flags += [NO_SYNC, f"--data-dir={moved}"]
+    patient.restart(member)
 
 
 def with_slow_syncs(program, delay_ms):
@@ -256,26 +297,25 @@ def with_slow_syncs(program, delay_ms):
 
 
 @pytest.mark.programs
+@follows("disk-stalls")
 def test_a_disk_that_has_stalled(program, tmp_path, monkeypatch):
-    # However long this takes, the member counts as new: otherwise its disk has always been slow.
-    monkeypatch.setattr("etcdctl_py.doctor.checks.speed._SETTLED_SECONDS", float("inf"))
+    monkeypatch.setattr("etcdctl_py.doctor.checks.speed._FREQUENT", 2)  # as if quick syncs lay in between
     flags = ("--backend-batch-interval=1h",)  # only the log is synced
     with Patient(tmp_path, with_slow_syncs(program, 520), 1, *flags, syncs=True) as patient:
         for _ in range(10):
             patient.client.put("k", "")
         found = patient.wait_for("disk-stalls")["disk-stalls"]
-        assert not found["needs_action"]
-        assert "an SSD" in found["advice"]
-        (member,) = patient.members
-        member.program = program
-        member.flags.append(NO_SYNC)
-        patient.restart(member)
+        assert found["needs_action"]
+        assert "move its whole data directory" in found["advice"]
+        move_to_a_quick_disk(patient, patient.members[0], program)
+        assert patient.client.get("k").version == 10
         assert_recovers(patient)
 
 
 @pytest.mark.programs
+@follows("slow-disk")
 def test_a_slow_disk(program, tmp_path):
-    delayed = with_slow_syncs(program, 150)
+    delayed = with_slow_syncs(program, 100)
     with Patient(tmp_path, program, 3) as patient:
         slow = patient.members[0]
         slow.program = delayed
@@ -287,12 +327,11 @@ def test_a_slow_disk(program, tmp_path):
         assert "n1" in found["sentence"]
         patient.follow(found)
         assert patient.by_role()[0] is not slow
-        slow.program = program
-        slow.flags.append(NO_SYNC)
-        patient.restart(slow)
+        move_to_a_quick_disk(patient, slow, program)
         assert_recovers(patient)
 
 
+@follows("mixed-versions")
 def test_mixed_versions(program, tmp_path):
     patient = Patient(tmp_path, program, 3)
     old = patient.members[0]
@@ -319,11 +358,11 @@ def fill(patient, share):
 
 @pytest.fixture
 def small(program, tmp_path):
-    flags = (f"--quota-backend-bytes={QUOTA_BYTES}", "--backend-batch-interval=10ms")
-    with Patient(tmp_path, program, 3, *flags) as patient:
+    with Patient(tmp_path, program, 3, *SMALL) as patient:
         yield patient
 
 
+@follows("fragmentation", "quota", "alarm-nospace")
 def test_fragmentation_a_nearly_full_quota_and_its_alarm(small):
     fill(small, 0.3)
     small.client.compact(small.client.delete("large").revision, physical=True)
@@ -349,6 +388,7 @@ def test_fragmentation_a_nearly_full_quota_and_its_alarm(small):
     small.client.put("writes", "work again")
 
 
+@follows("compaction-off")
 def test_compaction_off(single, monkeypatch):
     monkeypatch.setattr("etcdctl_py.doctor.checks.data._LONG_HISTORY_REVISIONS", 50)  # saves 10,000 writes
     for _ in range(60):
@@ -382,6 +422,7 @@ def change_stored_value(member, old, new):
         store.commit_now()
 
 
+@follows("hashes-differ", "alarm-corrupt")
 def test_hashes_that_differ_and_their_alarm(three):
     three.client.put("account", "balance: 100")
     three.client.put("later", "write")
@@ -407,24 +448,6 @@ def test_hashes_that_differ_and_their_alarm(three):
 
 
 # TLS and users ------------------------------------------------------------------------------
-def issue_again(folder, name, authority, *, days_left=300, host=None):
-    """Signs a certificate of a year again, with another end or for another host."""
-    old = x509.load_pem_x509_certificate((folder / f"{name}.crt").read_bytes())
-    key = serialization.load_pem_private_key((folder / f"{authority}.key").read_bytes(), None)
-    end = dt.datetime.now(dt.UTC) + dt.timedelta(days=days_left)
-    builder = x509.CertificateBuilder(
-        old.issuer, old.subject, old.public_key(), x509.random_serial_number(), end - dt.timedelta(365), end
-    )
-    for extension in old.extensions:
-        value = extension.value
-        if host and isinstance(value, x509.SubjectAlternativeName):
-            value = x509.SubjectAlternativeName([x509.DNSName(host)])
-        builder = builder.add_extension(value, extension.critical)
-    new = folder / "new"
-    new.write_bytes(builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
-    new.replace(folder / f"{name}.crt")
-
-
 @pytest.fixture(scope="module")
 def secured(program, tmp_path_factory):
     """Three members with TLS and users, and the folder of their certificates."""
@@ -441,6 +464,7 @@ def secured(program, tmp_path_factory):
         yield patient, certificates
 
 
+@follows("certificate-expiry", "certificate-mismatch")
 def test_certificates_that_expire_or_do_not_match(secured):
     patient, folder = secured
     assert_clean(patient)
@@ -510,9 +534,10 @@ def test_users(secured):
 # Other servers ------------------------------------------------------------------------------
 @pytest.mark.parametrize("name", ["etcd-3.4"])
 def test_an_old_etcd(name, tmp_path):
-    with Patient(tmp_path, PROGRAMS[name](), 3) as patient:
+    with Patient(tmp_path, PROGRAMS[name](), 3, *SMALL) as patient:
         assert_clean_idle_and_busy(patient)
-        patient.client.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", memberID=1, alarm="NOSPACE"))
+        with pytest.raises(NoSpaceError):
+            fill(patient, 2)
         patient.follow(patient.wait_for("alarm-nospace")["alarm-nospace"])
         assert_recovers(patient)
 

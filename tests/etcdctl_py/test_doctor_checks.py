@@ -1,5 +1,7 @@
 """The checks of `doctor` on given facts: their limits, and states that take a real cluster days to reach."""
 
+import ast
+import inspect
 import shlex
 from pathlib import Path
 
@@ -9,10 +11,12 @@ import etcdctl_py.doctor
 from etcdctl_py.doctor.checks import judge
 from etcdctl_py.doctor.facts import Answering, Facts, Failure, Hash, Look, Seen
 from etcdctl_py.doctor.metrics import Metrics, Timings
+from etcdctl_py.splits import Standpoint, sides_of
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from miniraft.client.inspection import Certificate
 from miniraft.client.transport.diagnosis import Cause
+from tests.etcdctl_py import incidents, test_doctor
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_port
 from tests.test_architecture import IO_MODULES, read
@@ -48,24 +52,31 @@ def found(facts):
     return {one.name: one.needs_action for one in judge(facts).findings}
 
 
-def syncs(quick, slow=0, stalled=0):
-    buckets = f'{SYNCS}_bucket{{le="0.128"}} {quick}\n{SYNCS}_bucket{{le="0.512"}} {quick + slow}\n'
-    return f"{buckets}{SYNCS}_count {quick + slow + stalled}\n"
+def syncs(quick, slow=0, stalled=0, *, tardy=0):
+    """`tardy` ones take 20 ms, `slow` ones 100 ms, `stalled` ones 600 ms."""
+    counts = {0.016: quick, 0.064: quick + tardy, 0.512: quick + tardy + slow}
+    buckets = "".join(f'{SYNCS}_bucket{{le="{bound}"}} {count}\n' for bound, count in counts.items())
+    return f"{buckets}{SYNCS}_count {quick + tardy + slow + stalled}\n"
 
 
 @pytest.mark.parametrize(
     ("before", "now", "expected"),
     [
         (syncs(10**6), syncs(10**6 + 1, 5), {"slow-disk": True}),  # a month of quick ones does not hide it
+        (syncs(10**6), syncs(10**6 + 14, 7), {"slow-disk": True}),  # every third
         (syncs(10**6), syncs(10**6, 0, 2), {}),  # a hiccup
         (syncs(100, 5000), syncs(100, 5000), {"slow-disk": True}),  # idle, and slow whenever it was used
-        (syncs(100, 5000), syncs(105, 5000), {}),  # mended
-        (syncs(1000, 0, 20), syncs(1010, 0, 20), {"disk-stalls": False}),
+        (syncs(100, 5000), syncs(105, 5000), {"slow-disk": False}),  # mended
+        (syncs(8000, 0, 2000), syncs(8005, 0, 2000), {"slow-disk": True}),  # five quick ones prove nothing
+        (syncs(8000, 0, 2000), syncs(8500, 0, 2000), {"disk-stalls": True}),  # nor does a quiet moment
+        (syncs(1000, 0, 20), syncs(1010, 0, 20), {"disk-stalls": True}),
         (syncs(10**6, 0, 20), syncs(10**6, 0, 20), {}),  # one bad minute
+        (syncs(9000, tardy=1000), syncs(9000, tardy=1000), {"slow-disk": False}),
+        (syncs(10**6, tardy=1000), syncs(10**6, tardy=1000), {}),
         (syncs(10**6), syncs(5, 1), {}),  # restarted in between
     ],
 )
-def test_a_disk_is_judged_by_now_and_not_by_its_worst_day(before, now, expected):
+def test_a_disk_is_judged_by_etcds_limits(before, now, expected):
     assert found(cluster(member(2, before, now))) == expected
 
 
@@ -144,7 +155,10 @@ def test_hashes_are_compared_only_where_they_must_be_equal():
     assert judge(facts).unchecked
     facts.answering[1].hash = Hash(9, 1, 6)
     (finding,) = judge(facts).findings
-    assert (finding.name, finding.commands) == ("hashes-differ", ()), "nobody knows which one is right"
+    assert finding.name == "hashes-differ"
+    assert [line.split()[2:4] for line in finding.commands] == [["snapshot", "save"]] * 2, (
+        "either may be right"
+    )
 
 
 def test_a_member_that_has_missed_a_write_is_found_without_hashes():
@@ -161,6 +175,51 @@ def test_a_full_database_does_not_disarm_the_alarm_of_a_damaged_member():
     assert "disarm" not in str([one.commands for one in report.findings])
 
 
+def test_an_alarm_that_has_outlived_its_cause_costs_no_history():
+    def commands(size_bytes):
+        (finding,) = judge(
+            cluster(member(1, errors=["memberID:2 alarm:NOSPACE "], dbSize=size_bytes))
+        ).findings
+        return [line.split()[2] for line in finding.commands]
+
+    assert (commands(20_000), commands(2 << 30)) == (["alarm"], ["compaction", "defrag", "alarm"])
+
+
+def standpoint(number, leader, listed, url=None):
+    members = [pb.Member(ID=n, clientURLs=[url or f"http://n{n}"]) for n in listed]
+    return Standpoint(url or f"http://n{number}", look(number, leader=leader).status, members)
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "count"),
+    [
+        (standpoint(1, 1, [1]), standpoint(2, 3, [1, 2, 3]), 2),  # --force-new-cluster
+        (standpoint(1, 1, [1]), standpoint(1, 1, [1], "http://twin"), 2),  # started with the same flags
+        (standpoint(1, 1, [1]), standpoint(1, 1, [1])._replace(url="http://alias"), 1),
+        (standpoint(1, 1, [1, 2, 3]), standpoint(2, 2, [1, 2, 3]), 1),  # has not heard of the election
+        (standpoint(1, 3, [1, 2, 3]), standpoint(4, 2, [1, 2, 3, 4]), 1),  # nor of the new member
+        (standpoint(1, 1, [1]), standpoint(2, 0, [1, 2, 3]), 1),
+    ],
+)
+def test_a_split_needs_more_than_two_names_of_leaders(one, other, count):
+    assert len(sides_of([one, other])) == len(sides_of([other, one])) == count
+
+
+def test_every_findings_advice_is_followed_on_the_real_etcd():
+    names = {
+        call.args[0].value
+        for path in Path(etcdctl_py.doctor.__file__).parent.glob("checks/*.py")
+        for call in ast.walk(ast.parse(path.read_text()))
+        if isinstance(call, ast.Call) and getattr(call.func, "id", "") == "Finding"
+        if isinstance(call.args[0], ast.Constant)
+    }
+    tests = [one for module in (test_doctor, incidents) for one in vars(module).values()]
+    followed = {name for one in tests if inspect.isfunction(one) for name in getattr(one, "follows", ())}
+    assert names == followed, "write a test with @follows that runs on etcd"
+    page = (Path(__file__).parents[2] / "docs/doctor.md").read_text()
+    assert {name for name in names if f"`{name}`" not in page} == set()
+
+
 def certificate(life_seconds, left_seconds, subject="CN=n1", issuer="CN=ca"):
     return Certificate(NOW + left_seconds - life_seconds, NOW + left_seconds, subject, issuer, "", bool)
 
@@ -173,12 +232,16 @@ def test_short_lived_certificates_and_unused_authorities_are_in_order():
     renewed = Seen("authority", "ca.crt", certificate(900 * DAY, 800 * DAY, "CN=ca"))
     assert found(cluster(certificates=[server, renewed, old, unused])) == {}
     assert found(cluster(certificates=[server, old])) == {"certificate-expiry": True}
+    assert "restart the members" in judge(cluster(certificates=[server, old])).findings[0].advice
+    ours = member(1, now='miniraft_version{version="1"} 1')
+    assert "without a restart" in judge(cluster(ours, count=1, certificates=[server, old])).findings[0].advice
 
 
 def test_a_members_name_stays_text():
     facts = cluster()
     name = facts.members[2].name = "-n3; \x1b[2J $(reboot)"
     facts.answering.pop()
+    facts.lost = "3"
     finding = judge(facts).findings[0]
     assert "\x1b" not in finding.sentence + finding.advice + "".join(finding.commands)
     facts.members[2].name = name = name.replace("\x1b", "")
@@ -218,7 +281,7 @@ def test_commands_do_not_conflict_with_the_users_variables(etcd):
     etcd.client.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", memberID=1, alarm="NOSPACE"))
     variables = {"ETCDCTL_ENDPOINTS": etcd.endpoint, "ETCDCTL_COMMAND_TIMEOUT": "1m"}
     text = run_ours("doctor", "--sample=0s", environment=variables).out.decode()
-    assert f"    ETCDCTL_ENDPOINTS={etcd.url} etcdctl-py defrag\n" in text
+    assert f"    ETCDCTL_ENDPOINTS={etcd.url} etcdctl-py alarm disarm\n" in text
 
 
 def test_a_killed_container_is_to_be_started_although_only_its_name_is_missed():
@@ -226,4 +289,5 @@ def test_a_killed_container_is_to_be_started_although_only_its_name_is_missed():
     facts = cluster(failures=[Failure("http://n3:2379", cause, Metrics(""), 3)])
     del facts.answering[2]
     (finding,) = (one for one in judge(facts).findings if one.name == "unreachable")
-    assert finding.advice.startswith("Start the member if it is down. Check the spelling.")
+    assert finding.advice.startswith("Start the member again")
+    assert "Check the spelling." in finding.advice

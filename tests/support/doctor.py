@@ -1,6 +1,8 @@
 """Clusters of etcd or miniraft that a test can harm, examine with `doctor`, and mend as it says."""
 
 import contextlib
+import datetime as dt
+import functools
 import json
 import queue
 import re
@@ -12,6 +14,9 @@ import sys
 import threading
 import time
 
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+
 from miniraft.client import Client, EtcdError
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_ports
@@ -20,6 +25,24 @@ from tests.support.processes import launch
 from tests.support.waiting import until
 
 NO_SYNC = "--unsafe-no-fsync"  # so that this machine's disk has no say
+_reported = []  # the names of the findings in each report of the running test
+
+
+def follows(*names):
+    """Marks a test that follows the advice of these findings. It must see each, and end without it."""
+
+    def decorate(test):
+        @functools.wraps(test)
+        def checked(*arguments, **fixtures):
+            _reported.clear()
+            test(*arguments, **fixtures)
+            assert set(names) <= set().union(*_reported), "a finding was never reported"
+            assert not set(names) & _reported[-1], "the last report still has a finding"
+
+        checked.follows = names
+        return checked
+
+    return decorate
 
 
 class Link:
@@ -199,6 +222,8 @@ class Patient:
         assert (
             outcome.code == report["needs_action"] == any(one["needs_action"] for one in report["findings"])
         )
+        _reported.append({one["name"] for one in report["findings"]})
+        report["lost"] = next((one for one in report["findings"] if "To replace" in one["advice"]), None)
         return report | {"findings": {one["name"]: one for one in report["findings"]}}
 
     def wait_for(self, *names, flags=(), at=None, patience_seconds=PATIENCE_SECONDS):
@@ -216,6 +241,13 @@ class Patient:
         """Runs the commands of a finding, and returns what the last one printed."""
         assert finding["commands"]
         return [self.run_line(line) for line in finding["commands"]][-1]
+
+    def give_up(self, finding):
+        """Runs the command for a member whose data is lost. Returns the finding with its replacement."""
+        (line,) = finding["commands"]
+        _, endpoints, command, lost = (word for word in shlex.split(line) if word not in self.flags)
+        assert command == "doctor"
+        return self.examine(lost, at=endpoints.partition("=")[2].split(","), timeout_seconds=5)["lost"]
 
     def run_line(self, line):
         program, *words = shlex.split(line)
@@ -239,3 +271,45 @@ def make_certificates(*words):
     done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
     assert done.returncode == 0, done.stderr
     return done.stdout
+
+
+def assert_clean(patient, *flags, at=None):
+    report = patient.examine(*flags, at=at)
+    assert (report["findings"], report["unchecked"]) == ({}, [])
+
+
+def assert_recovers(patient):
+    patient.wait_for()
+    assert_clean(patient)
+
+
+def force_new_cluster_out_of_sight(patient):
+    """Makes n1 a cluster of its own, at an address where the others do not find it."""
+    patient.client.put("old", "1")
+    patient.wait_serving()
+    for one in patient.members:
+        one.kill()
+    forced = patient.members[0]
+    forced.flags += ["--force-new-cluster", f"--listen-peer-urls=http://127.0.0.1:{forced.spare_port}"]
+    for one in patient.members:
+        one.start()
+    patient.wait_serving()
+    return forced
+
+
+def issue_again(folder, name, authority, *, days_left=300, host=None):
+    """Signs a certificate of a year again, with another end or for another host."""
+    old = x509.load_pem_x509_certificate((folder / f"{name}.crt").read_bytes())
+    key = serialization.load_pem_private_key((folder / f"{authority}.key").read_bytes(), None)
+    end = dt.datetime.now(dt.UTC) + dt.timedelta(days=days_left)
+    builder = x509.CertificateBuilder(
+        old.issuer, old.subject, old.public_key(), x509.random_serial_number(), end - dt.timedelta(365), end
+    )
+    for extension in old.extensions:
+        value = extension.value
+        if host and isinstance(value, x509.SubjectAlternativeName):
+            value = x509.SubjectAlternativeName([x509.DNSName(host)])
+        builder = builder.add_extension(value, extension.critical)
+    new = folder / "new"
+    new.write_bytes(builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
+    new.replace(folder / f"{name}.crt")

@@ -28,7 +28,10 @@ def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
     findings, unchecked = [], list(facts.unchecked)
     if facts.is_backup:
         unchecked.append(_NOT_IN_A_BACKUP)
-    for function, on_backups in sorted(CHECKS, key=lambda one: _MODULES.index(one[0].__module__)):
+    checks = sorted(CHECKS, key=lambda one: _MODULES.index(one[0].__module__))
+    if len(facts.sides) > 1:  # the others would take one side for a sick part of the other, and discard it
+        checks = [(members.split, False)]
+    for function, on_backups in checks:
         for one in function(facts) if on_backups or not facts.is_backup else ():
             if isinstance(one, Unchecked):
                 unchecked.append(one)
@@ -50,6 +53,8 @@ def _summary(facts: Facts) -> str:
     revision = max(status.header.revision for status in statuses)
     if facts.is_backup:
         return f"Opened files, at revision {revision}."
+    if len(facts.sides) > 1:
+        return f"Cluster {statuses[0].header.cluster_id:x}: split into {len(facts.sides)} clusters."
     count = counted(max(len(facts.members), len(statuses)), "member")
     leader = f"leader {facts.name_of(facts.leader_id)}" if facts.leader_id else "no leader"
     size = humanize_bytes(max(status.dbSize for status in statuses))

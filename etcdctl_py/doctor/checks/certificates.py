@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from etcdctl_py.doctor.checks.common import DAY_SECONDS, check, duration
+from etcdctl_py.doctor.checks.common import AUTHORITIES_NEED_RESTART, DAY_SECONDS, check, duration
 from etcdctl_py.doctor.report import Command, Finding
 
 if TYPE_CHECKING:
@@ -16,6 +16,10 @@ _SOON_SECONDS = 30 * DAY_SECONDS
 _SOON_SHARE = 0.2  # of its life, if that is less: short-lived certificates are renewed by a program
 _OUR_AUTHORITIES = ("CN=miniraft authority", "CN=miniraft peer authority")
 _RELOADED = "Members read new certificate files without a restart."
+_NEW_AUTHORITY = (
+    "Renew the authority with its old key, so that its certificates stay valid. A new key must be trusted"
+    ' everywhere before any certificate of it is used: see "Rotate the authority" (docs/certificates.md).'
+)
 
 
 def _title(seen: Seen) -> str:
@@ -51,6 +55,10 @@ def _advice(start: str, commands: tuple[Command, ...]) -> str:
     return f"{start} {_RELOADED}{where if commands else ''}"
 
 
+def _advice_on_authorities(facts: Facts, start: str) -> str:
+    return f"{start} {_RELOADED if facts.is_miniraft else AUTHORITIES_NEED_RESTART}"
+
+
 @check
 def expiry(facts: Facts) -> Results:
     """A certificate is out of date, or soon will be. Of the trusted authorities, only those in use count."""
@@ -78,9 +86,11 @@ def expiry(facts: Facts) -> Results:
         sentence = "Certificates expire soon, and new connections will then fail."
         if is_invalid:
             sentence = "Certificates are out of date, so new connections fail."
-        yield Finding(
-            "certificate-expiry", True, sentence, tuple(evidence), _advice("Renew them.", commands), commands
-        )
+        advice = _advice("Renew them.", commands)
+        if any(seen.role == "authority" for seen in found):
+            others = " Renew the other certificates too." * any(seen.role != "authority" for seen in found)
+            advice = _advice_on_authorities(facts, _NEW_AUTHORITY + others)
+        yield Finding("certificate-expiry", True, sentence, tuple(evidence), advice, commands)
 
 
 @check
@@ -106,5 +116,7 @@ def mismatch(facts: Facts) -> Results:
             True,
             "The members do not all use the same certificate authority for clients.",
             tuple(f"{one.url}: {one.cause.summary}" for one in refused),
-            _advice("Give all the same --trusted-ca-file, and certificates that it has signed.", ()),
+            _advice_on_authorities(
+                facts, "Give all the same --trusted-ca-file, and certificates that it has signed."
+            ),
         )

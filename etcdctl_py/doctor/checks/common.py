@@ -18,7 +18,10 @@ Check = Callable[[Facts], Results]
 CHECKS: list[tuple[Check, bool]] = []  # and whether each applies to an opened backup
 HOUR_SECONDS = 3600
 DAY_SECONDS = 24 * HOUR_SECONDS
-AFTER_REPLACING = "then start it on an empty data directory, with the settings that 'member add' prints"
+AUTHORITIES_NEED_RESTART = (
+    "etcd reads --trusted-ca-file and --peer-trusted-ca-file only when it starts: after changing these files,"
+    " restart the members one at a time."
+)
 
 
 def check(function: Check) -> Check:
@@ -47,14 +50,30 @@ def duration(seconds: float) -> str:
     return counted(int(seconds), "second")
 
 
-def replacement(facts: Facts, member_id: int) -> tuple[Command, ...]:
-    """Returns the commands that replace a member by a learner, which cannot cost the majority."""
-    for member in facts.members:
-        if member_id == member.ID:
-            urls = f"--peer-urls={','.join(member.peerURLs)}"
-            name = ("--", member.name) if member.name.startswith("-") else (member.name,)
-            return (
-                *facts.command("member", "remove", f"{member_id:x}", without=member_id),
-                *facts.command("member", "add", "--learner", urls, *name, without=member_id),
-            )
-    return ()
+def restoring(facts: Facts) -> str:
+    """Returns how to restore a snapshot. etcd cannot start on what etcdutl-py writes."""
+    if facts.is_miniraft:
+        return "'etcdutl-py snapshot restore'"
+    is_old = any(one.status.version.startswith("3.4.") for one in facts.answering)
+    return f"etcd's own '{'etcdctl' if is_old else 'etcdutl'} snapshot restore'"
+
+
+def replacement(facts: Facts, member_id: int) -> tuple[str, tuple[Command, ...]]:
+    """Returns the steps and commands that replace a member by a learner, which cannot cost the majority."""
+    member = next((member for member in facts.members if member_id == member.ID), None)
+    if member is None:
+        return "", ()
+    remove = facts.command("member", "remove", f"{member_id:x}", without=member_id)
+    name = ("--", member.name) if member.name.startswith("-") else (member.name,)
+    add = ("member", "add", "--learner", f"--peer-urls={','.join(member.peerURLs)}", *name)
+    start = "start it on an empty data directory, with the settings that 'member add' prints"
+    # etcd takes one learner at a time, and adds no member while a voter is out.
+    obstacles = [
+        facts.name_of(one.ID)
+        for one in facts.members
+        if member_id != one.ID and (one.isLearner or not (facts.find(one.ID) or facts.is_connected(one.ID)))
+    ]
+    if obstacles:
+        later = f"Adding it is refused until {listed(obstacles)} can vote, or is removed too."
+        return f"The command removes it. {later} Then run `{Command(add)}`, and {start}.", remove
+    return f"Run the commands; then {start}.", (*remove, *facts.command(*add, without=member_id))

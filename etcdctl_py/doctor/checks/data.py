@@ -8,24 +8,24 @@ from itertools import combinations
 from typing import TYPE_CHECKING
 
 from etcdctl_py.doctor.checks.common import (
-    AFTER_REPLACING,
     DAY_SECONDS,
     check,
     check_also_of_backups,
     duration,
     listed,
     replacement,
+    restoring,
 )
-from etcdctl_py.doctor.report import Finding, Unchecked
+from etcdctl_py.doctor.report import Command, Finding, Unchecked
 from miniraft.gotext import humanize_bytes
 
 if TYPE_CHECKING:
     from etcdctl_py.doctor.checks.common import Results
     from etcdctl_py.doctor.facts import Answering, Facts
-    from etcdctl_py.doctor.report import Command
     from miniraft.client import messages as pb
 
 _NEARLY_FULL = 0.8  # of the quota
+_ROOMY = 0.5  # of the quota: so far below it that no request has raised the alarm at this size
 _LONG_HISTORY_REVISIONS = 10_000
 _WORTH_FREEING_BYTES = 100_000_000  # or a tenth of the quota, if that is less
 _LONG_TIMEOUT = "--command-timeout=5m"
@@ -102,6 +102,12 @@ def _nearly_full(facts: Facts) -> list[Answering]:
     return [one for one in facts.answering if _quota_share(one) >= _NEARLY_FULL]
 
 
+def _has_room(facts: Facts) -> bool:
+    """Whether every member is known to be far below its quota."""
+    is_known = len(facts.answering) == len(facts.members) and all(one.quota_bytes for one in facts.answering)
+    return is_known and all(_quota_share(one) < _ROOMY for one in facts.answering)
+
+
 def _needs_room(facts: Facts) -> bool:
     return bool(_alarms(facts, "NOSPACE") or _nearly_full(facts))
 
@@ -112,8 +118,9 @@ def room(facts: Facts) -> Results:
     is_uncompressed = any(_uncompressed_share(one) >= _NEARLY_FULL for one in facts.answering)
     flag = "--quota-uncompressed-bytes" if is_uncompressed else "--quota-backend-bytes"
     advice = (
-        f"Compact, which discards all history, and defragment. {_DEFRAG_COST} If that frees too little,"
-        f" delete keys ('du' shows what takes the room) or raise {flag}."
+        "Run 'du' first: it names the keys that have filled it, by the history that the next step discards."
+        f" Then compact and defragment. {_DEFRAG_COST} If that frees too little, delete keys, or raise {flag}"
+        " on every member."
     )
     if learners := [one.name for one in _nearly_full(facts) if one.status.isLearner]:
         advice += f" A learner refuses to defragment: promote {listed(learners)} first."
@@ -121,13 +128,17 @@ def room(facts: Facts) -> Results:
     if alarmed := _alarms(facts, "NOSPACE"):
         # `alarm disarm` clears all alarms, and a damaged member must not serve again.
         disarm = () if _alarms(facts, "CORRUPT") else facts.command("alarm", "disarm")
+        sentence, commands = "The database has reached its quota", (*_freeing(facts), *disarm)
+        if _has_room(facts):
+            sentence, commands = "The database once reached its quota", disarm
+            advice = "Every member has room now, so only disarm the alarm."
         yield Finding(
             "alarm-nospace",
             True,
-            "The database has reached its quota, and the cluster refuses writes until the alarm is disarmed.",
+            f"{sentence}, and the cluster refuses writes until the alarm is disarmed.",
             (f"NOSPACE was raised by {listed(map(facts.name_of, alarmed))}", *map(_sizes, facts.answering)),
             advice,
-            (*_freeing(facts), *disarm),
+            commands,
         )
     elif full := _nearly_full(facts):
         share = max(map(_quota_share, full))
@@ -238,16 +249,20 @@ def _position(status: pb.StatusResponse) -> tuple[int, int]:
 def _different_data(facts: Facts, values: dict[int, int], evidence: list[str]) -> Finding[Command]:
     ((usual, count),) = Counter(values.values()).most_common(1)
     advice = (
-        "No majority agrees. Save a snapshot of each, compare them, and restore the cluster from the best."
+        "No majority agrees. Save a snapshot of each, compare them with 'miniraft open', and restore all"
+        f" members from the best, with {restoring(facts)}."
     )
-    commands: tuple[Command, ...] = ()
+    commands = tuple(
+        Command(("snapshot", "save", f"member-{one.id:x}.db"), (one.url,))
+        for one in facts.answering
+        if one.id in values
+    )
     if facts.voters and 2 * count > len(facts.voters):
         odd = next(member_id for member_id, value in values.items() if value != usual)
+        steps, commands = replacement(facts, odd)
         advice = (
-            f"A majority agrees, so replace {facts.name_of(odd)}. Keep a copy of its data directory;"
-            f" {AFTER_REPLACING}."
+            f"A majority agrees, so replace {facts.name_of(odd)}. Keep a copy of its data directory. {steps}"
         )
-        commands = replacement(facts, odd)
     sentence = "The members have different data, so what a client reads depends on whom it asks."
     return Finding("hashes-differ", True, sentence, tuple(evidence), advice, commands)
 
@@ -268,7 +283,7 @@ def corruption(facts: Facts) -> Results:
         advice = "That member has been removed, so disarm the alarm."
         commands = facts.command("alarm", "disarm")
     elif len(facts.members) == 1:
-        advice = "Restore the member from a backup."
+        advice = f"Restore the member from a backup, with {restoring(facts)}."
     about = listed(facts.name_of(one) if one else "an unknown member" for one in alarmed)
     sentence = "The alarm CORRUPT is raised, and the cluster refuses writes until it is disarmed."
     yield Finding("alarm-corrupt", True, sentence, (f"it is about {about}",), advice, commands)

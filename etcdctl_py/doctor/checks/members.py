@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdctl_py.doctor.checks.common import AFTER_REPLACING, check, listed, replacement
+from etcdctl_py.doctor.checks.common import AUTHORITIES_NEED_RESTART, check, listed, replacement, restoring
 from etcdctl_py.doctor.report import Command, Finding, Unchecked
 from etcdctl_py.selection import counted
 
@@ -12,6 +12,16 @@ if TYPE_CHECKING:
     from etcdctl_py.doctor.checks.common import Results
     from etcdctl_py.doctor.facts import Answering, Facts, Failure
     from miniraft.client import messages as pb
+
+_CONNECTING_SECONDS = 5  # after a start
+_START = (
+    "Start the member again, on its data directory: for instance with 'systemctl restart etcd' or 'docker"
+    " start'. It catches up by itself. If it exits, its log says why."
+)
+_OF_ANOTHER_CLUSTER = (
+    "It was probably started on an empty or a wrong data directory, and has formed a cluster of its own. Stop"
+    " it, keep that directory if clients have written to it, and start it on the right one."
+)
 
 
 def _failures(facts: Facts, member: pb.Member) -> list[Failure]:
@@ -36,6 +46,36 @@ def _causes(failures: list[Failure]) -> tuple[str, ...]:
 
 def _is_leaderless(failure: Failure) -> bool:
     return failure.metrics.value("etcd_server_has_leader") == 0
+
+
+@check
+def split(facts: Facts) -> Results:
+    """Several clusters have one id. No command chooses between them: each may have writes of its own."""
+    if len(facts.sides) < 2:
+        return
+    evidence = []
+    for number, side in enumerate(facts.sides, 1):
+        names = listed(one.name or f"{one.ID:x}" for one in side[0].members)
+        revision = max(one.status.header.revision for one in side)
+        urls = ", ".join(one.url for one in side)
+        evidence.append(f"side {number} answers at {urls}; it is at revision {revision}, and lists {names}")
+    yield Finding(
+        "split",
+        True,
+        f"The cluster has split: there are {len(facts.sides)} leaders, and each takes writes that the others"
+        " never get.",
+        tuple(evidence),
+        "A member was started with --force-new-cluster, or members were started or restored separately. They"
+        " will not join again by themselves. Stop the clients, and save each side with these commands. Choose"
+        " the side to keep; 'miniraft open' shows what a file has. Then stop the other side's members and"
+        " move their data directories away. Take --force-new-cluster out of every member's flags, and run"
+        " doctor again.",
+        tuple(
+            Command(("snapshot", "save", f"side-{number}.db"), (side[0].url,))
+            for number, side in enumerate(facts.sides, 1)
+        ),
+    )
+    yield Unchecked("Everything else", "it depends on which side you keep")
 
 
 @check
@@ -66,11 +106,18 @@ def no_leader(facts: Facts) -> Results:
     if facts.voters:
         count = len(facts.voters)
         evidence.append(f"{count - len(missing)} of {count} voters answer; a leader needs {count // 2 + 1}")
-    advice = "Repair the network between the members' peer URLs; their logs say what fails."
+    advice = (
+        "Check the network and the certificates between the members' peer URLs; their logs say what fails."
+    )
     if 2 * len(missing) >= len(facts.voters):
+        furthest = max(facts.answering, key=lambda one: one.status.raftIndex, default=None)
         advice = (
-            f"Start {listed(missing or ['the other members'])}. Only if a majority is lost for good:"
-            " restore a backup, or restart one member with --force-new-cluster, which can lose writes."
+            f"Start {listed(missing or ['the other members'])}. Only if a majority is lost for good: first"
+            " make sure that no other member runs or can start again, by moving their data directories away."
+            " Otherwise there will be two clusters. Then copy the data directory of"
+            f" {furthest.name if furthest else 'the member that is left'}, and restart it once with"
+            " --force-new-cluster, which can lose the last writes. Or restore a backup, with"
+            f" {restoring(facts)}."
         )
     yield Finding(
         "no-leader", True, "The cluster has no leader, so it takes no writes.", tuple(evidence), advice
@@ -89,19 +136,34 @@ def unreachable_members(facts: Facts) -> Results:
             why = "; ".join(("its peers reach it, but this machine does not", *_causes(failures)))
             yield Unchecked(f"Member {member.name}", f"{why}. {advice}".removesuffix("."))
             continue
-        # A member that refuses our certificate, or runs without a leader, has not lost its data.
-        is_running = any(one.cause.is_permanent or one.metrics for one in failures)
-        commands = () if is_running else replacement(facts, member.ID)
-        if commands:
-            # Whatever the cause seems to be: the name of a stopped container or pod has no address.
-            if not (failures and failures[0].cause.advises_start):
-                advice = f"Start the member if it is down. {advice}"
-            advice += f" Only if its data is lost for good, replace it; {AFTER_REPLACING}."
-        sentence = f"Member {member.name} does not answer."
-        evidence = _causes(failures)
+        sentence, evidence = f"Member {member.name} does not answer.", _causes(failures)
         if not any(one.metrics for one in facts.answering):
             evidence += ("without metrics, it is not known whether its peers reach it",)
-        yield Finding("unreachable", True, sentence, evidence, advice, commands)
+        steps, commands = replacement(facts, member.ID)
+        # A member that refuses our certificate, or runs without a leader, has not lost its data.
+        if not commands or any(one.cause.is_permanent or one.metrics for one in failures):
+            yield Finding("unreachable", True, sentence, evidence, advice or _OF_ANOTHER_CLUSTER)
+        elif facts.lost in (member.name, f"{member.ID:x}"):
+            advice = f"To replace it, stop it and move its data directory away. {steps}"
+            yield Finding("unreachable", True, sentence, evidence, advice, commands)
+        else:
+            # Whatever the cause seems to be: the name of a stopped container or pod has no address.
+            start = _START if failures and failures[0].cause.advises_start else f"{_START} {advice}"
+            advice = f"{start} Only if its data is lost for good, this command shows how to replace it:"
+            if any(one.other_cluster_id for one in failures):
+                advice = (
+                    f"{_OF_ANOTHER_CLUSTER} If its own data is gone, this command shows how to replace it:"
+                )
+            commands = facts.command("doctor", f"--lost={member.name}")
+            yield Finding("unreachable", True, sentence, evidence, advice, commands)
+
+
+@check
+def lost_member(facts: Facts) -> Results:
+    """The user has given up a member that is not missing."""
+    missing = [one for one in facts.members if not facts.find(one.ID)]
+    if facts.lost and not any(facts.lost in (one.name, f"{one.ID:x}") for one in missing):
+        yield Unchecked(f"How to replace {facts.lost}", "no member of that name is missing")
 
 
 @check
@@ -111,6 +173,8 @@ def unreachable_endpoints(facts: Facts) -> Results:
         if not one.member_id and (facts.leader_id or not _is_leaderless(one)):
             sentence = f"The endpoint {one.url} does not answer."
             advice = one.cause.advice
+            if "unknown ca" in one.cause.summary and not facts.is_miniraft:
+                advice += f" {AUTHORITIES_NEED_RESTART}"
             if facts.members:
                 advice += " If no member is there any more, leave it out."
             if one.is_silent and not facts.answering:
@@ -128,13 +192,15 @@ def never_started(facts: Facts) -> Results:
     """A member was added, and has not joined."""
     for member in facts.members:
         if not member.name:
+            removal = "Or remove it." if facts.leader_id else "Removing it needs a leader."
             weight = "it is a learner" if member.isLearner else "it already counts for the majority"
             yield Finding(
                 "never-started",
                 True,
                 f"Member {member.ID:x} was added, but has never started.",
                 (f"its peer URL is {', '.join(member.peerURLs)}", weight),
-                "Start it with --initial-cluster-state=existing, or remove it.",
+                "Start it at that URL, with --initial-cluster-state=existing and all members in"
+                f" --initial-cluster. {removal}",
                 facts.command("member", "remove", f"{member.ID:x}"),
             )
 
@@ -160,6 +226,16 @@ def lagging(facts: Facts) -> Results:
     for one in facts.answering:
         if not (facts.leader_id and one.answered_twice and facts.is_behind(one)):
             continue
+        if facts.members and all(one.id != member.ID for member in facts.members):
+            yield Finding(
+                "former-member",
+                True,
+                f"The member at {one.url} is no longer in the cluster, but still runs on old data.",
+                (f"the member list lacks its id, {one.id:x}",),
+                "Stop it and move its data directory away, and do the same with any other former member."
+                " Together they could elect a second leader. Leave it out of the endpoints.",
+            )
+            continue
         before, now = one.first.status.raftAppliedIndex, one.status.raftAppliedIndex
         state = "lags behind the others" if one.status.leader else "is cut off from the leader"
         yield Finding(
@@ -173,6 +249,26 @@ def lagging(facts: Facts) -> Results:
             "If it has just started, let it catch up. Otherwise check its log, its disk, and the network"
             " between the peer URLs.",
         )
+
+
+@check
+def unreachable_peer_urls(facts: Facts) -> Results:
+    """A member keeps up only by the connections that it makes itself."""
+    settled = [one for one in facts.answering if (facts.uptime_seconds(one) or 0) >= _CONNECTING_SECONDS]
+    for member in facts.members:
+        found, others = facts.find(member.ID), [one for one in settled if one.id != member.ID]
+        if not (found and found in settled and others) or facts.is_behind(found):
+            continue
+        looks = [look.metrics for one in others for look in (one.first, one.last)]
+        if all(one.value("etcd_network_active_peers", Remote=f"{member.ID:x}") == 0 for one in looks):
+            yield Finding(
+                "peer-url",
+                True,
+                f"The other members cannot connect to {member.name}, so a long pause would cut it off.",
+                (f"the member list has it at {', '.join(member.peerURLs)}",),
+                "Check its --listen-peer-urls, its peer certificate and the firewall. If it has moved,"
+                f" new flags are not enough: also run 'member update {member.ID:x} --peer-urls=URL'.",
+            )
 
 
 @check

@@ -1,13 +1,14 @@
-"""Checks of disks, peers and elections.
+"""Checks of disks, peers, elections and open files.
 
-Metrics count from a member's start, so their totals cannot tell last week from now. Action is needed only for
-what happened between the two looks, or for what has been the rule since the start. Medians decide, because
-every disk and network is slow once in a while.
+etcd's FAQ asks that 99% of the log's syncs take less than 10 ms, and 99% of the commits less than 25 ms. Its
+alerts fire when 1% of the syncs take over 500 ms, of the commits over 250 ms, or of the round trips over
+150 ms. Each limit here is the next bound of a bucket. Metrics count from a member's start, so they are read
+twice, to tell last week from now.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from etcdctl_py.doctor.checks.common import HOUR_SECONDS, check, duration, listed
 from etcdctl_py.doctor.metrics import Timings
@@ -17,77 +18,101 @@ if TYPE_CHECKING:
     from etcdctl_py.doctor.checks.common import Results
     from etcdctl_py.doctor.facts import Answering, Facts
 
-# Each limit is the bound of a bucket.
-_LOG_SYNCS = "etcd_disk_wal_fsync_duration_seconds"
-_DISK_LIMITS = (
-    ("syncs of the log", _LOG_SYNCS, 0.128),  # longer than the default heartbeat interval
-    ("commits of the database", "etcd_disk_backend_commit_duration_seconds", 0.256),
-)
-_STALL_SECONDS = 0.512  # half of the default election timeout
-_STALL_SHARE, _MIN_STALLS = 0.01, 10
+
+class _Limit(NamedTuple):
+    """A histogram, and the bound of one of its buckets."""
+
+    what: str
+    metric: str
+    seconds: float
+
+    def evidence(self, member: Answering, timings: Timings, when: str) -> str:
+        took = f"took over {self.seconds * 1000:.0f} ms"
+        return f"{member.name}: {timings.slow} of {timings.total} {self.what} {when} {took}"
+
+
+_SYNCS = ("syncs of the log", "etcd_disk_wal_fsync_duration_seconds")
+_COMMITS = ("commits of the database", "etcd_disk_backend_commit_duration_seconds")
+_ASKED = (_Limit(*_SYNCS, 0.016), _Limit(*_COMMITS, 0.032))
+_SLOW = (_Limit(*_SYNCS, 0.064), _Limit(*_COMMITS, 0.256))
+_ALERTS = (_Limit(*_SYNCS, 0.512), _Limit(*_COMMITS, 0.256))
 _ROUND_TRIP_SECONDS = 0.2048
-_MIN_SLOW_TIMINGS = 3  # few, because etcd times only two round trips in 30 s
+_RARE, _FREQUENT = 0.01, 0.1  # shares of the timings
+# How many slow timings are no accident. A majority needs few, because etcd times two round trips in 30 s.
+_MIN_IF_MOST, _MIN_JUST_NOW, _MIN_SINCE_START, _MIN_FOR_A_NOTE = 3, 5, 10, 100
 _SETTLED_SECONDS = 60  # before that, the totals are mostly of the start
 _LEADER_CHANGES = "etcd_server_leader_changes_seen_total"
 _MIN_ELECTIONS = 5  # more than a rolling restart shows to most members
 _ELECTIONS_PER_HOUR = 16  # the rate of etcd's own alert
+_MANY_FILES = 0.8  # of the limit; from there on etcd warns in its log
 
 
-def _is_slow(timings: Timings) -> bool:
-    return timings.are_mostly_slow and timings.slow >= _MIN_SLOW_TIMINGS
+def _exceeds(timings: Timings, share: float, least: int) -> bool:
+    return timings.slow >= max(share * timings.total, least)
 
 
-def _slowness(
-    facts: Facts, member: Answering, what: str, name: str, limit_seconds: float, **labels: str
-) -> str:
+def _slowness(facts: Facts, member: Answering, limit: _Limit, **labels: str) -> str:
     """Returns the evidence that something is slow, or ""."""
-    has_settled = (facts.uptime_seconds(member) or 0) >= _SETTLED_SECONDS
-    total = member.metrics.timings(name, limit_seconds, **labels)
+    total = member.metrics.timings(limit.metric, limit.seconds, **labels)
     recent = Timings()
     if member.first.metrics:
-        recent = total.since(member.first.metrics.timings(name, limit_seconds, **labels))
-    if _is_slow(recent):
-        found, when = recent, "just now"
-    elif has_settled and _is_slow(total) and (recent.are_mostly_slow or not recent.total):
-        found, when = total, "since its start"
-    else:
+        recent = total.since(member.first.metrics.timings(limit.metric, limit.seconds, **labels))
+    if _exceeds(recent, _FREQUENT, _MIN_IF_MOST if recent.are_mostly_slow else _MIN_JUST_NOW):
+        return limit.evidence(member, recent, "just now")
+    has_settled = (facts.uptime_seconds(member) or 0) >= _SETTLED_SECONDS
+    least = _MIN_IF_MOST if has_settled and total.are_mostly_slow else _MIN_SINCE_START
+    if not _exceeds(total, _FREQUENT, least):
         return ""
-    return (
-        f"{member.name}: {found.slow} of {found.total} {what} {when} took over {limit_seconds * 1000:.0f} ms"
+    # It is mended if so many were quick just now that, at the old rate, several would have been slow.
+    is_mended = not recent.slow and recent.total * total.slow >= _MIN_IF_MOST * total.total
+    return "" if is_mended else limit.evidence(member, total, "since its start")
+
+
+def _beyond(member: Answering, limits: tuple[_Limit, ...], least: int) -> tuple[str, ...]:
+    """Returns the evidence that 1% is beyond a limit. miniraft's writes do not wait for its commits."""
+    return tuple(
+        limit.evidence(member, timings, "since its start")
+        for limit in limits
+        if not (member.is_miniraft and limit[:2] == _COMMITS)
+        if _exceeds(timings := member.metrics.timings(limit.metric, limit.seconds), _RARE, least)
     )
 
 
 @check
 def slow_disks(facts: Facts) -> Results:
-    """A disk is slow now, has always been, or has often stalled."""
+    """A disk is slow, stalls at times, or is only slower than etcd asks."""
     slow = {
-        one.id: [
-            evidence
-            for what, name, limit_seconds in _DISK_LIMITS
-            if (evidence := _slowness(facts, one, what, name, limit_seconds))
-        ]
+        one.id: tuple(filter(None, (_slowness(facts, one, limit) for limit in _SLOW)))
         for one in facts.answering
     }
-    advice = "Give its data directory, or at least its --wal-dir, an SSD that nothing else keeps busy."
+    stalls = {one.id: _beyond(one, _ALERTS, _MIN_SINCE_START) for one in facts.answering}
+    # Not "give it a --wal-dir": with an empty one, etcd takes itself for a new member.
+    advice = (
+        "Stop what else keeps that disk busy. Or stop the member, move its whole data directory to an SSD,"
+        " and start it with the new --data-dir; one member at a time. A restart also resets these counts."
+    )
     quick = [
-        one for one in facts.answering if one.metrics and one.url in facts.working_urls() and not slow[one.id]
+        one
+        for one in facts.answering
+        if one.metrics and one.url in facts.working_urls() and not slow[one.id] and not stalls[one.id]
     ]
     for one in facts.answering:
-        stalls = one.metrics.timings(_LOG_SYNCS, _STALL_SECONDS)
+        moves = one.id == facts.leader_id and bool(quick)
+        urgent = f"{advice} Until then, let another member lead." if moves else advice
+        commands = (Command(("move-leader", f"{quick[0].id:x}"), (one.url,)),) if moves else ()
         if slow[one.id]:
-            moves = one.id == facts.leader_id and bool(quick)
-            yield Finding(
-                "slow-disk",
-                True,
-                f"The disk of {one.name} is slow, which delays writes and can cause elections.",
-                tuple(slow[one.id]),
-                f"{advice} Until then, let another member lead." if moves else advice,
-                (Command(("move-leader", f"{quick[0].id:x}"), (one.url,)),) if moves else (),
+            sentence = f"The disk of {one.name} is slow, which delays writes and can cause elections."
+            evidence = tuple(dict.fromkeys((*slow[one.id], *stalls[one.id])))
+            yield Finding("slow-disk", True, sentence, evidence, urgent, commands)
+        elif stalls[one.id]:
+            sentence = f"The disk of {one.name} stalls at times, often enough for etcd's own alert."
+            yield Finding("disk-stalls", True, sentence, stalls[one.id], urgent, commands)
+        elif evidence := _beyond(one, _ASKED, _MIN_FOR_A_NOTE):
+            sentence = (
+                f"The disk of {one.name} has been slower than etcd asks: 10 ms for 99% of the syncs, and"
+                " 25 ms for 99% of the commits."
             )
-        elif stalls.slow >= max(_MIN_STALLS, _STALL_SHARE * stalls.total):
-            evidence = f"{stalls.slow} of {stalls.total} syncs of the log since its start took over 512 ms"
-            sentence = f"The disk of {one.name} has stalled at times, though it was not seen to be slow now."
-            yield Finding("disk-stalls", False, sentence, (evidence,), advice)
+            yield Finding("slow-disk", False, sentence, evidence, advice)
 
 
 @check
@@ -98,8 +123,8 @@ def slow_peers(facts: Facts) -> Results:
         line
         for one in facts.answering
         for peer in facts.answering
-        for what in [f"round trips to {peer.name}"]
-        if (line := _slowness(facts, one, what, name, _ROUND_TRIP_SECONDS, To=f"{peer.id:x}"))
+        for limit in [_Limit(f"round trips to {peer.name}", name, _ROUND_TRIP_SECONDS)]
+        if (line := _slowness(facts, one, limit, To=f"{peer.id:x}"))
     )
     if evidence:
         yield Finding(
@@ -108,7 +133,8 @@ def slow_peers(facts: Facts) -> Results:
             "Messages between members are slow, which delays writes and can cause elections.",
             evidence,
             "Check the network between them, and whether they lack processor time. If the distance is"
-            " intended, set --heartbeat-interval to the round trip and --election-timeout to ten times that.",
+            " intended, set --heartbeat-interval to the round trip and --election-timeout to ten times that."
+            " That prevents the elections, but this finding stays.",
         )
 
 
@@ -137,3 +163,20 @@ def frequent_elections(facts: Facts) -> Results:
             "Unless it was moved on purpose, look for a slow disk, a lossy network or a lack of processor"
             " time. Failing that, restart the members one by one with a longer --election-timeout.",
         )
+
+
+@check
+def open_files(facts: Facts) -> Results:
+    """A member has nearly as many files and connections open as it may."""
+    for one in facts.answering:
+        used, allowed = (int(one.metrics.value(f"process_{name}_fds") or 0) for name in ("open", "max"))
+        if used >= _MANY_FILES * allowed > 0:
+            yield Finding(
+                "open-files",
+                True,
+                f"Member {one.name} is running out of file descriptors, and will then take no connections.",
+                (f"it has {used} open, and may have {allowed}",),
+                "Each connection takes one: look for a client that does not close its connections. Or restart"
+                " the member with a higher limit, such as LimitNOFILE=65536 in its systemd unit. 'ulimit' in"
+                " your shell does not apply to a service.",
+            )

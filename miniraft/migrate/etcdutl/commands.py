@@ -232,7 +232,10 @@ def _entries_not_applied(folder: Path, contents: Contents) -> int:
 
 @SNAPSHOT.command("restore <filename> --data-dir {output dir} [options]", *RESTORE_FLAGS)
 def restore(call: Invocation) -> None:
-    """Restore a snapshot into the data directory of a member of a new cluster."""
+    """Restore a snapshot into the data directory of a member of a new cluster.
+
+    Only miniraft can start on that directory. For etcd, restore with its own etcdutl.
+    """
     from miniraft.migrate.snapshot.restore import RestoreRequest, restore_snapshot
     from miniraft.server.reporting import log
 
@@ -285,6 +288,10 @@ def _report(request: RestoreRequest, restored: Restored) -> list[str]:
         f"Restored {request.snapshot} into {request.data_dir}: revision {restored.revision}, "
         f"member {format_id(first.member_id)} of cluster {format_id(first.cluster_id)}."
     ]
+    lines.append(
+        "Only miniraft can use this directory; etcd cannot start on it. For etcd, move it away, and run"
+        " etcd's own 'etcdutl snapshot restore' with the same arguments."
+    )
     lines += [f"Skipped unknown bucket {name!r}." for name in restored.ignored_buckets]
     if restored.alarm_count:
         lines.append("The snapshot contains alarms. Once the cluster is running: etcdctl-py alarm disarm")

@@ -43,12 +43,17 @@ function examine() {
       {},
       html("b", { class: problems ? "bad" : "good" }, `Doctor: ${verdict}`),
       ` at ${new Date().toLocaleTimeString("en-GB")}`,
-      report.unchecked.length > 0 && `, ${report.unchecked.length} not checked`,
+      report.unchecked.length > 0 && `. Not checked: ${report.unchecked.map(subjectOf).join("; ")}`,
     );
     const unchecked = report.unchecked.map((/** @type {string} */ text) => note(`Not checked: ${text}.`));
     const more = [note(report.summary), ...unchecked, command("In a terminal, with hashes:", report.doctor)];
     doctor.append(html("details", {}, summary, ...more), ...findings.map(findingOf));
   }).then(() => signal.aborted || doctor.append(button("examine again", examine, "again")));
+}
+
+/** @param {string} unchecked What was not checked, a colon, and why. */
+function subjectOf(unchecked) {
+  return unchecked.charAt(0).toLowerCase() + unchecked.split(": ")[0].slice(1);
 }
 
 /** @param {Finding} finding */

@@ -41,6 +41,7 @@ def test_restore_says_how_to_start_the_member(tmp_path):
     assert (code, out) == (0, "")
     assert "Restore the same snapshot for b too" in err
     assert "alarm disarm" in err
+    assert "etcd cannot start on it" in err
     last = err.splitlines()[-1]
     assert last.startswith("  miniraft --name=a ")
     assert f"'--data-dir={tmp_path}/my data'" in last

@@ -1,0 +1,51 @@
+"""Recognises several clusters under one cluster id. Does no I/O.
+
+A member that is started with --force-new-cluster keeps the id, and so do the members that it has left. Ids
+are also equal if separate clusters were started or restored with the same flags.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from miniraft.client import messages as pb
+
+
+class Standpoint(NamedTuple):
+    """What the member at a URL says about its cluster."""
+
+    url: str
+    status: pb.StatusResponse
+    members: Sequence[pb.Member]
+
+    @property
+    def own(self) -> pb.Member | None:
+        """Its own entry in its member list."""
+        return next((one for one in self.members if self.status.header.member_id == one.ID), None)
+
+
+def sides_of(standpoints: Iterable[Standpoint]) -> list[list[Standpoint]]:
+    """Groups the members that have a leader. There is one group, unless the cluster has split."""
+    sides: list[list[Standpoint]] = []
+    for one in standpoints:
+        if one.status.leader:
+            side = next((side for side in sides if not any(_are_apart(one, other) for other in side)), None)
+            if side is None:
+                sides.append([one])
+            else:
+                side.append(one)
+    return sides
+
+
+def _are_apart(one: Standpoint, other: Standpoint) -> bool:
+    """Different leaders alone prove nothing: a member may not have heard of the last election."""
+    if one.own and other.own and one.own.ID == other.own.ID:
+        return set(one.own.clientURLs) != set(other.own.clientURLs)
+    return one.status.leader != other.status.leader and (_disowns(one, other) or _disowns(other, one))
+
+
+def _disowns(one: Standpoint, other: Standpoint) -> bool:
+    return not {member.ID for member in one.members} & {other.status.header.member_id, other.status.leader}
