@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import Counter
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from etcdctl_py import kubernetes, values
 from etcdctl_py.command import command
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 
     from etcdctl_py.cli import Invocation
     from miniraft.client import Client, Event, KeyValue
+
+_MAX_PAUSE_REVISIONS = 1000  # between two deletions of one series
 
 
 @command(
@@ -173,6 +176,30 @@ class _Accident:
     is_going_on: bool = False
 
 
+class _Missing(NamedTuple):
+    """A key that was deleted and has not come back. It had its last value from `written` until `began`."""
+
+    began: int  # the revision at which its deletion began
+    deleted: int
+    written: int
+
+
+def _series(missing: list[_Missing]) -> list[_Missing]:
+    """Returns the most keys that one revert brings back as they were, among the latest deletions."""
+    recent: list[_Missing] = []
+    for one in sorted(missing, reverse=True):
+        if recent and recent[-1].began - one.deleted > _MAX_PAUSE_REVISIONS:
+            break
+        recent.append(one)
+    written, began = sorted(one.written for one in recent), sorted(one.began for one in recent)
+    first = max(reversed(began), key=lambda at: bisect_left(written, at) - bisect_left(began, at), default=0)
+    return [one for one in recent if one.written < first <= one.began]
+
+
+def _revisions(first: int, last: int) -> str:
+    return f"revisions {first} to {last}" if last > first else f"revision {last}"
+
+
 class _Findings:
     """Finds the last accident among the changes.
 
@@ -186,6 +213,7 @@ class _Findings:
         self._accident = _Accident()
         self._terminating: dict[bytes, int] = {}  # since which revision; 0: since before the first change
         self._leased: Counter[int] = Counter()  # deletions of keys with a lease, by revision
+        self._missing: dict[bytes, _Missing] = {}
         self._has_secrets = False
 
     def add(self, event: Event) -> Event:
@@ -194,6 +222,7 @@ class _Findings:
         self._has_secrets = self._has_secrets or bool(pair and values.is_secret(event.key, pair.value))
         if self._selection.namespace_key not in (None, event.key):
             return event
+        self._missing.pop(event.key, None)
         if pair and pair.lease:  # such keys come and go by design, so they begin no accident
             if event.deleted:
                 self._leased[event.revision] += 1
@@ -205,6 +234,9 @@ class _Findings:
             began = self._terminating.setdefault(event.key, 0 if before and before.is_terminating else began)
         if event.deleted or not (found and found.is_terminating):
             self._terminating.pop(event.key, None)
+        if event.deleted and pair:
+            written = pair.create_revision if found and found.is_terminating else pair.mod_revision
+            self._missing[event.key] = _Missing(began, event.revision, written)
         accident = self._accident
         if event.deleted or (self._selection.namespace and event.key in self._terminating):
             if not accident.is_going_on:
@@ -234,6 +266,8 @@ class _Findings:
         if self._accident.first > compact_revision:
             if compact_revision:
                 yield 'If you need those, follow "I deleted something" (docs/undo.md) without delay.'
+            if not selection.namespace:
+                yield from self._earlier_deletions(call, compact_revision)
             yield from self._way_back(call)
             return
         if compact_revision:
@@ -251,6 +285,28 @@ class _Findings:
             yield f"Keys with a lease were last deleted at revision {last}. If that was a mistake:"
             yield f"  {command_line(call.console, call.options, words)}"
 
+    def _earlier_deletions(self, call: Invocation, compact_revision: int) -> Iterator[str]:
+        """A script deletes keys one by one while others write, so the last deletion may be only its end."""
+        missing = [one for one in self._missing.values() if one.began > compact_revision]
+        series = _series(missing)
+        first = min((one.began for one in series), default=self._accident.first)
+        covered = set(series)
+        if left := [
+            one.deleted for one in missing if one.began < self._accident.first and one not in covered
+        ]:
+            yield (
+                f"Other deletions took {counted(len(left), 'key')}, at {_revisions(min(left), max(left))}."
+                " To undo one of those, give --to-rev the revision before it."
+            )
+        if first < self._accident.first:
+            last = max(one.deleted for one in series)
+            words = ("revert", "--to-rev", str(first - 1), *source_words(call), "--only-deleted")
+            yield (
+                f"A series of deletions amid other writes took {counted(len(series), 'key')}, at"
+                f" {_revisions(first, last)}. To see the plan that undoes it:"
+            )
+            yield f"  {command_line(call.console, call.options, self._selection.words(*words))}"
+
     def _way_back(self, call: Invocation) -> Iterator[str]:
         selection, first, last = self._selection, self._accident.first, self._accident.last
         flags = ["--to-rev", str(first - 1), *source_words(call)]
@@ -258,10 +314,9 @@ class _Findings:
             yield f"Its deletion began at revision {first}. To see the plan that brings it back:"
         else:
             flags.append("--only-deleted")
-            when = f"revisions {first} to {last}" if last > first else f"revision {last}"
             leased = sum(self._leased[revision] for revision in self._accident.revisions)
             keys = counted(self._accident.deleted + leased, "key")
-            yield f"The last deletion took {keys}, at {when}. To see the plan that undoes it:"
+            yield f"The last deletion took {keys}, at {_revisions(first, last)}. To see the plan that undoes it:"
         yield f"  {command_line(call.console, call.options, selection.words('revert', *flags))}"
         if self._accident.namespace and not selection.namespace:
             name = values.word(self._accident.namespace)

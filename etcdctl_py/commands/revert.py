@@ -250,6 +250,9 @@ def _apply(
             result = plan.apply(progress=progress)
     except BaseException:
         console.error_line("Stopped. What was written stays, and the same command plans the rest.")
+        console.error_line(
+            "Keep the command above: it undoes both parts. The next run's undoes only its own."
+        )
         raise
     left_out = {"conflicts": result.conflicts, "expired": result.expired, "too_large": result.too_large}
     report["result"] = {"written": result.written, **left_out}

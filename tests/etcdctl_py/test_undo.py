@@ -92,6 +92,26 @@ def test_from_the_accident_back_to_the_keys(operator):
     assert "Nothing to do" in operator.run(*words)[0]
 
 
+def test_keys_that_were_deleted_one_by_one_amid_other_writes(operator):
+    client = operator.client
+    client.put("series/meant", "1")
+    meant = client.delete("series/meant").revision
+    client.transaction(then=[put(f"series/route/{number}", "r") for number in range(20)])
+    for number in range(20):
+        client.delete(f"series/route/{number}")
+        if number % 6 == 5:
+            client.put("series/status", "busy")
+    client.put("series/job", "short-lived")
+    client.delete("series/job")
+    err = operator.run("history", "series/", "--prefix")[1]
+    assert f"Other deletions took 1 key, at revision {meant}." in err
+    assert "amid other writes took 20 keys" in err
+    assert "The last deletion took 1 key" in err
+    operator.run(*printed_command(err.partition("The last deletion")[0]).split()[2:], "--yes")
+    assert operator.values("series/") == [b"r"] * 20 + [b"busy"]
+    assert "amid other writes" not in operator.run("history", "series/", "--prefix")[1]
+
+
 def test_a_long_plan_is_shortened_but_hides_no_kind_of_step(operator):
     past = operator.client.transaction(then=[put(f"long/{n:02}", "1") for n in range(23)]).revision
     operator.client.delete(prefix("long/"))

@@ -79,6 +79,7 @@ class RevertPlan(Part[Mode]):
         self.expired: tuple[bytes, ...] = ()  # keys that it leaves out, because their lease has ended
         self.is_source_confirmed = False  # whether some key shows that the source has this cluster's past
         self._source, self._keys, self._drop_leases = source, keys, drop_leases
+        self._undo_revision = 0  # of the first attempt, which may have written a part
 
     @property
     def is_atomic(self) -> bool:
@@ -103,7 +104,7 @@ class RevertPlan(Part[Mode]):
 
     async def _apply(self, progress: OnProgress | None) -> RevertResult:
         progress = progress or no_progress
-        undo_revision = await current_revision(self._connection, self._keys)
+        self._undo_revision = self._undo_revision or await current_revision(self._connection, self._keys)
         writer: _Writer = _Writer(self._connection, drop_leases=self._drop_leases)
         done = 0
         for batch in _batches(self.steps):
@@ -113,7 +114,7 @@ class RevertPlan(Part[Mode]):
         progress(done, done)
         expired = (*self.expired, *writer.expired)
         return RevertResult(
-            undo_revision, writer.written, (*writer.conflicts,), expired, (*writer.too_large,)
+            self._undo_revision, writer.written, (*writer.conflicts,), expired, (*writer.too_large,)
         )
 
     async def _values(self, steps: Sequence[Step]) -> dict[bytes, bytes]:

@@ -252,12 +252,14 @@ def test_an_interrupted_revert_is_finished_by_another(client, p):
 
     past = fill(client, p, 300)
     client.delete(prefix(p))
-    assert not client.plan_revert(prefix(p), past).is_atomic
+    plan = client.plan_revert(prefix(p), past)
+    assert not plan.is_atomic
     with pytest.raises(KeyboardInterrupt):
-        client.revert(prefix(p), past, progress=interrupt)
+        plan.apply(progress=interrupt)
     assert len(state(client, p)) == 128
     assert client.revert(prefix(p), past).written == 172
     assert state(client, p) == state(client, p, past)
+    assert client.revert(prefix(p), plan.apply().undo_revision).written == 300, "from its first attempt on"
 
 
 def test_a_lost_response_is_no_conflict(client, p, monkeypatch):
