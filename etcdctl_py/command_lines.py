@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from etcdctl_py.console import Console
     from etcdctl_py.options import Options
 
+LONG_TIMEOUT = "--command-timeout=5m"  # for a compaction or a defragmentation
 _FILES = ("cacert", "cert", "key")
 _CONNECTION = (
     *("endpoints", "discovery-srv", "discovery-srv-name", "insecure-discovery", *_FILES),
@@ -64,6 +65,9 @@ def command_line(console: Console, options: Options, words: Iterable[str]) -> st
             variables.append(f"{variable(name)}={shell_word(value)}")
         else:
             flags.append(f"--{name}={shell_word(value)}")
+    if "command-timeout" in options.from_variables and LONG_TIMEOUT in (words := list(words)):
+        words.remove(LONG_TIMEOUT)
+        variables.append(f"{variable('command-timeout')}={LONG_TIMEOUT.partition('=')[2]}")
     return " ".join((*variables, *map(shell_word, _program(console)), *flags, *map(shell_word, words)))
 
 

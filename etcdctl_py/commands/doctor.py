@@ -95,9 +95,7 @@ def line_of(console: Console, options: Options, mend: Command) -> str:
         return str(mend)
     values = {flag.long: options[flag.long] for flag in GLOBAL_FLAGS}
     values |= {"endpoints": list(mend.endpoints), "discovery-srv": "", "discovery-srv-name": ""}
-    # A flag would conflict with the user's variable.
-    words = [word for word in mend.words if word.partition("=")[0][2:] not in options.from_variables]
-    line = command_line(console, Options(values, options.given, options.from_variables), words)
+    line = command_line(console, Options(values, options.given, options.from_variables), mend.words)
     return f"ETCDCTL_DISCOVERY_SRV= {line}" if "discovery-srv" in options.from_variables else line
 
 

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 from etcdctl_py import values
 from etcdctl_py.command import command
-from etcdctl_py.command_lines import command_line
-from etcdctl_py.console import to_bytes
+from etcdctl_py.command_lines import LONG_TIMEOUT, command_line
+from etcdctl_py.console import to_bytes, to_text
 from etcdctl_py.du.reading import survey
-from etcdctl_py.du.totals import DIRECT, FURTHER, MAX_GROUPS, Group, Usage, sum_of
+from etcdctl_py.du.totals import DIRECT, FURTHER, MAX_GROUPS, File, Group, Usage, sum_of
 from etcdctl_py.failure import CommandError, bad_arguments
 from etcdctl_py.flags import number, switch
 from etcdctl_py.selection import counted, key_fields, progress_if_long, to_json, wants_json
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
 _BAR_CHARACTERS = 20
 _MAX_DEPTH = 100
 _SHOWN_KEYS = 5
-_SHRUNK_SHARE = 0.99  # of the counted bytes; more than rounding can explain
 _WORTH_MENDING_BYTES = 1_000_000
 
 
@@ -44,7 +43,8 @@ def du(call: Invocation) -> None:
       du /registry/pods/ --depth 2
 
     Replaying a long history delays etcd's writes, so beyond 10,000 changes or 100 MB it is estimated from
-    the keys' versions. To count it without a burden on the cluster, use --exact on a backup: miniraft open.
+    the keys' versions and a sample of the last changes. To count it without a burden on the cluster, use
+    --exact on a backup: miniraft open.
     """
     if len(call.arguments) > 1:
         raise bad_arguments("du takes at most one prefix")
@@ -70,6 +70,8 @@ def _fields(usage: Usage, limit: int) -> dict[str, Any]:
         "revision": usage.revision,
         "compact_revision": usage.compact_revision,
         "exact": usage.is_exact,
+        "sampled_revisions": usage.sampled_revisions,
+        "exceeds_file": usage.exceeds_file,
         "total": asdict(usage.total()),
         "groups": [key_fields(name) | asdict(group) for name, group in groups[:limit]],
         "other_groups": asdict(sum_of([group for _, group in groups[limit:]])),
@@ -96,10 +98,14 @@ def _lines(call: Invocation, usage: Usage, limit: int) -> Iterator[str]:
             yield f"{humanize_bytes(size_bytes):>9}  {values.word(key)}  ({counted(revisions, 'revision')})"
     since = f"since revision {usage.compact_revision}" if usage.compact_revision else "never compacted"
     yield f"\nAt revision {usage.revision}; history: {since}."
-    if not usage.is_exact:
+    if usage.sampled_revisions:
+        sample = counted(usage.sampled_revisions, "revision")
+        yield f"History is estimated, for short-lived keys from the last {sample}; --exact counts it."
+    elif not usage.is_exact:
         yield "History is estimated, without keys that were created and deleted since; --exact counts it."
     if usage.file is not None:
-        yield from _file_lines(call, usage, usage.file.size_bytes)
+        yield from _file_lines(usage, usage.file)
+    yield from _next_steps(call, usage)
 
 
 def _table(usage: Usage, limit: int) -> Iterator[str]:
@@ -128,31 +134,58 @@ def _row(group: Group, bar: str, name: str) -> str:
     return f"{group.keys:9,} {live:>8} {history:>8} {revisions:10,}  {bar:{_BAR_CHARACTERS}}  {name}"
 
 
-def _file_lines(call: Invocation, usage: Usage, size_bytes: int) -> Iterator[str]:
+def _file_lines(usage: Usage, file: File) -> Iterator[str]:
     parts = usage.file_parts()
     uncounted = ["other keys"] if usage.base else []
     if not usage.is_exact:
         uncounted.append("uncounted history")
-    names = {"live": "live data", "history": "history", "free": "free space"}
-    names["other"] = ", ".join([*uncounted, "the database's own structures"])
-    yield f"\nThe member's file has {humanize_bytes(size_bytes)}:"
-    for part, part_bytes in parts.items():
-        share = part_bytes / max(size_bytes, 1)
+    other = ", ".join([*uncounted, "the database's own structures"])
+    rows = {"live data": parts["live"], "history": parts["history"], other: parts["other"]}
+    if usage.exceeds_file:
+        rows = {", ".join(rows): file.in_use_bytes}
+    yield f"\nThe member's file has {humanize_bytes(file.size_bytes)}:"
+    for name, part_bytes in (rows | {"free space": parts["free"]}).items():
+        share = part_bytes / max(file.size_bytes, 1)
         bar = "█" * round(share * _BAR_CHARACTERS)
-        yield f"{humanize_bytes(part_bytes):>9} {share:4.0%}  {bar:{_BAR_CHARACTERS}}  {names[part]}"
-    counted_bytes, stored_bytes = usage.total().total_bytes, parts["live"] + parts["history"]
-    if stored_bytes < counted_bytes * _SHRUNK_SHARE:
+        yield f"{humanize_bytes(part_bytes):>9} {share:4.0%}  {bar:{_BAR_CHARACTERS}}  {name}"
+    if usage.exceeds_file:
         yield (
-            f"Live data and history take less than the table's {humanize_bytes(counted_bytes)}: "
+            f"Live data and history take less than the table's {humanize_bytes(usage.total().total_bytes)}: "
             "large values are compressed, or the last writes are so far only in the log."
         )
-    worth_bytes = max(size_bytes / 4, _WORTH_MENDING_BYTES)
-    steps = [["defrag", "--cluster"]]
-    if parts["history"] > worth_bytes:
+
+
+def _next_steps(call: Invocation, usage: Usage) -> Iterator[str]:
+    def line(*words: str) -> str:
+        return f"  {command_line(call.console, call.options, words)}"
+
+    if usage.file is None:
+        return
+    parts, alarms = usage.file_parts(), usage.file.alarms
+    worth_bytes = max(usage.file.size_bytes / 4, _WORTH_MENDING_BYTES)
+    for name, group in usage.by_size()[:1]:
+        is_folder = name.endswith(b"/") and name != usage.base and b"\0" not in name
+        if is_folder and group.total_bytes > worth_bytes:
+            yield "\nTo look into the largest prefix:"
+            yield line("du", *["--"] * name.startswith(b"-"), to_text(name))
+    # With less time, it would begin with the next member while the last still answers nobody.
+    steps = [line("defrag", "--cluster", LONG_TIMEOUT)]
+    total = usage.total()
+    has_unexplained = usage.revision - max(usage.compact_revision, 1) > total.keys + total.history_revisions
+    may_be_history = parts["other"] if has_unexplained and not usage.is_exact and not usage.base else 0
+    if parts["history"] + may_be_history > worth_bytes and usage.revision > usage.compact_revision:
+        if may_be_history > max(worth_bytes, parts["history"]):
+            yield "\nMuch is not counted. To see what it is, first run 'du --exact' on a backup that"
+            yield "'miniraft open' serves."
         yield "\nTo make it smaller, at the cost of all history:"
-        steps.insert(0, ["compaction", "--physical", str(usage.revision)])
+        steps.insert(0, line("compaction", "--physical", str(usage.revision), LONG_TIMEOUT))
     elif parts["free"] > worth_bytes:
         yield "\nTo return the free space:"
     else:
+        if alarms:
+            yield "\nAn alarm is raised, so writes are refused. To see what ends it:"
+            yield line("doctor")
         return
-    yield from (f"  {command_line(call.console, call.options, words)}" for words in steps)
+    yield from steps
+    if alarms:  # `alarm disarm` clears all alarms, and a damaged member must not serve again
+        yield line("doctor") if "CORRUPT" in alarms else line("alarm", "disarm")

@@ -316,7 +316,8 @@ class _Findings:
             flags.append("--only-deleted")
             leased = sum(self._leased[revision] for revision in self._accident.revisions)
             keys = counted(self._accident.deleted + leased, "key")
-            yield f"The last deletion took {keys}, at {_revisions(first, last)}. To see the plan that undoes it:"
+            when = _revisions(first, last)
+            yield f"The last deletion took {keys}, at {when}. To see the plan that undoes it:"
         yield f"  {command_line(call.console, call.options, selection.words('revert', *flags))}"
         if self._accident.namespace and not selection.namespace:
             name = values.word(self._accident.namespace)

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 # It is also slow to send many small changes.
 MAX_REPLAYED_CHANGES = 10_000
 MAX_REPLAYED_FILE_BYTES = 100_000_000
+_FIRST_SAMPLE_REVISIONS, _SAMPLE_GROWTH = 32, 4
 _KEYS_BETWEEN_REPORTS = 1000
 
 
@@ -37,7 +38,8 @@ def survey(
     keys, usage = prefix(base), Usage(base, depth)
     with suppress(PermissionDeniedError):
         status = client.maintenance.status()
-        usage.file = File(status.db_size, status.db_size_in_use)
+        alarms = frozenset(kind for kind in ("NOSPACE", "CORRUPT") if kind in "".join(status.errors))
+        usage.file = File(status.db_size, status.db_size_in_use, alarms)
     usage.compact_revision, usage.revision = kept_revisions(client, keys)
     is_small = usage.file is not None and usage.file.in_use_bytes <= MAX_REPLAYED_FILE_BYTES
     is_short = usage.revision - usage.compact_revision <= MAX_REPLAYED_CHANGES
@@ -52,6 +54,8 @@ def survey(
     # A revision may have many changes.
     if may_replay and (exact or created + usage.total().history_revisions <= MAX_REPLAYED_CHANGES):
         _count_history(client, usage, lambda done, total: progress(total + done, 2 * total))
+    elif exact is None:
+        _sample_short_lived(client, usage)
     progress(1, 1)
     return usage
 
@@ -89,3 +93,33 @@ def _count_history(client: Client, usage: Usage, progress: OnProgress) -> None:
                 usage.add_history(change.key, 1, len(change.key))
         # A compaction in between has taken a part of what was to be counted.
         usage.is_exact = not changes.compact_revision
+
+
+def _sample_short_lived(client: Client, usage: Usage) -> None:
+    """Estimates the keys that were created and deleted since the compaction, which no listing shows.
+
+    A replay costs etcd as much as was written after its start. So the sample is of the last revisions, and it
+    grows only while the next one will be within the limits. In a full database, they are what filled it.
+    """
+    kept = usage.revision - max(usage.compact_revision, 1)
+    longest = min(kept, MAX_REPLAYED_CHANGES)
+    if usage.file is not None:  # the revisions of keys outside the prefix are read too
+        longest = min(longest, max(kept * MAX_REPLAYED_FILE_BYTES // max(usage.file.in_use_bytes, 1), 1))
+    sample, is_cheap = Usage(usage.base, usage.depth), True
+    while is_cheap and usage.sampled_revisions < longest:
+        span = min(_SAMPLE_GROWTH * usage.sampled_revisions or _FIRST_SAMPLE_REVISIONS, longest)
+        sample, usage.sampled_revisions = Usage(usage.base, usage.depth), span
+        count = size_bytes = 0
+        with client.history(prefix(usage.base), start=usage.revision - span + 1, previous=True) as changes:
+            for change in changes:
+                if change.revision > usage.revision:
+                    break
+                pair = change.previous if change.deleted else change.pair
+                own_bytes = len(change.key) + (len(pair.value) if pair else 0)
+                count, size_bytes = count + 1, size_bytes + own_bytes
+                if change.deleted and pair and pair.create_revision > usage.compact_revision:
+                    sample.add_history(pair.key, pair.version + 1, pair.version * own_bytes + len(pair.key))
+        is_cheap = (
+            _SAMPLE_GROWTH * max(count / MAX_REPLAYED_CHANGES, size_bytes / MAX_REPLAYED_FILE_BYTES) <= 1
+        )
+    usage.add_short_lived(sample)

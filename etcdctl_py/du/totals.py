@@ -16,6 +16,7 @@ FURTHER: Final = b""  # the group of all that come after the first MAX_GROUPS
 MAX_GROUPS: Final = 100_000
 MAX_COUNTED_KEYS: Final = 100_000
 TOP_KEYS: Final = 10
+_SHRUNK_SHARE: Final = 0.99  # of the counted bytes; more than rounding can explain
 
 
 def group_of(key: bytes, base: bytes, depth: int) -> bytes:
@@ -61,6 +62,7 @@ class File(NamedTuple):
 
     size_bytes: int
     in_use_bytes: int
+    alarms: frozenset[str] = frozenset()  # NOSPACE, CORRUPT
 
 
 @dataclass
@@ -72,6 +74,7 @@ class Usage:
     revision: int = 0
     compact_revision: int = 0
     is_exact: bool = False  # otherwise the history is estimated from the versions of keys
+    sampled_revisions: int = 0  # the last ones, from which the history of short-lived keys is estimated
     file: File | None = None
     groups: dict[bytes, Group] = field(default_factory=dict)
     _largest: list[tuple[int, bytes]] = field(default_factory=list)  # a heap
@@ -107,6 +110,23 @@ class Usage:
             by_revisions = sorted(self._rewritten.items(), key=lambda item: item[1])
             self._rewritten = dict(by_revisions[MAX_COUNTED_KEYS // 2 :])
 
+    def add_short_lived(self, sample: Usage) -> None:
+        """Scales up the history that `sample` has counted in the last `sampled_revisions`.
+
+        It adds no more than the file has room for: the sample may be of one large deletion.
+        """
+        sampled_bytes = sample.total().history_bytes
+        if not sampled_bytes:
+            return
+        scale = (self.revision - max(self.compact_revision, 1)) / self.sampled_revisions
+        if self.file is not None:
+            scale = min(scale, (self.file.in_use_bytes - self.total().total_bytes) / sampled_bytes)
+        scale = max(scale, 1)
+        for name, found in sample.groups.items():
+            group = self.groups.setdefault(name, Group())
+            group.history_revisions += round(found.history_revisions * scale)
+            group.history_bytes += round(found.history_bytes * scale)
+
     def forget_history(self) -> None:
         """Drops the estimate, so that the history can be counted."""
         self._rewritten.clear()
@@ -136,11 +156,16 @@ class Usage:
         """Returns the keys with the most revisions in their history."""
         return heapq.nlargest(TOP_KEYS, (Rewritten(*sizes, key) for key, sizes in self._rewritten.items()))
 
+    @property
+    def exceeds_file(self) -> bool:
+        """Whether more was counted than the file holds, so that its division is unknown."""
+        return self.file is not None and self.file.in_use_bytes < _SHRUNK_SHARE * self.total().total_bytes
+
     def file_parts(self) -> dict[str, int]:
         """Returns how the file divides. `other` is the database's own overhead, and what was not counted."""
         if self.file is None:
             return {}
-        total, (size_bytes, in_use_bytes) = self.total(), self.file
+        total, (size_bytes, in_use_bytes, _) = self.total(), self.file
         # The file may hold less than was counted: miniraft compresses, and both lag behind the last writes.
         counted = max(total.total_bytes, in_use_bytes, 1)
         live, history = (part * in_use_bytes // counted for part in (total.live_bytes, total.history_bytes))

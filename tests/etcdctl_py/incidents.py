@@ -27,6 +27,7 @@ from tests.support.doctor import (
 from tests.support.free_ports import free_port
 from tests.support.real_etcd import real_binary
 from tests.support.server_under_test import PROGRAMS
+from tests.support.stored_objects import stored
 from tests.support.values import incompressible
 from tests.support.waiting import until
 
@@ -185,6 +186,23 @@ def test_nothing_compacts_shakenfist_127(start):
     for one in patient.members:
         one.flags.append("--auto-compaction-retention=1h")
     patient.restart(*patient.members)
+    assert_recovers(patient)
+    patient.client.put("works", "again")
+
+
+def test_events_fill_the_database_and_expire_kops_4005(start):
+    patient = start(3, "--quota-backend-bytes=130000000", "--backend-batch-interval=10ms")
+    patient.client.put("/registry/namespaces/shop", stored("Namespace", "", "shop"))
+    leases = [int(patient.client.leases.grant(3600)) for _ in range(20)]
+    with pytest.raises(NoSpaceError):  # noqa: PT012
+        for number in range(10_000):
+            patient.client.put(f"/registry/events/shop/{number}", bytes(100_000), lease=leases[number % 20])
+    for lease in leases:
+        patient.client.leases.revoke(lease)
+    shown = patient.run("du", "--command-timeout=1m").out.decode()
+    assert re.fullmatch(r" +0 +0 B +1\d\d MB .* /registry/events/", shown.splitlines()[1]), shown
+    for line in shown.partition("at the cost of all history:\n")[2].splitlines():
+        patient.run_line(line)
     assert_recovers(patient)
     patient.client.put("works", "again")
 

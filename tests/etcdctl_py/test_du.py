@@ -1,6 +1,7 @@
 """`etcdctl-py du`, against a count from the snapshot file."""
 
 import json
+import re
 import shlex
 from collections import Counter
 from random import Random
@@ -9,7 +10,8 @@ import pytest
 
 from etcdctl_py.du import totals
 from etcdctl_py.du.totals import Usage, group_of
-from miniraft.client import Client, KeyValue, delete, prefix, put
+from miniraft.client import Client, KeyValue, delete, prefix, put, rpcs
+from miniraft.client import messages as pb
 from miniraft.migrate.snapshot.contents import open_contents
 from miniraft.pb import kv_pb2
 from miniraft.storage.keyspace.encoding import is_tombstone
@@ -109,6 +111,27 @@ def test_the_estimate_finds_a_small_key_that_is_rewritten_and_the_printed_comman
     assert "To make it smaller" not in du(client)
 
 
+def test_short_lived_keys_are_found_by_a_sample_and_the_printed_commands_end_the_alarm(client, monkeypatch):
+    monkeypatch.setattr("etcdctl_py.du.reading.MAX_REPLAYED_FILE_BYTES", 500_000)
+    client.put("/settings/a", incompressible(100_000))
+    for number in range(40):
+        client.put(f"/jobs/{number:02}", incompressible(50_000))
+        client.delete(f"/jobs/{number:02}")
+    client.maintenance.defragment()  # commits, so that the file has all writes
+    client.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", memberID=1, alarm="NOSPACE"))
+    found = du(client, "-w=json")
+    assert (found["exact"], 0 < found["sampled_revisions"] < 20) == (False, True)
+    assert next(iter(by_group(found))) == "/jobs/"
+    assert by_group(found)["/jobs/"][3] == pytest.approx(2_000_000, rel=0.15)
+    assert "Much is not counted" in du(client, "--exact=false")
+    look, *steps = re.findall(r"^  \S*etcdctl.py (.*)", du(client), re.MULTILINE)
+    assert look.endswith(" du /jobs/")
+    for line in steps:
+        assert run_ours(*shlex.split(line)).code == 0
+    assert client.maintenance.status().db_size < 1_000_000
+    client.put("writes", "work again")
+
+
 def test_live_data_and_history_keep_their_shares_of_a_file_that_is_compressed(client):
     for _ in range(4):
         client.put("/blobs/zeros", bytes(500_000))
@@ -116,7 +139,9 @@ def test_live_data_and_history_keep_their_shares_of_a_file_that_is_compressed(cl
     parts = du(client, "-w=json")["file_bytes"]
     assert parts["history"] == pytest.approx(3 * parts["live"], rel=0.01)
     assert sum(parts.values()) == client.maintenance.status().db_size
-    is_explained = "take less than the table's 2.0 MB: large values are compressed" in du(client)
+    shown = du(client)
+    assert not re.search(r" 0 B .*structures", shown)
+    is_explained = "take less than the table's 2.0 MB: large values are compressed" in shown
     assert is_explained == (parts["live"] < 500_000)  # only miniraft compresses
 
 

@@ -7,6 +7,7 @@ from collections import Counter
 from itertools import combinations
 from typing import TYPE_CHECKING
 
+from etcdctl_py.command_lines import LONG_TIMEOUT
 from etcdctl_py.doctor.checks.common import (
     DAY_SECONDS,
     check,
@@ -28,7 +29,6 @@ _NEARLY_FULL = 0.8  # of the quota
 _ROOMY = 0.5  # of the quota: so far below it that no request has raised the alarm at this size
 _LONG_HISTORY_REVISIONS = 10_000
 _WORTH_FREEING_BYTES = 100_000_000  # or a tenth of the quota, if that is less
-_LONG_TIMEOUT = "--command-timeout=5m"
 _DEFRAG_COST = "A member of etcd answers nobody while it defragments; the command takes the leader last."
 
 
@@ -80,10 +80,10 @@ def _history_revisions(member: Answering) -> int | None:
 def _freeing(facts: Facts) -> tuple[Command, ...]:
     """Returns the commands that compact, unless that is done, and defragment."""
     revision = max(one.status.header.revision for one in facts.answering)
-    defrag = facts.command("defrag", _LONG_TIMEOUT)
+    defrag = facts.command("defrag", LONG_TIMEOUT)
     if any((_compact_revision(one) or 0) >= revision for one in facts.answering):
         return defrag
-    return (*facts.command("compaction", "--physical", str(revision), _LONG_TIMEOUT), *defrag)
+    return (*facts.command("compaction", "--physical", str(revision), LONG_TIMEOUT), *defrag)
 
 
 def _by_themselves(members: list[Answering]) -> str:
@@ -198,7 +198,7 @@ def fragmentation(facts: Facts) -> Results:
             + _by_themselves(members),
             tuple(
                 command._replace(endpoints=own)
-                for command in facts.command("defrag", _LONG_TIMEOUT)
+                for command in facts.command("defrag", LONG_TIMEOUT)
                 if (own := tuple(url for url in command.endpoints if url in urls))
             ),
         )

@@ -79,6 +79,9 @@ def room(usage: Usage) -> Fields:
     rows = [_group(name, usage.base) | asdict(group) for name, group in groups[:MAX_SHOWN_GROUPS]]
     if rest := [group for _, group in groups[MAX_SHOWN_GROUPS:]]:
         rows.append({"id": None, "name": f"{len(rest):,} more"} | asdict(sum_of(rest)))
+    parts = usage.file_parts()
+    if usage.exceeds_file:  # its size is unknown, not 0
+        del parts["other"]
     return {
         "revision": usage.revision,
         "isExact": usage.is_exact,
@@ -86,7 +89,7 @@ def room(usage: Usage) -> Fields:
         "groups": rows,
         "largest": [named(key) | {"bytes": size_bytes} for size_bytes, key in usage.largest()],
         "rewritten": [named(one.key) | {"revisions": one.revisions} for one in usage.most_rewritten()],
-        "file": usage.file_parts(),
+        "file": parts,
     }
 
 

@@ -32,7 +32,7 @@ export function roomParts(room, isAll, shape, open) {
   const lookInto = (id) => open(id, true, { measures: true });
   const map = html("div", { class: "map", "aria-hidden": "true" }, tiles(groups, shape, 1, lookInto));
   map.style.aspectRatio = String(shape);
-  const how = room.isExact ? "" : " History is estimated, without keys that were created and deleted since.";
+  const how = room.isExact ? "" : " History is estimated, for short-lived keys from a sample.";
   const { live_bytes: live, history_bytes: history } = room.total;
   const largest = room.largest.map((key) => ({ ...key, words: size(key.bytes) }));
   const rewritten = room.rewritten.map((key) => ({ ...key, words: `${figure(key.revisions)}×` }));
