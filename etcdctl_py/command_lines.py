@@ -53,18 +53,19 @@ def settings(options: Options) -> dict[str, str]:
     return found
 
 
-def command_line(console: Console, options: Options, words: Iterable[str]) -> str:
-    """Returns a command of this program, with the settings of `options`.
+def command_line(console: Console, options: Options, words: Iterable[str], *, is_whole: bool = False) -> str:
+    """Returns a command of this program, with those settings of `options` that this shell lacks.
 
-    What came from a variable is set as one: the flag would conflict with it in this shell, and another shell
-    would lack it. A command with a user prompts for the password, unless ETCDCTL_PASSWORD is set.
+    `is_whole` has them all, for another shell. What came from a variable is set as one, because the flag would
+    conflict with it. A command with a user prompts for the password, unless a variable has it.
     """
     variables, flags = [], []
     for name, value in settings(options).items():
-        if name in options.from_variables:
-            variables.append(f"{variable(name)}={shell_word(value)}")
-        else:
+        exported = console.environment.get(variable(name), "")
+        if name not in options.from_variables:
             flags.append(f"--{name}={shell_word(value)}")
+        elif is_whole or value not in (exported, exported.partition(":")[0] if name == "user" else None):
+            variables.append(f"{variable(name)}={shell_word(value)}")
     if "command-timeout" in options.from_variables and LONG_TIMEOUT in (words := list(words)):
         words.remove(LONG_TIMEOUT)
         variables.append(f"{variable('command-timeout')}={LONG_TIMEOUT.partition('=')[2]}")

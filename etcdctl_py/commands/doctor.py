@@ -48,7 +48,10 @@ def doctor(call: Invocation) -> None:
     with call.cluster.requesting() as client, notice:
         try:
             report = examine(
-                client, call.cluster.urls, settings, partial(line_of, call.console, call.options)
+                client,
+                call.cluster.urls,
+                settings,
+                partial(line_of, call.console, call.options, is_whole=is_json),
             )
         except PermissionDeniedError as error:
             advice = "This etcd shows its status only to root: give --user=root, or root's certificate."
@@ -89,13 +92,15 @@ def _settings(call: Invocation) -> Settings:
     )
 
 
-def line_of(console: Console, options: Options, mend: Command) -> str:
+def line_of(console: Console, options: Options, mend: Command, *, is_whole: bool = False) -> str:
     """Returns a command with the user's flags for TLS and login, and its own endpoints."""
     if not mend.endpoints:
         return str(mend)
     values = {flag.long: options[flag.long] for flag in GLOBAL_FLAGS}
     values |= {"endpoints": list(mend.endpoints), "discovery-srv": "", "discovery-srv-name": ""}
-    line = command_line(console, Options(values, options.given, options.from_variables), mend.words)
+    line = command_line(
+        console, Options(values, options.given, options.from_variables), mend.words, is_whole=is_whole
+    )
     return f"ETCDCTL_DISCOVERY_SRV= {line}" if "discovery-srv" in options.from_variables else line
 
 

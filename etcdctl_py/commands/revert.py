@@ -241,10 +241,12 @@ def _apply(
     """Prints the way back before the first write, because nothing may be printed after the last."""
     console = call.console
     revision = client.get_range(selection.keys.start, count_only=True).revision
-    undo = command_line(console, call.options, selection.words("revert", "--to-rev", str(revision)))
-    report |= {"undo_revision": revision, "undo": undo}
+    words = selection.words("revert", "--to-rev", str(revision))
+    undo, whole = (command_line(console, call.options, words, is_whole=one) for one in (False, True))
+    report |= {"undo_revision": revision, "undo": whole}
+    shell = ", with the same ETCDCTL_* variables" if undo != whole else ""
     token = " (add your --auth-jwt-token)" if call.options["auth-jwt-token"] else ""
-    console.error_line(f"To undo this, until revision {revision} is compacted{token}:\n  {undo}")
+    console.error_line(f"To undo this, until revision {revision} is compacted{shell}{token}:\n  {undo}")
     try:
         with progress_if_long(call, "Writing") as progress:
             result = plan.apply(progress=progress)

@@ -3,14 +3,21 @@
 import ast
 import inspect
 import shlex
+from functools import partial
+from io import BytesIO
 from pathlib import Path
 
 import pytest
 
 import etcdctl_py.doctor
+from etcdctl_py.command_lines import LONG_TIMEOUT
+from etcdctl_py.commands.doctor import line_of
+from etcdctl_py.console import Console
+from etcdctl_py.doctor import Command
 from etcdctl_py.doctor.checks import judge
 from etcdctl_py.doctor.facts import Answering, Facts, Failure, Hash, Look, Seen
 from etcdctl_py.doctor.metrics import Metrics, Timings
+from etcdctl_py.options import gather
 from etcdctl_py.splits import Standpoint, sides_of
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
@@ -282,6 +289,24 @@ def test_commands_do_not_conflict_with_the_users_variables(etcd):
     variables = {"ETCDCTL_ENDPOINTS": etcd.endpoint, "ETCDCTL_COMMAND_TIMEOUT": "1m"}
     text = run_ours("doctor", "--sample=0s", environment=variables).out.decode()
     assert f"    ETCDCTL_ENDPOINTS={etcd.url} etcdctl-py alarm disarm\n" in text
+
+
+def test_commands_have_only_what_the_shell_lacks():
+    exported = {
+        "ENDPOINTS": "https://a:2379",
+        "CACERT": "/ca.crt",
+        "USER": "ann:secret",
+        "COMMAND_TIMEOUT": "1s",
+    }
+    console = Console(BytesIO(), BytesIO(), BytesIO(), {f"ETCDCTL_{k}": v for k, v in exported.items()})
+    line = partial(line_of, console, gather({}, console))
+    assert line(Command(("doctor",), ("https://a:2379",))) == "etcdctl-py doctor"
+    assert line(Command(("defrag", LONG_TIMEOUT), ("https://b:2379",))) == (
+        "ETCDCTL_ENDPOINTS=https://b:2379 ETCDCTL_COMMAND_TIMEOUT=5m etcdctl-py defrag"
+    )
+    assert line(Command(("doctor",), ("https://a:2379",)), is_whole=True) == (
+        "ETCDCTL_ENDPOINTS=https://a:2379 ETCDCTL_CACERT=/ca.crt ETCDCTL_USER=ann etcdctl-py doctor"
+    )
 
 
 def test_a_killed_container_is_to_be_started_although_only_its_name_is_missed():
