@@ -13,6 +13,7 @@ Modules:
     options      the global flags and the ETCDCTL_* variables
     endpoints    turns the endpoints as they were written into URLs
     cluster      connects to the members with miniraft.client
+    roots        finds the prefixes of Kubernetes's keys
     splits       recognises several clusters under one cluster id
     output       the formats of --write-out
     failure      errors of commands, and advice for errors of the server

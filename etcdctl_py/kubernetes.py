@@ -1,7 +1,8 @@
 """Reads what Kubernetes stores in etcd, without its schemas. Does no I/O.
 
-A built-in object is `k8s\\0` and a protobuf envelope, a custom resource is JSON. All have the same metadata,
-so its fields are known by name; the others are known by their numbers. Texts stay bytes, and are not trusted.
+A built-in object is `k8s\\0` and a protobuf envelope, a custom resource is JSON or CBOR. All have the same
+metadata, so its fields are known by name; the others are known by their numbers. Texts stay bytes, and are
+not trusted.
 """
 
 from __future__ import annotations
@@ -10,14 +11,16 @@ import json
 import re
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from etcdctl_py import cbor
 from miniraft.wire import read_fields
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
 ROOT: Final = b"/registry/"  # the API server's --etcd-prefix, by default
+OPENSHIFT_ROOTS: Final = (b"/kubernetes.io/", b"/openshift.io/")
 MAGIC: Final = b"k8s\0"
-_RESOURCE: Final = re.compile(ROOT + rb"(?:(?:services|[^/.]*\.[^/]*)/)?[^/]+/")
+_RESOURCE: Final = re.compile(rb"(?:(?:services|[^/.]*\.[^/]*)/)?[^/]+/")
 _ENCRYPTED: Final = re.compile(rb"k8s:enc:([\w-]{1,20}):v\d:([^:]{1,100}):")
 _METADATA: Final = {
     1: "name",
@@ -80,10 +83,12 @@ def namespace_of(key: bytes, root: bytes = ROOT) -> bytes:
     return rest[0] if len(rest) == 2 else b""
 
 
-def resource_of(key: bytes) -> bytes:
-    """Returns what the keys of the same resource begin with; empty for a key that is not below ROOT."""
-    match = _RESOURCE.match(key)
-    return match[0] if match else b""
+def resource_of(key: bytes, roots: Iterable[bytes] = (ROOT,)) -> bytes:
+    """Returns what the keys of the same resource begin with; empty for a key that is below none of `roots`."""
+    for root in roots:
+        if key.startswith(root) and (match := _RESOURCE.match(key, len(root))):
+            return key[: match.end()]
+    return b""
 
 
 def namespace_key(name: bytes, root: bytes = ROOT) -> bytes:
@@ -109,7 +114,7 @@ def read_object(value: bytes) -> Object | None:
         entries = (_embedded(entry) for number, entry in _fields(metadata) if number == 11)
         labels = {entry.get(1, b""): entry.get(2, b"") for entry in entries}
         return Object(kind.get(1, b""), kind[2], known.get(3, b""), known.get(1, b""), labels, 9 in known)
-    document = read_json(value) if b'"apiVersion"' in value else None
+    document = read_json(value) if b"apiVersion" in value else None
     if not (isinstance(document, dict) and isinstance(found := document.get("metadata"), dict)):
         return None
     texts = (document.get("apiVersion"), document.get("kind"), found.get("namespace", ""), found.get("name"))
@@ -122,14 +127,15 @@ def read_object(value: bytes) -> Object | None:
 
 
 def read_json(value: bytes) -> dict[str, Any] | list[Any] | None:
-    """Returns the JSON object or array that a value is, or None."""
-    if value.lstrip()[:1] not in (b"{", b"["):
+    """Returns the JSON object or array that a value is, as text or as CBOR, or None."""
+    is_cbor = value.startswith(cbor.MAGIC)
+    if not is_cbor and value.lstrip()[:1] not in (b"{", b"["):
         return None
     try:
-        document: dict[str, Any] | list[Any] = json.loads(value.decode())
+        document = cbor.read(value) if is_cbor else json.loads(value.decode())
     except (ValueError, RecursionError):
         return None
-    return document
+    return document if isinstance(document, dict | list) else None
 
 
 def encode(text: object) -> bytes:

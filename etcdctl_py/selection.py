@@ -12,6 +12,7 @@ from etcdctl_py import kubernetes, values
 from etcdctl_py.console import to_bytes, to_text
 from etcdctl_py.failure import CommandError, ExitCode, bad_arguments
 from etcdctl_py.flags import PREFIX, TEXT, Flag, switch
+from etcdctl_py.roots import find_roots
 from miniraft.client import Keys, key, prefix
 from miniraft.progress import AtIntervals, Progress
 
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from etcdctl_py.cli import Invocation
+    from miniraft.client import Client
     from miniraft.progress import OnProgress
 
 SELECTING = (
@@ -38,10 +40,15 @@ class Selection(NamedTuple):
     name: bytes
     is_prefix: bool
     namespace: bytes = b""
+    further_roots: tuple[bytes, ...] = ()  # where other API servers keep objects of that namespace
+    is_root_given: bool = False
 
     @property
     def keys(self) -> Keys:
         """The range that has them all."""
+        if self.further_roots:
+            roots = (self.name, *self.further_roots)
+            return Keys(min(roots), max(prefix(root).end for root in roots))
         return prefix(self.name) if self.is_prefix else key(self.name)
 
     @property
@@ -49,7 +56,8 @@ class Selection(NamedTuple):
         """Which keys of that range are chosen, if not all."""
         if not self.namespace:
             return None
-        return lambda name: kubernetes.namespace_of(name, self.name) == self.namespace
+        roots = (self.name, *self.further_roots)
+        return lambda name: any(kubernetes.namespace_of(name, root) == self.namespace for root in roots)
 
     @property
     def namespace_key(self) -> bytes | None:
@@ -58,7 +66,7 @@ class Selection(NamedTuple):
 
     def words(self, command: str, *flags: str) -> list[str]:
         """Returns a command for the same keys."""
-        name = [] if self.namespace and self.name == kubernetes.ROOT else [to_text(self.name)]
+        name = [] if self.namespace and not self.is_root_given else [to_text(self.name)]
         choice = []
         if self.namespace:
             choice = ["--namespace", to_text(self.namespace)]
@@ -89,15 +97,38 @@ def select(call: Invocation) -> Selection:
         if call.flags["prefix"] or len(call.arguments) > 1:
             raise bad_arguments(
                 "--namespace chooses the keys itself",
-                "Leave out --prefix. The only argument is the API server's --etcd-prefix, if not /registry.",
+                "Leave out --prefix. The only argument is the API server's --etcd-prefix.",
             )
         root = to_bytes(call.arguments[0]).rstrip(b"/") + b"/" if call.arguments else kubernetes.ROOT
-        return Selection(root, True, to_bytes(namespace))
+        return Selection(root, True, to_bytes(namespace), is_root_given=bool(call.arguments))
     advice = f'For all keys: {command} "" --prefix. For Kubernetes: {command} --namespace <name>'
     (name,) = call.take(1, f"{command} needs one key, or one prefix with --prefix", advice)
     if not name and not call.flags["prefix"]:
         raise bad_arguments("the key is empty", advice)
     return Selection(to_bytes(name), call.flags["prefix"])
+
+
+def with_roots(call: Invocation, selection: Selection, client: Client) -> Selection:
+    """Completes the choice of a namespace by the roots that the keys show. Raises CommandError."""
+    if not selection.namespace:
+        return selection
+    main, further = find_roots(client)
+    if main[1:] and not selection.is_root_given:
+        raise bad_arguments(
+            f"this etcd holds {len(main)} Kubernetes clusters: {', '.join(map(values.word, main))}",
+            "Give the prefix of the one that you mean, as the argument.",
+        )
+    root = main[0] if main and not selection.is_root_given else selection.name
+    others = further if main == [root] else []  # with several clusters, it is unknown whose they are
+    if root == kubernetes.OPENSHIFT_ROOTS[0]:  # even if the accident has left no key there
+        others = sorted({*others, kubernetes.OPENSHIFT_ROOTS[1]})
+    if others or root != selection.name:
+        call.console.error_line(
+            f"Kubernetes's keys are under {', '.join(map(values.word, (root, *others)))}."
+        )
+    if left_out := [values.word(one) for one in further if one not in (root, *others)]:
+        call.console.error_line(f"Warning: the objects under {', '.join(left_out)} are left out.")
+    return selection._replace(name=root, further_roots=tuple(others))
 
 
 def wants_json(call: Invocation) -> bool:

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
 HIDDEN: Final = "(hidden)"
+_SECRETS: Final = tuple(root + b"secrets/" for root in (kubernetes.ROOT, *kubernetes.OPENSHIFT_ROOTS))
 _SUMMARY_CHARACTERS: Final = 60
 _MAX_PATH_CHARACTERS: Final = 300
 _MAX_DEPTH: Final = 100
@@ -35,7 +36,7 @@ def is_secret(key: bytes, value: bytes) -> bool:
     if kubernetes.read_encrypted(value):
         return False
     found = kubernetes.read_object(value)
-    return key.startswith(kubernetes.ROOT + b"secrets/") or (found is not None and found.is_secret)
+    return key.startswith(_SECRETS) or (found is not None and found.is_secret)
 
 
 def summary(key: bytes, value: bytes, *, show_secrets: bool = False) -> str:

@@ -23,6 +23,7 @@ from etcdctl_py.selection import (
     select,
     value_fields,
     wants_json,
+    with_roots,
     write_json_list,
 )
 from etcdctl_py.source import SOURCE, open_source, source_words, where_to_look
@@ -52,13 +53,14 @@ def history(call: Invocation) -> None:
       history /app/settings --diff
       history --namespace shop --from 127.0.0.1:2389
     The global flags and ETCDCTL_* variables do not apply to --from.
-    With --namespace, <key> is the API server's --etcd-prefix, if that is not /registry.
+    With --namespace, <key> is optional: the API server's --etcd-prefix, if the keys do not show it.
     """
     selection, is_json = select(call), wants_json(call)
     if call.flags["rev"] < 0:
         raise bad_arguments("--rev cannot be negative")
-    findings = _Findings(selection)
     with _client(call, selection) as client, _Waiting(call) as waiting:
+        selection = with_roots(call, selection, client)
+        findings = _Findings(selection)
         changes = client.history(
             selection.keys, start=call.flags["rev"], previous=True, where=selection.where, progress=waiting
         )

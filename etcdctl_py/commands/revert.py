@@ -23,6 +23,7 @@ from etcdctl_py.selection import (
     to_json,
     value_fields,
     wants_json,
+    with_roots,
     write_json_list,
 )
 from etcdctl_py.source import SOURCE, open_source, source_words, where_to_look
@@ -60,11 +61,12 @@ def revert(call: Invocation) -> None:
       revert /app/ --prefix --to-rev 41 --only-deleted
       revert --namespace shop --to-rev 1200 --from 127.0.0.1:2389
     'history' finds the revision. The global flags and ETCDCTL_* variables do not apply to --from.
-    With --namespace, <key> is the API server's --etcd-prefix, if that is not /registry.
+    With --namespace, <key> is optional: the API server's --etcd-prefix, if the keys do not show it.
     """
     selection, is_json, flags = select(call), wants_json(call), call.flags
     _check_flags(call, selection, is_json=is_json)
     with call.cluster.requesting() as client, open_source(call, selection.keys) as source, _explaining(call):
+        selection = with_roots(call, selection, source or client)
         with progress_if_long(call, "Comparing") as progress:
             plan = client.plan_revert(
                 selection.keys,

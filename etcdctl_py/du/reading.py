@@ -5,7 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from etcdctl_py import kubernetes
 from etcdctl_py.du.totals import File, Usage
+from etcdctl_py.roots import find_roots
 from miniraft.client import PermissionDeniedError, prefix
 from miniraft.client.undo.earlier_revisions import kept_revisions
 from miniraft.progress import OnProgress, no_progress
@@ -35,7 +37,8 @@ def survey(
 
     `exact` replays the history, instead of estimating it; None does so if that is cheap for the server.
     """
-    keys, usage = prefix(base), Usage(base, depth)
+    main, further = find_roots(client)
+    keys, usage = prefix(base), Usage(base, depth, tuple(dict.fromkeys((kubernetes.ROOT, *main, *further))))
     with suppress(PermissionDeniedError):
         status = client.maintenance.status()
         alarms = frozenset(kind for kind in ("NOSPACE", "CORRUPT") if kind in "".join(status.errors))
@@ -105,10 +108,10 @@ def _sample_short_lived(client: Client, usage: Usage) -> None:
     longest = min(kept, MAX_REPLAYED_CHANGES)
     if usage.file is not None:  # the revisions of keys outside the prefix are read too
         longest = min(longest, max(kept * MAX_REPLAYED_FILE_BYTES // max(usage.file.in_use_bytes, 1), 1))
-    sample, is_cheap = Usage(usage.base, usage.depth), True
+    sample, is_cheap = Usage(usage.base, usage.depth, usage.roots), True
     while is_cheap and usage.sampled_revisions < longest:
         span = min(_SAMPLE_GROWTH * usage.sampled_revisions or _FIRST_SAMPLE_REVISIONS, longest)
-        sample, usage.sampled_revisions = Usage(usage.base, usage.depth), span
+        sample, usage.sampled_revisions = Usage(usage.base, usage.depth, usage.roots), span
         count = size_bytes = 0
         with client.history(prefix(usage.base), start=usage.revision - span + 1, previous=True) as changes:
             for change in changes:

@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from etcdctl_py import kubernetes
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from miniraft.client import KeyValue
 
 DIRECT: Final = b"*"  # ends the name of the group of keys that are directly in a folder
@@ -19,9 +21,9 @@ TOP_KEYS: Final = 10
 _SHRUNK_SHARE: Final = 0.99  # of the counted bytes; more than rounding can explain
 
 
-def group_of(key: bytes, base: bytes, depth: int) -> bytes:
+def group_of(key: bytes, base: bytes, depth: int, roots: Iterable[bytes] = (kubernetes.ROOT,)) -> bytes:
     """Returns the folder `depth` levels below `base` that has the key. Kubernetes's resource is one level."""
-    end = max(len(base), len(kubernetes.resource_of(key)))
+    end = max(len(base), len(kubernetes.resource_of(key, roots)))
     if end > len(base):
         depth -= 1
     elif key[end : end + 1] == b"/":
@@ -71,6 +73,7 @@ class Usage:
 
     base: bytes
     depth: int
+    roots: tuple[bytes, ...] = (kubernetes.ROOT,)  # of Kubernetes's keys
     revision: int = 0
     compact_revision: int = 0
     is_exact: bool = False  # otherwise the history is estimated from the versions of keys
@@ -134,7 +137,7 @@ class Usage:
             group.history_revisions = group.history_bytes = 0
 
     def _group(self, key: bytes) -> Group:
-        name = group_of(key, self.base, self.depth)
+        name = group_of(key, self.base, self.depth, self.roots)
         if name not in self.groups:
             name = name if len(self.groups) < MAX_GROUPS else FURTHER
             self.groups.setdefault(name, Group())

@@ -181,6 +181,31 @@ def test_a_namespace(operator):
     assert [client.get(other) for other in others] == [None, None]
 
 
+def test_the_roots_of_other_peoples_kubernetes(etcd):
+    operator, client = Operator(etcd.endpoint, etcd.client), etcd.client
+    shop = {
+        "/kubernetes.io/namespaces/shop": stored("Namespace", "", "shop"),
+        "/kubernetes.io/secrets/shop/db": secret("hunter2"),
+        "/openshift.io/routes/shop/web": stored("Route", "shop", "web"),
+        "/wardle/flunders/shop/one": stored("Flunder", "shop", "one"),
+        "/locks/held/shop/a": "no object",
+    }
+    client.put("/kubernetes.io/namespaces/default", stored("Namespace", "", "default"))
+    client.put("/wardle/flunders/default/two", stored("Flunder", "default", "two"))
+    client.transaction(then=[put(name, value) for name, value in shop.items()])
+    assert "  /openshift.io/routes/\n" in operator.run("du")[0]
+    client.transaction(then=[delete(name) for name in shop])
+    err = operator.run("history", "-n", "shop")[1]
+    assert "under /kubernetes.io/, /openshift.io/, /wardle/." in err
+    operator.run(*printed_command(err).split()[2:], "--yes")
+    assert [client.get(name) is not None for name in shop] == [True] * 4 + [False]
+
+    client.put("/tenant/registry/namespaces/shop", stored("Namespace", "", "shop"))
+    assert "holds 2 Kubernetes clusters" in operator.run("history", "-n", "shop", code=128)[1]
+    out, err = operator.run("history", "/tenant/registry", "-n", "shop")
+    assert (len(out.splitlines()), "/wardle/ are left out" in err) == (2, True)
+
+
 def test_after_a_compaction_it_says_where_to_look(operator):
     past = operator.client.put("cut/gone", "1").revision
     operator.client.compact(operator.client.delete("cut/gone").revision)

@@ -139,3 +139,22 @@ def test_any_value_gives_printable_lines():
         lines = [word(new), summary(b"k", new), *difference(b"k", old, new), *difference(b"k", None, old)]
         lines.append(to_json(value_fields(b"k", new, show_secrets=False)))
         assert all(line.isprintable() for line in lines), (old, new)
+
+
+def test_a_custom_resource_in_cbor():
+    def text(word):  # Kubernetes writes byte strings
+        return bytes([0x40 + len(word)]) + word
+
+    head = b"\xd9\xd9\xf7\xa4" + text(b"apiVersion") + text(b"a.test/v1") + text(b"kind") + text(b"Cake")
+    head += text(b"metadata") + b"\xa2" + b"".join(map(text, (b"name", b"one", b"namespace", b"shop")))
+    head += text(b"spec")
+    # The items are examples of RFC 8949, appendix A; the last has the tag for base64.
+    old, new = head + b"\x80", head + bytes.fromhex("86 1903e8 3863 f93e00 f5 62c3bc d64401020304")
+    assert values.summary(b"k", new) == "Cake shop/one"
+    added = [line.partition(": ")[2] for line in values.difference(b"k", old, new) if line[0] == "+"]
+    assert added == ["1000", "-100", "1.5", "true", '"ü"', '"AQIDBA=="']
+    endless = [
+        head + tail for tail in (b"\x9b" + b"\xff" * 8, b"\x5b" + b"\xff" * 8, b"\x81" * 9999, b"\x9f")
+    ]
+    for broken in (*(new[:end] for end in range(len(new))), *endless):
+        assert "Cake shop/one" not in values.summary(b"k", broken)
