@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 import tempfile
 import time
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from etcdctl_py.failure import CommandError, bad_arguments
 from miniraft import system
@@ -22,6 +23,16 @@ if TYPE_CHECKING:
 _PARTIAL = ".etcdctl-py-backup-{}.part"
 _ABANDONED_SECONDS = 6 * 3600  # without a write: no other run is still saving, verifying or uploading it
 _CHUNK_BYTES = 1024 * 1024
+_CHECKSUMS = "AWS_REQUEST_CHECKSUM_CALCULATION"
+_S3_ADVICE = {  # by words of the error, which for an upload is only a text; the first that fits counts
+    "(?i)checksum|md5|sha256": (
+        f"Servers differ in the checksums that they take. Try {_CHECKSUMS}=when_required, or, for a bucket"
+        " with Object Lock, when_supported."
+    ),
+    "(?i)credentials|AccessKey|Signature|Token": "Check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.",
+    "NoSuchBucket|AccessDenied|Forbidden": "The bucket must exist, and allow listing, writing, reading and deleting.",
+    "": "For a server other than Amazon's, check AWS_ENDPOINT_URL and the server's log.",
+}
 
 
 class Target(Protocol):
@@ -117,7 +128,7 @@ class Bucket(Target):
         self._bucket, _, folder = location.partition("/")
         self._prefix = f"{folder.strip('/')}/" if folder.strip("/") else ""
         with self._explaining("connect to"):
-            self._s3 = boto3.Session().client("s3")
+            self._s3 = _client(boto3.Session())
         self.names()  # a wrong bucket or key shows before a member does any work
 
     def locate(self, name: str) -> str:
@@ -178,9 +189,17 @@ class Bucket(Target):
         try:
             yield
         except (Boto3Error, BotoCoreError, ClientError, ValueError) as error:
-            advice = (
-                "The bucket must exist, and allow listing, writing, reading and deleting.",
-                "Check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; for your own server, AWS_ENDPOINT_URL.",
-            )
             cause = " ".join(str(error).split())
-            raise CommandError(f"could not {action} {self.locate('')}: {cause}", notes=advice) from None
+            advice = next(text for words, text in _S3_ADVICE.items() if re.search(words, cause))
+            raise CommandError(f"could not {action} {self.locate('')}: {cause}", notes=(advice,)) from None
+
+
+def _client(session: Any) -> Any:
+    """Sends boto3's optional checksums only to Amazon: other servers refuse them, and we compare a download."""
+    from botocore.config import Config
+
+    client = session.client("s3")
+    if _CHECKSUMS in os.environ or re.search(r"\.amazonaws\.com(\.cn)?$", client.meta.endpoint_url):
+        return client
+    plain = Config(request_checksum_calculation="when_required", response_checksum_validation="when_required")
+    return session.client("s3", config=plain)

@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -183,6 +184,23 @@ def test_every_reports_an_outage_and_goes_on(member, tmp_path):
     assert len(backups_in(names(target))) == len(names(target))
 
 
+def _refusing_checksums():
+    """Returns a `send` that answers a checksum header as Backblaze's B2 did in issue 327 of s3transfer."""
+    from botocore.awsrequest import AWSResponse
+    from botocore.httpsession import URLLib3Session
+
+    send = URLLib3Session.send
+
+    def refusing(session, request):
+        for name in request.headers:
+            if "checksum" in name.lower():
+                text = f"<Error><Code>InvalidArgument</Code><Message>Unsupported header '{name}'</Message></Error>"
+                return AWSResponse(request.url, 400, {}, SimpleNamespace(stream=[text.encode()].copy))
+        return send(session, request)
+
+    return refusing
+
+
 @pytest.mark.programs
 def test_backups_in_s3(member, tmp_path, monkeypatch):
     scratch = tmp_path / "scratch"
@@ -202,6 +220,14 @@ def test_backups_in_s3(member, tmp_path, monkeypatch):
         assert keys() == [key, "prod/etcd-notes.txt"]
         content = s3.get_object(Bucket="backups", Key=key)["Body"].read()
         assert (len(content) > 10_000_000, hashlib.sha256(content[:-32]).digest()) == (True, content[-32:])
+
+        with monkeypatch.context() as changed:
+            changed.setattr("botocore.httpsession.URLLib3Session.send", _refusing_checksums())
+            assert back_up(member.endpoint, "s3://backups/prod", "--keep=1").code == 0
+            changed.setenv("AWS_REQUEST_CHECKSUM_CALCULATION", "when_supported")
+            said = back_up(member.endpoint, "s3://backups/prod").error_text
+            assert ("=when_required" in said, "ACCESS_KEY" in said) == (True, False)
+        key = keys()[0]
 
         assert "NoSuchBucket" in back_up(member.endpoint, "s3://missing").last_error
         with monkeypatch.context() as changed:
