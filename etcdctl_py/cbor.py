@@ -20,7 +20,7 @@ _MAX_DEPTH: Final = 200
 
 
 def read(value: bytes) -> Any:
-    """Returns the one item in a value. Raises ValueError, also for the forms that Kubernetes does not write."""
+    """Returns the one item in a value. Raises ValueError, also for forms that Kubernetes never writes."""
     stream = BytesIO(value)
     item = _item(stream, _MAX_DEPTH)
     if stream.read(1):

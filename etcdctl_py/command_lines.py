@@ -56,8 +56,8 @@ def settings(options: Options) -> dict[str, str]:
 def command_line(console: Console, options: Options, words: Iterable[str], *, is_whole: bool = False) -> str:
     """Returns a command of this program, with those settings of `options` that this shell lacks.
 
-    `is_whole` has them all, for another shell. What came from a variable is set as one, because the flag would
-    conflict with it. A command with a user prompts for the password, unless a variable has it.
+    `is_whole` has them all, for another shell. What came from a variable is set as one, because the flag
+    would conflict with it. A command with a user prompts for the password, unless a variable has it.
     """
     variables, flags = [], []
     for name, value in settings(options).items():
@@ -70,6 +70,12 @@ def command_line(console: Console, options: Options, words: Iterable[str], *, is
         words.remove(LONG_TIMEOUT)
         variables.append(f"{variable('command-timeout')}={LONG_TIMEOUT.partition('=')[2]}")
     return " ".join((*variables, *map(shell_word, _program(console)), *flags, *map(shell_word, words)))
+
+
+def note_on_variables(console: Console, options: Options) -> list[str]:
+    """Returns a line if commands leave out variables, which may have been set for this one command only."""
+    is_short = command_line(console, options, ()) != command_line(console, options, (), is_whole=True)
+    return ["Run these commands with the same ETCDCTL_* variables as this one."] * is_short
 
 
 def _program(console: Console) -> list[str]:

@@ -84,7 +84,7 @@ def namespace_of(key: bytes, root: bytes = ROOT) -> bytes:
 
 
 def resource_of(key: bytes, roots: Iterable[bytes] = (ROOT,)) -> bytes:
-    """Returns what the keys of the same resource begin with; empty for a key that is below none of `roots`."""
+    """Returns what the keys of the same resource begin with; empty for a key outside `roots`."""
     for root in roots:
         if key.startswith(root) and (match := _RESOURCE.match(key, len(root))):
             return key[: match.end()]

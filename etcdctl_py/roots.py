@@ -23,7 +23,7 @@ class Roots(NamedTuple):
 
 
 def find_roots(client: Client) -> Roots:
-    """Looks at the folders directly below `/`, and at a `registry/` in them. Raises what the client raises."""
+    """Looks at the folders below `/`, and at a `registry/` in them. Raises what the client raises."""
     roots = Roots([], [])
 
     def first_value(start: bytes) -> bytes | None:

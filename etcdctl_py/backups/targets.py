@@ -30,7 +30,9 @@ _S3_ADVICE = {  # by words of the error, which for an upload is only a text; the
         " with Object Lock, when_supported."
     ),
     "(?i)credentials|AccessKey|Signature|Token": "Check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.",
-    "NoSuchBucket|AccessDenied|Forbidden": "The bucket must exist, and allow listing, writing, reading and deleting.",
+    "NoSuchBucket|AccessDenied|Forbidden": (
+        "The bucket must exist, and allow listing, writing, reading and deleting."
+    ),
     "": "For a server other than Amazon's, check AWS_ENDPOINT_URL and the server's log.",
 }
 
@@ -195,7 +197,7 @@ class Bucket(Target):
 
 
 def _client(session: Any) -> Any:
-    """Sends boto3's optional checksums only to Amazon: other servers refuse them, and we compare a download."""
+    """Sends boto3's optional checksums only to Amazon: others may refuse them, and we compare anyway."""
     from botocore.config import Config
 
     client = session.client("s3")

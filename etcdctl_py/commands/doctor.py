@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdctl_py.command import command
-from etcdctl_py.command_lines import command_line
+from etcdctl_py.command_lines import command_line, note_on_variables, shell_word
 from etcdctl_py.failure import CommandError, ExitCode, SilentExit, bad_arguments
 from etcdctl_py.flags import DURATION, LIST, Flag, string, switch
 from etcdctl_py.options import GLOBAL_FLAGS, Options
@@ -60,7 +60,7 @@ def doctor(call: Invocation) -> None:
         fields = asdict(report) | {"unchecked": [one._asdict() for one in report.unchecked]}
         call.console.line(to_json({"needs_action": report.needs_action} | fields))
     else:
-        for line in _lines(report):
+        for line in _lines(report, note_on_variables(call.console, call.options)):
             call.console.line(line)
     if report.needs_action:
         raise SilentExit(ExitCode.ERROR)
@@ -101,10 +101,13 @@ def line_of(console: Console, options: Options, mend: Command, *, is_whole: bool
     line = command_line(
         console, Options(values, options.given, options.from_variables), mend.words, is_whole=is_whole
     )
+    # The variable may be that of a command which doctor has printed, and the shell's may name other members.
+    if mend.endpoints[1:] and "endpoints" in options.from_variables and "ETCDCTL_ENDPOINTS=" not in line:
+        line = f"ETCDCTL_ENDPOINTS={shell_word(','.join(mend.endpoints))} {line}"
     return f"ETCDCTL_DISCOVERY_SRV= {line}" if "discovery-srv" in options.from_variables else line
 
 
-def _lines(report: Report) -> Iterator[str]:
+def _lines(report: Report, notes: list[str]) -> Iterator[str]:
     wrap = partial(textwrap.wrap, width=_WIDTH, break_long_words=False, break_on_hyphens=False)
     yield report.summary
     for finding in report.findings:
@@ -112,6 +115,8 @@ def _lines(report: Report) -> Iterator[str]:
         yield from (f"  - {line}" for line in finding.evidence)
         yield from wrap(finding.advice, initial_indent="  ", subsequent_indent="  ")
         yield from (f"    {line}" for line in finding.commands)
+    if any(finding.commands for finding in report.findings):
+        yield from (f"\n{note}" for note in notes)
     if report.unchecked:
         yield "\nNot checked:"
         for one in report.unchecked:

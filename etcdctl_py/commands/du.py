@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from etcdctl_py import values
 from etcdctl_py.command import command
-from etcdctl_py.command_lines import LONG_TIMEOUT, command_line
+from etcdctl_py.command_lines import LONG_TIMEOUT, command_line, note_on_variables
 from etcdctl_py.console import to_bytes, to_text
 from etcdctl_py.du.reading import survey
 from etcdctl_py.du.totals import DIRECT, FURTHER, MAX_GROUPS, File, Group, Usage, sum_of
@@ -105,7 +105,8 @@ def _lines(call: Invocation, usage: Usage, limit: int) -> Iterator[str]:
         yield "History is estimated, without keys that were created and deleted since; --exact counts it."
     if usage.file is not None:
         yield from _file_lines(usage, usage.file)
-    yield from _next_steps(call, usage)
+    if steps := list(_next_steps(call, usage)):
+        yield from (*steps, *note_on_variables(call.console, call.options))
 
 
 def _table(usage: Usage, limit: int) -> Iterator[str]:

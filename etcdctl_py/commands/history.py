@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from etcdctl_py import kubernetes, values
 from etcdctl_py.command import command
-from etcdctl_py.command_lines import command_line
+from etcdctl_py.command_lines import command_line, note_on_variables
 from etcdctl_py.failure import CommandError, bad_arguments
 from etcdctl_py.flags import number
 from etcdctl_py.selection import (
@@ -78,7 +78,10 @@ def history(call: Invocation) -> None:
                 "the cluster was compacted while its history was read, so the list is not complete",
                 notes=("Run the command again.",),
             ) from None
-    for line in findings.lines(call, changes.compact_revision, changes.revision):
+    lines = list(findings.lines(call, changes.compact_revision, changes.revision))
+    if any(" revert " in line for line in lines):
+        lines += note_on_variables(call.console, call.options)
+    for line in lines:
         call.console.error_line(line)
 
 

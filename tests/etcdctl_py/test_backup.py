@@ -194,7 +194,7 @@ def _refusing_checksums():
     def refusing(session, request):
         for name in request.headers:
             if "checksum" in name.lower():
-                text = f"<Error><Code>InvalidArgument</Code><Message>Unsupported header '{name}'</Message></Error>"
+                text = f"<Error><Code>InvalidArgument</Code><Message>Unsupported {name}</Message></Error>"
                 return AWSResponse(request.url, 400, {}, SimpleNamespace(stream=[text.encode()].copy))
         return send(session, request)
 

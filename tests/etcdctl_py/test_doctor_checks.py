@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import etcdctl_py.doctor
-from etcdctl_py.command_lines import LONG_TIMEOUT
+from etcdctl_py.command_lines import LONG_TIMEOUT, note_on_variables
 from etcdctl_py.commands.doctor import line_of
 from etcdctl_py.console import Console
 from etcdctl_py.doctor import Command
@@ -301,6 +301,7 @@ def test_commands_have_only_what_the_shell_lacks():
     console = Console(BytesIO(), BytesIO(), BytesIO(), {f"ETCDCTL_{k}": v for k, v in exported.items()})
     line = partial(line_of, console, gather({}, console))
     assert line(Command(("doctor",), ("https://a:2379",))) == "etcdctl-py doctor"
+    assert "the same ETCDCTL_* variables" in note_on_variables(console, gather({}, console))[0]
     assert line(Command(("defrag", LONG_TIMEOUT), ("https://b:2379",))) == (
         "ETCDCTL_ENDPOINTS=https://b:2379 ETCDCTL_COMMAND_TIMEOUT=5m etcdctl-py defrag"
     )

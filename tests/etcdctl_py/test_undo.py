@@ -266,7 +266,7 @@ def test_on_a_terminal_it_asks(operator, tmp_path):
 @pytest.mark.programs
 @pytest.mark.parametrize(("program", "shell"), [("miniraft", "zsh"), ("etcd", "bash"), ("etcd-3.4", "zsh")])
 def test_with_tls_and_a_user_who_may_use_only_a_prefix(tmp_path, authority, program, shell):
-    """The printed commands are typed in another folder, where the relative path of a variable is wrong."""
+    """The printed revert is typed in another folder, where the relative path of a variable is wrong."""
     require(shutil.which(shell) is not None, shell, f"install {shell}")
     name = b"=it's $x\xff*/"
     issued = authority.issue("undo")
@@ -315,7 +315,8 @@ def test_with_tls_and_a_user_who_may_use_only_a_prefix(tmp_path, authority, prog
         revert = printed_command(typed(f"{history} --from {past}", tmp_path, variables))
         undo = printed_command(typed(f"{revert} --yes", tmp_path / "past", variables))
         assert root.get(name + b"a").text == "1"
-        typed(f"{undo} --yes", tmp_path / "live", variables)
+        assert "ETCDCTL_" not in undo
+        typed(f"{undo} --yes", tmp_path, variables)
         assert [pair.key for pair in root.get_range(prefix(name))] == [name + b"b"]
 
 

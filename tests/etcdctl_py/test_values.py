@@ -150,11 +150,11 @@ def test_a_custom_resource_in_cbor():
     head += text(b"spec")
     # The items are examples of RFC 8949, appendix A; the last has the tag for base64.
     old, new = head + b"\x80", head + bytes.fromhex("86 1903e8 3863 f93e00 f5 62c3bc d64401020304")
-    assert values.summary(b"k", new) == "Cake shop/one"
-    added = [line.partition(": ")[2] for line in values.difference(b"k", old, new) if line[0] == "+"]
+    assert summary(b"k", new) == "Cake shop/one"
+    added = [line.partition(": ")[2] for line in difference(b"k", old, new) if line[0] == "+"]
     assert added == ["1000", "-100", "1.5", "true", '"ü"', '"AQIDBA=="']
     endless = [
         head + tail for tail in (b"\x9b" + b"\xff" * 8, b"\x5b" + b"\xff" * 8, b"\x81" * 9999, b"\x9f")
     ]
     for broken in (*(new[:end] for end in range(len(new))), *endless):
-        assert "Cake shop/one" not in values.summary(b"k", broken)
+        assert "Cake shop/one" not in summary(b"k", broken)
