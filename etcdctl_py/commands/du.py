@@ -168,7 +168,7 @@ def _next_steps(call: Invocation, usage: Usage) -> Iterator[str]:
         is_folder = name.endswith(b"/") and name != usage.base and b"\0" not in name
         if is_folder and group.total_bytes > worth_bytes:
             yield "\nTo look into the largest prefix:"
-            yield line("du", *["--"] * name.startswith(b"-"), to_text(name))
+            yield line("du", "--", to_text(name)) if name.startswith(b"-") else line("du", to_text(name))
     # With less time, it would begin with the next member while the last still answers nobody.
     steps = [line("defrag", "--cluster", LONG_TIMEOUT)]
     total = usage.total()

@@ -88,7 +88,8 @@ def expiry(facts: Facts) -> Results:
             sentence = "Certificates are out of date, so new connections fail."
         advice = _advice("Renew them.", commands)
         if any(seen.role == "authority" for seen in found):
-            others = " Renew the other certificates too." * any(seen.role != "authority" for seen in found)
+            has_others = any(seen.role != "authority" for seen in found)
+            others = " Renew the other certificates too." if has_others else ""
             advice = _advice_on_authorities(facts, _NEW_AUTHORITY + others)
         yield Finding("certificate-expiry", True, sentence, tuple(evidence), advice, commands)
 
