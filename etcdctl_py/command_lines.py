@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from etcdctl_py.console import Console
     from etcdctl_py.options import Options
 
-LONG_TIMEOUT = "--command-timeout=5m"  # for a compaction or a defragmentation
+LONG_TIMEOUT = "--command-timeout=30m"  # for a compaction or a defragmentation
 _FILES = ("cacert", "cert", "key")
 _CONNECTION = (
     *("endpoints", "discovery-srv", "discovery-srv-name", "insecure-discovery", *_FILES),

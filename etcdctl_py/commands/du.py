@@ -144,6 +144,8 @@ def _file_lines(usage: Usage, file: File) -> Iterator[str]:
     rows = {"live data": parts["live"], "history": parts["history"], other: parts["other"]}
     if usage.exceeds_file:
         rows = {", ".join(rows): file.in_use_bytes}
+    elif not rows[other]:  # the estimate has taken all of it
+        del rows[other]
     yield f"\nThe member's file has {humanize_bytes(file.size_bytes)}:"
     for name, part_bytes in (rows | {"free space": parts["free"]}).items():
         share = part_bytes / max(file.size_bytes, 1)
