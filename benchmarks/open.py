@@ -99,7 +99,7 @@ def measure(folder: Path, *words: str) -> str:
                 status = Path(f"/proc/{process.pid}/status").read_text()
                 if process.poll() is not None:
                     raise RuntimeError("miniraft open has failed")
-                peak_bytes = max(peak_bytes, _bytes_of("RssAnon", status))
+                peak_bytes = max(peak_bytes, bytes_of("RssAnon", status))
                 time.sleep(_SAMPLE_SECONDS)
             seconds = time.monotonic() - began
             processor_seconds = process_seconds(Path(f"/proc/{process.pid}/stat").read_text())
@@ -107,12 +107,13 @@ def measure(folder: Path, *words: str) -> str:
             process.terminate()
         reader.join()
     print_progress("".join(lines))
-    mapped_bytes = _bytes_of("VmHWM", status)
+    mapped_bytes = bytes_of("VmHWM", status)
     memory = f"{peak_bytes / 1e6:.0f} MB | {mapped_bytes / 1e6:.0f} MB"
     return f"{processor_seconds:.1f} s | {seconds:.1f} s | {memory}"
 
 
-def _bytes_of(name: str, status: str) -> int:
+def bytes_of(name: str, status: str) -> int:
+    """Returns a figure in the text of /proc/PID/status."""
     found = re.search(rf"{name}:\s+(\d+) kB", status)
     return int(found[1]) << 10 if found else 0
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 # What a word after `miniraft` may have been meant to be
 _COMMANDS = {
-    "miniraft": "cluster playground view open gateway drill",
+    "miniraft": "cluster playground view open rescue gateway drill",
     "miniraft cluster": "status env kill stop pause resume restart partition heal logs restore",
     "etcdctl-py": "put get del watch txn lease lock member endpoint snapshot backup doctor du history revert",
 }
@@ -64,6 +64,10 @@ def _run(words: list[str]) -> int:
         from miniraft.past.command import main as open_main
 
         return open_main(words[1:])
+    if words[:1] == ["rescue"]:
+        from miniraft.rescue.command import main as rescue_main
+
+        return rescue_main(words[1:])
     if words[:1] == ["gateway"]:
         from miniraft.server.gateway import main as gateway_main
 

@@ -206,7 +206,7 @@ def test_there_are_no_import_cycles():
         visit(name)
 
 
-@pytest.mark.parametrize("package", WITHOUT_IO)
+@pytest.mark.parametrize("package", [*WITHOUT_IO, "rescue/judging"])
 def test_packages_without_io_import_nothing_that_does_io(package):
     found = []
     for path in sources(package):

@@ -37,6 +37,7 @@ nav:
       - Read the code: read-the-code.md
   - Tasks on any etcd:
       - I deleted something: undo.md
+      - etcd does not start: does-not-start.md
       - What is wrong: doctor.md
       - What fills the database: du.md
       - Backups: backups.md

@@ -22,6 +22,7 @@ from miniraft.lab.extension import Kubernetes
 from miniraft.migrate.etcdutl.commands import ROOT as ETCDUTL
 from miniraft.past.command import command as open_command
 from miniraft.playground.command import command as playground_command
+from miniraft.rescue.command import command as rescue_command
 from miniraft.server.config.settings import FLAGS, SECTIONS
 from miniraft.server.config.usage import shown_default
 from miniraft.server.config.values import FEATURE_GATES
@@ -169,6 +170,7 @@ def cluster() -> Iterator[str]:
     yield from _click_command("miniraft cluster", extended([Kubernetes()]), "##")
     yield from _click_command("miniraft view", view_command, "##")
     yield from _click_command("miniraft open", open_command, "##")
+    yield from _click_command("miniraft rescue", rescue_command, "##")
     yield from _click_command("miniraft playground", playground_command, "##")
     yield from _click_command("miniraft drill", drill_command, "##")
     yield from _click_command("miniraft gateway", gateway_command, "##")

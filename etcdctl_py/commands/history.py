@@ -28,6 +28,7 @@ from etcdctl_py.selection import (
 )
 from etcdctl_py.source import SOURCE, open_source, source_words, where_to_look
 from miniraft.client import CompactedError, EtcdError
+from miniraft.client.undo.earlier_revisions import has_partial_history, may_have_failed
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -36,6 +37,11 @@ if TYPE_CHECKING:
     from miniraft.client import Client, Event, KeyValue
 
 _MAX_PAUSE_REVISIONS = 1000  # between two deletions of one series
+_PARTIAL = (
+    "",
+    "This history is partial: it has only the writes in a piece of a log, and no key from before that.",
+    "Its revisions and versions are not the cluster's.",
+)
 
 
 @command(
@@ -61,6 +67,7 @@ def history(call: Invocation) -> None:
     with _client(call, selection) as client, _Waiting(call) as waiting:
         selection = with_roots(call, selection, client)
         findings = _Findings(selection)
+        is_partial = has_partial_history(client)
         changes = client.history(
             selection.keys, start=call.flags["rev"], previous=True, where=selection.where, progress=waiting
         )
@@ -69,10 +76,12 @@ def history(call: Invocation) -> None:
                 events = waiting.passing(map(findings.add, changes))
                 if is_json:
                     head = {"revision": changes.revision, "compact_revision": changes.compact_revision}
-                    write_json_list(call, head, "changes", (_fields(call, event) for event in events))
+                    head |= {"partial": True} if is_partial else {}
+                    rows = (_fields(call, event, is_partial=is_partial) for event in events)
+                    write_json_list(call, head, "changes", rows)
                     call.console.line("}")
                 else:
-                    _show(call, events, changes.compact_revision)
+                    _show(call, events, changes.compact_revision, is_partial=is_partial)
         except CompactedError:
             raise CommandError(
                 "the cluster was compacted while its history was read, so the list is not complete",
@@ -81,7 +90,7 @@ def history(call: Invocation) -> None:
     lines = list(findings.lines(call, changes.compact_revision, changes.revision))
     if any(" revert " in line for line in lines):
         lines += note_on_variables(call.console, call.options)
-    for line in lines:
+    for line in (*_PARTIAL, *lines) if is_partial else lines:
         call.console.error_line(line)
 
 
@@ -133,7 +142,7 @@ def _difference(call: Invocation, event: Event) -> list[str]:
     return values.difference(event.key, old, new, show_secrets=call.flags["show-secrets"])
 
 
-def _show(call: Invocation, events: Iterable[Event], compact_revision: int) -> None:
+def _show(call: Invocation, events: Iterable[Event], compact_revision: int, *, is_partial: bool) -> None:
     line, is_before_cut = call.console.line, False
     for count, event in enumerate(events):
         if not count:
@@ -148,6 +157,8 @@ def _show(call: Invocation, events: Iterable[Event], compact_revision: int) -> N
                 details = f"was {details}"
             if pair.lease:
                 details += f"  lease {pair.lease:016x}"
+        if is_partial and may_have_failed(event.revision):
+            details += "  (may have failed)"
         version = pair.version if pair else "-"
         line(f"{event.revision:8}  {_kind(event):7}  {version:>7}  {values.word(event.key)}  {details}")
         if call.flags["diff"]:
@@ -157,9 +168,11 @@ def _show(call: Invocation, events: Iterable[Event], compact_revision: int) -> N
                 line(f"{'':10}{text}")
 
 
-def _fields(call: Invocation, event: Event) -> dict[str, Any]:
+def _fields(call: Invocation, event: Event, *, is_partial: bool) -> dict[str, Any]:
     """Of a deletion, the version, lease and value are those that the key had."""
     fields = {"revision": event.revision, "change": _kind(event), **key_fields(event.key)}
+    if is_partial:
+        fields["may_have_failed"] = may_have_failed(event.revision)
     if pair := _subject(event):
         fields |= {"create_revision": pair.create_revision, "version": pair.version, "lease": pair.lease}
         fields |= value_fields(event.key, pair.value, show_secrets=call.flags["show-secrets"])

@@ -29,6 +29,7 @@ from etcdctl_py.selection import (
 from etcdctl_py.source import SOURCE, open_source, source_words, where_to_look
 from miniraft import errors
 from miniraft.client import CompactedError, InvalidRequestError, OtherHistoryError
+from miniraft.client.undo.earlier_revisions import may_have_failed
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -159,6 +160,8 @@ def _show_step(call: Invocation, plan: RevertPlan[Sync], step: Step) -> None:
         details += f"  lease {step.lease:016x}"
     elif then is not None and (then.lease or (now is not None and now.lease)):
         details += "  without a lease"
+    if then is not None and plan.is_source_partial and may_have_failed(then.mod_revision):
+        details += "  (this write may have failed)"
     call.console.line(f"  {_SIGNS[step.action]} {values.word(step.key)}  {details}")
     if call.flags["diff"]:
         old, new = now and now.value, then and then.value
@@ -172,12 +175,15 @@ def _write_plan(call: Invocation, _selection: Selection, plan: RevertPlan[Sync])
         pair, show_secrets = then or now, call.flags["show-secrets"]
         found = {"action": step.action, **key_fields(step.key), "lease": step.lease}
         found |= value_fields(step.key, pair.value, show_secrets=show_secrets) if pair else {}
+        if then and plan.is_source_partial:
+            found["may_have_failed"] = may_have_failed(then.mod_revision)
         if call.flags["diff"]:
             old, new = now and now.value, then and then.value
             found["diff"] = values.difference(step.key, old, new, show_secrets=show_secrets)
         return found
 
     head = {"revision": plan.revision, "to_revision": plan.to_revision, "expired": plan.expired}
+    head |= {"partial": True} if plan.is_source_partial else {}
     write_json_list(call, head, "steps", map(fields, plan.steps))
 
 
@@ -187,15 +193,17 @@ def _warnings(
     if plan.expired:
         yield f"Left out, because their lease has ended: {_listed(plan.expired)}."
         yield "  Their owners normally write them again. To put them without a lease, add --drop-leases."
-    if name := selection.namespace_key:
+    if plan.is_source_partial:
+        yield "Warning: --from is a partial history. It lacks keys that its piece of the log does not write."
+    elif name := selection.namespace_key:
         yield from _namespace_warnings(call, name, plan, client, source)
     if not plan.steps:
         return
-    if name and any(step.action == "create" for step in plan.steps):
+    if selection.namespace_key and any(step.action == "create" for step in plan.steps):
         yield "Stop the controller managers meanwhile, or their garbage collector may delete objects again."
     if any(step.action == "delete" for step in plan.steps) and not call.flags["yes"]:
         yield "To leave all keys alone that exist now, add --only-deleted."
-    if not plan.is_source_confirmed:
+    if not (plan.is_source_confirmed or plan.is_source_partial):
         yield "Warning: no key shows that --from has the past of this cluster, and not that of another."
     if not plan.is_atomic:
         yield "This takes several transactions, so clients will see it half done."

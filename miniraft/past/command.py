@@ -11,7 +11,7 @@ import shlex
 import signal
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
-from tempfile import TemporaryDirectory, gettempdir
+from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 import click
@@ -29,7 +29,12 @@ if TYPE_CHECKING:
 
 DEFAULT_URL = "http://127.0.0.1:2389"
 _EXPOSE = "--expose-without-login"
-_LARGE_FILES = "/var/tmp"  # noqa: S108 (a private folder is made there); /tmp is often in memory
+scratch_option = click.option(
+    "--scratch-dir",
+    metavar="DIRECTORY",
+    type=click.Path(path_type=Path, exists=True, file_okay=False, writable=True),
+    help="Where to keep a copy of the data until the end.  [default: $TMPDIR, or /var/tmp]",
+)
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
@@ -39,7 +44,7 @@ _LARGE_FILES = "/var/tmp"  # noqa: S108 (a private folder is made there); /tmp i
     metavar="DIRECTORY",
     type=click.Path(path_type=Path, readable=False),
     help="Replay this member's log on PATH, and keep all history: a data directory, its wal folder, or a "
-    "copy. The member may be running. A log that goes back to the beginning needs no PATH.",
+    "copy. The member may be running. Without PATH, a log that was purged gives a partial history.",
 )
 @click.option(
     "--to-rev",
@@ -54,18 +59,16 @@ _LARGE_FILES = "/var/tmp"  # noqa: S108 (a private folder is made there); /tmp i
     show_default=True,
     help="Where to serve: http:// on loopback, or unix:///PATH, which only you can use.",
 )
-@click.option(
-    "--scratch-dir",
-    metavar="DIRECTORY",
-    type=click.Path(path_type=Path, exists=True, file_okay=False, writable=True),
-    help=f"Where to keep a copy of the data until the end.  [default: $TMPDIR, or {_LARGE_FILES}]",
-)
+@scratch_option
 @click.option(
     "--etcd-version",
     metavar="3.Y.Z",
     help="The etcd that wrote the log. Asked for only if its releases would apply an entry differently.",
 )
 @click.option("--skip-check", is_flag=True, help="Do not compare the replay with the member's own database.")
+@click.option(
+    "--skip-hash-check", is_flag=True, help="Open a snapshot although its hash is wrong or cut off."
+)
 @click.option(
     _EXPOSE, is_flag=True, help="Allow other addresses than loopback: whoever connects reads it all."
 )
@@ -79,13 +82,15 @@ def command(
     scratch_dir: Path | None,
     etcd_version: str | None,
     skip_check: bool,
+    skip_hash_check: bool,
     expose_without_login: bool,
     host_whitelist: str,
 ) -> None:
     """Serve a backup or a data directory through etcd's API, read-only, until Ctrl-C.
 
-    PATH is a snapshot, a db file or a data directory, of etcd 3.4 to 3.7 or of miniraft. Nothing in it is
-    changed. No login is asked for: whoever has the files can read all of them anyway.
+    PATH is a snapshot, a db file or a data directory, of etcd 3.4 to 3.7 or of miniraft. It may be packed
+    with zip, gzip, bzip2, xz or tar. Nothing in it is changed. No login is asked for: whoever has the files
+    can read all of them anyway.
     """
     if path is None and log is None:
         raise click.UsageError("name a snapshot, a db file or a data directory, or a log with --log")
@@ -97,23 +102,33 @@ def command(
         *(url.host for url in urls),
         *filter(None, host_whitelist.split(",")),
     ]
-    release = None if etcd_version is None else _release(etcd_version)
-    if scratch_dir is None:
-        is_default = not os.environ.get("TMPDIR") and os.access(_LARGE_FILES, os.W_OK)
-        scratch_dir = Path(_LARGE_FILES if is_default else gettempdir())
+    release = None if etcd_version is None else release_of(etcd_version)
+    from miniraft.migrate.packed import scratch_folder
     from miniraft.past.opening import OpenRequest
 
+    scratch_dir = scratch_dir or scratch_folder()
+    request = OpenRequest(path, log, to_rev, not skip_check, release, checks_hash=not skip_hash_check)
     try:
-        _open(
-            OpenRequest(path, log, to_rev, checks=not skip_check, release=release), urls, hosts, scratch_dir
-        )
+        _open(request, urls, hosts, scratch_dir)
+    except PastError as error:
+        if not error.is_damage:
+            raise
+        raise PastError(f"{error}. To see what can be saved: {_rescue_command(path, log)}") from error
     except BrokenPipeError:
         raise
     except OSError as error:
-        raise PastError(_explain(error, scratch_dir)) from error
+        raise PastError(explain(error, scratch_dir)) from error
 
 
-def _release(text: str) -> tuple[int, int]:
+def _rescue_command(path: Path | None, log: Path | None) -> str:
+    words = ["miniraft", "rescue", str(log or path)]
+    if path and log:
+        words += ["--backup", str(path)] if path.is_file() else [str(path)]
+    return shlex.join(words)
+
+
+def release_of(text: str) -> tuple[int, int]:
+    """Returns the minor and patch version in --etcd-version. Raises UsageError."""
     found = re.fullmatch(r"v?3\.([4-7])\.([0-9]{1,3})([-+].*)?", text)
     if found is None:
         raise click.UsageError(f"--etcd-version {text!r} is not a release of 3.4 to 3.7, such as 3.5.21")
@@ -172,9 +187,11 @@ def _open(request: OpenRequest, urls: Sequence[Url], hosts: Sequence[str], scrat
         store = resources.enter_context(closing(directory.open_keyspace()))
         opened = fill(store, request, scratch)
         try:
-            member = frozen_member(store, opened.applied_index, listener.urls)
+            member = frozen_member(store, opened.applied_index, listener.urls, is_partial=opened.is_partial)
         except (DecodeError, IndexError, ValueError) as error:
-            raise PastError(f"{request.path} is damaged: {error}. Use another copy or backup") from error
+            raise PastError(
+                f"{request.path} is damaged: {error}. Use another copy or backup", is_damage=True
+            ) from error
         lines = [*opened.lines, *_describe(member, scratch, urls)]
         uvloop.run(serve(member, directory, store, listener, hosts, lambda: _announce(lines, listener.urls)))
 
@@ -192,7 +209,7 @@ def _describe(member: Member, scratch: Path, urls: Sequence[Url]) -> list[tuple[
 
 
 def _announce(lines: Sequence[tuple[str, str]], urls: Sequence[str]) -> None:
-    text = "".join(f"{heading + ':':<11}{_printable(sentence)}\n" for heading, sentence in lines)
+    text = "".join(f"{heading + ':':<11}{printable(sentence)}\n" for heading, sentence in lines)
     # The terminal of an operator has variables for the live cluster, with which flags would conflict.
     has_variables = any(name.startswith("ETCDCTL_") for name in os.environ)
     alone = 'env -i PATH="$PATH" ' if has_variables else ""
@@ -202,12 +219,13 @@ def _announce(lines: Sequence[tuple[str, str]], urls: Sequence[str]) -> None:
     )
 
 
-def _printable(text: str) -> str:
+def printable(text: str) -> str:
     """Names come from the files, and must not control the terminal."""
     return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text)
 
 
-def _explain(error: OSError, scratch_dir: Path) -> str:
+def explain(error: OSError, scratch_dir: Path) -> str:
+    """Returns an error of the file system with its remedy."""
     reason = error.strerror or str(error)
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         return f"{scratch_dir}: {reason}. Name a disk with more room with --scratch-dir"

@@ -7,7 +7,6 @@ copy is therefore consistent if the start is the same before and after it.
 
 from __future__ import annotations
 
-import shlex
 import shutil
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
@@ -41,7 +40,6 @@ if TYPE_CHECKING:
 SLOW_BYTES = 64 << 20  # a step on this much data takes long enough to be announced
 _META_BYTES = 128 << 10  # two pages of the largest size
 _COPY_ATTEMPTS = 5
-_OTHER_KINDS = {b"\x1f\x8b": "gzip", b"\x28\xb5\x2f\xfd": "zstd", b"\xfd7zXZ": "xz", b"PK\x03\x04": "zip"}
 
 
 class Database(NamedTuple):
@@ -51,6 +49,7 @@ class Database(NamedTuple):
     contents: Contents
     applied_index: int
     term: int  # 0 in etcd 3.4
+    is_verified: bool  # by a hash
 
     def members(self) -> dict[int, str]:
         """Returns the names of the members by id, including removed ones, which have none."""
@@ -60,9 +59,9 @@ class Database(NamedTuple):
             return removed | {member.id: member.name for member in listed}
 
     def runs(self, progress: OnProgress) -> Iterator[tuple[Bucket, Run]]:
-        """Yields what a restore imports. No hash vouches for a `db` file, so its pairs are decoded."""
+        """Yields what a restore imports. Pairs that no hash vouches for are decoded."""
         for bucket, (places, pairs) in Import(self.contents, progress).runs():
-            if bucket is Bucket.KEY and not self.contents.has_hash:
+            if bucket is Bucket.KEY and not self.is_verified:
                 for place, pair in zip(places, map(KeyValue.FromString, pairs), strict=True):
                     if pair.key and not is_tombstone(place) and pair.mod_revision != main_of(place):
                         raise ValueError(f"revision {main_of(place)} holds a pair of another one")
@@ -92,20 +91,18 @@ def member_folder(path: Path) -> Path | None:
 
 
 @contextmanager
-def open_database(path: Path, scratch: Path) -> Iterator[Database]:
+def open_database(path: Path, scratch: Path, *, checks_hash: bool = True) -> Iterator[Database]:
     """Opens a file, or the newest keyspace in a data directory. Raises PastError, OSError."""
     if not path.is_dir():
-        with _open_file(path, scratch) as database:
+        with _open_file(path, scratch, checks_hash=checks_hash) as database:
             yield database
         return
     member = member_folder(path)
     if member is None or not layout.keyspace_file_in(member).is_file():
-        if files := sorted(filter(Path.is_file, path.glob("*.db")), key=lambda file: file.stat().st_mtime):
-            newest_file = shlex.quote(str(files[-1]))
-            raise PastError(f"{path} is a folder of backups: name one of them; the newest is {newest_file}")
         raise PastError(
             f"{path} is not a data directory: it has no member/snap/db. Name a snapshot, a db file or a "
-            "data directory; a folder with .wal files goes after --log"
+            "data directory; a folder with .wal files goes after --log",
+            is_damage=member is not None,
         )
     with ExitStack() as opened:
         newest = opened.enter_context(_open_file(layout.keyspace_file_in(member), scratch))
@@ -119,7 +116,7 @@ def open_database(path: Path, scratch: Path) -> Iterator[Database]:
 
 
 @contextmanager
-def _open_file(path: Path, scratch: Path) -> Iterator[Database]:
+def _open_file(path: Path, scratch: Path, *, checks_hash: bool = True) -> Iterator[Database]:
     _check_kind(path)
     with ExitStack() as opened:
         is_snapshot = path.stat().st_size % SECTOR_BYTES != 0 and format_of(path) == "bbolt"
@@ -129,12 +126,19 @@ def _open_file(path: Path, scratch: Path) -> Iterator[Database]:
         with _reading(path, file):
             if is_snapshot:
                 contents: Contents = opened.enter_context(closing(BoltContents(path)))
-                _verify_hash(contents)
+                if checks_hash:
+                    _verify_hash(contents)
             else:
                 contents = opened.enter_context(open_contents(file))
             _check_writer(path, contents)
             index, term = (value_of(contents, b"meta", key) or b"" for key in (APPLIED_INDEX_KEY, TERM_KEY))
-        yield Database(path, contents, int.from_bytes(index, "big"), int.from_bytes(term, "big"))
+        yield Database(
+            path,
+            contents,
+            int.from_bytes(index, "big"),
+            int.from_bytes(term, "big"),
+            is_snapshot and checks_hash,
+        )
 
 
 def _check_kind(path: Path) -> None:
@@ -144,13 +148,10 @@ def _check_kind(path: Path) -> None:
         return
     with path.open("rb") as file:
         start = file.read(16)
-    packer = next((name for magic, name in _OTHER_KINDS.items() if start.startswith(magic)), None)
-    if packer:
-        raise PastError(f"{path} is packed with {packer}: unpack it first")
     if path.suffix == ".wal":
         raise PastError(f"{path} is one file of a log: name its folder after --log")
     reason = "is empty" if not start else "does not begin like a snapshot or a db file of etcd or miniraft"
-    raise PastError(f"{path} {reason}: name a snapshot, member/snap/db, or a data directory")
+    raise PastError(f"{path} {reason}: name a snapshot, member/snap/db, or a data directory", is_damage=True)
 
 
 def _copy(path: Path, copy: Path) -> None:
@@ -179,7 +180,10 @@ def _verify_hash(contents: Contents) -> None:
             contents.verify_hash(progress)
     except SnapshotError:
         reason = "does not match the hash at its end" if contents.has_hash else "does not end with a hash"
-        raise SnapshotError(f"{contents.path}: it {reason}") from None
+        remedy = "Use another copy or backup, or --skip-hash-check"
+        raise PastError(
+            f"{contents.path} is cut off or damaged: it {reason}", remedy, is_damage=True
+        ) from None
 
 
 def _check_writer(path: Path, contents: Contents) -> None:
@@ -199,4 +203,6 @@ def _reading(path: Path, copy: Path) -> Iterator[None]:
         yield
     except (BoltError, SnapshotError, StoreDamaged, DecodeError, IndexError, ValueError) as error:
         reason = error.reason if isinstance(error, StoreDamaged) else str(error).removeprefix(f"{copy}: ")
-        raise PastError(f"{path} is cut off or damaged: {reason}", "Use another copy or backup") from error
+        raise PastError(
+            f"{path} is cut off or damaged: {reason}", "Use another copy or backup", is_damage=True
+        ) from error

@@ -118,12 +118,13 @@ class Log:
                     due = (number, offset + _PROGRESS_BYTES)
                 yield record
         except UnusableError as error:
-            raise PastError(str(error)) from error
+            raise PastError(str(error), is_damage=True) from error
         except LogRefused as error:
-            raise PastError(f"{self.folder}: {error.finding}") from error
+            raise PastError(f"{self.folder}: {error.finding}", is_damage=True) from error
         if end < len(segments):
             raise PastError(
-                f"the log in {self.folder} has a gap: the file after {segments[end - 1].name} is missing"
+                f"the log in {self.folder} has a gap: the file after {segments[end - 1].name} is missing",
+                is_damage=True,
             )
         progress(1, 1)
 
@@ -143,10 +144,10 @@ class Log:
             head = reader.begin(segment, reader.chain if number else None)
             self.owner = head.metadata
             if not number and head.snapshot.index > 0 and head.first_index == head.snapshot.index + 1:
-                yield from ((0, 0, record) for record in _counting_at_once(head.snapshot))
+                yield from ((0, 0, record) for record in counting_at_once(head.snapshot))
             for kind, payload in reader.records():
                 try:
-                    records = _decode(kind, payload)
+                    records = decode_own_record(kind, payload)
                 except ValueError as error:
                     raise UnusableError(f"{self.folder / segment.name} cannot be read: {error}") from None
                 for record in records:
@@ -167,7 +168,7 @@ class Log:
         return data if data.startswith(again) else again
 
 
-def _decode(kind: int, payload: bytes) -> Iterable[Record]:
+def decode_own_record(kind: int, payload: bytes) -> Iterable[Record]:
     """Decodes a record of miniraft's log. Raises ValueError."""
     if kind == RecordKind.ENTRIES:
         try:
@@ -177,11 +178,12 @@ def _decode(kind: int, payload: bytes) -> Iterable[Record]:
     if kind == RecordKind.HARD_STATE:
         return (decode_hard_state(payload),)
     if kind == RecordKind.SNAPSHOT:
-        return _counting_at_once(decode_snapshot(payload).metadata)
+        return counting_at_once(decode_snapshot(payload).metadata)
     raise ValueError(f"a record of the unknown kind {kind}")
 
 
-def _counting_at_once(snapshot: SnapshotMetadata) -> Iterable[Record]:
+def counting_at_once(snapshot: SnapshotMetadata) -> Iterable[Record]:
+    """Returns a snapshot of miniraft's log as etcd would record it: with a commit index."""
     return snapshot, HardState(snapshot.term, NO_MEMBER, snapshot.index)
 
 

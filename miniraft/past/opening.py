@@ -1,8 +1,7 @@
-"""Fills a scratch store from a backup and a log, or refuses them, and describes the result."""
+"""Fills a scratch store from a backup and a log: opens the files, and takes the steps in order."""
 
 from __future__ import annotations
 
-import shlex
 from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
@@ -12,18 +11,19 @@ from google.protobuf.message import DecodeError
 from miniraft.datadir.layout import keyspace_file_in
 from miniraft.datadir.room import require_disk
 from miniraft.member.apply import ApplyError
-from miniraft.member.position import FIRST_TERM
 from miniraft.member.proposals import request_id_of
-from miniraft.member.start.bootstrap import FIRST_INDEX
-from miniraft.migrate.snapshot.contents import MAX_REVISION, value_of
+from miniraft.migrate.packed import the_input
+from miniraft.migrate.snapshot.contents import MAX_REVISION, SnapshotError, value_of
 from miniraft.migrate.takeover import UnusableError
 from miniraft.migrate.takeover.entries import ApplySettings, translate
-from miniraft.past import PastError
+from miniraft.past import PastError, description, verdict
+from miniraft.past.continuity import Backup, Continuity, MisfitError, NoBeginningError
 from miniraft.past.databases import SLOW_BYTES, member_folder, open_database
 from miniraft.past.etcd_rules import EtcdRules, commands_of
 from miniraft.past.evidence import LastPut, first_difference
 from miniraft.past.log import SNAPSHOT, Commits, log_folder, open_log
-from miniraft.past.replay import LOST_LEASE_TTL_SECONDS, Replay
+from miniraft.past.partial import PartialHistory
+from miniraft.past.replay import Replay
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.progress import Progress, show_step
 from miniraft.raft.entry import EntryKind
@@ -31,19 +31,20 @@ from miniraft.storage.keyspace.encoding import main_of
 from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
     from miniraft.datadir.keyspace.lmdb_store import LmdbStore
     from miniraft.past.databases import Database
     from miniraft.past.etcd_rules import Release
     from miniraft.past.log import Log
+    from miniraft.past.verdict import Line
     from miniraft.raft.entry import Entry
 
 _COMMIT_BYTES = 16 << 20
 _AS_ETCD = ApplySettings()
 _ONLY_LOOKED_AT = ApplySettings(bcrypt_cost=4)
-_OTHER_LOG = "Use another member's log"
+_MALFORMED = (ApplyError, DecodeError, UnusableError, ValueError)
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,321 +56,247 @@ class OpenRequest:
     to_revision: int | None = None
     checks: bool = True  # whether the result is compared with the member's database
     release: Release | None = None  # of the etcd that wrote the log
+    checks_hash: bool = True  # of a snapshot
 
 
 class Opened(NamedTuple):
     """What the store holds."""
 
     applied_index: int
-    lines: list[tuple[str, str]]  # for the user: a heading and a sentence
+    lines: list[Line]  # for the user
+    is_partial: bool = False  # see `partial`
 
 
-class _MisfitError(PastError):
-    """No part of the log continues the backup."""
+class _Inputs(NamedTuple):
+    """The open files."""
+
+    backup: Database | None
+    source: str  # the kind of the backup, and its path
+    log: Log | None
+    witness: Database | None  # the database of the member whose log it is, unless that is the backup
+    replayed: verdict.Replayed
 
 
 def fill(store: LmdbStore, request: OpenRequest, scratch: Path) -> Opened:
     """Fills an empty store with all but the members and the position. Blocks. Raises PastError, OSError."""
-    with ExitStack() as inputs:
-        return _Opening(store, request, scratch, inputs).run()
 
+    def commit_if_due() -> None:
+        if store.pending_bytes() >= _COMMIT_BYTES:
+            store.commit_now()
 
-class _Opening:
-    """One run of `fill`."""
-
-    def __init__(self, store: LmdbStore, request: OpenRequest, scratch: Path, inputs: ExitStack) -> None:
-        self._store, self._request, self._scratch = store, request, scratch
-        self._lines: list[tuple[str, str]] = []
-        path, given = request.path, request.log or request.path
-        folder = log_folder(given) if given is not None and given.is_dir() else None
-        if request.log is not None and folder is None:
-            request.log.stat()
-            raise PastError(f"{request.log} has no .wal files: name a data directory, or its --wal-dir")
-        self._backup = None if path is None else inputs.enter_context(open_database(path, scratch))
-
-        # The member's database is copied before its log is read, so that it is not ahead of it.
-        member = None if folder is None else member_folder(folder)
-        self._is_own_log = member is not None and path is not None and member == member_folder(path)
-        self._witness: Database | None = None
-        self._unchecked = "the member's database is not beside the log" if request.checks else "--skip-check"
-        if (
-            member is not None
-            and keyspace_file_in(member).exists()
-            and request.checks
-            and not self._is_own_log
-        ):
-            try:
-                self._witness = inputs.enter_context(open_database(member, scratch))
-            except PastError as error:
-                self._unchecked = error.cause
-        self._log = None if folder is None else inputs.enter_context(open_log(folder))
-
-        self._first = self._applied = self._backup.applied_index if self._backup else 0
-        self._seen = 0  # the index of the last committed entry that was read
-        self._members = self._backup.members() if self._backup else {}
-        self._revision_of_witness = 0  # the replay's, at the witness's index
-        self._rules: EtcdRules | None = None  # for a log of etcd
-        self._is_restored = False
-        self._is_taken_over = False  # whether requests in a log of miniraft were translated from etcd's
-
-    def run(self) -> Opened:
-        to_revision, backup = self._request.to_revision, self._backup
-        if backup is not None:
-            require_disk(self._scratch, backup.contents.size_bytes(), f"the keyspace of {backup.path}")
+    with ExitStack() as opened:
+        inputs = _open_inputs(request, scratch, opened)
+        if backup := inputs.backup:
+            require_disk(scratch, backup.contents.size_bytes(), f"the keyspace of {backup.path}")
             with backup.reading(), Progress("reading the keyspace") as progress:
-                self._store.load(backup.runs(progress))
+                store.load(backup.runs(progress))
             if backup.contents.size_bytes() > SLOW_BYTES:
                 show_step("indexing the keys")
-        self._describe_sources()
-        if self._log is None and to_revision is None:
-            return Opened(self._applied, self._lines)
-        release = self._request.release if self._log is not None and self._log.is_etcds else None
-        with backup.reading() if backup else ExitStack():
-            replay = Replay(
-                self._store, to_revision or MAX_REVISION, self._commit_if_due, commands_of(release)
-            )
-            last_put = LastPut(replay.machine)
-        if self._log is not None:
-            self._replay(replay, self._log, last_put)
-        if to_revision is not None:
-            self._rewind(replay, to_revision)
-        return Opened(self._applied, self._lines)
-
-    def _commit_if_due(self) -> None:
-        if self._store.pending_bytes() >= _COMMIT_BYTES:
-            self._store.commit_now()
-
-    def _describe_sources(self) -> None:
-        backup, path = self._backup, self._request.path
-        if backup is None or path is None:
-            self._lines.append(("Source", "no backup: the log goes back to the beginning"))
-            return
-        kind = "data directory" if path.is_dir() else "snapshot" if backup.contents.has_hash else "db file"
-        names = ", ".join(sorted(filter(None, self._members.values())))
-        self._lines.append(("Source", f"{kind} {path}, up to log entry {backup.applied_index}"))
-        if self._log is None:
-            self._lines.append(("Cluster", f"members {names or 'unknown'}; only a log has the cluster's id"))
-            if not backup.contents.has_hash:
-                self._lines.append(("Note", "the member's last writes may be only in its log: add --log"))
-
-    # The replay -------------------------------------------------------------------------------
-    def _replay(self, replay: Replay, log: Log, last_put: LastPut) -> None:
-        commits, stop = Commits(), None
-        if log.is_etcds:
-            is_old = self._backup is not None and not self._backup.term
-            self._rules = EtcdRules(replay, self._request.release, is_backup_of_3_4=is_old)
         try:
-            for entry in self._committed(log, commits):
-                self._take(entry, log, replay, last_put)
-        except _MisfitError:
-            self._check_owner(log)
+            return _roll(store, request, inputs, commit_if_due)
+        except NoBeginningError as error:
+            if inputs.log is None or request.to_revision is not None:
+                raise
+            _fill_partially(store, inputs.log, commit_if_due)
+            return Opened(0, [*description.of_partial(error)], is_partial=True)
+
+
+def _open_inputs(request: OpenRequest, scratch: Path, opened: ExitStack) -> _Inputs:
+    try:
+        path = request.path and the_input(request.path, scratch)
+        given = path if request.log in (None, request.path) else _log_in(request.log, scratch)
+    except SnapshotError as error:
+        raise PastError(error.message, error.remedy) from error
+    folder = log_folder(given) if given is not None and given.is_dir() else None
+    if request.log is not None and folder is None:
+        raise PastError(f"{request.log} has no .wal files: name a data directory, or its --wal-dir")
+    backup, source = None, ""
+    if path is not None:
+        backup = opened.enter_context(open_database(path, scratch, checks_hash=request.checks_hash))
+        kind = "data directory" if path.is_dir() else "snapshot" if backup.contents.has_hash else "db file"
+        source = f"{kind} {request.path}"
+
+    # The member's database is copied before its log is read, so that it is not ahead of it.
+    member, witness = None if folder is None else member_folder(folder), None
+    replayed = verdict.Replayed(
+        is_own_log=member is not None and path is not None and member == member_folder(path),
+        unchecked="the member's database is not beside the log" if request.checks else "--skip-check",
+    )
+    if member and keyspace_file_in(member).exists() and request.checks and not replayed.is_own_log:
+        try:
+            witness = opened.enter_context(open_database(member, scratch))
+            replayed.witness = str(witness.path)
+        except PastError as error:
+            replayed.unchecked = error.cause
+    log = None if folder is None else opened.enter_context(open_log(folder))
+    return _Inputs(backup, source, log, witness, replayed)
+
+
+def _log_in(path: Path | None, scratch: Path) -> Path | None:
+    """A folder is taken as it is: one with backups in it is no log."""
+    return path if path is None or path.is_dir() else the_input(path, scratch)
+
+
+def _roll(store: LmdbStore, request: OpenRequest, inputs: _Inputs, wrote: Callable[[], None]) -> Opened:
+    """Takes the backup forward by the log, and back to the revision that was asked for."""
+    backup, log, to_revision = inputs.backup, inputs.log, request.to_revision
+    members, applied = (backup.members(), backup.applied_index) if backup else ({}, 0)
+    lines: list[Line] = [("Source", "no backup: the log goes back to the beginning")]
+    if backup:
+        lines = [*description.of_backup(inputs.source, backup, members, has_log=log is not None)]
+    if log is None and to_revision is None:
+        return Opened(applied, lines)
+    release = request.release if log is not None and log.is_etcds else None
+    with backup.reading() if backup else ExitStack():
+        replay = Replay(store, to_revision or MAX_REVISION, wrote, commands_of(release))
+        last_put = LastPut(replay.machine)
+    if log is not None:
+        replayer = _Replayer(replay, log, inputs, members, last_put, request)
+        lines += replayer.run()
+        applied = replayer.position.applied
+    if to_revision is not None:
+        last = replay.keyspace.revision
+        verdict.check_rewind(to_revision, max(1, replay.keyspace.compact_revision), last)
+        lines += description.of_rewind(last, to_revision, replay.backup_revision, replay.rewind())
+    return Opened(applied, lines)
+
+
+def _fill_partially(store: LmdbStore, log: Log, wrote: Callable[[], None]) -> None:
+    history, commits = PartialHistory(store), Commits()
+
+    def add(entry: Entry, *, is_committed: bool) -> None:
+        if entry.kind == EntryKind.NORMAL:
+            data = translate(entry, _ONLY_LOOKED_AT).data if log.is_etcds else entry.data
+            if data:
+                history.add(data, is_committed=is_committed)
+                wrote()
+
+    try:
+        with Progress("reading the log") as progress:
+            for entry in commits.of(log.records(0, progress)):
+                add(entry, is_committed=True)
+        for entry in commits.pending:
+            add(entry, is_committed=False)
+    except _MALFORMED as error:
+        raise PastError(f"the log in {log.folder} cannot be read: {error}", is_damage=True) from error
+
+
+class _Replayer:
+    """Reads a log's committed entries, and hands each to the replay and to those that judge it."""
+
+    def __init__(
+        self,
+        replay: Replay,
+        log: Log,
+        inputs: _Inputs,
+        members: dict[int, str],
+        last_put: LastPut,
+        request: OpenRequest,
+    ) -> None:
+        backup = inputs.backup
+        start = backup and Backup(str(request.path), backup.applied_index, backup.term)
+        self.position = Continuity(start, str(log.folder), is_etcds=log.is_etcds)
+        self._replay, self._log, self._inputs, self._replayed = replay, log, inputs, inputs.replayed
+        self._members, self._last_put, self._to_revision = members, last_put, request.to_revision
+        self._revision_of_witness = 0  # the replay's, at the witness's index
+        is_old = backup is not None and not backup.term
+        self._rules = EtcdRules(replay, request.release, is_backup_of_3_4=is_old) if log.is_etcds else None
+
+    def run(self) -> Iterator[Line]:
+        replay, log, replayed, position = self._replay, self._log, self._replayed, self.position
+        commits = Commits()
+        try:
+            for entry in self._committed(commits):
+                self._take(entry)
+        except MisfitError:
+            self._check_owner()
             raise
         except PastError as error:
-            stop = error
-        except (ApplyError, DecodeError, UnusableError, ValueError) as error:
+            replayed.stop = error
+        except _MALFORMED as error:
             if isinstance(error.__cause__, OSError):  # from the scratch store
                 raise error.__cause__ from None
-            stop = PastError(str(error))
+            replayed.stop = PastError(str(error))
         replay.forget_compactions()
-        revision, wanted = replay.keyspace.revision, self._request.to_revision
-        self._check_owner(log)
-        if stop and not (wanted and wanted <= revision and self._applied > self._first):
-            is_usable = revision > replay.backup_revision
-            before = f"; --to-rev {revision} opens what comes before" if is_usable else ""
-            other = "Open member/snap/db alone" if self._is_own_log else f"{_OTHER_LOG}, or a newer backup"
-            remedy = stop.remedy or other
-            raise PastError(stop.cause, remedy + before)
-        is_short = self._seen < self._first and not commits.term_at(self._first)
-        if is_short and not self._is_own_log:
-            raise self._different(f"the log ends with entry {self._seen}, before the backup", log)
-        self._describe_replay(log, commits, stop, revision)
-        if is_short:
-            doubt = "the log ends before the database, so it is damaged: later writes may be lost"
-            self._lines.append(("In doubt", doubt))
-        self._judge(replay, log, last_put)
-
-    def _describe_replay(self, log: Log, commits: Commits, stop: PastError | None, revision: int) -> None:
-        if log.owner.member_id:
-            name = self._members.get(log.owner.member_id) or f"{log.owner.member_id:x}"
-            self._lines.append(("Cluster", f"{log.owner.cluster_id:x}; the log is that of member {name}"))
-        left_out = (
-            f"{len(commits.pending)} left out{', which may not be committed' if commits.pending else ''}"
+        self._check_owner()
+        keyspace = replay.keyspace
+        replayed.is_short = position.seen < position.first and not commits.term_at(position.first)
+        replayed.doubts = [*self._rules.doubts.values()] if self._rules else []
+        verdict.check_end(
+            replayed, position, range(replay.backup_revision + 1, keyspace.revision + 1), self._to_revision
         )
-        self._lines.append(
-            ("Log", f"{log.folder}: {self._applied - self._first} entries replayed, {left_out}")
+        yield from description.of_log(
+            log, self._members, position.applied - position.first, len(commits.pending)
         )
-        if stop:
-            self._lines.append(("Note", f"the replay ends at revision {revision}: {stop.cause}"))
-        elif log.torn_end:
-            self._lines.append(("Note", f"the log ends with an incomplete record: {log.torn_end}"))
+        yield from description.of_end(log, replayed, keyspace.revision, keyspace.compact_revision)
+        if witness := self._inputs.witness:
+            if witness.applied_index > position.applied:
+                yield "Note", f"the member's database goes on to log entry {witness.applied_index}"
+            replayed.checked, replayed.differing = self._compare(witness)
+        yield from verdict.judge(replayed, position, self._last_put)
 
-    def _committed(self, log: Log, commits: Commits) -> Iterator[Entry]:
+    def _check_owner(self) -> None:
+        if not self._replayed.is_own_log:
+            self.position.check_owner(self._log.owner, self._members)
+
+    def _committed(self, commits: Commits) -> Iterator[Entry]:
         with Progress("replaying the log") as progress:
-            yield from commits.of(log.records(self._first, progress))
+            yield from commits.of(self._log.records(self.position.first, progress))
         # The commit index in a log lags behind. What a database contains was committed, too.
-        for database in filter(None, (self._backup, self._witness)):
+        for database in filter(None, (self._inputs.backup, self._inputs.witness)):
             index = database.applied_index
             if database.term and commits.pending:  # the entries of one term come from one leader
                 index = min(index, commits.pending[-1].index)
             if database.term in (0, commits.term_at(index)):
                 yield from commits.up_to(index)
 
-    def _take(self, entry: Entry, log: Log, replay: Replay, last_put: LastPut) -> None:
-        index, is_in_backup = entry.index, entry.index <= self._first
-        if entry.kind == SNAPSHOT or index != self._seen + 1:
-            self._skip_to(entry, log, last_put)
-        self._seen = index
-        if index == self._first and self._backup and self._backup.term not in (0, entry.term):
-            terms = f"term {self._backup.term} in the backup, but {entry.term} in the log"
-            raise self._different(f"entry {index} has {terms}", log)
+    def _take(self, entry: Entry) -> None:
+        position, member_id, witness = self.position, self._log.owner.member_id, self._inputs.witness
+        is_in_backup = entry.index <= position.first
+        if position.see(entry):
+            self._last_put.skipped()
         if entry.kind == SNAPSHOT:
             return
-        if log.is_etcds:
+        if self._log.is_etcds:
             entry = translate(entry, _ONLY_LOOKED_AT if is_in_backup else _AS_ETCD)
         if entry.kind == EntryKind.CONFIG_CHANGE:
             change = ConfigChange.FromString(entry.data)
             if not is_in_backup:
                 self._members.setdefault(change.member_id, change.name)
         elif entry.data and is_in_backup:
-            last_put.see(entry.data)
+            self._last_put.see(entry.data)
             if self._rules is not None:
-                self._rules.see_in_backup(entry, log.owner.member_id)
+                self._rules.see_in_backup(entry, member_id)
         elif entry.data and self._rules is not None:
-            self._rules.apply(entry, log.owner.member_id)
+            self._rules.apply(entry, member_id)
         elif entry.data:
-            self._is_taken_over |= not request_id_of(entry.data)
-            replay.apply(entry)
-        self._applied = max(self._applied, index)
-        if self._witness is not None and index == self._witness.applied_index:
-            self._revision_of_witness = replay.keyspace.revision
+            self._replayed.is_taken_over |= not request_id_of(entry.data)
+            self._replay.apply(entry)
+        position.applied = max(position.applied, entry.index)
+        if witness is not None and entry.index == witness.applied_index:
+            self._revision_of_witness = self._replay.keyspace.revision
 
-    def _skip_to(self, entry: Entry, log: Log, last_put: LastPut) -> None:
-        """Handles a place where entries are missing. Raises PastError unless the backup has their effects."""
-        is_snapshot = entry.kind == SNAPSHOT
-        if is_snapshot and not log.is_etcds and (entry.index, entry.term) == (FIRST_INDEX, FIRST_TERM):
-            self._first = self._applied = max(self._first, FIRST_INDEX)  # a new cluster's empty keyspace
-            return
-        last_put.skipped()
-        self._is_restored |= is_snapshot and entry.term == FIRST_TERM
-        last_missing = entry.index if is_snapshot else entry.index - 1
-        if self._backup is None and (self._is_restored or not self._seen):
-            restore = "a restore" if log.is_etcds else "a restore or a takeover"
-            start = restore if self._is_restored else f"entry {last_missing + 1}"
-            raise _MisfitError(
-                f"the log in {log.folder} does not go back to the beginning, only to {start}: name a backup "
-                f"that is newer than that, as in: miniraft open BACKUP --log {shlex.quote(str(log.folder))}"
-            )
-        if last_missing > self._applied and is_snapshot and entry.term == FIRST_TERM:
-            raise self._different(f"it begins after entry {last_missing}", log)
-        if last_missing > self._applied:
-            why = (
-                "the member got a snapshot instead"
-                if is_snapshot
-                else "they were purged, or a file is missing"
-            )
-            raise PastError(
-                f"the log in {log.folder} has a gap: it lacks entries {self._applied + 1} to "
-                f"{last_missing} ({why})"
-            )
-
-    def _different(self, finding: str, log: Log) -> _MisfitError:
-        cause = (
-            "This log begins with a restore: use a backup made after it, or the log from before it"
-            if self._is_restored
-            else "One of them is from before a restore, or of another cluster with the same ids, or the log "
-            "is an older copy: use a backup and a log of the same history"
-        )
-        return _MisfitError(
-            f"the log in {log.folder} does not continue {self._request.path}: {finding}", cause
-        )
-
-    # The verdict ------------------------------------------------------------------------------
-    def _check_owner(self, log: Log) -> None:
-        is_judged = self._backup is not None and self._members and not self._is_own_log
-        if is_judged and log.owner.member_id and log.owner.member_id not in self._members:
-            known = ", ".join(f"{one:x}" for one in sorted(self._members))
-            raise PastError(
-                f"the log in {log.folder} is of another cluster, or of a member that joined after the "
-                f"backup: it was written by member {log.owner.member_id:x} of cluster "
-                f"{log.owner.cluster_id:x}, but the backup has the members {known}",
-                "Use the log of one of those",
-            )
-
-    def _judge(self, replay: Replay, log: Log, last_put: LastPut) -> None:
-        """Raises PastError if the replay is wrong; otherwise says what is known and what is in doubt."""
-        if self._is_own_log:
-            if replay.keyspace.compact_revision > 1:
-                older = "for earlier revisions, name this directory after --log, with an older backup or none"
-                self._lines.append(("Note", older))
-            checked = differing = 0
-        else:
-            checked, differing = self._compare(replay)
-        is_confirmed = checked and not differing
-        if last_put.is_contradicted and not is_confirmed and not self._is_own_log:
-            raise self._different(f"their writes up to entry {self._first} differ", log)
-        doubts = [*self._rules.doubts.values()] if self._rules else []
-        if differing and self._witness is not None:
-            cause = doubts[0] if doubts else "the backup may be of another history, or that file is damaged"
-            raise PastError(
-                f"the replay differs from the member's own database {self._witness.path} at revision "
-                f"{differing}: {cause}. {_OTHER_LOG}, or --skip-check to serve the replay all the same"
-            )
-        if self._backup is None and self._is_taken_over and not is_confirmed:
-            raise PastError(
-                f"the log in {log.folder} was taken over from etcd, and does not show whether it began with "
-                f"a restore: name a backup, or the whole data directory after --log"
-            )
-        if is_confirmed:
-            self._lines.append(("Checked", f"equal to the member's own database at revision {checked}"))
-        elif not self._is_own_log:
-            self._lines.append(("Checked", f"no: {self._unchecked}"))
-            if self._backup is not None and not last_put.is_found:
-                doubts.append("only ids and positions show that the log continues this backup")
-        self._lines += [("In doubt", doubt) for doubt in doubts]
-
-    def _compare(self, replay: Replay) -> tuple[int, int]:
+    def _compare(self, witness: Database) -> tuple[int, int]:
         """Returns up to which revision the replay was compared, and where it differs; 0 for neither."""
-        witness, keyspace = self._witness, replay.keyspace
-        if witness is None:
+        keyspace, replayed = self._replay.keyspace, self._replayed
+        if witness.applied_index < self.position.first:
+            replayed.unchecked = "the member's database is older than the backup"
             return 0, 0
-        if witness.applied_index < self._first:
-            self._unchecked = "the member's database is older than the backup"
-            return 0, 0
-        is_ahead = witness.applied_index > self._applied
-        last = keyspace.revision if is_ahead else self._revision_of_witness or replay.backup_revision
-        if is_ahead:
-            self._lines.append(
-                ("Note", f"the member's database goes on to log entry {witness.applied_index}")
-            )
+        is_ahead = witness.applied_index > self.position.applied
+        last = keyspace.revision if is_ahead else self._revision_of_witness or self._replay.backup_revision
         try:
             with witness.reading(), Progress("comparing with the member's database") as progress:
                 keys = (SCHEDULED_COMPACTION_KEY, FINISHED_COMPACTION_KEY)
                 compacted = max(main_of(value_of(witness.contents, b"meta", key) or b"") for key in keys)
                 first = max(1, compacted, keyspace.compact_revision)
                 if first > last:
-                    self._unchecked = "the member's database is compacted beyond the end of the replay"
+                    replayed.unchecked = "the member's database is compacted beyond the end of the replay"
                     return (0, 0) if is_ahead else (last, last)
                 stored = _stored_revisions(witness, progress)
                 return last, first_difference(keyspace, stored, first, last, may_go_on=is_ahead)
         except PastError as error:
-            self._unchecked = error.cause
+            replayed.unchecked = error.cause
             return 0, 0
-
-    def _rewind(self, replay: Replay, to_revision: int) -> None:
-        first, last = max(1, replay.keyspace.compact_revision), replay.keyspace.revision
-        if not first <= to_revision <= last:
-            remedy = "an older backup" if to_revision < first else "a log that goes further"
-            raise PastError(
-                f"revision {to_revision} is not in these files, which have {first} to {last}: use {remedy}"
-            )
-        self._lines.append(("Rewound", f"from revision {last} to {to_revision}"))
-        lost_count = replay.rewind()
-        if to_revision < replay.backup_revision:
-            note = "leases, users and alarms have no history before the backup: they are newer than the keys"
-            self._lines.append(("Note", note))
-        if lost_count:
-            note = f"{lost_count} leases that had ended were granted again, for {LOST_LEASE_TTL_SECONDS} s"
-            self._lines.append(("Note", note))
 
 
 def _stored_revisions(database: Database, progress: Progress) -> Iterator[tuple[bytes, bytes]]:

@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from miniraft.server.network.listener import Listener
 
 NAME = "miniraft-open"
+PARTIAL_NAME = "miniraft-open-partial"  # clients know it: see `client/undo/earlier_revisions.py`
 _SERVED = {  # Txn and Alarm may write, too: `_ReadOnlyService` refuses that
     *("Range", "RangeStream", "Txn", "Watch", "LeaseTimeToLive", "LeaseLeases", "MemberList"),
     *("Status", "Hash", "HashKV", "Alarm", "Snapshot", "Observe", "Check", "List", "ServerReflectionInfo"),
@@ -62,16 +63,25 @@ async def _refuse_call(*_arguments: object) -> NoReturn:
     _refuse()
 
 
+async def _refuse_snapshot(*_arguments: object) -> NoReturn:
+    raise EtcdError(
+        Code.FAILED_PRECONDITION, "a partial history is no backup: 'miniraft rescue' saves what can be saved"
+    )
+
+
 def stop_signals() -> list[signal.Signals]:
     """Returns the signals that end the command. Under nohup, SIGHUP does not."""
     is_hangup_ignored = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
     return [signal.SIGINT, signal.SIGTERM, *([] if is_hangup_ignored else [signal.SIGHUP])]
 
 
-def frozen_member(store: LmdbStore, applied_index: int, urls: Sequence[str]) -> Member:
+def frozen_member(
+    store: LmdbStore, applied_index: int, urls: Sequence[str], *, is_partial: bool = False
+) -> Member:
     """Returns a leader for a store without members. Blocks. Raises what `restore_member` does."""
     random = SystemRandom()
-    first = new_cluster({NAME: ["http://miniraft-open.invalid:2380"]}, NAME, f"{random.getrandbits(64):x}")
+    name = PARTIAL_NAME if is_partial else NAME
+    first = new_cluster({name: ["http://miniraft-open.invalid:2380"]}, name, f"{random.getrandbits(64):x}")
     start = first.snapshot._replace(index=max(applied_index, FIRST_INDEX))
     seed_store(
         store, first._replace(members=(first.members[0]._replace(client_urls=tuple(urls)),), snapshot=start)
@@ -79,7 +89,7 @@ def frozen_member(store: LmdbStore, applied_index: int, urls: Sequence[str]) -> 
     config = MemberConfig(
         first.cluster_id,
         RaftConfig(first.member_id),
-        NAME,
+        name,
         limits=Limits(quota_backend_bytes=-1),
         commands=COMMANDS,
     )
@@ -120,8 +130,12 @@ async def serve(
     )
     maintenance = Maintenance(member, committer, directory, metrics.storage)
     replayer = WatchReplayer(loop, member.watches)
+    refusals = {one.method: _refuse_call for one in OPERATIONS if one.method not in _SERVED}
+    if any(one.name == PARTIAL_NAME for one in member.cluster.members()):
+        refusals["Snapshot"] = _refuse_snapshot
     operations = [
-        one if one.method in _SERVED else replace(one, serve=_refuse_call, quick=None) for one in OPERATIONS
+        replace(one, serve=refusals[one.method], quick=None) if one.method in refusals else one
+        for one in OPERATIONS
     ]
     # Without a login, no web page may read the answers: neither from its own origin, nor by DNS rebinding.
     options = ApiOptions(cors=frozenset(), host_whitelist=frozenset(hosts))

@@ -151,7 +151,14 @@ def check_flags(command):
     named = [word for word in words if not word.startswith("-")]
     flags = {word.partition("=")[0] for word in words if word.startswith("--")}
     asked = [
-        [*(named if program != "miniraft" or named[:1] in (["view"], ["open"], ["drill"]) else []), "--help"]
+        [
+            *(
+                named
+                if program != "miniraft" or named[:1] in (["view"], ["open"], ["rescue"], ["drill"])
+                else []
+            ),
+            "--help",
+        ]
     ]
     if program.startswith("etcdctl"):
         asked.append(["options"])  # global flags

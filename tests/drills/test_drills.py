@@ -237,3 +237,13 @@ def test_undo(tmp_path):
         learner.shell(f"{undo} --yes")
         learner.follow_the_solution()
         learner.solved()
+
+
+def test_rescue(tmp_path):
+    with started("rescue", tmp_path) as learner:
+        learner.told("miniraft rescue")  # the member's own last words
+        learner.shell("etcdutl snapshot restore cp1/opt/backup/last-week.db --data-dir cp1/var/lib/old")
+        with learner.edited(*moved(learner, HOST, to="old")):
+            learner.told("shop/search is missing", "newer than the backup")
+        learner.follow_the_solution()
+        learner.solved()

@@ -153,8 +153,11 @@ def test_purged_and_missing_segments(log, tmp_path):
     for path in (tmp_path / "log").glob("*.wal"):
         if path < first_kept:
             path.unlink()
+    values, said = replayed(tmp_path)
+    assert values == " ".join(f"{index}/2" for index in range(10, 30))
+    assert "only to entry 10'), ('PARTIAL'" in said
     with pytest.raises(PastError, match="does not go back to the beginning, only to entry 10"):
-        replayed(tmp_path)
+        replayed(tmp_path, to_revision=12)
     with pytest.raises(PastError, match=r"lacks entries 9 to 9 .* a newer backup"):
         replayed(tmp_path, backup(tmp_path, 8))
     whole = " ".join(f"{index}/2" for index in range(2, 30))

@@ -331,7 +331,7 @@ def flip(data, offset):
     ("change", "cause"),
     [
         (lambda data: b"", "is empty"),
-        (lambda data: b"PK\x03\x04" + data, "packed with zip"),
+        (lambda data: b"PK\x03\x04" + data, "packed with zip, but cannot be unpacked"),
         (lambda data: b"<html>Forbidden</html>", "does not begin like a snapshot"),
         (lambda data: data[:8192], "cut off or damaged: truncated"),
         (lambda data: data[:-5], "does not end with a hash"),
@@ -408,7 +408,7 @@ def test_logs_of_other_histories(own, tmp_path, system):
     for log in (second_log, member.data):
         assert "This log begins with a restore" in Opened(first_backup, "--log", log).refusal()
     assert "from before a restore" in Opened(second_backup, "--log", first_log).refusal()
-    assert "only to a restore" in Opened("--log", second_log).refusal()
+    assert "only to a restore" in Opened("--log", second_log, "--to-rev", 9).refusal()
     with Opened(second_backup, "--log", second_log) as opened:
         assert opened.keys(10)[b"key2"] == b"second"
         assert not opened.said("In doubt")

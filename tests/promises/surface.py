@@ -54,7 +54,7 @@ def _programs():
     mains["python -m miniraft.sim"] = importlib.import_module("miniraft.sim.__main__").main
     for name, main in mains.items():
         yield from _command(name, main, ())
-    for words in (("cluster",), ("view",), ("drill",), ("gateway",), ("playground",), ("open",)):
+    for words in (("cluster",), ("view",), ("drill",), ("gateway",), ("playground",), ("open",), ("rescue",)):
         yield from _command("miniraft", mains["miniraft"], words)
     yield from _flags("etcdctl-py", _output(mains["etcdctl-py"], ("options",)))
 

@@ -181,6 +181,8 @@ def unreachable_endpoints(facts: Facts) -> Results:
                 advice += (
                     " A member that has started without a majority answers nobody: start the others too."
                 )
+            if not (facts.answering or one.cause.is_permanent):
+                advice += " If a member does not start, 'miniraft rescue DATA-DIR' on its machine says why."
             commands = facts.command("doctor")
             yield Finding("bad-endpoint", True, sentence, (one.cause.summary,), advice, commands)
     if not facts.answering:

@@ -6,8 +6,11 @@ from collections import deque
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from miniraft.client.errors import CompactedError
+from miniraft.client import messages as pb
+from miniraft.client.errors import CompactedError, UnavailableError
 from miniraft.client.keyspace import Keys, KeyValue, get_range
+from miniraft.client.rpcs import MEMBER_LIST
+from miniraft.errors import EtcdError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -18,6 +21,7 @@ if TYPE_CHECKING:
 LISTING_PAGE_KEYS: Final = 1000  # for keys without their values
 _PAGE_BYTES: Final = 4 << 20
 _MAX_PAGE_KEYS: Final = 32  # sizes are known only afterwards, so this is what bounds a page
+_PARTIAL_NAME: Final = "miniraft-open-partial"
 
 
 async def current_revision(connection: Connection, keys: Keys) -> int:
@@ -37,6 +41,30 @@ async def oldest_revision(connection: Connection, keys: Keys, first: int, last: 
             last = tried
         tried = (first + last) // 2
     return first
+
+
+async def is_partial(connection: Connection) -> bool:
+    """Whether this is `miniraft open` on a piece of a log.
+
+    It knows only the writes in that piece, and numbers them itself: see `may_have_failed`.
+    """
+    try:
+        listed = await connection.call(MEMBER_LIST, pb.MemberListRequest())
+    except UnavailableError:
+        raise
+    except EtcdError:  # `miniraft open` refuses nobody
+        return False
+    return [member.name for member in listed.members] == [_PARTIAL_NAME]
+
+
+def may_have_failed(revision: int) -> bool:
+    """Whether the log leaves the outcome of a write open, by its revision in a partial history."""
+    return revision % 2 == 1
+
+
+def has_partial_history(client: Part[Sync]) -> bool:
+    """Like `is_partial`. Blocks."""
+    return bool(client._connection.runtime.run(is_partial(client._connection)))
 
 
 def kept_revisions(client: Part[Sync], keys: Keys) -> tuple[int, int]:

@@ -25,6 +25,7 @@ from miniraft.client.undo.earlier_revisions import (
     LISTING_PAGE_KEYS,
     Reader,
     current_revision,
+    is_partial,
     oldest_revision,
 )
 from miniraft.errors import Code
@@ -78,6 +79,7 @@ class RevertPlan(Part[Mode]):
         self.steps: tuple[Step, ...] = ()
         self.expired: tuple[bytes, ...] = ()  # keys that it leaves out, because their lease has ended
         self.is_source_confirmed = False  # whether some key shows that the source has this cluster's past
+        self.is_source_partial = False  # it is a piece of a log, so no key is deleted for being absent there
         self._source, self._keys, self._drop_leases = source, keys, drop_leases
         self._undo_revision = 0  # of the first attempt, which may have written a part
 
@@ -154,6 +156,7 @@ class Planner:
         self._revision = self._to_revision = 0
         self._done = self._total = 0
         self._is_confirmed = not self._has_source
+        self._is_partial = False
 
     async def plan(
         self,
@@ -179,7 +182,10 @@ class Planner:
         try:
             then = await self._list(self._source, self._to_revision)
             now = await self._list(self._connection, self._revision)
-            if self._has_source:
+            self._is_partial = self._has_source and await is_partial(self._source)
+            if self._is_partial:
+                now = {name: pair for name, pair in now.items() if name in then}
+            elif self._has_source:
                 await self._compare_histories(now, then)
             if where is not None:
                 now, then = ({name: pairs[name] for name in filter(where, pairs)} for pairs in (now, then))
@@ -189,7 +195,7 @@ class Planner:
         except CompactedError as error:
             raise await _compacted(error, self._source, self._keys, self._to_revision) from None
         plan.revision, plan.to_revision = self._revision, self._to_revision
-        plan.is_source_confirmed = self._is_confirmed
+        plan.is_source_confirmed, plan.is_source_partial = self._is_confirmed, self._is_partial
         return plan
 
     async def _list(self, connection: Connection, revision: int) -> dict[bytes, KeyValue]:
@@ -227,7 +233,7 @@ class Planner:
         steps, expired = [], []
         for old, size_bytes in sorted(past.values(), key=lambda found: _order(found[0])):
             new, _ = present.get(old.key, (None, 0))
-            if new is not None:
+            if new is not None and not self._is_partial:
                 self._compare(new, old)
             lease = 0 if old.lease in ended and drop_leases else old.lease
             if new is not None and (new.value, new.lease) == (old.value, lease):

@@ -38,9 +38,9 @@ if TYPE_CHECKING:
 
 MARKER: Final = 0xFF
 _MARKED = bytes([MARKER])  # every value that begins otherwise is less
-_HEADER = struct.Struct("<BBI")  # the marker, flags, and the unpacked size
-_IS_COMPRESSED, _HAS_PAGES, _HAS_HALF = 1, 2, 4
-_LAST_BYTES = slice(_HEADER.size, -CHECKSUM_BYTES)
+HEADER = struct.Struct("<BBI")  # the marker, flags, and the unpacked size
+IS_COMPRESSED, HAS_PAGES, HAS_HALF = 1, 2, 4
+_LAST_BYTES = slice(HEADER.size, -CHECKSUM_BYTES)
 _TOTALS = struct.Struct("<Qq")  # `count` and `added_bytes`
 _TOTALS_KEY = b"totals"
 
@@ -72,13 +72,13 @@ class PackedValues:
         """Returns the verified value, with its checksum, for a verified one that begins with the marker."""
         if len(head) == CHECKSUM_BYTES:  # an empty value: the marker is a byte of its checksum
             return head
-        _, flags, size_bytes = _HEADER.unpack_from(head)
+        _, flags, size_bytes = HEADER.unpack_from(head)
         stored = head[_LAST_BYTES]
-        if flags & _HAS_HALF:
+        if flags & HAS_HALF:
             stored = self._get(key, b"", self._halves) + stored
-        if flags & _HAS_PAGES:
+        if flags & HAS_PAGES:
             stored = self._get(key, b"", self._pages) + stored
-        if flags & _IS_COMPRESSED:
+        if flags & IS_COMPRESSED:
             try:
                 stored = decompress(stored, size_bytes)  # never more than that
             except LZ4BlockError:
@@ -126,25 +126,25 @@ class Packer(PackedValues):
         if not _has_long_key(value):
             compressed = compress(stored, store_size=False)
             if len(compressed) <= len(stored) - len(stored) // _COMPRESSION_GAIN:
-                data, flags, may_be_plain = compressed, _IS_COMPRESSED, False
+                data, flags, may_be_plain = compressed, IS_COMPRESSED, False
         half_bytes = largest_value_bytes(self._page_bytes, key)
         pages_end, half_end = self._cuts(len(data), half_bytes)
         if may_be_plain and (len(data) <= half_bytes or pages_end == len(data)):
             return stored
         if pages_end:
-            flags |= _HAS_PAGES
+            flags |= HAS_PAGES
             self._add(self._pages, key, memoryview(data)[:pages_end])
         if half_end > pages_end:
-            flags |= _HAS_HALF
+            flags |= HAS_HALF
             self._add(self._halves, key, data[pages_end:half_end])
-        head = with_checksum(key, _HEADER.pack(MARKER, flags, len(stored)) + data[half_end:])
+        head = with_checksum(key, HEADER.pack(MARKER, flags, len(stored)) + data[half_end:])
         self.count += 1
         self.added_bytes += len(stored) - len(head)
         return head
 
     def _cuts(self, size_bytes: int, half_bytes: int) -> tuple[int, int]:
         """Returns where the whole pages end in data of this size, and where the half page ends."""
-        last_bytes = half_bytes - _HEADER.size - CHECKSUM_BYTES  # the most that a head holds
+        last_bytes = half_bytes - HEADER.size - CHECKSUM_BYTES  # the most that a head holds
         if size_bytes <= last_bytes:
             return 0, 0
         pages, used_bytes = divmod(size_bytes + PAGE_HEADER_BYTES, self._page_bytes)
@@ -168,10 +168,10 @@ class Packer(PackedValues):
             return
         if extend(crc32c(key), stored):
             raise _wrong_checksum(key)
-        _, flags, size_bytes = _HEADER.unpack_from(stored)
-        if flags & _HAS_HALF:
+        _, flags, size_bytes = HEADER.unpack_from(stored)
+        if flags & HAS_HALF:
             self._transaction.delete(key, b"", self._halves)
-        if flags & _HAS_PAGES:
+        if flags & HAS_PAGES:
             self._transaction.delete(key, b"", self._pages)
         self.count -= 1
         self.added_bytes -= size_bytes - len(stored)

@@ -19,7 +19,7 @@ META_PAGES = 2
 
 _MAGIC = 0xED0CDAED
 _FORMAT_VERSION = 2
-_PAGE_SIZES = [1 << exponent for exponent in range(9, 17)]  # depends on the machine that wrote the file
+PAGE_SIZES = [1 << exponent for exponent in range(9, 17)]  # depends on the machine that wrote the file
 
 # magic, version, page bytes, flags, root page and sequence, freelist page, page count, transaction, checksum
 _BODY = struct.Struct("<IIIIQQQQQQ")
@@ -64,20 +64,20 @@ def read_meta(data: bytes | mmap, name: str) -> Meta:
     found: list[Meta] = []
     reason = ""
     try:
-        found.append(_decode(data, 0))
+        found.append(decode_meta(data, 0))
     except ValueError as error:
         reason = str(error)
     # The offset of the second page is the page size. If the first page is invalid, try every size.
-    for page_bytes in [found[0].page_bytes] if found else _PAGE_SIZES:
+    for page_bytes in [found[0].page_bytes] if found else PAGE_SIZES:
         with suppress(ValueError):
-            second = _decode(data, page_bytes)
+            second = decode_meta(data, page_bytes)
             if second.page_bytes == page_bytes:
                 found.append(second)
                 break
     if not found:
         raise BoltError(name, f"no valid meta page: {reason}")
     meta = max(found, key=lambda one: one.transaction)
-    if meta.page_bytes not in _PAGE_SIZES:
+    if meta.page_bytes not in PAGE_SIZES:
         raise BoltError(name, f"unsupported page size of {meta.page_bytes} bytes")
     needed = meta.page_count * meta.page_bytes
     if len(data) < needed:
@@ -89,7 +89,7 @@ def read_meta(data: bytes | mmap, name: str) -> Meta:
     return meta
 
 
-def _decode(file: bytes | mmap, offset: int) -> Meta:
+def decode_meta(file: bytes | mmap, offset: int) -> Meta:
     """Decodes the meta page at `offset`. Raises ValueError with the reason if it is invalid."""
     data = file[offset : offset + HEADER.size + _BODY.size]
     if len(data) < HEADER.size + _BODY.size:

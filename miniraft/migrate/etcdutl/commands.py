@@ -6,7 +6,7 @@ import math
 import re
 import shlex
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -63,9 +63,15 @@ class Invocation(Call):
             raise CommandError(f"required flag(s) {', '.join(missing)} not set")
 
     def take_file(self) -> Path:
-        """Returns the only argument. Raises CommandError (exit 128)."""
+        """Returns the only argument, unpacked. Raises CommandError (exit 128), SnapshotError."""
         path = self.context.path.partition(" ")[2]
-        return Path(self.take(1, f"{path} requires exactly one argument")[0])
+        return self.unpacked(self.take(1, f"{path} requires exactly one argument")[0])
+
+    def unpacked(self, name: str) -> Path:
+        """Returns the snapshot or data directory in an archive or folder; it exists until the call ends."""
+        from miniraft.migrate.packed import taken
+
+        return self._scratch.enter_context(taken(Path(name)))
 
     def run(self) -> None:
         """See Call.run."""
@@ -78,7 +84,8 @@ class Invocation(Call):
         from miniraft.storage.store import StoreDamaged
 
         try:
-            super().run()
+            with ExitStack() as self._scratch:
+                super().run()
         except SnapshotError as error:
             notes = (f"{error.remedy}.",) if error.remedy else ()
             raise CommandError(error.message, notes=notes) from error
@@ -185,7 +192,8 @@ def export(call: Invocation) -> None:
     from miniraft.migrate.snapshot.contents import open_contents
     from miniraft.migrate.snapshot.export import write_snapshot
 
-    source, target = map(Path, call.take(2, "snapshot export requires exactly two arguments"))
+    given, name = call.take(2, "snapshot export requires exactly two arguments")
+    source, target = call.unpacked(given), Path(name)
     with open_contents(source) as contents, call.console.progress("exporting") as progress:
         size_bytes = write_snapshot(contents, target, progress)
         unapplied = _entries_not_applied(source, contents)
@@ -262,7 +270,7 @@ def restore(call: Invocation) -> None:
         call.console.progress("restoring") as importing,
     ):
         restored = restore_snapshot(request, verifying, importing)
-    for line in _report(request, restored):
+    for line in _report(call.arguments[0], request, restored):
         call.console.error_line(line)
     _warn_of_etcds_log(call, snapshot)
 
@@ -280,12 +288,12 @@ def _warn_of_etcds_log(call: Invocation, source: Path) -> None:
             )
 
 
-def _report(request: RestoreRequest, restored: Restored) -> list[str]:
+def _report(source: str, request: RestoreRequest, restored: Restored) -> list[str]:
     from miniraft.member.identity.ids import format_id
 
     first = restored.first
     lines = [
-        f"Restored {request.snapshot} into {request.data_dir}: revision {restored.revision}, "
+        f"Restored {source} into {request.data_dir}: revision {restored.revision}, "
         f"member {format_id(first.member_id)} of cluster {format_id(first.cluster_id)}."
     ]
     lines.append(

@@ -74,7 +74,8 @@ def take_over(
         raise TakeoverError(
             f"cannot take over etcd's data in {root}: {error}. Nothing was changed. If the other members "
             "are a majority, start those, then replace this one: 'etcdctl member remove', 'etcdctl member "
-            "add', and an empty data directory. Otherwise restore a snapshot: 'etcdutl-py snapshot restore'"
+            "add', and an empty data directory. Otherwise restore a snapshot: 'etcdutl-py snapshot restore'. "
+            "To save what is left: 'miniraft rescue'"
         ) from error
     except SnapshotError as error:
         remedy = f". {error.remedy}" if error.remedy else ""

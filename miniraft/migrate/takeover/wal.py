@@ -109,9 +109,10 @@ class RecordReader:
         if not self.end_offset:
             raise UnusableError(f"{name} is empty")
 
-    def salvage(self, name: str, data: bytes) -> Iterator[tuple[int, Record | Hole | None]]:
-        """Like `read`, for any one segment, and goes on after damage. Raises UnusableError."""
-        self._crc = None
+    def salvage(self, name: str, data: bytes, *, follows: bool) -> Iterator[tuple[int, Record | Hole | None]]:
+        """Like `read`, but goes on after damage. `follows`: whether the segment before it was read."""
+        if not follows:
+            self._crc = None
         return self._with_holes(name, data)
 
     def _with_holes(self, name: str, data: bytes) -> Iterator[tuple[int, Record | Hole | None]]:

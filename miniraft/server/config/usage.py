@@ -32,6 +32,9 @@ Usage:
   miniraft open [PATH] [--log DIRECTORY]
     Serve a backup or a data directory of any etcd, read-only (miniraft open --help).
 
+  miniraft rescue DIRECTORY... [--output FILE]
+    Say why a member does not start, and save what is left in its files (miniraft rescue --help).
+
   miniraft drill
     Practise for the CKA exam: repair and extend a control plane (miniraft drill --help).
 

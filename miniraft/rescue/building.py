@@ -1,0 +1,216 @@
+"""Carries out plans in scratch stores, and keeps the best result."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.member.position import FIRST_TERM, store_position
+from miniraft.pb.lease_pb2 import Lease
+from miniraft.pb.rpc_pb2 import CompactionRequest, RangeRequest
+from miniraft.progress import Progress
+from miniraft.rescue import RescueError
+from miniraft.rescue.evidence import Doubt, Kind, revision_at
+from miniraft.rescue.judging.diagnosis import diagnose
+from miniraft.rescue.judging.histories import sort_out
+from miniraft.rescue.judging.merging import Merge
+from miniraft.rescue.judging.plans import LOST_LEASE_TTL_SECONDS, last_known_index, plans_for
+from miniraft.rescue.judging.replaying import Replaying
+from miniraft.storage.keyspace.encoding import revision_key
+from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY
+from miniraft.storage.store import Bucket
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+    from pathlib import Path
+
+    from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.migrate.bolt.pages import Run
+    from miniraft.past.etcd_rules import Release
+    from miniraft.progress import OnProgress
+    from miniraft.rescue.evidence import Evidence, Remains, State
+    from miniraft.rescue.judging.diagnosis import Finding
+    from miniraft.rescue.judging.plans import Plan
+
+_RUN_BYTES = 256 << 10
+_COMMIT_BYTES = 16 << 20
+_COMPACTION_STEP = 10_000
+_SEVERITY = {Kind.LEASES: 2, Kind.USERS: 2, Kind.LOST_KEYS: 2, Kind.LOST_CHANGES: 3, Kind.ANYTHING: 4}
+
+
+@dataclass
+class Saved:
+    """A keyspace that was built, and how sure it is."""
+
+    plan: Plan
+    store_file: Path
+    revision: int
+    sure_revision: int
+    index: int
+    entry_count: int  # that were replayed
+    counts: dict[str, int]  # of keys, leases, users and roles
+    members: Sequence[MemberInfo]
+    is_kubernetes: bool
+    has_alarms: bool
+    doubts: list[Doubt]
+    listed: dict[bytes, str]  # keys in doubt, each with the reason
+    unchecked_count: int  # values without a checksum or a second copy
+    loose_count: int
+    damaged_values: dict[str, int]
+    lagging: list[State]
+    needs_release: bool
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether nothing is in doubt."""
+        return not (self.doubts or self.listed)
+
+
+@dataclass
+class Outcome:
+    """All that the report says."""
+
+    evidence: Evidence
+    findings: dict[Remains, list[Finding]]
+    unused_backups: dict[str, str]  # each with the reason
+    saved: Saved | None
+
+
+def rescue(evidence: Evidence, scratch: Path, release: Release | None = None) -> Outcome:
+    """Blocks. Raises RescueError, OSError."""
+    found, best = sort_out(evidence), None
+    for number, plan in enumerate(plans_for(evidence, found)):
+        saved = _build(plan, evidence, scratch / f"keyspace-{number}", release)
+        if best is not None:
+            best, worse = sorted((best, saved), key=_severity)
+            worse.store_file.unlink()
+        best = best or saved
+        if not best.doubts:
+            break
+    faults = found.left_out
+    if best is not None:
+        best.doubts += _doubts_about_the_end(evidence, last_known_index(evidence, found.states), best)
+        faults |= dict.fromkeys(best.lagging, "it lacks writes that it claims to have")
+    if best is not None and not (best.counts["keys"] or best.is_complete):
+        best = None
+    values = best.damaged_values if best else {}
+    unused = {
+        one.file: " and ".join(f"it {damage}" for damage in one.damage)
+        for one in evidence.backups
+        if not one.states
+    }
+    unused |= {
+        state.file: faults[state] for one in evidence.backups for state in one.states if state in faults
+    }
+    return Outcome(evidence, {one: diagnose(one, faults, values) for one in evidence.members}, unused, best)
+
+
+def _severity(saved: Saved) -> int:
+    if saved.needs_release:
+        return 1
+    return max((_SEVERITY[doubt.kind] for doubt in saved.doubts), default=0)
+
+
+def _doubts_about_the_end(evidence: Evidence, last_index: int, saved: Saved) -> list[Doubt]:
+    """Only a log that is intact at its end shows that nothing came later."""
+    logs = [member.log for member in evidence.members if member.log]
+    if saved.index >= last_index and any(log.last_index >= last_index and not log.bad_end for log in logs):
+        return []
+    cause = "The end of the log is lost or damaged" if logs else "There is no log"
+    sentence = f"{cause}: what was written after revision {saved.sure_revision:,} may be missing."
+    return [
+        Doubt(Kind.LOST_CHANGES, sentence, saved.sure_revision + 1),
+        Doubt(Kind.LEASES, "So may later changes of leases."),
+        Doubt(Kind.USERS, "So may later changes of users and roles."),
+    ]
+
+
+def _build(plan: Plan, evidence: Evidence, file: Path, release: Release | None) -> Saved:
+    with closing(LmdbStore(file, unsafe_no_fsync=True)) as store:
+
+        def commit_if_due() -> None:
+            if store.pending_bytes() >= _COMMIT_BYTES:
+                store.commit_now()
+
+        merge = _load(store, plan, evidence)
+        try:
+            replaying = Replaying(store, plan, merge, release, commit_if_due)
+        except ValueError as error:
+            raise RescueError(f"{plan.base.file} cannot be used: {error}") from error
+        with Progress("replaying the log") as progress:
+            replaying.run(evidence, progress)
+        replaying.add_lost_puts(evidence.log)
+        with Progress("comparing") as progress:
+            replaying.compare(progress)
+        keyspace, machine = replaying.replay.keyspace, replaying.replay.machine
+        if (
+            replaying.doubts and keyspace.compact_revision < keyspace.revision
+        ):  # no history is served with holes
+            keyspace.compact(CompactionRequest(revision=keyspace.revision))
+        while keyspace.compact_step(_COMPACTION_STEP):
+            commit_if_due()
+        store_position(store, replaying.index, FIRST_TERM)
+        store.commit_now()
+        users = machine.authorization.users
+        objects = keyspace.range(RangeRequest(key=b"/registry/", range_end=b"/registry0", count_only=True))
+        return Saved(
+            plan=plan,
+            store_file=file,
+            revision=keyspace.revision,
+            sure_revision=replaying.sure_revision,
+            index=replaying.index,
+            entry_count=replaying.entry_count,
+            counts={
+                "keys": keyspace.key_count,
+                "leases": len(keyspace.leases),
+                "users": len(users.users()),
+                "roles": len(users.roles()),
+            },
+            members=machine.cluster.members(),
+            is_kubernetes=objects.count > 0,
+            has_alarms=machine.alarms.any,
+            doubts=replaying.doubts,
+            listed=replaying.listed,
+            unchecked_count=merge.unchecked_count,
+            loose_count=merge.loose_count,
+            damaged_values=replaying.damaged_values,
+            lagging=replaying.lagging,
+            needs_release=replaying.needs_release,
+        )
+
+
+def _load(store: LmdbStore, plan: Plan, evidence: Evidence) -> Merge:
+    merge = Merge(plan, evidence.log)
+    with Progress("joining the records") as progress:
+        store.load(_runs(merge, progress))
+    for stored_key, pair in merge.repairs():
+        store.put(Bucket.KEY, stored_key, pair)
+    for bucket, pairs in plan.buckets.items():
+        for key, value in pairs.items() if bucket not in (Bucket.META, Bucket.CLUSTER) else ():
+            store.put(bucket, key, value)
+    for lease in set(merge.leaseless.values()):
+        stored = Lease(ID=lease, TTL=LOST_LEASE_TTL_SECONDS).SerializeToString()
+        store.put(Bucket.LEASE, lease.to_bytes(8, "big", signed=True), stored)
+    # A keyspace that finds a compaction unfinished drops what other sources have brought back.
+    if compacted := merge.revision if plan.holes else merge.compacted:
+        store.put(Bucket.META, SCHEDULED_COMPACTION_KEY, revision_key(compacted))
+    if plan.base.finished and not (plan.fillers or plan.holes):
+        store.put(Bucket.META, FINISHED_COMPACTION_KEY, revision_key(plan.base.finished))
+    return merge
+
+
+def _runs(merge: Merge, progress: OnProgress) -> Iterator[tuple[Bucket, Run]]:
+    run: Run = [], []
+    run_bytes = 0
+    for record in merge.records():
+        run[0].append(record.stored_key)
+        run[1].append(record.pair)
+        run_bytes += len(record.stored_key) + len(record.pair)
+        if run_bytes >= _RUN_BYTES:
+            yield Bucket.KEY, run
+            run, run_bytes = ([], []), 0
+            progress(revision_at(record.place), merge.revision + 1)
+    yield Bucket.KEY, run
+    progress(1, 1)

@@ -1,0 +1,163 @@
+"""The command line of `miniraft rescue`."""
+
+from __future__ import annotations
+
+import gc
+import os
+import signal
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING
+
+import click
+
+from miniraft.past import PastError
+from miniraft.past.command import explain, printable, release_of, scratch_option
+from miniraft.program import run_command
+from miniraft.rescue import RescueError
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from miniraft.past.etcd_rules import Release
+    from miniraft.rescue.building import Outcome
+
+_EXIT_CODES = {"complete": 0, "incomplete": 3, "nothing": 1}
+_PATH = click.Path(path_type=Path, readable=False)
+
+
+@click.command(context_settings={"help_option_names": ["-h", "--help"]})
+@click.argument("paths", metavar="DIRECTORY...", nargs=-1, required=True, type=_PATH)
+@click.option(
+    "--output", "-o", metavar="FILE", type=_PATH, help="Write a snapshot, for etcdutl or etcdutl-py."
+)
+@click.option(
+    "--backup",
+    metavar="FILE",
+    multiple=True,
+    type=_PATH,
+    help="A snapshot of the same cluster, or a folder of them, to fill holes from. May be repeated.",
+)
+@click.option(
+    "--initial-cluster",
+    metavar="NAME=URL,...",
+    default="",
+    help="The members for which the commands are printed, if their addresses or number are to change.",
+)
+@click.option(
+    "--write-out", "-w", type=click.Choice(["simple", "json"]), default="simple", help="The format."
+)
+@scratch_option
+@click.option(
+    "--etcd-version",
+    metavar="3.Y.Z",
+    help="The etcd that wrote the log. Asked for only if its releases would apply an entry differently.",
+)
+def command(
+    *,
+    paths: Sequence[Path],
+    output: Path | None,
+    backup: Sequence[Path],
+    initial_cluster: str,
+    write_out: str,
+    scratch_dir: Path | None,
+    etcd_version: str | None,
+) -> int:
+    """Say why a member does not start, and save what is left in its files.
+
+    Each DIRECTORY is a data directory of etcd 3.4 to 3.7 or of miniraft, a part of one, or an archive. Name
+    those of all members that you have. Nothing in them is changed, and no member needs to run.
+
+    Exit code: 0 if the result is complete, 3 if it may be incomplete, 1 if nothing was saved.
+    """
+    from etcdctl_py.selection import to_json
+    from miniraft.migrate.packed import scratch_folder
+    from miniraft.rescue import advice, report
+
+    new_cluster = _members(initial_cluster)
+    release = None if etcd_version is None else release_of(etcd_version)
+    scratch_dir = scratch_dir or scratch_folder()
+    try:
+        _check_places(paths, output, scratch_dir)
+        outcome = run(paths, backup, output, scratch_dir, release)
+    except OSError as error:
+        raise RescueError(explain(error, scratch_dir)) from error
+    steps = advice.steps(outcome, output, new_cluster)
+    if write_out == "json":
+        click.echo(to_json(report.fields(outcome, output, steps)))
+    else:
+        click.echo("\n".join(map(printable, report.lines(outcome, output, steps))))
+    return _EXIT_CODES[report.verdict(outcome)]
+
+
+def run(
+    paths: Sequence[Path],
+    backups: Sequence[Path],
+    output: Path | None,
+    scratch_dir: Path,
+    release: Release | None,
+) -> Outcome:
+    """Reads, judges, and writes the snapshot. Blocks. Raises RescueError, OSError."""
+    from miniraft.migrate.snapshot.contents import SnapshotError, StoreContents
+    from miniraft.migrate.snapshot.export import write_snapshot
+    from miniraft.progress import Progress
+    from miniraft.rescue.building import rescue
+    from miniraft.rescue.reading.gathering import gathered
+
+    with TemporaryDirectory(prefix="miniraft-rescue-", dir=scratch_dir) as scratch:
+        try:
+            with gathered(paths, backups, Path(scratch)) as evidence:
+                outcome = rescue(evidence, Path(scratch), release)
+        except SnapshotError as error:
+            raise RescueError(". ".join(filter(None, (error.message, error.remedy)))) from error
+        except PastError as error:
+            raise RescueError(str(error)) from error
+        if outcome.saved and output:
+            with (
+                closing(StoreContents(outcome.saved.store_file)) as contents,
+                Progress("writing") as progress,
+            ):
+                try:
+                    write_snapshot(contents, output, progress)
+                except OSError as error:
+                    raise RescueError(
+                        f"cannot write {output}: {error.strerror}. Name another --output"
+                    ) from error
+    return outcome
+
+
+def _members(text: str) -> Mapping[str, Sequence[str]]:
+    from miniraft.urls import parse_url
+
+    members: dict[str, list[str]] = {}
+    for part in filter(None, text.split(",")):
+        name, _, url = part.partition("=")
+        try:
+            members.setdefault(name, []).append(parse_url(url).text)
+        except ValueError as error:
+            raise click.UsageError(f"--initial-cluster: {part!r} is not NAME=PEER-URL: {error}") from None
+    return members
+
+
+def _check_places(paths: Sequence[Path], output: Path | None, scratch_dir: Path) -> None:
+    """Refuses before the long work. A write to a damaged directory could overwrite what is left in it."""
+    from miniraft.migrate.packed import is_member_folder
+
+    for path in paths:
+        is_data = is_member_folder(path) or is_member_folder(path / "member")
+        for flag, place in (("--output", output), ("--scratch-dir", scratch_dir)):
+            if is_data and place and place.resolve().is_relative_to(path.resolve()):
+                raise RescueError(f"{place} is inside {path}, which is never changed: name another {flag}")
+    if output and os.path.lexists(output):
+        raise RescueError(f"{output} exists, and is never overwritten: name another --output")
+    if output and not os.access(output.absolute().parent, os.W_OK | os.X_OK):
+        raise RescueError(f"cannot write to the folder of {output}: name another --output")
+
+
+def main(words: Sequence[str]) -> int:
+    """Runs the command; returns the exit code."""
+    os.umask(0o077)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the scratch folder is removed
+    gc.set_threshold(100_000)  # rare collections: a replay creates no cycles
+    return run_command(command, "miniraft rescue", words, RescueError)

@@ -1,0 +1,219 @@
+"""What the files still hold, and what stays in doubt. Plain data."""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_right
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from miniraft.raft.entry import Entry
+    from miniraft.storage.store import Bucket
+
+# A place in the bucket `key` is a number: the revision, and below it the position within that revision.
+_SUB_BITS = 64
+END = 1 << 127  # after every place
+Span = tuple[int, int]  # of places or log indexes: the first, and the one after the last
+
+
+def first_place(revision: int) -> int:
+    """Returns the place of a revision's first change."""
+    return revision << _SUB_BITS
+
+
+def revision_at(place: int) -> int:
+    """Returns the revision that a place belongs to."""
+    return place >> _SUB_BITS
+
+
+def without(spans: Iterable[Span], removed: Iterable[Span]) -> list[Span]:
+    """Returns the parts of `spans` that are not in `removed`. Both are ascending and do not overlap."""
+    left, cuts, position = [], [*removed], 0
+    for first, end in spans:
+        start = first
+        while position < len(cuts) and cuts[position][0] < end:
+            cut_start, cut_end = cuts[position]
+            if start < cut_start:
+                left.append((start, cut_start))
+            start = max(start, cut_end)
+            if cut_end > end:
+                break
+            position += 1
+        if start < end:
+            left.append((start, end))
+    return left
+
+
+def span_with(spans: list[Span], number: int) -> Span | None:
+    """Returns the one of these ascending spans that contains a number."""
+    position = bisect_right(spans, (number, 2 * END)) - 1
+    return spans[position] if position >= 0 and number < spans[position][1] else None
+
+
+def mark_of(key: bytes, value: bytes) -> int:
+    """Returns a number by which a put is recognised, in a log and in a database."""
+    return hash((key, value))
+
+
+class Record(NamedTuple):
+    """One change of a key, as the bucket `key` stores it."""
+
+    place: int
+    stored_key: bytes
+    key: bytes
+    pair: bytes
+    mark: int  # 0 for a deletion
+    has_zeros: bool  # a sector of the file within its value is all zeros
+
+
+@dataclass(eq=False)
+class State:
+    """A database as one commit left it. Invariant: outside `holes` it has every record that it had."""
+
+    file: str
+    which: str  # "last commit", "previous commit", ...
+    index: int  # of the last log entry that it contains
+    term: int  # 0 in etcd 3.4
+    compacted: int  # up to this revision, records may have been dropped
+    finished: int  # up to this one, all that a compaction drops is gone
+    revision: int  # as far as it can be read
+    holes: list[Span]
+    buckets: dict[Bucket, dict[bytes, bytes]]  # all but `key` and those that are damaged
+    records: Callable[[int], Iterator[Record]]  # from this revision on, or a little earlier
+    last_puts: list[Record] = field(default_factory=list)  # a few; the newest is last
+    has_checksums: bool = False
+    is_last_commit: bool = False
+    is_reached: bool = True  # from a meta page
+    rewound_from: State | None = None
+
+    @property
+    def has_lost_end(self) -> bool:
+        """Whether it had more revisions than can be read."""
+        return bool(self.holes) and self.holes[-1][1] == END
+
+    @property
+    def covered(self) -> list[Span]:
+        """The places that it can speak for."""
+        return without([(0, first_place(self.revision + 1))], self.holes)
+
+
+@dataclass(eq=False)
+class Database:
+    """A `db` file or a snapshot."""
+
+    file: str
+    states: list[State]  # the newest first
+    damage: list[str]  # of its last commit, in sentences
+    loose: Callable[[], Iterator[Record]]  # in all its pages, reached or not; ascending
+    loose_revision: int  # the highest among those
+
+
+@dataclass(eq=False)
+class MemberLog:
+    """What is known of one member's log, once it has been read."""
+
+    folder: str
+    is_etcds: bool
+    cluster_id: int = 0
+    member_id: int = 0
+    first_index: int = 0
+    last_index: int = 0
+    commit: int = 0
+    snapshots: list[int] = field(default_factory=list)  # the indexes of those that it records
+    damage: list[str] = field(default_factory=list)  # before its end, in sentences
+    bad_end: str = ""  # why it may have gone on
+    has_elected: bool = False
+    is_restored: bool = False  # it begins with a restore
+    is_from_start: bool = False  # it begins with an empty cluster
+
+
+class Logged(NamedTuple):
+    """An entry of the cluster's log, in miniraft's encoding."""
+
+    entry: Entry
+    is_committed: bool
+    is_etcds: bool
+
+
+@dataclass(eq=False)
+class Log:
+    """All members' logs as one."""
+
+    entries: Callable[[int], Iterator[Logged]]  # from this index on, or earlier; there may be gaps
+    runs: list[Span] = field(default_factory=list)
+    terms: list[tuple[int, int]] = field(default_factory=list)  # each with its first index
+    last_committed: int = 0
+    uncommitted_count: int = 0
+    puts: dict[int, int] = field(default_factory=dict)  # by mark, the first index; negative if there are more
+    writes: array[int] = field(default_factory=lambda: array("Q"))  # the entries that may make a revision
+    any_puts: array[int] = field(default_factory=lambda: array("Q"))
+    sure_puts: array[int] = field(default_factory=lambda: array("Q"))  # only users or alarms can refuse them
+    rule_changes: array[int] = field(default_factory=lambda: array("Q"))  # of users and alarms
+    kept_values: set[bytes] = field(default_factory=set)  # keys that were put with `ignore_value`
+    conflict_index: int = 0  # two members have different entries there
+    is_taken_over: bool = False
+
+    @property
+    def last_index(self) -> int:
+        """Where it ends; 0 if it is empty."""
+        return self.runs[-1][1] - 1 if self.runs else 0
+
+    def has(self, after: int, last: int) -> bool:
+        """Whether it has all entries after `after` up to `last`."""
+        run = span_with(self.runs, last)
+        return after >= last or (run is not None and run[0] <= after + 1)
+
+    def term_at(self, index: int) -> int:
+        """Returns the term of a committed entry, or 0."""
+        if index > self.last_committed or not span_with(self.runs, index):
+            return 0
+        return self.terms[bisect_right(self.terms, (index, END)) - 1][1]
+
+
+def count_between(indexes: array[int], after: int, last: int) -> int:
+    """Returns how many of these ascending indexes are after `after`, up to `last`."""
+    return max(0, bisect_right(indexes, last) - bisect_right(indexes, after))
+
+
+@dataclass(eq=False)
+class Remains:
+    """What is left of one member."""
+
+    name: str  # the path that the user gave
+    is_etcds: bool
+    databases: list[Database]  # its own first, then those that it has received
+    has_database: bool
+    log: MemberLog | None
+    snap_files: dict[str, int]  # etcd's, with the index of each; -1 if it is damaged
+
+
+@dataclass(eq=False)
+class Evidence:
+    """All inputs."""
+
+    members: list[Remains]
+    backups: list[Database]
+    log: Log
+
+
+class Kind(StrEnum):
+    """What a doubt means for the keys."""
+
+    LOST_KEYS = "lost-keys"  # keys that were last written in these revisions may be missing
+    LOST_CHANGES = "lost-changes"  # any key that was changed in these revisions may be wrong
+    ANYTHING = "anything"
+    LEASES = "leases"
+    USERS = "users"
+
+
+class Doubt(NamedTuple):
+    """Something that may be missing or wrong."""
+
+    kind: Kind
+    sentence: str
+    first_revision: int = 0
+    last_revision: int = 0  # 0: there is no bound

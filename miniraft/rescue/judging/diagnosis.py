@@ -1,0 +1,83 @@
+"""Says what is wrong with a member's files, and what that does to its start."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from miniraft.rescue.evidence import Database, MemberLog, Remains, State
+
+_MAX_FINDINGS = 5  # about one log
+_CANNOT_OPEN = "A member cannot open such a database, or fails when it reads the lost part."
+_WRONG_DATA = "A member may start on it, and serve wrong data."
+_CANNOT_READ_LOG = "A member refuses such a log, or takes the damage for its end and forgets what follows."
+_TORN = "After a power cut that is harmless, and a member drops the record; otherwise writes are lost."
+_NEEDS_NEWER = "A member needs a database that is as new as its last Raft snapshot, and stops without one."
+
+
+class Finding(NamedTuple):
+    """One fault."""
+
+    sentence: str
+    effect: str
+
+
+def diagnose(
+    member: Remains, faults: Mapping[State, str], damaged_values: Mapping[str, int]
+) -> list[Finding]:
+    """Returns nothing if the files are sound. `faults`: of states that contradict the log."""
+    findings = (
+        [] if member.has_database else [Finding("The database, member/snap/db, is missing.", _NEEDS_NEWER)]
+    )
+    for database in member.databases[:1] if member.has_database else ():
+        findings += _of_database(database, faults, damaged_values)
+    if member.log is None:
+        effect = (
+            "Without one, a member starts as a new one, or not at all. With --wal-dir, name that folder too."
+        )
+        return [*findings, Finding("There is no log.", effect)]
+    return [*findings, *_of_log(member.log), *_of_both(member, member.log)]
+
+
+def _of_database(
+    database: Database, faults: Mapping[State, str], damaged_values: Mapping[str, int]
+) -> Iterator[Finding]:
+    for damage in database.damage:
+        yield Finding(f"{database.file} {damage}.", _CANNOT_OPEN)
+    last = database.states[0] if database.states else None
+    if last and last in faults and last.is_last_commit:
+        yield Finding(
+            f"The last commit of {database.file} does not fit the log: {faults[last]}.", _WRONG_DATA
+        )
+    if count := damaged_values.get(database.file):
+        yield Finding(f"{database.file} has damaged values ({count:,}).", _WRONG_DATA)
+
+
+def _of_log(log: MemberLog) -> Iterator[Finding]:
+    for damage in log.damage[:_MAX_FINDINGS]:
+        yield Finding(f"In the log, {damage}.", _CANNOT_READ_LOG)
+    if len(log.damage) > _MAX_FINDINGS:
+        yield Finding(f"The log has {len(log.damage) - _MAX_FINDINGS} more holes.", _CANNOT_READ_LOG)
+    if log.bad_end:
+        yield Finding(f"In the log, {log.bad_end}.", _TORN if "record" in log.bad_end else _CANNOT_READ_LOG)
+
+
+def _of_both(member: Remains, log: MemberLog) -> Iterator[Finding]:
+    index = max((state.index for one in member.databases for state in one.states[:1]), default=-1)
+    snapshot = max((one for one in log.snapshots if one <= max(log.commit, index)), default=0)
+    if 0 <= index < snapshot and member.has_database:
+        sentence = f"The database is too old: it ends with entry {index:,}, but the log needs {snapshot:,}."
+        yield Finding(sentence, _NEEDS_NEWER)
+    if (newest := max(index, *member.snap_files.values(), log.commit)) > log.last_index:
+        sentence = f"The log ends with entry {log.last_index:,}, but the member had entry {newest:,}."
+        yield Finding(
+            sentence, "It has lost writes that it had acknowledged, so it must not rejoin its cluster."
+        )
+    effect = "Up to 3.6, etcd needs one that its log continues, and stops without it."
+    for name in (name for name, one in member.snap_files.items() if one < 0):
+        yield Finding(f"{name} is damaged.", effect)
+    is_needed = log.is_etcds and (log.first_index > 1 or log.is_restored)
+    if is_needed and not any(one + 1 >= log.first_index and one > 0 for one in member.snap_files.values()):
+        yield Finding("There is no usable .snap file.", effect)
