@@ -14,6 +14,7 @@ from miniraft.progress import Progress
 from miniraft.rescue import RescueError
 from miniraft.rescue.evidence import Doubt, Kind, revision_at
 from miniraft.rescue.judging.diagnosis import diagnose
+from miniraft.rescue.judging.foreign_pages import widen_holes
 from miniraft.rescue.judging.histories import sort_out
 from miniraft.rescue.judging.merging import Merge
 from miniraft.rescue.judging.plans import LOST_LEASE_TTL_SECONDS, last_known_index, plans_for
@@ -80,9 +81,12 @@ class Outcome:
 
 def rescue(evidence: Evidence, scratch: Path, release: Release | None = None) -> Outcome:
     """Blocks. Raises RescueError, OSError."""
+    for database in (one for member in evidence.members for one in member.databases):
+        widen_holes(database, evidence.log)
     found, best = sort_out(evidence), None
+    last_revision = max((state.revision for state in found.states), default=0)
     for number, plan in enumerate(plans_for(evidence, found)):
-        saved = _build(plan, evidence, scratch / f"keyspace-{number}", release)
+        saved = _build(plan, evidence, last_revision, scratch / f"keyspace-{number}", release)
         if best is not None:
             best, worse = sorted((best, saved), key=_severity)
             worse.store_file.unlink()
@@ -127,7 +131,7 @@ def _doubts_about_the_end(evidence: Evidence, last_index: int, saved: Saved) -> 
     ]
 
 
-def _build(plan: Plan, evidence: Evidence, file: Path, release: Release | None) -> Saved:
+def _build(plan: Plan, evidence: Evidence, last_revision: int, file: Path, release: Release | None) -> Saved:
     with closing(LmdbStore(file, unsafe_no_fsync=True)) as store:
 
         def commit_if_due() -> None:
@@ -143,14 +147,14 @@ def _build(plan: Plan, evidence: Evidence, file: Path, release: Release | None) 
             replaying.run(evidence, progress)
         replaying.add_lost_puts(evidence.log)
         with Progress("comparing") as progress:
-            replaying.compare(progress)
+            replaying.compare(last_revision, progress)
         keyspace, machine = replaying.replay.keyspace, replaying.replay.machine
         if (
             replaying.doubts and keyspace.compact_revision < keyspace.revision
         ):  # no history is served with holes
             keyspace.compact(CompactionRequest(revision=keyspace.revision))
         while keyspace.compact_step(_COMPACTION_STEP):
-            commit_if_due()
+            store.commit_now()  # a compaction waits for that
         store_position(store, replaying.index, FIRST_TERM)
         store.commit_now()
         users = machine.authorization.users

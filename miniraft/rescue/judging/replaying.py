@@ -180,10 +180,17 @@ class Replaying:
             for key in keys:
                 self.listed.setdefault(key, reason)
 
-    def compare(self, progress: OnProgress) -> None:
-        """Looks for each other state's records in the result, which must not be compacted yet."""
+    def compare(self, last_revision: int, progress: OnProgress) -> None:
+        """Looks for each other state's records in the result, which must not be compacted yet.
+
+        `last_revision`: the highest that any state has.
+        """
         base, origin = self._plan.base, self._plan.base.rewound_from
         if self.doubts or not self._is_base_sure:
+            return
+        if self.replay.keyspace.revision < last_revision:
+            sentence = f"The replayed log does not reach revision {last_revision:,}, which a database has."
+            self.doubts.append(Doubt(Kind.ANYTHING, sentence))
             return
         for state in dict.fromkeys((*self._plan.others, *([origin] if origin else []))):
             if revision := self._first_difference(state, progress):

@@ -122,7 +122,7 @@ class _Reader:
             states[0].has_checksums = self._has_right_hash()
             if not states[0].has_checksums:
                 damage.append("does not match the hash at its end")
-        if damage:
+        if damage or any(state.holes for state in states):
             states += self._unreached_states(states)
         if file.bad_blocks:
             damage.append(f"has {len(file.bad_blocks)} blocks that the disk cannot read")

@@ -1,0 +1,69 @@
+"""Finds a tree that looks whole, but has a page of another commit in it.
+
+Below the compacted revision, a missing number shows nothing. But if a page outside the tree has a put that
+the tree lacks, and the log shows that nothing has deleted its key since, then the tree has lost it.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from sortedcontainers import SortedDict
+
+from miniraft.past.writes import request_in, writes_in
+from miniraft.pb.kv_pb2 import KeyValue
+from miniraft.pb.rpc_pb2 import DeleteRangeRequest
+from miniraft.raft.entry import EntryKind
+from miniraft.rescue.evidence import END, first_place, without
+from miniraft.rescue.judging.histories import index_of
+from miniraft.storage.keyspace.key_ranges import upper_bound
+
+if TYPE_CHECKING:
+    from miniraft.rescue.evidence import Database, Log, Record, State
+
+
+def widen_holes(database: Database, log: Log) -> None:
+    """Adds a hole to each state that provably lacks a record: for all compacted revisions, or at its end."""
+    for state in database.states if database.loose_revision else ():
+        lost = []
+        if state.compacted and _lacks_a_put(state, database, log):
+            lost.append((0, first_place(state.compacted + 1)))
+        if _lacks_its_end(state, database, log):
+            lost.append((first_place(state.revision + 1), END))
+        state.holes = without([(0, END)], without(without([(0, END)], state.holes), lost))
+        if lost and state is database.states[0] and not database.damage:
+            database.damage.append("has pages of different commits in its tree")
+
+
+def _lacks_its_end(state: State, database: Database, log: Log) -> bool:
+    if state.has_lost_end or database.loose_revision <= state.revision:
+        return False
+    later = (record for record in database.loose() if record.place >= first_place(state.revision + 1))
+    return any(0 < index_of(record, log) <= state.index for record in later)
+
+
+def _lacks_a_put(state: State, database: Database, log: Log) -> bool:
+    first = state.holes[-1][1] if state.holes else 0  # a hole may hide what has replaced an earlier put
+    end = first_place(state.compacted + 1)
+    if first >= end:
+        return False
+    suspects: SortedDict[bytes, Record] = SortedDict()
+    kept = {hash(record.key) for record in state.records(0) if record.place < end}
+    for record in database.loose():
+        if record.place >= end:
+            break
+        index = index_of(record, log) if record.place >= first and hash(record.key) not in kept else 0
+        if index and log.has(index, state.index) and not KeyValue.FromString(record.pair).lease:
+            suspects[record.key] = record
+    for entry, _, _ in log.entries(0) if suspects else ():
+        if entry.index > state.index:
+            break
+        is_request = entry.kind == EntryKind.NORMAL and entry.data
+        for write in writes_in(request_in(entry.data)) if is_request else ():
+            if isinstance(write, DeleteRangeRequest):
+                keys = [*suspects.irange(write.key, upper_bound(write.key, write.range_end), (True, False))]
+            else:  # with a lease, it may have ended
+                keys = [write.key] if write.lease and write.key in suspects else []
+            for key in (key for key in keys if index_of(suspects[key], log) <= entry.index):
+                del suspects[key]
+    return bool(suspects)
