@@ -37,7 +37,9 @@ def lines(caplog):
 
 
 def reporter():
-    member = SimpleNamespace(member_id=1, limits=SimpleNamespace(effective_quota_bytes=0))
+    member = SimpleNamespace(
+        member_id=1, limits=SimpleNamespace(effective_quota_bytes=0, effective_uncompressed_quota_bytes=0)
+    )
     service = SimpleNamespace(member=member, name_of="n{}".format, host=SimpleNamespace(now_ms=lambda: 0))
     return Reporter(service, 100, None)
 
