@@ -69,9 +69,10 @@ class Faults:
         self._trace("all faults end: links restored, disks free, servers up")
         self._world.network.heal()
         self.mix_ups.end_all()
-        for server in [*self._servers]:
+        for server in self._world.all_servers.values():  # also of pods that are gone, and may come back
             disk = server.persistence.disk
             disk.is_full = disk.fails_to_sync = False
+        for server in [*self._servers]:
             server.resume()
             if server.persistence.store.holds_damage:
                 server.crash(power_loss=False, reason="to detect its damaged value")
