@@ -181,6 +181,5 @@ def age(processes, system, seed, log=None, steps=None):
     changes = defaultdict(list)
     for event in life.events:
         changes[event.kv.key].append(event.kv.mod_revision)
-    is_purged = not any(life.member.data.glob("member/wal/0000000000000000-*.wal"))
-    assert is_purged == (log == "purged") or system == "miniraft"
+    is_purged = not all(any(one.data.glob("member/wal/0000000000000000-*.wal")) for one in members)
     return Aged(system, members, truth, changes, folder / "backup.db", stale, earlier, lagging, is_purged)

@@ -191,7 +191,7 @@ def run_seed(aged, spare, folder, seed, *, compare=False):
     current = [kinds for member, kinds in done.items() if member is not aged.lagging]
     has_whole_log = not aged.is_purged and any("log" not in str(kinds) for kinds in current)
     assert code == 0 or (all(current) and not has_whole_log), f"{line}: not complete"
-    counts = Counter({"seeds": 1, report["verdict"]: 1})
+    counts = Counter({"seeds": 1, "with a purged log": aged.is_purged, report["verdict"]: 1})
     if code != 1:
         served = restored(spare, folder / "rescued.db")
         assert served, f"{line}: etcd does not start: {spare.log()[-2000:]}"

@@ -186,7 +186,7 @@ class Replaying:
         `last_revision`: the highest that any state has.
         """
         base, origin = self._plan.base, self._plan.base.rewound_from
-        if self.doubts or not self._is_base_sure:
+        if self.doubts:
             return
         if self.replay.keyspace.revision < last_revision:
             sentence = f"The replayed log does not reach revision {last_revision:,}, which a database has."

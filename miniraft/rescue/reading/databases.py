@@ -106,23 +106,26 @@ class _Reader:
         self._lost_pages: set[int] = set()
         self._loose_leaves: list[tuple[int, int]] = []  # the first place in each, and its number
         self._loose_revision = 0
+        self._ends_early = False  # a tree lacks its compacted revision: rare, unless it is another one
         self._last_part: dict[bytes, Node] = {}
 
     def read(self) -> Database:
         file, heads = self._file, self._pages.heads
         states: list[State] = []
         damage = self._check_file()
-        for position, root in enumerate(dict.fromkeys(head.root for head in heads)):
+        roots = dict.fromkeys(head.root for head in heads)
+        for position, root in enumerate(roots):
             state = self._state(root, "previous commit" if position else "last commit")
             states += [state] if state else []
             if not position:
                 damage += self._describe(state)
         if states and not damage and file.size_bytes % SECTOR_BYTES == _HASH_BYTES:
-            states = states[:1]
             states[0].has_checksums = self._has_right_hash()
-            if not states[0].has_checksums:
-                damage.append("does not match the hash at its end")
-        if damage or any(state.holes for state in states):
+            if states[0].has_checksums:
+                return Database(file.name, states[:1], [], self._loose, 0)
+            damage.append("does not match the hash at its end")
+        is_mixed = len(states) < len(roots) or any(state.holes for state in states)
+        if damage or is_mixed or self._ends_early:
             states += self._unreached_states(states)
         if file.bad_blocks:
             damage.append(f"has {len(file.bad_blocks)} blocks that the disk cannot read")
@@ -292,6 +295,7 @@ class _Reader:
 
         state.holes, state.last_puts, state.records = sequence.holes(), [*sequence.last_puts], records
         state.revision = max(1, state.compacted, sequence.revision)
+        self._ends_early |= sequence.revision < state.compacted
 
     # Pages that no tree reaches ---------------------------------------------------------------
     def _unreached_states(self, reached: list[State]) -> list[State]:
