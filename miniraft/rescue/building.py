@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.member.position import FIRST_TERM, store_position
 from miniraft.pb.lease_pb2 import Lease
 from miniraft.pb.rpc_pb2 import CompactionRequest, RangeRequest
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from pathlib import Path
 
+    from miniraft.datadir.keyspace.lmdb_store import LmdbStore
     from miniraft.member.membership.member_list import MemberInfo
     from miniraft.migrate.bolt.pages import Run
     from miniraft.past.etcd_rules import Release
@@ -131,8 +132,22 @@ def _doubts_about_the_end(evidence: Evidence, last_index: int, saved: Saved) -> 
     ]
 
 
-def _build(plan: Plan, evidence: Evidence, last_revision: int, file: Path, release: Release | None) -> Saved:
-    with closing(LmdbStore(file, unsafe_no_fsync=True)) as store:
+@contextmanager
+def _scratch_directory(root: Path) -> Iterator[DataDirectory]:
+    """Its keyspace stays when it is released."""
+    try:
+        directory = DataDirectory(root, unsafe_no_fsync=True)
+    except DataDirectoryError as error:
+        raise RescueError(str(error).replace("--data-dir", "--scratch-dir")) from error
+    directory.keep()
+    try:
+        yield directory
+    finally:
+        directory.release()
+
+
+def _build(plan: Plan, evidence: Evidence, last_revision: int, root: Path, release: Release | None) -> Saved:
+    with _scratch_directory(root) as directory, closing(directory.open_keyspace()) as store:
 
         def commit_if_due() -> None:
             if store.pending_bytes() >= _COMMIT_BYTES:
@@ -161,7 +176,7 @@ def _build(plan: Plan, evidence: Evidence, last_revision: int, file: Path, relea
         objects = keyspace.range(RangeRequest(key=b"/registry/", range_end=b"/registry0", count_only=True))
         return Saved(
             plan=plan,
-            store_file=file,
+            store_file=directory.store_file,
             revision=keyspace.revision,
             sure_revision=replaying.sure_revision,
             index=replaying.index,
