@@ -1,6 +1,8 @@
 """Reads the CBOR (RFC 8949) in which Kubernetes may store custom resources, as the JSON that it stands for.
 
 Kubernetes writes texts as byte strings, and tags the byte strings that JSON would have in base64.
+The library cbor2 has no pure Python build, which the playground needs, and decodes tags into cyclic lists,
+patterns and dates. Here, time and memory are linear in the value's size.
 """
 
 from __future__ import annotations
@@ -35,6 +37,13 @@ def _take(stream: BytesIO, count: int) -> bytes:
     return data
 
 
+def _field_name(stream: BytesIO, depth: int) -> str:
+    name = _item(stream, depth)
+    if isinstance(name, str):
+        return name
+    raise ValueError("a field's name is not a text")
+
+
 def _item(stream: BytesIO, depth: int, *, is_base64: bool = False) -> Any:
     kind, info = divmod(_take(stream, 1)[0], 32)
     if info > max(_ARGUMENT_BYTES) or not depth:
@@ -49,7 +58,7 @@ def _item(stream: BytesIO, depth: int, *, is_base64: bool = False) -> Any:
     if kind == _ARRAY:
         return [_item(stream, depth - 1) for _ in range(argument)]
     if kind == _MAP:
-        return {str(_item(stream, depth - 1)): _item(stream, depth - 1) for _ in range(argument)}
+        return {_field_name(stream, depth - 1): _item(stream, depth - 1) for _ in range(argument)}
     if kind == _TAG:
         return _item(stream, depth - 1, is_base64=argument == _BASE64_TAG)
     if info in _FLOATS:

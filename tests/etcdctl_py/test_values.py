@@ -156,5 +156,6 @@ def test_a_custom_resource_in_cbor():
     endless = [
         head + tail for tail in (b"\x9b" + b"\xff" * 8, b"\x5b" + b"\xff" * 8, b"\x81" * 9999, b"\x9f")
     ]
-    for broken in (*(new[:end] for end in range(len(new))), *endless):
+    maps_as_names = head + b"\xa1" * 20 + text(b"'\"") + bytes(20)  # as a text, it doubles with each level
+    for broken in (*(new[:end] for end in range(len(new))), *endless, maps_as_names):
         assert "Cake shop/one" not in summary(b"k", broken)
