@@ -73,9 +73,11 @@ def command_line(console: Console, options: Options, words: Iterable[str], *, is
 
 
 def note_on_variables(console: Console, options: Options) -> list[str]:
-    """Returns a line if commands leave out variables, which may have been set for this one command only."""
+    """Returns a line to go before commands that leave out variables: they may be set for this one only."""
+    if console.connect:  # the playground's prompt sets them for every command
+        return []
     is_short = command_line(console, options, ()) != command_line(console, options, (), is_whole=True)
-    return ["Run these commands with the same ETCDCTL_* variables as this one."] if is_short else []
+    return ["The commands below need the same ETCDCTL_* variables as this one."] if is_short else []
 
 
 def _program(console: Console) -> list[str]:

@@ -110,13 +110,13 @@ def line_of(console: Console, options: Options, mend: Command, *, is_whole: bool
 def _lines(report: Report, notes: list[str]) -> Iterator[str]:
     wrap = partial(textwrap.wrap, width=_WIDTH, break_long_words=False, break_on_hyphens=False)
     yield report.summary
+    if any(finding.commands for finding in report.findings):
+        yield from notes
     for finding in report.findings:
         yield f"\n{'Problem' if finding.needs_action else 'Note'}: {finding.sentence}"
         yield from (f"  - {line}" for line in finding.evidence)
         yield from wrap(finding.advice, initial_indent="  ", subsequent_indent="  ")
         yield from (f"    {line}" for line in finding.commands)
-    if any(finding.commands for finding in report.findings):
-        yield from (f"\n{note}" for note in notes)
     if report.unchecked:
         yield "\nNot checked:"
         for one in report.unchecked:

@@ -106,7 +106,8 @@ def _lines(call: Invocation, usage: Usage, limit: int) -> Iterator[str]:
     if usage.file is not None:
         yield from _file_lines(usage, usage.file)
     if steps := list(_next_steps(call, usage)):
-        yield from (*steps, *note_on_variables(call.console, call.options))
+        yield from (f"\n{note}" for note in note_on_variables(call.console, call.options))
+        yield from steps
 
 
 def _table(usage: Usage, limit: int) -> Iterator[str]:

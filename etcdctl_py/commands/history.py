@@ -87,9 +87,11 @@ def history(call: Invocation) -> None:
                 "the cluster was compacted while its history was read, so the list is not complete",
                 notes=("Run the command again.",),
             ) from None
-    lines = list(findings.lines(call, changes.compact_revision, changes.revision))
-    if any(" revert " in line for line in lines):
+    lines = list(findings.summary(call, changes.compact_revision, changes.revision))
+    advice = list(findings.advice(call, changes.compact_revision))
+    if any(" revert " in line for line in advice):
         lines += note_on_variables(call.console, call.options)
+    lines += advice
     for line in (*_PARTIAL, *lines) if is_partial else lines:
         call.console.error_line(line)
 
@@ -267,7 +269,7 @@ class _Findings:
             accident.is_going_on = False
         return event
 
-    def lines(self, call: Invocation, compact_revision: int, revision: int) -> Iterator[str]:
+    def summary(self, call: Invocation, compact_revision: int, revision: int) -> Iterator[str]:
         selection = self._selection
         if self._count:
             yield ""
@@ -281,6 +283,9 @@ class _Findings:
                 f"The history is compacted at revision {compact_revision}: "
                 "older values are gone, and a deletion up to then may have left no trace."
             )
+
+    def advice(self, call: Invocation, compact_revision: int) -> Iterator[str]:
+        selection = self._selection
         if self._accident.first > compact_revision:
             if compact_revision:
                 yield 'If you need those, follow "I deleted something" (docs/undo.md) without delay.'

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from etcdctl_py import kubernetes, values
 from etcdctl_py.command import command
-from etcdctl_py.command_lines import command_line
+from etcdctl_py.command_lines import command_line, note_on_variables
 from etcdctl_py.failure import CommandError, bad_arguments
 from etcdctl_py.flags import number, switch
 from etcdctl_py.selection import (
@@ -254,7 +254,7 @@ def _apply(
     words = selection.words("revert", "--to-rev", str(revision))
     undo, whole = (command_line(console, call.options, words, is_whole=one) for one in (False, True))
     report |= {"undo_revision": revision, "undo": whole}
-    shell = ", with the same ETCDCTL_* variables" if undo != whole else ""
+    shell = ", with the same ETCDCTL_* variables" if note_on_variables(console, call.options) else ""
     token = " (add your --auth-jwt-token)" if call.options["auth-jwt-token"] else ""
     console.error_line(f"To undo this, until revision {revision} is compacted{shell}{token}:\n  {undo}")
     try:

@@ -182,8 +182,10 @@ def test_a_command_waits_while_time_is_stopped_and_takes_effect_once(tab):
 def test_a_deletion_is_undone_by_the_command_that_history_prints(tab):
     for line in ("put k old", "del k", "put other 1"):
         tab.etcdctl(line)
-    revert = tab.etcdctl("history k")[1].splitlines()[-1].strip()
-    assert tab.etcdctl(f"{revert} --yes")[1].endswith("Reverted 1 key.\n")
+    history = tab.etcdctl("history k")[1]
+    reverted = tab.etcdctl(f"{history.splitlines()[-1].strip()} --yes")[1]
+    assert reverted.endswith("Reverted 1 key.\n")
+    assert "ETCDCTL_" not in history + reverted
     assert tab.etcdctl("get k") == (0, "k\nold\n")
 
 
