@@ -391,8 +391,9 @@ class Member:
         if keyspace.is_compacting:
             try:
                 if self.figures.compactions.time(keyspace.compact_step, limit):
-                    if self.shortage:  # the rest has to wait for room on the disk, but no client does
-                        self.requests.compaction_finished()
+                    # On a full disk the rest has to wait for room, but no client does.
+                    done = keyspace.compact_revision if self.shortage else keyspace.finished_compaction
+                    self.requests.compacted_up_to(done)
                     return
             except StoreDamaged as damage:
                 self._stop_because(str(damage))
@@ -400,7 +401,7 @@ class Member:
             revision = keyspace.compact_revision
             self._effects.notes.append(CompactionFinished(revision, keyspace.compaction_hashes.get(revision)))
         self._may_be_compacting = False
-        self.requests.compaction_finished()
+        self.requests.compacted_up_to(keyspace.compact_revision)
 
     # State ------------------------------------------------------------------------------------
     @property

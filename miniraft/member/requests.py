@@ -66,7 +66,7 @@ class Requests:
         )
         self.catch_up = CatchUp(self.writes.next_id, config.tick_ms, self.timeout_ms)
         # Physical compactions: applied, but answered only once their revisions have been dropped
-        self._compactions: list[tuple[Future[CompactionResult], CompactionResult]] = []
+        self._compactions: list[tuple[int, Future[CompactionResult], CompactionResult]] = []
 
     # From clients -----------------------------------------------------------------------------
     def propose(
@@ -178,7 +178,7 @@ class Requests:
         elif error is not None:
             self.replies.fail(future, error)
         elif type(result) is CompactionResult and result.is_physical:
-            self._compactions.append((future, result))
+            self._compactions.append((self._machine.keyspace.compact_revision, future, result))
         else:
             self.replies.resolve(future, result)
 
@@ -194,11 +194,11 @@ class Requests:
             lessor.answer(index, self.now_ms)
             lessor.revoke_expired()
 
-    def compaction_finished(self) -> None:
-        """Answers the physical compactions."""
-        for future, result in self._compactions:
+    def compacted_up_to(self, revision: int) -> None:
+        """Answers the physical compactions up to this revision, even if later ones keep coming."""
+        while self._compactions and self._compactions[0][0] <= revision:
+            _, future, result = self._compactions.pop(0)
             self.replies.resolve(future, result)
-        self._compactions.clear()
 
     # Timeouts and stopping --------------------------------------------------------------------
     def tick(self, now_ms: int) -> None:
@@ -216,7 +216,7 @@ class Requests:
         pending = self.writes.take_all()
         pending += self._reads.take_all()
         pending += self.transfers.take_all()
-        pending += (future for future, _ in self._compactions)
+        pending += (future for _, future, _ in self._compactions)
         pending += self.lessor.take_all()
         self._compactions.clear()
         for future in pending:

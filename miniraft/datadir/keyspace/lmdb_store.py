@@ -98,6 +98,7 @@ class LmdbStore(CheckedStore):
         self._pending_bytes = 0
         self._commit: LmdbCommit | None = None
         self._committing = 0, 0  # its operations and bytes
+        self._found_no_room = False  # in the last commit
         self._readers_at_reclaiming: list[CommittedState] = []  # they keep the pages that it has copied
         self._defragmented: OpenFile | None = None  # has replaced the old file, but is not in use yet
         self._replaced: list[OpenFile] = []  # earlier files that are still being read
@@ -276,7 +277,8 @@ class LmdbStore(CheckedStore):
         if self._commit is not None or self.is_changing or self._defragmented:
             return None
         allowance_bytes = 0
-        if self.can_reclaim():
+        # After a failure the changes go alone, since they may fit into free pages where more does not.
+        if self.can_reclaim() and not (self._found_no_room and self._pending_operations):
             free_bytes = self._size_bytes - self._used_bytes
             allowance_bytes = copy_allowance_bytes(self._size_bytes, free_bytes, self._pending_bytes)
         elif not self._pending_operations:
@@ -312,7 +314,7 @@ class LmdbStore(CheckedStore):
         """Implements `Commit.finish`."""
         if commit is not self._commit or not commit.written:
             raise ValueError("only the running commit can be finished, once its write has returned")
-        self._commit = None
+        self._commit, self._found_no_room = None, False
         self._reclaimer.committed()
         del self._layers[self._pending_layers :]
         self._list_values()
@@ -321,7 +323,7 @@ class LmdbStore(CheckedStore):
 
     def retract_commit(self) -> None:
         """Makes the changes of the running commit pending again, after its `write` raised NoRoomError."""
-        self._commit = None
+        self._commit, self._found_no_room = None, True
         self._reclaimer.failed()
         self._pending_operations += self._committing[0]
         self._pending_bytes += self._committing[1]

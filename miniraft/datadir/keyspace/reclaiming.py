@@ -16,7 +16,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import deque
 from dataclasses import dataclass
-from itertools import islice
+from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any, Final
 
 from miniraft.datadir.keyspace.leaves import RECORD_OVERHEAD_BYTES, LeafCount, largest_value_bytes, refill
@@ -42,7 +42,6 @@ _REFILLED_PAGES: Final = 128  # in one piece, which leaves about one page of gap
 _MIN_REFILLED_PAGES: Final = 8
 _COUNTED_PARTS: Final = 100  # in one commit
 _PART_RECORDS: Final = 250
-_PART_RECORDS_OF_LARGE: Final = 16  # each may have a megabyte or more
 _PART_BYTES: Final = 256 << 10
 _SPARSEST: Final = 3  # a leaf may take this many times the size of its records
 
@@ -59,6 +58,16 @@ def no_work(_transaction: Any) -> Iterator[None]:
 
 
 @dataclass(slots=True)
+class _Count:
+    """A running count. It leaves out what is written after it has begun, or it might never end."""
+
+    needed: LeafCount
+    leaves: int = 0  # that the table had at the beginning
+    last_key: bytes | None = None  # likewise; None until then
+    next_key: bytes = b""
+
+
+@dataclass(slots=True)
 class _Table:
     """What is known about the leaves of one table, and how far the work on it has come."""
 
@@ -66,11 +75,10 @@ class _Table:
     leaves: int = 0  # at the last count
     needed_leaves: int = 0  # likewise
     lasting_gaps: int = 0  # in leaves: what the last refill could not free
-    count: LeafCount | None = None  # the running count
-    refill_end: bytes | None = None  # the last key of the running refill
-    was_refilled: bool = False  # since the last count
-    counted_to: bytes = b""  # the next key of the count
+    count: _Count | None = None
+    refill_end: bytes | None = None  # where the running refill ends
     refilled_to: bytes = b""
+    is_refilled: bool = False  # nothing was dropped since the last refill began
 
 
 class Reclaimer:
@@ -91,7 +99,7 @@ class Reclaimer:
         self._page_bytes: int = transaction.stat(halves)["psize"]
         for table in self._tables:
             if transaction.stat(table.handle)["leaf_pages"] > _FEW_LEAVES:
-                table.count = LeafCount(self._page_bytes)
+                table.count = self._new_count()
 
     def add(self, places: list[bytes], *, is_last: bool) -> None:
         """See `Store.drop`."""
@@ -153,17 +161,22 @@ class Reclaimer:
         for table in self._tables:
             table.refill_end = None
 
+    def _new_count(self) -> _Count:
+        return _Count(LeafCount(self._page_bytes))
+
     # The stages, which yield after every small part and raise lmdb.Error ----------------------------
     def _drop(self, transaction: Any, places: list[bytes], allowance_bytes: int) -> Iterator[None]:
         for table in self._tables:
-            table.count, table.counted_to = LeafCount(self._page_bytes), b""
+            table.count, table.is_refilled = self._new_count(), False
         packer, read_bytes = Packer(transaction, self._file_tables), 0
         # A jump ends in a leaf that is not copied yet, and a deletion may take records from its neighbour.
         jump_bytes = self._page_bytes * (4 if packer.count else 2)
         with transaction.cursor(self._tables[0].handle) as cursor:
             for place in places:
                 if cursor.key() != place:
-                    allowance_bytes -= self._pass_kept(cursor, place, jump_bytes)
+                    copied_bytes = self._pass_kept(cursor, place, jump_bytes)
+                    read_bytes += copied_bytes // _SPARSEST
+                    allowance_bytes -= min(copied_bytes, jump_bytes)
                     if allowance_bytes < 0:
                         break
                 if cursor.key() == place or cursor.set_key(place):
@@ -180,7 +193,7 @@ class Reclaimer:
         packer.finish()
 
     def _pass_kept(self, cursor: Any, place: bytes, jump_bytes: int) -> int:
-        """Moves towards a place; returns about what is copied for the sake of the records in between."""
+        """Moves towards a place; returns the room of the records in between, or at least `jump_bytes`."""
         copied_bytes = 0
         while key := cursor.key():
             if key >= place:
@@ -191,28 +204,32 @@ class Reclaimer:
                 copied_bytes += self._page_bytes
             if copied_bytes >= jump_bytes or not cursor.next():
                 break
-        return jump_bytes
+        return max(copied_bytes, jump_bytes)
 
     def _count(self, transaction: Any, table: _Table, used_bytes: int) -> Iterator[None]:
-        stat, count = transaction.stat(table.handle), table.count or LeafCount(self._page_bytes)
-        at_once = _PART_RECORDS_OF_LARGE if stat["overflow_pages"] else _PART_RECORDS
+        stat, count = transaction.stat(table.handle), table.count or self._new_count()
         with transaction.cursor(table.handle) as cursor:
-            records = cursor.iternext() if cursor.set_range(table.counted_to) else iter(())
+            if count.last_key is None:
+                count.leaves, count.last_key = stat["leaf_pages"], cursor.key() if cursor.last() else b""
+            last_key = count.last_key
+            following = cursor.iternext() if cursor.set_range(count.next_key) else iter(())
+            records = takewhile(lambda record: record[0] <= last_key, following)
             for _ in range(_COUNTED_PARTS):
-                if not (part := list(islice(records, at_once))):
+                if not (part := _next_part(records, has_large=stat["overflow_pages"] > 0)):
                     break
-                count.add(part)
-                table.counted_to = part[-1][0] + b"\0"
+                count.needed.add(part)
+                count.next_key = part[-1][0] + b"\0"
                 yield
             else:
                 return
-        table.leaves, table.needed_leaves, table.count = stat["leaf_pages"], count.leaves, None
+        table.leaves, table.needed_leaves, table.count = count.leaves, count.needed.leaves, None
+        if table.refill_end is not None:
+            return
         gaps = table.leaves - table.needed_leaves
-        table.lasting_gaps = gaps if table.was_refilled else min(gaps, table.lasting_gaps)
-        table.was_refilled = False
+        table.lasting_gaps = gaps if table.is_refilled else min(gaps, table.lasting_gaps)
         worthwhile_leaves = max(_FEW_LEAVES, _GAPS_WORTH_REFILLING * used_bytes / self._page_bytes)
-        if table.refill_end is None and gaps - table.lasting_gaps >= worthwhile_leaves:
-            table.refilled_to, table.refill_end = b"", table.counted_to
+        if gaps - table.lasting_gaps >= worthwhile_leaves:
+            table.refilled_to, table.refill_end, table.is_refilled = b"", count.next_key, True
 
     def _refill(self, transaction: Any, table: _Table, allowance_bytes: int) -> Iterator[None]:
         with transaction.cursor(table.handle) as cursor:
@@ -223,8 +240,7 @@ class Reclaimer:
                     yield from refill(cursor, records, self._page_bytes)
                 allowance_bytes -= max(size_bytes, self._page_bytes)
                 if not cursor.set_range(table.refilled_to) or table.refilled_to >= table.refill_end:
-                    table.refill_end, table.was_refilled = None, True
-                    table.count, table.counted_to = LeafCount(self._page_bytes), b""
+                    table.refill_end, table.count = None, self._new_count()
                 yield
 
     def _next_piece(
@@ -244,3 +260,17 @@ class Reclaimer:
             if not len(records) % _PART_RECORDS:
                 yield
         return records, size_bytes
+
+
+def _next_part(records: Iterator[Record], *, has_large: bool) -> list[Record]:
+    """Returns the next records, limited in number and in size."""
+    if not has_large:
+        return list(islice(records, _PART_RECORDS))
+    part: list[Record] = []
+    size_bytes = 0
+    for record in records:
+        part.append(record)
+        size_bytes += len(record[1])
+        if len(part) >= _PART_RECORDS or size_bytes >= _PART_BYTES:
+            break
+    return part

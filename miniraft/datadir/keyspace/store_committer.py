@@ -110,6 +110,8 @@ class StoreCommitter:
         operations = store.pending_operations()
         can_reclaim = store.can_reclaim()
         if not operations and not can_reclaim:
+            if self._idle.is_set():
+                self.shortage = None  # what found no room was a refill, which has been given up
             return
         is_batch_full = operations >= policy.operation_limit or store.pending_bytes() >= policy.bytes_limit
         if self.shortage is not None:

@@ -2,12 +2,13 @@
 
 import shutil
 from contextlib import closing
+from math import ceil
 from random import Random
 
 import pytest
 
 from benchmarks import objects
-from miniraft.datadir.keyspace import lmdb_store
+from miniraft.datadir.keyspace import lmdb_store, reclaiming
 from miniraft.datadir.keyspace.lmdb_file import verify_store
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.storage.keyspace.encoding import revision_key
@@ -160,3 +161,32 @@ def test_another_process_defragments_and_reports_damage(store, tmp_path, monkeyp
     with pytest.raises(StoreDamaged, match="checksum"):
         defragment(store, tmp_path)
     assert [path.name for path in tmp_path.iterdir()] == ["db"]
+
+
+def test_a_compaction_ends_although_more_is_written_than_a_commit_counts(store, monkeypatch):
+    monkeypatch.setattr(reclaiming, "_COUNTED_PARTS", 2)  # 500 records
+    keyspace = aged(store, (800, 1200))
+    compact(keyspace, keyspace.revision, finish=False)
+    steps = commits(keyspace, store)
+    while store.pending_drops() != 1:  # only the count remains
+        next(steps)
+    records = len([*store.scan(Bucket.KEY)])
+    for _ in range(ceil(records / 500) + 3):  # to see the end, to count the other table, and to finish
+        for number in range(600):
+            put(keyspace, b"new/%d" % number, b"x")
+        next(steps)
+    assert not keyspace.is_compacting
+
+
+def test_after_a_commit_without_room_the_changes_go_alone(store):
+    keyspace = aged(store, (800, 1200))
+    compact(keyspace, keyspace.revision, finish=False)
+    while not store.pending_drops():
+        keyspace.compact_step(1000)
+    drops = store.pending_drops()
+    store.begin_commit().abandon()
+    store.retract_commit()
+    store.commit_now()
+    assert (store.pending_operations(), store.pending_drops()) == (0, drops)
+    store.commit_now()
+    assert store.pending_drops() < drops

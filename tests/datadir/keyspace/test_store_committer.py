@@ -11,6 +11,7 @@ from miniraft.datadir.keyspace.committed_state import CommittedState
 from miniraft.datadir.keyspace.lmdb_commit import LmdbCommit
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.datadir.keyspace.store_committer import CommitPolicy, StoreCommitter
+from miniraft.datadir.room import NoRoomError
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 from miniraft.storage.store import Bucket
 from tests.support.patience import PATIENCE_SECONDS
@@ -59,6 +60,33 @@ def test_reaching_the_operation_limit_commits_before_the_interval(tmp_path):
         for number in range(5):
             owner.write(b"%d" % number)
         await eventually(lambda: owner.committed)
+        await owner.committer.close()
+        owner.store.close()
+
+    run_with_timeout(scenario())
+
+
+def test_a_refill_that_finds_no_room_is_given_up_and_leaves_no_shortage(tmp_path, monkeypatch):
+    with closing(LmdbStore(tmp_path / "db")) as store:
+        for number in range(6000):
+            store.put(Bucket.KEY, b"%017d" % number, bytes(300))
+        store.commit_now()
+        for number in range(0, 6000, 2):
+            store.delete(Bucket.KEY, b"%017d" % number)
+        store.commit_now()
+    failures = []
+
+    def write(_commit):
+        failures.append(NoRoomError(errno.ENOSPC, "No space left on device", "db"))
+        raise failures[-1]
+
+    async def scenario():
+        owner = Owner(tmp_path / "db")
+        owner.store.count_gaps()
+        monkeypatch.setattr(LmdbCommit, "write", write)
+        owner.committer.schedule()
+        await eventually(lambda: failures and not owner.store.can_reclaim())
+        assert owner.committer.shortage is None
         await owner.committer.close()
         owner.store.close()
 

@@ -29,6 +29,25 @@ def test_physical_compaction_is_answered_when_it_is_done():
     assert node.answers.result("done").revision == 3001
 
 
+def test_a_physical_compaction_does_not_wait_for_later_ones():
+    cluster = MemoryCluster(1)
+    node = cluster.nodes[0]
+    for number in range(3000):
+        node.put(number)
+    cluster.pump()
+    for revision in range(2000, 3000):
+        request = CompactionRequest(revision=revision, physical=True).SerializeToString()
+        node.member.requests.propose(f"to {revision}", RequestKind.COMPACT, request, b"", 0)
+        cluster.step(node)
+        cluster.step(node)
+        node.member.continue_compaction(200)
+        assert node.member.keyspace.is_compacting
+        if "to 2000" in node.answers.replies:
+            break
+    assert node.answers.result("to 2000").revision == 3001
+    assert f"to {revision}" not in node.answers.replies
+
+
 def test_the_log_is_compacted_only_after_the_store_has_committed():
     cluster = MemoryCluster(1, snapshot_count=100, catchup_entries=30)
     cluster.tick(2)
