@@ -66,7 +66,7 @@ class Etcd:
         self.close()
 
     def __repr__(self) -> str:
-        return f"<Etcd {self._client_url if self._server else 'stopped'}>"
+        return f"<Etcd {self._client_url if self.running else 'stopped'}>"
 
     # Access --------------------------------------------------------------------------------
     @property

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import shutil
+from contextlib import closing
 from typing import TYPE_CHECKING
 
 import pytest
@@ -13,20 +16,51 @@ if TYPE_CHECKING:
     from miniraft.testing.etcd import Etcd
 
 
-@pytest.fixture
-def etcd() -> Iterator[Etcd]:
-    """A single-member etcd in this process, empty at the start of each test."""
-    from miniraft.testing import Etcd
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Adds --etcd-program."""
+    parser.getgroup("miniraft").addoption(
+        "--etcd-program",
+        metavar="PROGRAM",
+        help="run the fixtures etcd and etcd_cluster on this etcd instead of miniraft: a name on the PATH,"
+        " or a path",
+    )
 
-    with Etcd() as server:
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Finds the program before a test can change the PATH or the working directory."""
+    if (program := config.option.etcd_program) is not None:
+        if (found := shutil.which(program)) is None:
+            raise pytest.UsageError(
+                f"--etcd-program={program}: there is no such program; give the path of an etcd,"
+                " or leave the option out to use miniraft"
+            )
+        config.option.etcd_program = os.path.abspath(found)  # noqa: PTH100 (a link may be a launcher)
+
+
+def pytest_report_header(config: pytest.Config) -> list[str]:
+    """Names the program, if it is not miniraft."""
+    return [f"etcd program: {config.option.etcd_program}"] if config.option.etcd_program else []
+
+
+@pytest.fixture
+def etcd(pytestconfig: pytest.Config) -> Iterator[Etcd]:
+    """A single-member etcd, empty at the start of each test. In this process, unless --etcd-program."""
+    from miniraft.testing import Etcd
+    from miniraft.testing.other_program import OtherEtcd
+
+    program = pytestconfig.getoption("etcd_program", None)
+    with closing(OtherEtcd(program) if program else Etcd()) as server:
+        server.start()
         yield server
 
 
 @pytest.fixture(scope="session")
-def _shared_etcd_cluster() -> Iterator[EtcdCluster]:
+def _shared_etcd_cluster(pytestconfig: pytest.Config) -> Iterator[EtcdCluster]:
     from miniraft.testing import EtcdCluster
+    from miniraft.testing.other_program import OtherCluster
 
-    with EtcdCluster() as cluster:
+    program = pytestconfig.getoption("etcd_program", None)
+    with OtherCluster(program=program) if program else EtcdCluster() as cluster:
         yield cluster
 
 

@@ -7,15 +7,17 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.real_etcd import real_binary
+
 PAGE = (Path(__file__).parents[2] / "docs" / "testing.md").read_text()
 EXAMPLES = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
 
 
-def run(folder, *examples):
+def run(folder, *examples, options=()):
     """Runs code as a user's tests. Returns pytest's exit code and output."""
     for number, code in enumerate(examples):
         (folder / f"test_{number}.py").write_text(code)
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--color=no", "."]
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--color=no", *options, "."]
     ended = subprocess.run(command, cwd=folder, capture_output=True, text=True)
     assert ended.stderr == ""
     return ended.returncode, ended.stdout
@@ -29,6 +31,41 @@ def test_every_example_passes(tmp_path):
     assert code == 0, output
     tests = sum(example.count("\ndef test_") + example.startswith("def test_") for example in EXAMPLES)
     assert f"{tests} passed" in output
+
+
+WHICH_PROGRAM = """
+from urllib.request import urlopen
+
+def test_one_member(etcd):
+    assert b"go_goroutines" in urlopen(f"{etcd.url}/metrics").read()
+    etcd.client.put("key", "value")
+    etcd.stop()
+    assert not etcd.running
+    etcd.start()
+    assert etcd.client.get("key").text == "value"
+    etcd.reset()
+    assert etcd.client.get("key") is None
+    assert etcd.client.put("key", "value").revision == 2
+
+def test_cluster(etcd_cluster):
+    assert b"go_goroutines" in urlopen(f"{etcd_cluster.url('n1')}/metrics").read()
+"""
+
+
+@pytest.mark.programs
+def test_an_option_runs_the_fixtures_on_the_real_etcd(tmp_path):
+    with_fixtures = [example for example in EXAMPLES if "(etcd_cluster:" in example]
+    options = [f"--etcd-program={real_binary('etcd')}"]
+    code, output = run(tmp_path, *with_fixtures, WHICH_PROGRAM, options=options)
+    assert code == 0, output
+    assert "4 passed, 1 skipped" in output
+
+
+def test_a_missing_program_is_named(tmp_path):
+    command = [sys.executable, "-m", "pytest", "--etcd-program=no-such-etcd"]
+    ended = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert ended.returncode == pytest.ExitCode.USAGE_ERROR
+    assert "--etcd-program=no-such-etcd: there is no such program" in ended.stderr
 
 
 def test_the_described_bug_is_found_and_replayed(tmp_path):
