@@ -43,7 +43,7 @@ class Code(IntEnum):
 
 
 class EtcdError(Exception):
-    """An error returned to a client. The request changed nothing."""
+    """An error returned to a client, with a gRPC code and etcd's message."""
 
     code: Code
     message: str

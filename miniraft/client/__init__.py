@@ -21,7 +21,18 @@ The files at the top are the way of a request: `client.py` has the methods and `
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from miniraft.client.administration import (
+        Alarm,
+        Auth,
+        Cluster,
+        KeyspaceHash,
+        Maintenance,
+        Member,
+        Permission,
+        Status,
+    )
     from miniraft.client.client import AsyncClient, Client
+    from miniraft.client.connection import Responses
     from miniraft.client.errors import (
         AlreadyExistsError,
         ClosedError,
@@ -43,9 +54,13 @@ if TYPE_CHECKING:
     )
     from miniraft.client.keyspace import (
         KEEP,
+        Condition,
         DeleteResult,
+        Field,
+        Keep,
         Keys,
         KeyValue,
+        Operation,
         PutResult,
         RangeResult,
         TransactionResult,
@@ -58,41 +73,77 @@ if TYPE_CHECKING:
         put,
         transaction,
     )
+    from miniraft.client.leases.lease import Lease, Leases, LeaseStatus
+    from miniraft.client.leases.lock import Election, Leadership, Lock, Observation
+    from miniraft.client.listing import FolderEntry, FolderListing, Scan
     from miniraft.client.runtime.sync_or_async import Async, Sync
-    from miniraft.client.watches.watch import Event
+    from miniraft.client.undo.changes import Changes
+    from miniraft.client.undo.revert import RevertPlan, RevertResult, Step
+    from miniraft.client.watches.mirror import Mirror
+    from miniraft.client.watches.watch import Event, Watch, WatchResponses
     from miniraft.errors import EtcdError
 
 __all__ = [
     "KEEP",
+    "Alarm",
     "AlreadyExistsError",
     "Async",
     "AsyncClient",
+    "Auth",
+    "Changes",
     "Client",
     "ClosedError",
+    "Cluster",
     "CompactedError",
+    "Condition",
     "CorruptError",
     "DeleteResult",
+    "Election",
     "EtcdError",
     "Event",
+    "Field",
+    "FolderEntry",
+    "FolderListing",
     "InvalidRequestError",
+    "Keep",
     "KeyValue",
     "Keys",
+    "KeyspaceHash",
+    "Leadership",
+    "Lease",
     "LeaseExpiredError",
+    "LeaseStatus",
+    "Leases",
+    "Lock",
+    "Maintenance",
+    "Member",
+    "Mirror",
     "NoSpaceError",
     "NotFoundError",
+    "Observation",
+    "Operation",
     "OtherHistoryError",
     "OutcomeUnknownError",
+    "Permission",
     "PermissionDeniedError",
     "PutResult",
     "RangeResult",
     "RefusedError",
     "RequestTooLargeError",
+    "Responses",
     "RestoredError",
+    "RevertPlan",
+    "RevertResult",
+    "Scan",
+    "Status",
+    "Step",
     "Sync",
     "TransactionResult",
     "UnauthenticatedError",
     "UnavailableError",
     "UnsupportedError",
+    "Watch",
+    "WatchResponses",
     "delete",
     "get",
     "get_range",
@@ -103,6 +154,12 @@ __all__ = [
     "transaction",
 ]
 
+# Imported in this order until one has the name, so what most programs need comes first.
+_MODULES = (
+    *("errors", "keyspace", "runtime.sync_or_async", "client", "watches.watch", "watches.mirror"),
+    *("leases.lease", "leases.lock", "listing", "administration", "undo.changes", "undo.revert"),
+)
+
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> object:
@@ -110,7 +167,7 @@ if not TYPE_CHECKING:
         if name in __all__:
             from importlib import import_module
 
-            for module in ("errors", "keyspace", "runtime.sync_or_async", "client", "watches.watch"):
+            for module in _MODULES:
                 found = getattr(import_module(f"miniraft.client.{module}"), name, None)
                 if found is not None:
                     globals()[name] = found

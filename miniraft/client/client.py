@@ -421,7 +421,8 @@ class Client(AnyClient[Sync]):
 
         with Client("10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379") as client:
             client.put("greeting", "hello")
-            print(client.get("greeting").text)
+            if pair := client.get("greeting"):
+                print(pair.text)
 
     Threads may share it. Each call or watch in progress has a connection of its own.
     """
@@ -449,7 +450,8 @@ class AsyncClient(AnyClient[Async]):
 
         async with AsyncClient("10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379") as client:
             await client.put("greeting", "hello")
-            print((await client.get("greeting")).text)
+            if pair := await client.get("greeting"):
+                print(pair.text)
 
     Each event loop that uses it has its own connections.
     """

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from miniraft import errors
 from miniraft.client import messages as pb
 from miniraft.client.errors import RefusedError, UnavailableError, client_closed, from_status
+from miniraft.client.log import log
 from miniraft.client.retry import Retry, Verdict
 from miniraft.client.rpcs import AUTHENTICATE
 from miniraft.client.runtime.sync_or_async import Feed, Item, Mode
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
 
 Answer = TypeVar("Answer", bound="Message")
 Result = TypeVar("Result")
+
+_WARNING_INTERVAL_SECONDS = 60.0  # for each endpoint: while all are down, the client goes round and round
 
 
 class Login:
@@ -155,11 +158,24 @@ class Connection(NamedTuple):
     async def recover(self, retry: Retry, failure: RpcFailure, endpoint: str, token: str) -> None:
         """Logs in or waits, as the next attempt requires. Raises EtcdError if there is no next attempt."""
         self.check_open()
-        verdict, delay = retry.failed(failure, endpoint, self.runtime.now())
+        was_current = endpoint == self.endpoints.current
+        try:
+            verdict, delay = retry.failed(failure, endpoint, self.runtime.now())
+        finally:
+            if was_current and endpoint != self.endpoints.current:
+                self._log_failover(endpoint, failure)
         if verdict is Verdict.LOG_IN:
             await self._until(retry.deadline)._log_in(token)
         elif delay:
             await self.sleep(delay)
+
+    def _log_failover(self, endpoint: str, failure: RpcFailure) -> None:
+        now, warned_at = self.runtime.now(), self.endpoints.warned_at
+        is_news = now >= warned_at.get(endpoint, -math.inf) + _WARNING_INTERVAL_SECONDS
+        if is_news:
+            warned_at[endpoint] = now
+        text = "failing over from %s to %s: %s"
+        log("warning" if is_news else "debug", text, endpoint, self.endpoints.current, failure.message)
 
     async def open(self, rpc: Rpc[Answer], request: Message | None = None) -> tuple[Stream, str, str]:
         """Opens a stream and sends its first message, if any. Returns the stream, its endpoint and token."""

@@ -51,8 +51,8 @@ class Keys:
     __slots__ = ("end", "start")
 
     def __init__(self, start: bytes, end: bytes = b"") -> None:
-        self.start = start
-        self.end = end  # the first key after the range; b"": only the key `start`; b"\0": no end
+        self.start: bytes = start
+        self.end: bytes = end  # the first key after the range; b"": only the key `start`; b"\0": no end
 
     def __repr__(self) -> str:
         return f"Keys({self.start!r}, {self.end!r})" if self.end else f"key({self.start!r})"
@@ -326,7 +326,7 @@ def get_range(
 
 
 class Keep(Enum):
-    """Type of `KEEP`."""
+    """In a `put`, `KEEP` stands for the key's current value or lease. Its type is `Keep`."""
 
     KEEP = "what the key has"
 

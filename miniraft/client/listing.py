@@ -26,7 +26,7 @@ class _Pages(Feed[Mode, Item]):
 
     def __init__(self, connection: Connection, keys: Keys, revision: int, *, keys_only: bool) -> None:
         super().__init__(connection)
-        self.revision = revision  # of all pages; unless given, 0 until the first is read
+        self.revision: int = revision  # of all pages; unless given, 0 until the first is read
         self._rest: Keys | None = keys
         self._keys_only = keys_only
         self._limit = _FIRST_PAGE_KEYS

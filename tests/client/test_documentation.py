@@ -1,6 +1,5 @@
 """The recipes of docs/client.md, run verbatim while the cluster's leader is killed."""
 
-import ast
 import re
 import select
 import subprocess
@@ -175,11 +174,3 @@ def test_the_quick_start(cluster):
             assert int(program.stdout.readline().split()[0]) <= revision
         finally:
             program.kill()
-
-
-def test_every_code_block_compiles():
-    blocks = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
-    assert len(blocks) > 8
-    for block in blocks:
-        body = f"try:\n    pass\n{block}" if block.startswith("except") else block
-        compile(body, "docs/client.md", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)

@@ -1,13 +1,17 @@
 """The client package as a whole: its RPC table, import cost, and errors for misuse."""
 
 import gc
+import inspect
+import re
 import subprocess
 import sys
 import threading
 import time
+from pathlib import Path
 
 import pytest
 
+import miniraft.client
 from miniraft.client import AsyncClient, Client, UnavailableError, key, prefix, rpcs
 from miniraft.pb import election_pb2, health_pb2, lock_pb2, rpc_pb2
 from miniraft.testing.etcd import Etcd
@@ -40,7 +44,22 @@ def test_a_client_needs_no_grpcio(etcd):
     loaded = subprocess.run(
         [sys.executable, "-c", f"{code} print(*sys.modules)"], capture_output=True, text=True, check=True
     ).stdout
-    assert not {"grpc", "asyncio", "ssl", "dataclasses", "random"} & set(loaded.split())
+    assert not {"grpc", "asyncio", "ssl", "dataclasses", "random", "logging"} & set(loaded.split())
+    assert not re.findall(r"miniraft\.client\.(?:leases|watches|undo|listing|administration)", loaded)
+
+
+def test_every_class_that_a_method_takes_or_returns_can_be_imported():
+    public = [getattr(miniraft.client, name) for name in miniraft.client.__all__]
+    assert [one.__name__ for one in public[1:]] == miniraft.client.__all__[1:]  # the first is KEEP
+    named = set()
+    for kind in filter(inspect.isclass, public):
+        for name, member in inspect.getmembers(kind):
+            if not name.startswith("_"):
+                annotations = getattr(getattr(member, "fget", member), "__annotations__", {})
+                named.update(re.findall(r"(?<![.\w])[A-Z]\w+", str(list(annotations.values()))))
+    sources = "".join(file.read_text() for file in Path(miniraft.client.__file__).parent.rglob("*.py"))
+    defined = set(re.findall(r"^class (\w+)", sources, re.MULTILINE))
+    assert named & defined - set(miniraft.client.__all__) == {"AnyClient", "Rpc"}  # Rpc is in `rpcs`
 
 
 def test_without_wait_for_ready_unreachable_endpoints_fail_fast():

@@ -1,6 +1,7 @@
 """Programs keep working: all that public.txt lists is still offered. Lines are never removed from it."""
 
 import inspect
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -16,6 +17,10 @@ ROOT = Path(__file__).parents[2]
 def broken(recorded, today):
     """Returns the recorded lines that today's do not fulfil."""
     offered = {name: parameters for name, _, parameters in (line.partition("(") for line in today)}
+    # A class that was only returned, such as <Lock>, may have become importable.
+    offered |= {
+        re.sub(r"miniraft\.client\.(\w+)\.", r"<\1>.", name): found for name, found in offered.items()
+    }
 
     def is_kept(line):
         name, _, parameters = line.partition("(")

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple, SupportsInt
 from miniraft.client import messages as pb
 from miniraft.client.errors import ClosedError, LeaseExpiredError, UnavailableError, inherited, lease_expired
 from miniraft.client.leases.states import IN_USE, RENEWED, LeaseStates, Occurrence, State
+from miniraft.client.log import log
 from miniraft.client.rpcs import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_LEASES, LEASE_REVOKE, LEASE_TIME_TO_LIVE
 from miniraft.client.runtime.sync_or_async import Handle, Mode, Part, sync_or_async
 from miniraft.errors import EtcdError
@@ -48,13 +49,13 @@ class Lease(Handle[Mode]):
             lease.wait_lost()
 
     Keys put with it are deleted when it ends. If no member could renew it in time, it is lost permanently:
-    open a new lease and put the keys again. `states.py` has its states.
+    open a new lease and put the keys again.
     """
 
     def __init__(self, connection: Connection, ttl: int, lease_id: int = 0) -> None:
         super().__init__(connection)
-        self.id = lease_id  # unless given, assigned by the server on opening
-        self.ttl = ttl  # seconds; servers have a minimum, usually 2
+        self.id: int = lease_id  # unless given, assigned by the server on opening
+        self.ttl: int = ttl  # seconds; servers have a minimum, usually 2
         self._states = LeaseStates()
         self._term = LeaseTerm(0.0, 0.0)
         self._over = connection.flag()  # wakes what waits for the end; only `_state` tells whether it came
@@ -197,6 +198,11 @@ class Lease(Handle[Mode]):
             self._end(Occurrence.RENEWAL_END, str(error))
         finally:
             self._end(Occurrence.RENEWAL_END)
+            if self._states.was_lost:  # every loss ends the renewals, so this logs each once
+                log("warning", "%s is lost: %s", self._describe(), self._states.reason)
+
+    def _describe(self) -> str:
+        return f"lease {self.id:x}"
 
     async def _confirm(self, connection: Connection) -> None:
         """Checks what else must be true for a renewal to count, and ends the lease if it is not."""

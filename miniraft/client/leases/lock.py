@@ -103,6 +103,9 @@ class _Ticket(Lease[Any]):
         if watch := self._watch:
             watch._stop()
 
+    def _describe(self) -> str:
+        return f"lease {self.id:x} for {self._name!r}"
+
     async def _confirm(self, connection: Connection) -> None:
         if self.created:
             await self._look_up(connection)
@@ -148,10 +151,10 @@ class Place(Handle[Mode]):
         self, connection: Connection, name: Text, ttl: int, timeout: float | None, value: Text = b""
     ) -> None:
         super().__init__(connection)
-        self.name = to_bytes(name)
-        self.value = to_bytes(value)
-        self.key = b""  # our key in the queue
-        self.token = 0  # fencing token, which grows with each holder: a store can reject smaller ones
+        self.name: bytes = to_bytes(name)
+        self.value: bytes = to_bytes(value)  # that a candidate campaigns with
+        self.key: bytes = b""  # our key in the queue
+        self.token: int = 0  # fencing token, which grows with each holder: a store can reject smaller ones
         self._ttl = ttl
         self._timeout = timeout
         self._ticket = _Ticket(connection, self.name, ttl)
@@ -317,7 +320,7 @@ class Election(Part[Mode]):
 
     def __init__(self, connection: Connection, name: Text) -> None:
         super().__init__(connection)
-        self.name = to_bytes(name)
+        self.name: bytes = to_bytes(name)
 
     def campaign(self, value: Text, *, ttl: int = 10, timeout: float | None = None) -> Leadership[Mode]:
         """Returns a candidacy. Entering it waits until it wins; `value` is what observers see."""

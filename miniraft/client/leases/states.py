@@ -13,6 +13,7 @@ acquired again has a new lease, with a life of its own.
 from __future__ import annotations
 
 from enum import Enum, auto
+from itertools import accumulate
 from typing import Final
 
 
@@ -85,6 +86,10 @@ _REASONS: Final = {
 }
 
 
+def _after(state: State, event: tuple[Occurrence, str]) -> State:
+    return TRANSITIONS[state].get(event[0], state)
+
+
 class LeaseStates:
     """The state of one lease.
 
@@ -104,6 +109,11 @@ class LeaseStates:
     def reason(self) -> str:
         """Why it is not held; empty if it is."""
         return self._replay()[1]
+
+    @property
+    def was_lost(self) -> bool:
+        """Whether it is lost, or was before it was released."""
+        return any(state is State.LOST for state in accumulate(self._events, _after, initial=State.NEW))
 
     def report(self, event: Occurrence, detail: str = "") -> State:
         """Applies an event and returns the state after it."""

@@ -2,7 +2,7 @@
 
 Each method is written once, as a coroutine. `@sync_or_async` passes it to the client's runtime, which either
 runs it to completion or returns it for the caller to await. The type parameter of the class tells type
-checkers which: `Lock[Sync]` comes from a `Client`, `Lock[Async]` from an `AsyncClient`.
+checkers which: `Lock[Sync]`, or just `Lock`, comes from a `Client`, `Lock[Async]` from an `AsyncClient`.
 """
 
 from __future__ import annotations
@@ -29,8 +29,14 @@ class Async:
     """Marks the objects of an `AsyncClient`, whose methods are awaited."""
 
 
-Mode = TypeVar("Mode", Sync, Async)
-Item = TypeVar("Item")
+if TYPE_CHECKING:
+    import typing_extensions  # known to every type checker; `typing` has defaults from Python 3.13 on
+
+    Mode = typing_extensions.TypeVar("Mode", Sync, Async, default=Sync)
+    Item = typing_extensions.TypeVar("Item", default=Any)
+else:
+    Mode = TypeVar("Mode", Sync, Async)
+    Item = TypeVar("Item")
 
 
 class Part(Generic[Mode]):

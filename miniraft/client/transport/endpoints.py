@@ -157,6 +157,7 @@ class Endpoints:
     def __init__(self, addresses: Sequence[str], first: int = 0) -> None:
         self.addresses = tuple(addresses)
         self._index = first
+        self.warned_at: dict[str, float] = {}  # when the last failover from an endpoint was a warning
 
     def __len__(self) -> int:
         return len(self.addresses)

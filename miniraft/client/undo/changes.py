@@ -64,8 +64,8 @@ class Changes(Feed[Mode, Event]):
         progress: OnProgress | None,
     ) -> None:
         super().__init__(connection)
-        self.revision = 0  # the cluster's, when it began
-        self.compact_revision = 0  # 0 if no compaction has removed a change from `start` on
+        self.revision: int = 0  # the cluster's, when it began
+        self.compact_revision: int = 0  # 0 if no compaction has removed a change from `start` on
         self._keys, self._start, self._previous = keys, max(start, 1), previous
         self._where = where or (lambda _: True)
         self._progress = progress or no_progress

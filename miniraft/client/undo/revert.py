@@ -75,11 +75,12 @@ class RevertPlan(Part[Mode]):
 
     def __init__(self, connection: Connection, source: Connection, keys: Keys, *, drop_leases: bool) -> None:
         super().__init__(connection)
-        self.revision = self.to_revision = 0
+        self.revision: int = 0
+        self.to_revision: int = 0
         self.steps: tuple[Step, ...] = ()
         self.expired: tuple[bytes, ...] = ()  # keys that it leaves out, because their lease has ended
-        self.is_source_confirmed = False  # whether some key shows that the source has this cluster's past
-        self.is_source_partial = False  # it is a piece of a log, so no key is deleted for being absent there
+        self.is_source_confirmed: bool = False  # whether a key shows that the source has this cluster's past
+        self.is_source_partial: bool = False  # it is a piece of a log, so keys absent there are not deleted
         self._source, self._keys, self._drop_leases = source, keys, drop_leases
         self._undo_revision = 0  # of the first attempt, which may have written a part
 

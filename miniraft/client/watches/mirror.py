@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft.client.errors import ClosedError, CompactedError, UnavailableError, inherited
 from miniraft.client.keyspace import Keys, KeyValue, Text, get_range, to_bytes, to_pair
+from miniraft.client.log import log
 from miniraft.client.rpcs import RANGE
 from miniraft.client.runtime.short_timeouts import within
 from miniraft.client.runtime.sync_or_async import Handle, Mode, sync_or_async
@@ -125,6 +126,7 @@ class Copy:
                 return
             events = await self.watch._read(timeout)
         except CompactedError as error:
+            log("info", "the copy of %r has to be read again: %s", self._keys.start, str(error))
             self._gap = f"it has to be read again: {error}"
             return
         except UnavailableError as error:  # no member can be reached for now: keep trying
@@ -257,6 +259,8 @@ class Mirror(Handle[Mode], Mapping[Text, KeyValue]):
                 await copy.advance()
         except EtcdError as error:
             failure = error
+            if not isinstance(error, ClosedError):
+                log("warning", "the mirror of %r has stopped: %s", self._keys.start, str(error))
         finally:
             if not copy.is_closed:
                 self._failure = failure

@@ -10,6 +10,7 @@ from miniraft import errors
 from miniraft.client import messages as pb
 from miniraft.client.errors import CompactedError, UnavailableError, explain
 from miniraft.client.keyspace import Keys, KeyValue, to_pair
+from miniraft.client.log import log
 from miniraft.client.retry import STALE_TOKEN
 from miniraft.client.rpcs import WATCH
 from miniraft.client.runtime.short_timeouts import GRACE_SECONDS, BackgroundRequest, within
@@ -175,6 +176,9 @@ class ResumingFeed(Feed[Mode, Item]):
         try:
             await self._step(connection, timeout)
         except RpcFailure as failure:
+            if self._opened and not (self.trouble or self._closed or connection.closed.is_set()):
+                text = "the watch of %r is interrupted at %s: %s"
+                log("warning", text, self._create.key, self._endpoint, failure.message)
             self._problem = f"{self._endpoint}: {failure.message}"
             self._drop_stream()
             if not self._closed:
@@ -199,6 +203,9 @@ class ResumingFeed(Feed[Mode, Item]):
     def _resumed(self) -> None:
         was_interrupted = bool(self.trouble)
         self._retry, self._problem = None, ""
+        if was_interrupted and self._opened:
+            text = "the watch of %r resumed at %s, from revision %d"
+            log("info", text, self._create.key, self._endpoint, self._create.start_revision)
         if was_interrupted and self._on_resumed is not None:
             self._on_resumed()
 

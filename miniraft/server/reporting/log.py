@@ -117,6 +117,7 @@ def _open(format_name: str, outputs: Iterable[str]) -> list[logging.Handler]:
             else:  # text that UTF-8 cannot encode, as in invalid file names, is escaped
                 output = logging.FileHandler(name, encoding="utf-8", errors="backslashreplace")
             output.setFormatter(_formatter(format_name, output.stream))
+            output.addFilter(lambda record: record.name != "miniraft.client")  # its callers report failures
             opened.append(output)
     except OSError:
         for done in opened:
