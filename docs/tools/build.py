@@ -13,6 +13,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from docs.tools import client_reference
 from docs.tools.reference import PAGES, Undescribed
 from miniraft.playground.build import build as build_playground
 
@@ -20,14 +21,17 @@ ROOT = Path(__file__).parents[2]
 PREPARED = ROOT / "build" / "docs"
 # Pages outside `docs/`, where code hosts expect them.
 ELSEWHERE = {"CONTRIBUTING.md": "contributing.md"}
-# On a code host the link leads to the source of the playground, on the site to the playground itself.
-PLAYGROUND = {"miniraft/playground/build.py": "playground/index.html"}
+# On a code host these links lead to the source, on the site to what is made from it.
+GENERATED = {
+    "miniraft/playground/build.py": "playground/index.html",
+    "miniraft/client/client.py": "reference/client.md",
+}
 _OUTSIDE = re.compile(r"\[([^\]]+)\]\((?:\.\./|benchmarks/)[^)]+\)")
 
 
 def with_links_inside(text: str) -> str:
     """Points links that leave `docs/` to pages of the site; links without such a page become plain text."""
-    for source, page in (ELSEWHERE | PLAYGROUND).items():
+    for source, page in (ELSEWHERE | GENERATED).items():
         text = text.replace(f"](../{source}", f"]({page}")
     return _OUTSIDE.sub(r"\1", text)
 
@@ -42,7 +46,7 @@ def prepare() -> None:
         file.write_text(with_links_inside(file.read_text()))
     build_playground(PREPARED / "playground")
     (PREPARED / "reference").mkdir()
-    for page, lines in PAGES.items():
+    for page, lines in (PAGES | {"reference/client.md": client_reference.page}).items():
         (PREPARED / page).write_text("\n".join(lines()))
 
 

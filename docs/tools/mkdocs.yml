@@ -66,6 +66,7 @@ nav:
       - What the client guarantees: client-guarantees.md
       - Measurements: measurements.md
       - What was run: what-was-run.md
+      - Reference of the client: reference/client.md
       - Flags of miniraft: reference/flags.md
       - etcdctl-py: reference/etcdctl-py.md
       - etcdutl-py: reference/etcdutl-py.md

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from docs.tools import build, reference
+from docs.tools import build, client_reference, reference
 from tests.documentation.pages import headings
 from tests.support.requirements import require
 
@@ -28,6 +28,9 @@ def test_it_builds_without_a_warning(tmp_path, monkeypatch, capfd):
     flags = (tmp_path / "site" / "reference" / "flags.html").read_text()
     assert "--election-timeout" in flags
     assert "etcd_server_has_leader" in (tmp_path / "site" / "reference" / "metrics.html").read_text()
+    client = (tmp_path / "site" / "reference" / "client.html").read_text()
+    assert set(re.findall(r'href="#([^"]+)"', client)) <= set(re.findall(r'id="([^"]+)"', client))
+    assert 'href="reference/client.html">the reference' in (tmp_path / "site" / "client.html").read_text()
 
     (tmp_path / "docs" / "majority.md").write_text("# Why\n\n[nowhere](nothing.md)\n")
     done = subprocess.run(
@@ -46,6 +49,15 @@ def test_a_missing_description_fails_the_build(monkeypatch):
     monkeypatch.delitem(reference.VARIABLES, "NO_COLOR")
     with pytest.raises(reference.Undescribed, match="the variable NO_COLOR is not described"):
         list(reference.environment())
+
+
+def test_the_reference_of_the_client_has_signatures_docstrings_and_attributes():
+    page = "\n".join(client_reference.page())
+    assert ") -> KeyValue | None\n```\n\nReads one key; None if it does not exist." in page
+    assert "#### Lock.acquire *waits* " in page
+    assert "#### Client.lock {" in page
+    assert "next(timeout: float | None = None) -> Event | None" in page
+    assert "| `token` | <code>int</code> | fencing token" in page
 
 
 @pytest.mark.parametrize(
