@@ -36,7 +36,8 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 
 SEEDS_OF_A_CLUSTER = 20
-_GIVE_UP_SECONDS = 10  # only for --compare: an etcd that neither serves nor exits
+_GIVE_UP_SECONDS = 20  # only for --compare: an etcd that neither serves nor exits
+_SUMS = ("seeds", "right values", "true values")
 
 
 def rescued(*words):
@@ -191,7 +192,7 @@ def run_seed(aged, spare, folder, seed, *, compare=False):
     current = [kinds for member, kinds in done.items() if member is not aged.lagging]
     has_whole_log = not aged.is_purged and any("log" not in str(kinds) for kinds in current)
     assert code == 0 or (all(current) and not has_whole_log), f"{line}: not complete"
-    counts = Counter({"seeds": 1, "with a purged log": aged.is_purged, report["verdict"]: 1})
+    counts = Counter({"seeds": 1, report["verdict"]: 1})
     if code != 1:
         served = restored(spare, folder / "rescued.db")
         assert served, f"{line}: etcd does not start: {spare.log()[-2000:]}"
@@ -202,7 +203,10 @@ def run_seed(aged, spare, folder, seed, *, compare=False):
     if compare:
         for name, found in zip(("restore", "etcd"), without_rescue(aged, folders, spare), strict=True):
             counts |= Counter({f"{name} serves": found is not None, f"{name} is whole": found == aged.truth})
-    return f"{line}: {report['verdict']}", counts
+    return (
+        f"{line}: {', '.join(name for name, count in counts.items() if count and name not in _SUMS)}",
+        counts,
+    )
 
 
 def run_cluster(system, seeds, *, compare):
@@ -221,7 +225,7 @@ def run_cluster(system, seeds, *, compare):
             shutil.rmtree(folder)
             print(f"seed {seed}: {line}", flush=True)
             totals += Counter(
-                {f"{len(aged.members)} members: {name}": count for name, count in counts.items()}
+                {(len(aged.members), aged.is_purged, name): count for name, count in counts.items()}
             )
     if not totals["failed"]:
         shutil.rmtree(root)
@@ -241,7 +245,8 @@ def main():
     ):
         totals += run_cluster(arguments.system, [*seeds], compare=arguments.compare)
     failed = totals.pop("failed", 0)
-    print("\n".join(f"{name} {count}" for name, count in sorted(totals.items())))
+    for (member_count, is_purged, name), count in sorted(totals.items()):
+        print(f"{member_count} members, {'purged' if is_purged else 'whole'} log: {name} {count}")
     print(f"{arguments.runs - failed} of {arguments.runs} runs passed")
     return bool(failed)
 
