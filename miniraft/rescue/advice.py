@@ -40,34 +40,27 @@ def members_of(outcome: Outcome) -> Sequence[MemberInfo]:
 
 def steps(outcome: Outcome, output: Path | None, new_cluster: Mapping[str, Sequence[str]]) -> list[Step]:
     """Returns what to do next. `new_cluster`: names and peer URLs, if they are not to stay."""
-    members, saved = members_of(outcome), outcome.saved
-    voters = [member for member in members if not member.is_learner]
-    ids = {one: one.log.member_id if one.log else 0 for one in outcome.findings}
-    sound = {ids[one] for one, findings in outcome.findings.items() if not findings}
-    damaged_count = sum(map(bool, outcome.findings.values()))
-    majority = len(voters) // 2 + 1
+    saved = outcome.saved
+    voters = [member for member in members_of(outcome) if not member.is_learner]
     found = []
-    if damaged_count and len(voters) - damaged_count >= majority and not new_cluster:
-        is_shown = sum(member.id in sound for member in voters) >= majority
-        found += _replacement(outcome, voters, {*ids.values()} - sound, sound, is_shown=is_shown)
-        if saved and output:
-            found.append(
-                Step("Only if the majority is lost for good, restore all members from the snapshot:")
-            )
-    elif not damaged_count:
+    if not any(outcome.findings.values()):
         sentence = "If a member does not start, the cause is not in these files: its own log names it."
         if len(voters) > 1:
             sentence += (
-                f" It serves only once {majority} of the {len(voters)} members run and reach each other."
+                f" It serves only once {_majority_of(voters)} of the {len(voters)} members run and reach "
+                "each other."
             )
         found.append(Step(sentence))
+    replacement = [] if new_cluster else _replacement(outcome, voters)
+    found += replacement
     if saved is None:
         return [*found, Step("Name the other members' directories too, or a backup with --backup.")]
     if output is None:
         return [*found, Step("To write a snapshot, and see the commands that restore it, add --output FILE.")]
-    cluster = new_cluster or {one.name or f"{one.id:x}": one.peer_urls for one in voters or [_UNKNOWN]}
-    is_etcds = all(member.is_etcds for member in outcome.findings)
-    found += _restore(saved, output, cluster, "etcdutl" if is_etcds else "etcdutl-py")
+    if replacement:
+        found.append(Step("Only if the majority is lost for good, restore all members from the snapshot:"))
+    cluster = new_cluster or _peer_urls(voters or [_UNKNOWN])
+    found += _restore(outcome, saved, output, cluster)
     if not new_cluster:
         known = (
             "For other addresses or fewer members" if voters else "The files name no members; to name yours"
@@ -76,73 +69,114 @@ def steps(outcome: Outcome, output: Path | None, new_cluster: Mapping[str, Seque
     return found
 
 
-def _replacement(
-    outcome: Outcome, voters: Sequence[MemberInfo], damaged: set[int], sound: set[int], *, is_shown: bool
-) -> list[Step]:
-    """A restore would stop a cluster that may be serving, and lose what it has accepted since."""
-    broken = [one for one in voters if one.id in damaged] or [
-        one for one in voters if one.id not in sound and is_shown
-    ]
+def _majority_of(voters: Sequence[MemberInfo]) -> int:
+    return len(voters) // 2 + 1
+
+
+def _peer_urls(members: Sequence[MemberInfo]) -> dict[str, Sequence[str]]:
+    return {member.name or f"{member.id:x}": member.peer_urls for member in members}
+
+
+def _initial_cluster(cluster: Mapping[str, Sequence[str]]) -> str:
+    return "--initial-cluster=" + ",".join(f"{name}={url}" for name, urls in cluster.items() for url in urls)
+
+
+def _program(name: str, outcome: Outcome) -> str:
+    return name if all(member.is_etcds for member in outcome.findings) else f"{name}-py"
+
+
+def _replacement(outcome: Outcome, voters: Sequence[MemberInfo]) -> list[Step]:
+    """Returns nothing if no majority can be alive.
+
+    A restore would stop a cluster that may be serving, and lose what it has accepted since.
+    """
+    ids = {one: one.log.member_id if one.log else 0 for one in outcome.findings}
+    # Two copies of a member count once. Without a log, a directory does not name its member.
+    damaged = {ids[one] or one.name for one, findings in outcome.findings.items() if findings}
+    if len(voters) - max(1, len(damaged)) < _majority_of(voters):
+        return []
+    others = [one for one in voters if one.id not in ids.values()]
+    sound = [one for one in voters if one not in others and one.id not in damaged]
+    is_shown = len(sound) >= _majority_of(voters)
+    if damaged:
+        broken = [one for one in members_of(outcome) if one.id in damaged]
+        if not broken and len(others) == len(damaged):
+            broken = others
+    else:
+        broken = sound if len(ids) == 1 else []
     urls = ",".join(url for one in voters if one not in broken for url in one.client_urls[:1])
-    program = "etcdctl" if all(member.is_etcds for member in outcome.findings) else "etcdctl-py"
-    etcdctl = [program, *(["--endpoints", urls] if urls else [])]
-    condition = (
-        "A majority of the members has sound files. Start those, and"
-        if is_shown
-        else "If a majority still runs,"
-    )
+    etcdctl = [_program("etcdctl", outcome), *(["--endpoints", urls] if urls else [])]
+    condition = "If a majority still runs,"
+    if is_shown:
+        condition = "A majority of the members has sound files. Start those, and"
     found = [
         Step(
-            f"{condition} do not restore: replace the damaged member. This tells whether they serve:",
+            f"{condition} do not restore: replace a member that does not start. With your usual "
+            "certificates and login, this tells whether the others serve:",
             (shlex.join([*etcdctl, "endpoint", "health"]),),
         )
     ]
+    everyone = shlex.quote(_initial_cluster(_peer_urls(members_of(outcome))))
     for member in broken or [_UNKNOWN._replace(name="NAME", peer_urls=("PEER-URL",))]:
         commands = (
             [*etcdctl, "member", "remove", f"{member.id:x}" if member.id else "ID"],
             [*etcdctl, "member", "add", member.name, f"--peer-urls={','.join(member.peer_urls)}"],
         )
-        sentence = f"For {member.name}: move the folder member away, run these, and start it as they say:"
+        sentence = (
+            f"To replace {member.name}, stop it, move the folder member out of its data directory, and empty "
+            "its --wal-dir if it has one. Then:"
+        )
         found.append(Step(sentence, tuple(map(shlex.join, commands))))
+        flags = f"{everyone} --initial-cluster-state=existing"
+        found.append(Step(f"Start it as before, but with {flags}"))
     return found
 
 
-def _restore(saved: Saved, output: Path, cluster: Mapping[str, Sequence[str]], etcdutl: str) -> list[Step]:
+def _is_of_3_4(outcome: Outcome) -> bool:
+    states = (state for member in outcome.findings for one in member.databases for state in one.states)
+    versions = {state.buckets.get(Bucket.CLUSTER, {}).get(b"clusterVersion") for state in states}
+    return versions - {None} == {b"3.4.0"}
+
+
+def _restore(
+    outcome: Outcome, saved: Saved, output: Path, cluster: Mapping[str, Sequence[str]]
+) -> list[Step]:
     """The new folder takes the place of the old, so that no flag and no manifest has to change."""
     is_kubeadm = saved.is_kubernetes
-    everyone = ",".join(f"{name}={url}" for name, urls in cluster.items() for url in urls)
+    etcdutl = _program("etcdutl", outcome)
+    is_etcds = etcdutl == "etcdutl"
+    if is_etcds and _is_of_3_4(outcome):
+        etcdutl = "etcdctl"
     # Clients may have seen later revisions; a new token keeps out a member that was forgotten.
     bump = _BUMP if saved.is_kubernetes or not saved.is_complete else ()
+    swap = f"mkdir -p member && mv member member.old-{saved.index} && mv rescued/member . && rmdir rescued"
     stop = "Stop every member." if len(cluster) > 1 else "Stop the member."
     found = [Step(f"{stop} With kubeadm:", (f"mv {_MANIFEST} {_PARKED}",)) if is_kubeadm else Step(stop)]
     for name, urls in cluster.items():
         restore = [
-            *(
-                etcdutl,
-                "snapshot",
-                "restore",
-                str(output.absolute()),
-                "--data-dir",
-                "rescued",
-                f"--name={name}",
-            ),
-            f"--initial-cluster={everyone}",
+            *(etcdutl, "snapshot", "restore", str(output.absolute()), "--data-dir", "rescued"),
+            f"--name={name}",
+            _initial_cluster(cluster),
             f"--initial-advertise-peer-urls={','.join(urls)}",
             f"--initial-cluster-token=rescued-{saved.index}",
             *bump,
         ]
-        commands = (
-            shlex.join(restore),
-            f"test -e member && mv member member.damaged-{saved.index}",
-            "mv rescued/member member && rmdir rescued",
-        )
+        # If the restore fails, the old folder must stay: without one, etcd would start empty.
+        commands = (f"{shlex.join(restore)} &&\n  {swap}",)
         where = "its data directory (with kubeadm, /var/lib/etcd)" if is_kubeadm else "its data directory"
         copied = " with a copy of the snapshot," if len(cluster) > 1 else ""
         found.append(Step(f"For {name},{copied} as the owner of {where} and inside it:", commands))
+    if bump and is_etcds:
+        sentence = (
+            f"If your {etcdutl} is too old for --bump-revision, leave out that flag and --mark-compacted, "
+            "and restart all clients afterwards."
+        )
+        found.append(Step(sentence))
     start = "Start as before, with new addresses if any. With --wal-dir, first move member/wal in its place."
     found.append(
         Step(f"{start} With kubeadm:", (f"mv {_PARKED} {_MANIFEST}",)) if is_kubeadm else Step(start)
     )
     if saved.has_alarms:
-        found.append(Step("The cluster had an alarm. Once its cause is gone:", ("etcdctl alarm disarm",)))
+        disarm = f"{_program('etcdctl', outcome)} alarm disarm"
+        found.append(Step("The cluster had an alarm. Once its cause is gone:", (disarm,)))
     return found

@@ -45,7 +45,7 @@ def lines(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> Itera
     yield ""
     for step in steps:
         yield step.sentence
-        yield from (f"  {command}" for command in step.commands)
+        yield from (f"  {line}" for command in step.commands for line in command.split("\n"))
 
 
 def _name_of(member: Remains, outcome: Outcome) -> str:
