@@ -133,6 +133,8 @@ def _members(text: str) -> Mapping[str, Sequence[str]]:
     members: dict[str, list[str]] = {}
     for part in filter(None, text.split(",")):
         name, _, url = part.partition("=")
+        if not (name and url):
+            raise click.UsageError(f"--initial-cluster: {part!r} is not NAME=PEER-URL")
         try:
             members.setdefault(name, []).append(parse_url(url).text)
         except ValueError as error:

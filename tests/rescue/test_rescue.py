@@ -1,6 +1,7 @@
 """`miniraft rescue` as a user meets it. `generator.py` tries the kinds of damage."""
 
 import os
+import shlex
 import shutil
 import subprocess
 import tarfile
@@ -81,6 +82,18 @@ def test_sound_files_in_an_archive(lives, tmp_path):
     ]
 
 
+def test_parts_of_a_directory_are_one_member(lives, tmp_path):
+    def members(*paths):
+        code, report = rescued(*paths)
+        assert (code, report["revision"]) == (0, 32)
+        return [(one["member"], one["findings"]) for one in report["directories"]]
+
+    first, second = (copy(lives / "first", tmp_path / name) for name in "ab")
+    assert members(first, first / "member" / "snap", *first.glob("member/wal/*.wal")) == [("first", [])]
+    logs = [(data / "member" / "wal").rename(f"{data}-log") for data in (first, second)]
+    assert members(first, logs[0], second, logs[1]) == [("first", [])] * 2
+
+
 def test_two_histories_are_never_merged(lives, tmp_path):
     with pytest.raises(RescueError, match="two histories"):
         rescued(lives / "first", lives / "second")
@@ -134,9 +147,8 @@ def test_the_printed_commands_bring_three_members_of_etcd_back(tmp_path):
     def follow(step, member):
         path = f"{real_binary('etcdutl').parent}{os.pathsep}{os.environ['PATH']}"
         script = "\n".join(step["commands"])
-        subprocess.run(
-            ["bash", "-ec", script], cwd=member.data, env={"PATH": path}, check=True, capture_output=True
-        )
+        words = ["bash", "-c", script]  # as if pasted: a failure does not end the shell
+        return subprocess.run(words, cwd=member.data, env={"PATH": path}, capture_output=True).returncode
 
     with Processes(tmp_path) as processes:
         members = [processes.new(name) for name in ("n1", "n2", "n 3")]
@@ -149,17 +161,26 @@ def test_the_printed_commands_bring_three_members_of_etcd_back(tmp_path):
             member.kill()
         folders = [member.data for member in members]
 
+        for sound in (folders, folders[:1]):
+            assert "do not restore" in str(rescued(*sound)[1]["steps"])
         overwrite(database_of(folders[0]), 0, bytes(8192))
-        first, second, *_ = rescued(*folders)[1]["steps"]
+        first, second, third, _ = rescued(*folders)[1]["steps"]
         assert "do not restore" in first["sentence"]
         assert second["commands"][1].endswith(f"member add n1 --peer-urls={members[0].peer_url}")
+        *_, everyone, state = shlex.split(third["sentence"])
+        assert {*everyone.partition("=")[2].split(",")} == {*initial_cluster(*members).split(",")}
+        assert state == "--initial-cluster-state=existing"
 
         shutil.rmtree(folders[1] / "member" / "wal")
         code, report = rescued(*folders, "--output", tmp_path / "out.db")
         assert (code, "do not restore" in str(report)) == (0, False)
         for member in members:
             (step,) = (one for one in report["steps"] if one["sentence"].startswith(f"For {member.name},"))
-            follow(step, member)
+            assert follow(step, member) == 0
             start_etcd(member, "3.5", initial_cluster(*members))
         assert Session(members[1]).soon("KV/Range", pb.RangeRequest(key=b"k")).header.revision > 10**9
         assert pairs_at(Session(members[1])) == truth
+
+        (tmp_path / "out.db").unlink()
+        assert follow(step, member) != 0
+        assert database_of(member.data).exists()

@@ -30,11 +30,12 @@ def gathered(paths: Sequence[Path], backups: Sequence[Path], scratch: Path) -> I
     """Yields the evidence while its files are open. Raises RescueError, SnapshotError, PastError, OSError."""
     with ExitStack() as opened:
         gatherer = _Gatherer(scratch, opened)
-        members = [gatherer.member(one) for path in paths for one in gatherer.inputs(path, "directory")]
+        places = [one for path in paths for one in gatherer.inputs(path, "directory")]
+        members = _with_wal_dirs({place: gatherer.member(place) for place in places})
         databases = [gatherer.database(one) for path in backups for one in gatherer.inputs(path, "backup")]
         with Progress("reading the log") as progress:
             log = read_logs(gatherer.logs, progress)
-        yield Evidence(_with_wal_dir(members), databases, log)
+        yield Evidence(members, databases, log)
         if changed := next((file for file in gatherer.files if file.has_changed()), None):
             raise RescueError(
                 f"{changed.name} has changed meanwhile, so its member is running. Stop it, or name a copy. "
@@ -42,14 +43,28 @@ def gathered(paths: Sequence[Path], backups: Sequence[Path], scratch: Path) -> I
             )
 
 
-def _with_wal_dir(members: list[Remains]) -> list[Remains]:
-    """Joins a directory without a log and a folder with only a log, if there is one of each."""
-    without_log = [member for member in members if member.log is None]
-    only_log = [member for member in members if not (member.databases or member.snap_files or not member.log)]
-    if len(without_log) != 1 or len(only_log) != 1 or len(members) != 2:
-        return members
-    without_log[0].log = only_log[0].log
-    return without_log
+def _with_wal_dirs(members: dict[Path, Remains]) -> list[Remains]:
+    """Gives the folders with only a log to the directories without one, in order, if there are as many."""
+    without_log = [member for member in members.values() if member.log is None]
+    only_log = [
+        member
+        for place, member in members.items()
+        if _has_segments(place) and not (member.databases or member.snap_files)
+    ]
+    if len(without_log) != len(only_log):
+        return [*members.values()]
+    for member, other in zip(without_log, only_log, strict=True):
+        member.log = other.log
+    return [member for member in members.values() if member not in only_log]
+
+
+def _has_segments(place: Path) -> bool:
+    return place.is_dir() and bool(segments_in(file.name for file in place.iterdir()))
+
+
+def _identity(place: Path) -> Path:
+    """Returns the same path for a data directory and for the folders in it."""
+    return (member_folder(place) if place.is_dir() else None) or place.resolve()
 
 
 class _Gatherer:
@@ -64,6 +79,8 @@ class _Gatherer:
 
     def inputs(self, path: Path, kind: str) -> Iterator[Path]:
         """Yields the data directories in a path; if there are none, or for a backup, the files."""
+        if kind == "directory" and path.is_file() and segments_in([path.name]):
+            path = path.parent  # a segment is read with its neighbours
         place = unpacked(path, self._scratch)
         if place != path:
             self._names[str(place)] = self._name(path)
@@ -76,7 +93,7 @@ class _Gatherer:
         for one in found:
             if one != place and one.is_file():  # it may be packed itself
                 yield from self.inputs(one, kind)
-            elif (whole := one.resolve()) not in self._seen:  # a second name is no second copy
+            elif (whole := _identity(one)) not in self._seen:  # a second name is no second copy
                 self._seen.add(whole)
                 yield one
 
