@@ -149,7 +149,8 @@ def _restore(
         etcdutl = "etcdctl"
     # Clients may have seen later revisions; a new token keeps out a member that was forgotten.
     bump = _BUMP if saved.is_kubernetes or not saved.is_complete else ()
-    swap = f"mkdir -p member && mv member member.old-{saved.index} && mv rescued/member . && rmdir rescued"
+    swap = f"mkdir -p member && mv member member.old-{saved.index} && mv rescued/member . && rm -r rescued"
+    quiet = "" if is_etcds else " >/dev/null"  # etcdutl-py would say to start on the folder that is moved
     stop = "Stop every member." if len(cluster) > 1 else "Stop the member."
     found = [Step(f"{stop} With kubeadm:", (f"mv {_MANIFEST} {_PARKED}",)) if is_kubeadm else Step(stop)]
     for name, urls in cluster.items():
@@ -162,7 +163,7 @@ def _restore(
             *bump,
         ]
         # If the restore fails, the old folder must stay: without one, etcd would start empty.
-        commands = (f"{shlex.join(restore)} &&\n  {swap}",)
+        commands = (f"{shlex.join(restore)}{quiet} &&\n  {swap}",)
         where = "its data directory (with kubeadm, /var/lib/etcd)" if is_kubeadm else "its data directory"
         copied = " with a copy of the snapshot," if len(cluster) > 1 else ""
         found.append(Step(f"For {name},{copied} as the owner of {where} and inside it:", commands))

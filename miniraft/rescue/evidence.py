@@ -190,6 +190,11 @@ class Remains:
     log: MemberLog | None
     snap_files: dict[str, int]  # etcd's, with the index of each; -1 if it is damaged
 
+    @property
+    def is_one_file(self) -> bool:
+        """Whether the user has named a database, and no log for it."""
+        return self.log is None and any(one.file == self.name for one in self.databases)
+
 
 @dataclass(eq=False)
 class Evidence:

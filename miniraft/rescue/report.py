@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from etcdctl_py.selection import counted, key_fields
 from etcdctl_py.values import word
 from miniraft.rescue.advice import members_of
+from miniraft.rescue.judging.diagnosis import ONLY_A_DATABASE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -30,7 +31,10 @@ def lines(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> Itera
     for member, findings in outcome.findings.items():
         name = _name_of(member, outcome)
         title = f"{member.name} (member {name})" if name else member.name
-        yield f"{title}: damaged." if findings else f"{title}: the files are sound."
+        if findings == [ONLY_A_DATABASE]:
+            yield f"{title}: no damage was found."
+        else:
+            yield f"{title}: damaged." if findings else f"{title}: the files are sound."
         for effect, some in groupby(findings, lambda finding: finding.effect):
             yield from (f"  {finding.sentence}" for finding in some)
             yield f"    {effect}"

@@ -1,10 +1,13 @@
 """`miniraft rescue` as a user meets it. `generator.py` tries the kinds of damage."""
 
 import os
+import re
 import shlex
 import shutil
 import subprocess
+import sys
 import tarfile
+from pathlib import Path
 
 import pytest
 
@@ -63,6 +66,11 @@ def test_the_report_and_its_exit_codes(lives, tmp_path):
     assert "member/snap/db, is missing" in said
     assert "COMPLETE: revision 32, with 31 keys" in said
     assert "--name=x --initial-cluster=x=http://192.0.2.1:2380" in said
+    (new := tmp_path / "new").mkdir()
+    printed = re.search(r"^For x, .*\n((?:  .*\n)+)", said, re.MULTILINE)[1]
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.defpath}"
+    assert subprocess.check_output(printed, shell=True, cwd=new, env={"PATH": path}) == b""
+    assert (database_of(new).exists(), (new / "rescued").exists()) == (True, False)
 
     (segment,) = data.glob("member/wal/*.wal")
     with segment.open("rb") as file:

@@ -24,6 +24,12 @@ class Finding(NamedTuple):
     effect: str
 
 
+ONLY_A_DATABASE = Finding(
+    "This is a database without its log.",
+    "For later writes, name the data directory; a snapshot goes after --backup.",
+)
+
+
 def diagnose(
     member: Remains, faults: Mapping[State, str], damaged_values: Mapping[str, int]
 ) -> list[Finding]:
@@ -33,6 +39,8 @@ def diagnose(
     )
     for database in member.databases[:1] if member.has_database else ():
         findings += _of_database(database, faults, damaged_values)
+    if member.is_one_file:
+        return [*findings, ONLY_A_DATABASE]
     if member.log is None:
         effect = (
             "Without one, a member starts as a new one, or not at all. With --wal-dir, name that folder too."
