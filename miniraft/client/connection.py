@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import math
 import os
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+import sys
+from functools import cache
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
 
 from miniraft import errors
 from miniraft.client import messages as pb
 from miniraft.client.errors import RefusedError, UnavailableError, client_closed, from_status
-from miniraft.client.log import log
 from miniraft.client.retry import Retry, Verdict
 from miniraft.client.rpcs import AUTHENTICATE
 from miniraft.client.runtime.sync_or_async import Feed, Item, Mode
@@ -19,6 +20,7 @@ from miniraft.errors import Code
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
+    from logging import Logger
 
     from google.protobuf.message import Message
 
@@ -32,6 +34,21 @@ Answer = TypeVar("Answer", bound="Message")
 Result = TypeVar("Result")
 
 _WARNING_INTERVAL_SECONDS = 60.0  # for each endpoint: while all are down, the client goes round and round
+
+
+def log(level: Literal["debug", "info", "warning"], message: str, *arguments: object) -> None:
+    """Logs a failure or a recovery, never a value. A program without `logging` is spared the slow import."""
+    if "logging" in sys.modules:
+        getattr(_logger(), level)(message, *arguments, stacklevel=2)
+
+
+@cache
+def _logger() -> Logger:
+    import logging
+
+    logger = logging.getLogger("miniraft.client")
+    logger.addHandler(logging.NullHandler())  # otherwise warnings would go to stderr
+    return logger
 
 
 class Login:

@@ -7,9 +7,9 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple, SupportsInt
 
 from miniraft.client import messages as pb
+from miniraft.client.connection import log
 from miniraft.client.errors import ClosedError, LeaseExpiredError, UnavailableError, inherited, lease_expired
 from miniraft.client.leases.states import IN_USE, RENEWED, LeaseStates, Occurrence, State
-from miniraft.client.log import log
 from miniraft.client.rpcs import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_LEASES, LEASE_REVOKE, LEASE_TIME_TO_LIVE
 from miniraft.client.runtime.sync_or_async import Handle, Mode, Part, sync_or_async
 from miniraft.errors import EtcdError

@@ -152,7 +152,7 @@ class Place(Handle[Mode]):
     ) -> None:
         super().__init__(connection)
         self.name: bytes = to_bytes(name)
-        self.value: bytes = to_bytes(value)  # that a candidate campaigns with
+        self.value: bytes = to_bytes(value)  # what a candidate campaigns with; empty for a lock
         self.key: bytes = b""  # our key in the queue
         self.token: int = 0  # fencing token, which grows with each holder: a store can reject smaller ones
         self._ttl = ttl

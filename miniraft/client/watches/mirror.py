@@ -6,9 +6,9 @@ import os
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
+from miniraft.client.connection import log
 from miniraft.client.errors import ClosedError, CompactedError, UnavailableError, inherited
 from miniraft.client.keyspace import Keys, KeyValue, Text, get_range, to_bytes, to_pair
-from miniraft.client.log import log
 from miniraft.client.rpcs import RANGE
 from miniraft.client.runtime.short_timeouts import within
 from miniraft.client.runtime.sync_or_async import Handle, Mode, sync_or_async

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft import errors
 from miniraft.client import messages as pb
+from miniraft.client.connection import log
 from miniraft.client.errors import CompactedError, UnavailableError, explain
 from miniraft.client.keyspace import Keys, KeyValue, to_pair
-from miniraft.client.log import log
 from miniraft.client.retry import STALE_TOKEN
 from miniraft.client.rpcs import WATCH
 from miniraft.client.runtime.short_timeouts import GRACE_SECONDS, BackgroundRequest, within
