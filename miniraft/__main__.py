@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 # What a word after `miniraft` may have been meant to be
 _COMMANDS = {
-    "miniraft": "cluster playground view open rescue gateway drill",
+    "miniraft": "cluster playground view open rescue gateway drill embed",
     "miniraft cluster": "status env kill stop pause resume restart partition heal logs restore",
     "etcdctl-py": "put get del watch txn lease lock member endpoint snapshot backup doctor du history revert",
 }
@@ -76,6 +76,10 @@ def _run(words: list[str]) -> int:
         from miniraft.lab.drills.command import main as drill_main
 
         return drill_main(words[1:])
+    if words[:1] == ["embed"]:
+        from miniraft.embed.command import main as embed_main
+
+        return embed_main(words[1:])
     if words[:1] == ["grpc-proxy"]:
         sys.stderr.write(
             "miniraft grpc-proxy: not supported; "

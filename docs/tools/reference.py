@@ -17,6 +17,7 @@ from etcdctl_py.cli import ROOT as ETCDCTL
 from etcdctl_py.command import Group
 from miniraft.certs.__main__ import command as certs_command
 from miniraft.cluster.command import extended
+from miniraft.embed.command import command as embed_command
 from miniraft.lab.drills.command import command as drill_command
 from miniraft.lab.extension import Kubernetes
 from miniraft.migrate.etcdutl.commands import ROOT as ETCDUTL
@@ -171,6 +172,7 @@ def cluster() -> Iterator[str]:
     yield from _click_command("miniraft view", view_command, "##")
     yield from _click_command("miniraft open", open_command, "##")
     yield from _click_command("miniraft rescue", rescue_command, "##")
+    yield from _click_command("miniraft embed", embed_command, "##")
     yield from _click_command("miniraft playground", playground_command, "##")
     yield from _click_command("miniraft drill", drill_command, "##")
     yield from _click_command("miniraft gateway", gateway_command, "##")

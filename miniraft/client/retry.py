@@ -128,6 +128,7 @@ class Retry:
         self._endpoints.failed(endpoint)
         if verdict is Verdict.OUTCOME_UNKNOWN:
             text = f"{failure.message} ({endpoint}); the request may have been carried out"
+            text += self._endpoints.cause()
             raise explain(OutcomeUnknownError(failure.code, failure.message), text) from None
         if failure.code is not Code.DEADLINE_EXCEEDED or endpoint not in self._problems:
             self._problems[endpoint] = failure.message  # an earlier error says more than a timeout
@@ -162,7 +163,8 @@ class Retry:
 
     def __str__(self) -> str:
         """The last problem at each endpoint."""
-        return "; ".join(f"{endpoint}: {problem}" for endpoint, problem in self._problems.items())
+        problems = "; ".join(f"{endpoint}: {problem}" for endpoint, problem in self._problems.items())
+        return problems + self._endpoints.cause()
 
     def _delay(self) -> float:
         """Returns 0 until every member was tried, then a delay that grows with each round."""

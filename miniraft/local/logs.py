@@ -98,6 +98,15 @@ def parse_line(line: str) -> Remark | None:
     return Remark(when, _text(message, entry), "event") if level == "warn" else None
 
 
+def level_and_text(line: str) -> tuple[str, str]:
+    """Returns etcd's level and a sentence for any line of a member's log. Python's output is an error."""
+    try:
+        entry = json.loads(line)
+        return str(entry["level"]), _text(entry["msg"], entry)
+    except (ValueError, KeyError, TypeError):
+        return "error", line[:MAX_TEXT]
+
+
 def _text(message: str, entry: dict[str, Any]) -> str:
     """Makes a sentence of an entry: what happened, its details in brackets, its cause and its remedy."""
     fields = {key: _value(value) for key, value in entry.items() if key not in _FIXED_KEYS}

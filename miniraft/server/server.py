@@ -193,7 +193,9 @@ class RunningServer:
 
     def _describe(self) -> peer_pb2.DescribeReply:
         if self._has_node:
-            return introductions.describe(self.node.member, self.node.transport.local.introduction(0))
+            reply = introductions.describe(self.node.member, self.node.transport.local.introduction(0))
+            reply.wanted_members = self.placement.wanted_members
+            return reply
         return peer_pb2.DescribeReply(
             member_name=self._flags.name, server_version=SERVER_VERSION, is_empty=self.placement.is_empty
         )
@@ -337,14 +339,14 @@ async def start_server(config: ServerConfig) -> RunningServer:
     return server
 
 
-async def run_server(config: ServerConfig) -> int:
+async def run_server(config: ServerConfig, placement: Placement | None = None) -> int:
     """Runs a member until the process is asked to stop; returns the exit code.
 
     If the keyspace turns out to be damaged, starts the member again with a copy of another member's.
     """
     raise_descriptor_limit()
     loop = asyncio.get_running_loop()
-    placement = _placement_for(config)
+    placement = placement or _placement_for(config)
     stop = StopSignals(placement.leave if config.statefulset else None)
     stop_requested = stop.requested
     log.event(

@@ -167,6 +167,10 @@ class Endpoints:
         """The endpoint for the next request."""
         return self.addresses[self._index]
 
+    def cause(self) -> str:
+        """Returns what else is known of why requests fail, to be appended to an error. Here: nothing."""
+        return ""
+
     def failed(self, endpoint: str) -> None:
         """Switches to the next endpoint, unless another call already has."""
         if endpoint == self.current:

@@ -51,6 +51,7 @@ class Wanted(NamedTuple):
     members: Mapping[str, tuple[str, ...]]  # the peer URLs, by name
     statefulset: str = ""  # if set, its other pods are not wanted; otherwise nobody is unwanted
     leaving: Mapping[str, tuple[str, ...]] = {}  # not wanted, but may have data: such pods, and callers
+    is_complete: bool = False  # no other member is wanted, and these only at these URLs
 
     def name_of(self, member: MemberInfo) -> str:
         """Returns the name under which a listed member is wanted, or ""."""
@@ -58,9 +59,9 @@ class Wanted(NamedTuple):
         return next(there, member.name if member.name in self.members else "")
 
     def is_surplus(self, name: str) -> bool:
-        """Whether this is a pod beyond the size of the StatefulSet."""
-        is_pod = ordinal_of(name, self.statefulset) is not None
-        return is_pod and bool(self.members) and name not in self.members
+        """Whether this is a pod beyond the size of the StatefulSet, or a name that a complete list lacks."""
+        may_go = self.is_complete or ordinal_of(name, self.statefulset) is not None
+        return may_go and bool(self.members) and name not in self.members
 
 
 def addresses_to_keep(members: Sequence[MemberInfo]) -> dict[str, tuple[str, ...]]:
@@ -257,6 +258,7 @@ class Change(Enum):
     ADD = auto()  # a learner
     PROMOTE = auto()
     REMOVE = auto()
+    MOVE = auto()  # to its wanted peer URLs
     HAND_OVER = auto()
 
 
@@ -285,8 +287,8 @@ def next_step(wanted: Wanted, now: Situation) -> Step:
     leader = next((member for member in now.members if member.id == now.leader_id), None)
     if leader is None or not leader.has_run:  # a founder too is recorded before anyone depends on it
         return Step(Change.NONE)
-    steps = [*_replacements(wanted, now), *_promotions(wanted, now), *_additions(wanted, now)]
-    steps += _departures(wanted, now)
+    kinds = (_replacements, _moves, _promotions, _additions, _departures)
+    steps = [step for kind in kinds for step in kind(wanted, now)]
     possible = (step for step in steps if step.change is not Change.NONE)
     return next(possible, steps[0] if steps else Step(Change.NONE))
 
@@ -310,6 +312,13 @@ def _replacements(wanted: Wanted, now: Situation) -> Iterable[Step]:
     for member in now.members:
         if member.has_run and member.id not in now.active and _is_empty(wanted.name_of(member), now):
             yield _removal(member, now, "it has come back with an empty data directory")
+
+
+def _moves(wanted: Wanted, now: Situation) -> Iterable[Step]:
+    for member in now.members if wanted.is_complete else ():
+        name = wanted.name_of(member)
+        if name and set(member.peer_urls) != set(wanted.members[name]):
+            yield Step(Change.MOVE, name, member.id, "it is wanted at another address")
 
 
 def _promotions(wanted: Wanted, now: Situation) -> Iterable[Step]:
@@ -343,6 +352,8 @@ def _additions(wanted: Wanted, now: Situation) -> Iterable[Step]:
 def _departures(wanted: Wanted, now: Situation) -> Iterable[Step]:
     surplus = [one for one in now.members if wanted.is_surplus(one.name) and not wanted.name_of(one)]
     reason = f"the StatefulSet has {len(wanted.members)} replicas"
+    if wanted.is_complete:
+        reason = f"the wanted members are {', '.join(wanted.members)}"
     # The leader goes first, to a member that stays: so the one that commits a removal is there to tell of it.
     if leader := next((member for member in surplus if member.id == now.leader_id), None):
         for voter in voters_of(now.members):

@@ -35,6 +35,7 @@ _DEEDS = {
     Change.ADD: "adding {} as a learner",
     Change.PROMOTE: "promoting {} to a voter",
     Change.REMOVE: "removing {}",
+    Change.MOVE: "changing the address of {}",
     Change.HAND_OVER: "transferring leadership to {}",
 }
 
@@ -197,7 +198,7 @@ class Healer:
         if not self._may_found or self._last_listed.keys() <= earlier.keys():
             return
         wanted = await self._around.read_wanted()
-        if wanted is None or wanted.statefulset:
+        if wanted is None or wanted.statefulset or wanted.is_complete:
             return
         if missing := sorted(self._last_listed.keys() - wanted.members.keys()):
             self._around.log(
@@ -218,7 +219,7 @@ class Healer:
             return member_id == member.member_id or host.connected_since_ms(member_id) is not None
 
         members = member.cluster.members()
-        kept = {} if wanted.statefulset else self._addresses_to_keep(members)
+        kept = {} if wanted.statefulset or wanted.is_complete else self._addresses_to_keep(members)
         wanted = _with_members(wanted, kept)
         present = {wanted.name_of(listed) for listed in members if is_connected(listed.id)}
         wanted, sightings = await self._look_for_missing(wanted, present, kept)
@@ -240,7 +241,7 @@ class Healer:
         self._report("")
         deed = _DEEDS[step.change].format(step.name or format_id(step.member_id))
         self._around.log("info", f"self-heal: {deed}", reason=step.reason)
-        if step.change is Change.REMOVE:
+        if step.change is Change.REMOVE and not wanted.is_surplus(step.name):
             self._replaced |= {listed.name: listed for listed in members if listed.id == step.member_id}
         try:
             await _carry_out(service, step, wanted)
@@ -366,6 +367,8 @@ async def _carry_out(service: Service, step: Step, wanted: Wanted) -> None:
         await service.changes.make_planned(
             ConfigChange(kind=ConfigChange.ADD_LEARNER, member_id=member_id, name=step.name, peer_urls=urls)
         )
+    elif step.change is Change.MOVE:
+        await service.changes.update(step.member_id, wanted.members[step.name])
     else:
         kind = ConfigChange.PROMOTE if step.change is Change.PROMOTE else ConfigChange.REMOVE
         await service.changes.make_planned(ConfigChange(kind=kind, member_id=step.member_id))

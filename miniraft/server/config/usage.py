@@ -35,6 +35,9 @@ Usage:
   miniraft rescue DIRECTORY... [--output FILE]
     Say why a member does not start, and save what is left in its files (miniraft rescue --help).
 
+  miniraft embed secret | env FOLDER
+    Make the secret for an etcd inside a Python program, or point tools at one (miniraft embed --help).
+
   miniraft drill
     Practise for the CKA exam: repair and extend a control plane (miniraft drill --help).
 

@@ -54,6 +54,7 @@ class Placement(ABC):
 
     ignores_flags_at_restart = True  # the --initial-cluster flags
     waits_for_place = False  # without a time limit; it then notes callers, and /livez succeeds meanwhile
+    wanted_members = ""  # what it tells a leader that asks: see `DescribeReply`
 
     @property
     def is_empty(self) -> bool:

@@ -105,6 +105,9 @@ class SelfHeal(Placement, Surroundings):
             if cluster.has_leader:
                 await self._make_room(self._former.bytes_to_heal())
             return Join(place.member, cluster.cluster_id, cluster.lineage, cluster.members)
+        return self._found()
+
+    def _found(self) -> Found:
         config, random = self._config, SystemRandom()
         alone = {config.name: config.initial_members[config.name]}
         # New ids, so that no volume of an earlier cluster at these addresses passes for a member's.

@@ -1,0 +1,1 @@
+"""An embedded member beside PySyncObj: `python -m benchmarks.embed`."""

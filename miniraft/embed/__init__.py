@@ -1,0 +1,16 @@
+"""An etcd inside a Python program: see docs/embed.md.
+
+    members = {"a": "10.0.0.1:2380", "b": "10.0.0.2:2380", "c": "10.0.0.3:2380"}
+    with EmbeddedEtcd("data", name="a", members=members, secret=SECRET) as etcd:
+        with etcd.client.lock("nightly-report"):
+            ...
+
+The program's processes run `etcd.py` and `supervisor.py`; the member's process runs `member.py` and
+`placement.py`. They meet in `folder.py`. `members.py` and `trouble.py` decide, and do no I/O.
+"""
+
+from miniraft.embed.etcd import EmbeddedEtcd
+from miniraft.embed.folder import EmbedError
+from miniraft.embed.secret import new_secret
+
+__all__ = ["EmbedError", "EmbeddedEtcd", "new_secret"]

@@ -1,0 +1,203 @@
+"""The class that a program uses."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+
+from miniraft import system
+from miniraft.client.client import AsyncClient, Client
+from miniraft.client.transport.endpoints import Endpoints, host_and_port
+from miniraft.embed.folder import EmbedError, Folder, Settings
+from miniraft.embed.members import peer_urls
+from miniraft.embed.secret import fingerprint, issue
+from miniraft.version import RELEASE
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    import typing_extensions
+
+    from miniraft.embed.supervisor import Supervisor
+
+    AnyClient = typing_extensions.TypeVar("AnyClient", Client, AsyncClient, default=Client)
+else:
+    AnyClient = TypeVar("AnyClient", Client, AsyncClient)  # a default needs Python 3.13
+
+_ALONE = "default"  # the name of a member without others
+
+
+class EmbeddedEtcd(Generic[AnyClient]):
+    """A member of an etcd cluster that runs as long as a process uses it, and a client for it.
+
+        with EmbeddedEtcd("data", name="a", members=members, secret=SECRET) as etcd:
+            etcd.client.put("greeting", "hello")
+
+    With `async with`, `client` is an `AsyncClient`, and the type is `EmbeddedEtcd[AsyncClient]`. Processes
+    that give the same folder share one member.
+    """
+
+    def __init__(
+        self,
+        folder: str | os.PathLike[str],
+        *,
+        name: str | None = None,
+        members: Mapping[str, str] | None = None,
+        secret: str | None = None,
+    ) -> None:
+        """Takes the folder for the data, which is created if it is missing. Starts nothing yet.
+
+        For a cluster, give all three: `members` has `host:port` for the name of each instance, `name` is this
+        one's, and `secret` comes from `new_secret`. Without them the member is alone, and opens no port.
+
+        Raises ValueError.
+        """
+        self._folder = Folder(folder)
+        self._secret = (secret or "").strip()
+        self._use: _Use | None = None
+        self._client: Any = None
+        if name is None and members is None and secret is None:
+            self._settings = Settings(_ALONE, {}, "", RELEASE)
+        elif name is None or members is None or secret is None:
+            raise ValueError("give name=, members= and secret= for a cluster, or none of them to run alone")
+        else:
+            self._settings = Settings(name, peer_urls(name, members), fingerprint(self._secret), RELEASE)
+
+    def __repr__(self) -> str:
+        return f"<EmbeddedEtcd {self._settings.name} in {self._folder.root}>"
+
+    @property
+    def client(self) -> AnyClient:
+        """The client. Threads may share it, and it goes on working in a fork."""
+        if self._client is None:
+            raise RuntimeError("this EmbeddedEtcd has no client yet: enter it, or call start()")
+        return cast("AnyClient", self._client)
+
+    def start(self: EmbeddedEtcd[Client]) -> None:
+        """Like entering `with`, for a program without a place for that. The process need not call `stop`.
+
+        Starts the member unless it runs, and does not wait for a majority. Raises EmbedError.
+        """
+        self._enter(Client)
+
+    def stop(self: EmbeddedEtcd[Client]) -> None:
+        """Closes the client. If no other process uses the member, waits until it has ended."""
+        if self._use is not None:
+            try:
+                self.client.close()
+            finally:
+                self._leave()
+
+    def __enter__(self: EmbeddedEtcd[Client]) -> EmbeddedEtcd[Client]:
+        self.start()
+        return self
+
+    def __exit__(self: EmbeddedEtcd[Client], *_: object) -> None:
+        self.stop()
+
+    async def __aenter__(self) -> EmbeddedEtcd[AsyncClient]:
+        entering = asyncio.ensure_future(asyncio.to_thread(self._enter, AsyncClient))
+        try:
+            await asyncio.shield(entering)
+        except asyncio.CancelledError:  # the thread goes on
+            with contextlib.suppress(EmbedError):
+                await entering
+                await asyncio.to_thread(self._leave)
+            raise
+        return cast("EmbeddedEtcd[AsyncClient]", self)
+
+    async def __aexit__(self, *_: object) -> None:
+        try:
+            await self._client.close()
+        finally:
+            await asyncio.to_thread(self._leave)
+
+    def _enter(self, kind: type[Client | AsyncClient]) -> None:
+        if system.IS_WINDOWS:
+            raise EmbedError(f"EmbeddedEtcd {system.NOT_ON_WINDOWS}")
+        if self._use is not None:
+            raise RuntimeError("this EmbeddedEtcd is in use already: make another for the same folder")
+        folder = self._folder
+        try:
+            folder.make()
+            self._use = _Use(folder, self._record_settings())
+        except OSError as error:
+            raise EmbedError(
+                f"cannot run a member in {folder.root} ({error}): choose a folder on a local disk to which "
+                "this user may write"
+            ) from error
+        self._client = kind([folder.socket_url])._with(endpoints=self._use)
+
+    def _leave(self) -> None:
+        use, self._use = self._use, None
+        if use is not None:
+            use.end()
+
+    def _record_settings(self) -> Settings:
+        """A running member ends if they have changed, and is started with the new ones."""
+        folder, wanted = self._folder, self._settings
+        recorded = folder.read_settings()
+        if recorded is not None and recorded.id == wanted.id:
+            return recorded
+        if recorded is not None and recorded.fingerprint and folder.has_data():
+            _check_same_member(folder, recorded, wanted)
+        if wanted.members:
+            host, _ = host_and_port(wanted.members[wanted.name])
+            wanted = wanted._replace(certificates=issue(self._secret, wanted.name, host))
+        folder.write_settings(wanted)
+        return wanted
+
+
+def _check_same_member(folder: Folder, recorded: Settings, wanted: Settings) -> None:
+    found = f"{folder.root} has the data of {recorded.name}, in the cluster of {', '.join(recorded.members)}"
+    if not wanted.members:
+        raise EmbedError(f"{found}: give name=, members= and secret= as before, or choose another folder")
+    if recorded.fingerprint != wanted.fingerprint:
+        raise EmbedError(
+            f"{found}, which has another secret: correct the secret, or choose another folder. To change a "
+            f"cluster's secret, stop all instances and delete {folder.settings_file.name} in the folder "
+            f"{folder.private.name} of each"
+        )
+    if recorded.name != wanted.name:
+        raise EmbedError(f"{found}: correct the name {wanted.name!r}, or give it a folder of its own")
+
+
+class _Use(Endpoints):
+    """The client's way to the member. A fork becomes a user of the member with its first request."""
+
+    def __init__(self, folder: Folder, settings: Settings) -> None:
+        """Waits until the member has started. Raises EmbedError, OSError."""
+        from miniraft.embed.supervisor import Supervisor  # needs signals that Windows lacks
+
+        super().__init__([folder.socket_url])
+        self._folder = folder
+        self._new_supervisor = lambda: Supervisor(folder, settings)
+        self._has_ended = False
+        first = self._new_supervisor()
+        self._supervisors: dict[int, Supervisor] = {os.getpid(): first}
+        try:
+            first.wait_until_started()
+            first.supervise()
+        except BaseException:
+            first.leave()
+            raise
+
+    @property
+    def current(self) -> str:
+        if os.getpid() not in self._supervisors and not self._has_ended:
+            own = self._new_supervisor()
+            if self._supervisors.setdefault(os.getpid(), own) is own:  # or another thread was first
+                own.supervise()
+        return self.addresses[0]
+
+    def cause(self) -> str:
+        own = self._supervisors.get(os.getpid())
+        trouble = (own.problem if own else "") or self._folder.read_status().trouble
+        return f"; {trouble}" if trouble else ""
+
+    def end(self) -> None:
+        self._has_ended = True
+        if own := self._supervisors.pop(os.getpid(), None):
+            own.leave()

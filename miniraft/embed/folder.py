@@ -1,0 +1,155 @@
+"""The folder of an embedded member: a data directory, and in it `embed/`, which only its owner can enter.
+
+settings.json   what the member is to run with; written by the last process that has entered
+status.json     how far the member has come, and why it does not serve
+users.lock      shared by the processes that use the member; exclusive while the member ends
+member.lock     held by the member; whoever else gets it starts one, and hands it over
+log.lock        held by the one process that passes member.log on to `logging`
+client.sock     for the program's clients
+ca.crt, member.crt, member.key
+
+During a rolling deployment, two releases share these files.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import re
+import stat
+import tempfile
+from enum import StrEnum
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from miniraft import system
+from miniraft.certs import ClientFiles, client_certificate
+from miniraft.datadir.layout import identity_file
+from miniraft.local.control import MAX_SOCKET_PATH
+
+IS_STARTING = "the member is starting"
+_PRIVATE_MODE = 0o700
+_FITS_IN_A_URL = re.compile(r"[\w/. +@~-]+", re.ASCII)
+
+
+class EmbedError(Exception):
+    """An embedded member cannot start. The message says why, and what to do."""
+
+
+class Settings(NamedTuple):
+    """What a member runs with. Alone, it has no members and no secret."""
+
+    name: str
+    members: dict[str, str]  # peer URLs, by name
+    fingerprint: str  # of the secret
+    release: str
+    certificates: tuple[str, ...] = ()  # see `Certificates`
+
+    @property
+    def id(self) -> str:
+        """Equal for settings that differ only in when their certificates were issued."""
+        essence = json.dumps(self._replace(certificates=()))
+        return hashlib.sha256(essence.encode()).hexdigest()[:16]
+
+
+class Phase(StrEnum):
+    """How far a member has come."""
+
+    STARTING = "starting"
+    STARTED = "started"  # its ports are open, and it has found no mistake; it need not have a majority
+    FAILED = "failed"
+
+
+class Status(NamedTuple):
+    """The last word of a member, or of the process that starts it."""
+
+    phase: str = ""
+    trouble: str = ""
+    settings_id: str = ""
+    client_url: str = ""  # for tools
+
+
+class Folder:
+    """Methods raise OSError."""
+
+    def __init__(self, path: str | os.PathLike[str]) -> None:
+        self.root = Path(path).resolve()
+        self.private = self.root / "embed"
+        self.settings_file = self.private / "settings.json"
+        self.status_file = self.private / "status.json"
+        self.users_lock = self.private / "users.lock"
+        self.member_lock = self.private / "member.lock"
+        self.log_lock = self.private / "log.lock"
+        self.log_file = self.private / "member.log"
+        self.tls_files: ClientFiles = client_certificate(self.private, "member")
+        self.socket = self.private / "client.sock"
+        if len(bytes(self.socket)) > MAX_SOCKET_PATH or not _FITS_IN_A_URL.fullmatch(str(self.socket)):
+            # Not $TMPDIR, which may be long, and differ between the processes.
+            digest = hashlib.sha256(bytes(self.root)).hexdigest()[:24]
+            self.socket = Path("/tmp", f"miniraft-{digest}", "client.sock")  # noqa: S108 (`make` checks it)
+        self.socket_url = f"unix://{self.socket}"
+
+    def make(self) -> None:
+        """Creates what is missing, and keeps other users out. Also raises EmbedError."""
+        for folder in {self.private, self.socket.parent}:
+            _make_durably(folder)
+            found = folder.lstat()
+            if found.st_uid != os.geteuid() or not stat.S_ISDIR(found.st_mode):
+                raise EmbedError(
+                    f"{folder} is not a folder of this user: run all processes that share {self.root} as one "
+                    "user, and make that its owner"
+                )
+            if stat.S_IMODE(found.st_mode) != _PRIVATE_MODE:
+                folder.chmod(_PRIVATE_MODE)
+
+    def has_data(self) -> bool:
+        """Whether the member has founded or joined a cluster."""
+        return identity_file(self.root).exists()
+
+    def read_settings(self) -> Settings | None:
+        """Returns None if there are none."""
+        try:
+            return Settings(**_read(self.settings_file, Settings._fields))
+        except (FileNotFoundError, ValueError, TypeError):
+            return None
+
+    def write_settings(self, settings: Settings) -> None:
+        """Durable, because they also say whose data the folder has."""
+        system.replace_durably(self._draft(json.dumps(settings._asdict())), self.settings_file)
+
+    def read_status(self) -> Status:
+        """Returns an empty status if there is none."""
+        try:
+            return Status(**_read(self.status_file, Status._fields))
+        except (OSError, ValueError, TypeError):
+            return Status()
+
+    def write_status(self, status: Status) -> None:
+        """Only for the holder of member.lock."""
+        self.write(self.status_file, json.dumps(status._asdict()))
+
+    def write(self, file: Path, text: str) -> None:
+        """Replaces a file at once."""
+        self._draft(text).replace(file)
+
+    def _draft(self, text: str) -> Path:
+        descriptor, name = tempfile.mkstemp(".tmp", dir=self.private)
+        try:
+            with os.fdopen(descriptor, "w") as file:
+                file.write(text)
+        except OSError:
+            Path(name).unlink()
+            raise
+        return Path(name)
+
+
+def _read(file: Path, known: tuple[str, ...]) -> dict[str, Any]:
+    return {name: value for name, value in dict(json.loads(file.read_bytes())).items() if name in known}
+
+
+def _make_durably(folder: Path) -> None:
+    if not folder.is_dir():
+        _make_durably(folder.parent)
+        folder.mkdir(_PRIVATE_MODE, exist_ok=True)
+        system.sync_name(folder)

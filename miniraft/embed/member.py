@@ -1,0 +1,174 @@
+"""The process of an embedded member. It ends when its last user is gone, or its settings have changed."""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import ipaddress
+import logging
+import os
+import signal
+import socket
+import sys
+import threading
+import time
+from typing import TYPE_CHECKING
+
+import uvloop
+
+from miniraft import system
+from miniraft.embed.folder import Folder, Phase
+from miniraft.embed.locks import FileLock
+from miniraft.embed.placement import Embedded
+from miniraft.local.process import MAX_LOG_BYTES, STOP_TIMEOUT_SECONDS
+from miniraft.server.config.checks import ConfigError
+from miniraft.server.config.load import load
+from miniraft.server.reporting import log
+from miniraft.server.server import run_server
+from miniraft.urls import parse_url
+
+if TYPE_CHECKING:
+    from miniraft.embed.folder import Settings
+
+HISTORY = "1h"
+_POLL_SECONDS = 0.05
+_ALONE_URL = "unix://peer:0"  # a socket in the working directory, at which no cluster can expect it
+# What a program has in place of the flags that errors name
+_ARGUMENTS = {"--listen-peer-urls": "members=", "--listen-client-urls": "members=", "--data-dir": "folder="}
+
+
+def main() -> None:
+    """Takes the folder, and the descriptor of its member.lock."""
+    gc.disable()  # until the member has started, as in the command `miniraft`
+    folder, descriptor = Folder(sys.argv[1]), int(sys.argv[2])
+    os.set_inheritable(descriptor, False)
+    os.environ.pop("NOTIFY_SOCKET", None)  # systemd would take this member's stop for the program's
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    system.set_title(("miniraft: embedded member in", str(folder.root)))
+    log.configure("json")
+    if (settings := folder.read_settings()) is None:
+        sys.exit(f"{folder.settings_file} is missing")
+    watchman = _Watchman(folder, settings, FileLock(folder.member_lock, descriptor))
+    threading.Thread(target=watchman.run, daemon=True).start()
+    for file, text in zip(folder.tls_files, settings.certificates, strict=False):
+        folder.write(file, text)
+    try:
+        config = load(_flags(folder, settings), {}).config
+    except ConfigError as error:
+        sys.exit(f"{error.message} ({error.fix})")
+    placement = Embedded(config, folder, settings)
+    logging.root.addHandler(_LastWords(placement))
+    gc.freeze()
+    os._exit(uvloop.run(run_server(config, placement)))  # at once: the last user may be waiting
+
+
+def _flags(folder: Folder, settings: Settings) -> list[str]:
+    flags: dict[str, object] = {
+        "name": settings.name,
+        "data-dir": folder.root,
+        "self-heal": "true",
+        "auto-defragment": "true",
+        "auto-compaction-retention": HISTORY,
+        "listen-client-urls": folder.socket_url,
+        "advertise-client-urls": folder.socket_url,
+        "listen-peer-urls": _ALONE_URL,
+        "initial-advertise-peer-urls": _ALONE_URL,
+        "initial-cluster": f"{settings.name}={_ALONE_URL}",
+    }
+    if settings.members:
+        flags |= _cluster_flags(folder, settings)
+    return [f"--{name}={value}" for name, value in flags.items()]
+
+
+def _cluster_flags(folder: Folder, settings: Settings) -> dict[str, object]:
+    url = settings.members[settings.name]
+    own, without_port = parse_url(url), url.rpartition(":")[0]
+    listening = without_port if _is_address(own.host) else "https://0.0.0.0"
+    tools_port = _free_port()
+    flags: dict[str, object] = {
+        "listen-client-urls": f"{folder.socket_url},{listening}:{tools_port}",
+        "advertise-client-urls": f"{without_port}:{tools_port}",
+        "listen-peer-urls": f"{listening}:{own.port}",
+        "initial-advertise-peer-urls": url,
+        "initial-cluster": ",".join(f"{name}={url}" for name, url in settings.members.items()),
+        "peer-skip-client-san-verification": "true",  # whoever has the secret can issue any address
+        "tls-min-version": "TLS1.3",
+    }
+    for prefix in ("", "peer-"):
+        flags |= {
+            f"{prefix}trusted-ca-file": folder.tls_files.cacert,
+            f"{prefix}cert-file": folder.tls_files.cert,
+            f"{prefix}key-file": folder.tls_files.key,
+            f"{prefix}client-cert-auth": "true",
+        }
+    return flags
+
+
+def _is_address(host: str) -> bool:
+    """A name may resolve to another address here than for the others, or stand for a NAT."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return host == "localhost"
+    return True
+
+
+def _free_port() -> int:
+    """Port 0 would not do for a member that listens on all addresses, and advertises its name."""
+    with socket.socket() as probe:
+        probe.bind(("", 0))
+        return int(probe.getsockname()[1])
+
+
+class _LastWords(logging.Handler):
+    """Tells the users why the member has failed."""
+
+    def __init__(self, placement: Embedded) -> None:
+        super().__init__(log.LEVELS["fatal"])
+        self._placement = placement
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if isinstance(record.msg, log.LogEvent):
+            text = str(record.msg.fields.get("error", record.msg))
+            for flag, argument in _ARGUMENTS.items():
+                text = text.replace(flag, argument)
+            self._placement.report(Phase.FAILED, text)
+
+
+class _Watchman:
+    """Runs in a thread, so that even a member that hangs does not outlive its users."""
+
+    def __init__(self, folder: Folder, settings: Settings, own_lock: FileLock) -> None:
+        self._folder = folder
+        self._settings_id = settings.id
+        self._own_lock = own_lock
+        self._no_users = FileLock(folder.users_lock)
+
+    def run(self) -> None:
+        while not (reason := self._reason_to_end()):
+            self._rotate_log()
+            time.sleep(_POLL_SECONDS)
+        log.event("info", reason)
+        signal.raise_signal(signal.SIGTERM)
+        time.sleep(STOP_TIMEOUT_SECONDS)
+        os._exit(1)
+
+    def _reason_to_end(self) -> str:
+        with contextlib.suppress(OSError):  # such as too many open files: the next look decides
+            if not self._own_lock.is_held:
+                os._exit(1)  # the folder was deleted, and a clean stop could write into its successor
+            if self._no_users.take():  # and keeps it, so that a new user waits for the next member
+                return "the last process that used this member is gone"
+            settings = self._folder.read_settings()
+            if settings is not None and settings.id != self._settings_id:
+                return "a process has entered with other settings"
+        return ""
+
+    def _rotate_log(self) -> None:
+        file = self._folder.log_file
+        with contextlib.suppress(OSError):
+            if file.stat().st_size > MAX_LOG_BYTES:
+                file.replace(file.with_suffix(".log.old"))
+                with file.open("a") as new:
+                    os.dup2(new.fileno(), sys.stdout.fileno())
+                    os.dup2(new.fileno(), sys.stderr.fileno())

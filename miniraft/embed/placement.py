@@ -1,0 +1,197 @@
+"""Self-healing for an embedded member: it follows the list that counts, and tells its users what is wrong."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+from typing import TYPE_CHECKING
+
+from google.protobuf.message import DecodeError
+
+from miniraft.embed.folder import IS_STARTING, Phase, Status
+from miniraft.embed.members import agreed_list
+from miniraft.embed.trouble import Answer, Own, refusal, trouble
+from miniraft.errors import EtcdError
+from miniraft.member.healing.decisions import Holding, Wanted, addresses_to_keep
+from miniraft.member.membership.member_list import voters_of
+from miniraft.member.position import load_position
+from miniraft.member.start.bootstrap import BootstrapError
+from miniraft.pb import peer_pb2
+from miniraft.raft.quorum import majority
+from miniraft.server.peers.dialing import DESCRIBE, SERVICE, dial
+from miniraft.server.start.self_heal import SelfHeal
+from miniraft.urls import parse_initial_cluster
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from miniraft.embed.folder import Folder, Settings
+    from miniraft.member.identity.ids import DirectoryIdentity
+    from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.server.config.settings import ServerConfig
+    from miniraft.server.node import Node
+    from miniraft.server.start.placement import Found, Join
+    from miniraft.server.tls.context import TlsOptions
+    from miniraft.storage.log.recovery import RecoveredLog
+    from miniraft.storage.store import Store
+
+_ASK_SECONDS = 2.0
+_ASK_AT_RESTART_SECONDS = 0.25  # the program is waiting; a slower answer goes into the errors of requests
+_REPORT_SECONDS = 0.5
+_MAX_LOADING_SECONDS = 5.0  # after which the program does not wait for the data to be checked
+_UNKNOWN_AUTHORITY = (7, 18, 19, 20, 21)  # OpenSSL's codes for a wrong signature, and an unknown issuer
+_FAILURES = (EtcdError, OSError, DecodeError)
+
+
+class Embedded(SelfHeal):
+    """The placement of an embedded member."""
+
+    def __init__(self, config: ServerConfig, folder: Folder, settings: Settings) -> None:
+        super().__init__(config)
+        self.wanted_members = config.initial_cluster
+        self._folder = folder
+        self._others = {name: url for name, url in settings.members.items() if name != settings.name}
+        self._is_alone = not settings.members
+        self._status = Status(Phase.STARTING, "", settings.id, config.advertise_client_urls[0])
+        self._node: Node | None = None
+        self._is_serving = False
+        self._lists: dict[int, tuple[int, str]] = {}  # by member id: when it was asked, and its answer
+        self._reporting: asyncio.Future[None] | None = None
+
+    def report(self, phase: Phase, text: str) -> None:
+        """Tells the users how far the member has come, and why it does not serve."""
+        status = self._status._replace(phase=phase, trouble=text)
+        if status != self._status and self._status.phase != Phase.FAILED:
+            with contextlib.suppress(OSError):  # a full disk must not stop the member
+                self._folder.write_status(status)
+                self._status = status
+
+    # Placement --------------------------------------------------------------------------------
+    def begin_run(self, config: ServerConfig, tls: TlsOptions) -> ServerConfig:
+        asyncio.get_running_loop().call_later(_MAX_LOADING_SECONDS, self._note_started)
+        return super().begin_run(config, tls)
+
+    async def place_empty(self, store: Store) -> Found | Join:
+        await self._check_start(Own(self._config.name), _ASK_SECONDS)
+        if self._is_alone and not load_position(store).index:
+            return self._found()
+        return await super().place_empty(store)
+
+    async def place_restarted(
+        self, recovered: RecoveredLog, store: Store, identity: DirectoryIdentity
+    ) -> tuple[MemberInfo, ...]:
+        held = Holding.on_disk(recovered, store, identity)
+        if held.applied_index and not (held.is_removed or held.is_unused_restore):  # those give way
+            await self._check_start(Own(self._config.name, held.cluster_id), _ASK_AT_RESTART_SECONDS)
+        self._note_started()
+        return await super().place_restarted(recovered, store, identity)
+
+    async def watch_over(self, node: Node) -> None:
+        self._node = node
+        self._note_started()
+        try:
+            await super().watch_over(node)
+        finally:
+            self._node, self._is_serving = None, False
+
+    async def wait_before_serving(self, node: Node) -> None:
+        """A sole voter that expects others waits for one: its writes would have no copy."""
+        await super().wait_before_serving(node)
+        while self._others and len(node.member.raft.config.voters) == 1 and not node.stopped.done():
+            await node.next_events(_REPORT_SECONDS)
+        self._is_serving = True
+        self.report(Phase.STARTED, "")
+
+    async def _check_start(self, own: Own, timeout_seconds: float) -> None:
+        """Raises BootstrapError for a mistake that the program should hear of when it enters."""
+        if self._status.phase == Phase.STARTING:
+            if reason := refusal(own, await self._ask_all(self._others, timeout_seconds)):
+                raise BootstrapError(reason)
+            self._note_started()
+
+    # The list that counts -----------------------------------------------------------------------
+    async def _read_wanted(self) -> Wanted | None:
+        node = self._node
+        if node is None or not node.service.leads:
+            return Wanted(self._config.initial_members, is_complete=True)
+        await asyncio.gather(*(self._learn_list(node, one) for one in node.member.cluster.members()))
+        members = node.member.cluster.members()
+        voters = voters_of(members)
+        if agreed := agreed_list((self._list_of(node, voter) for voter in voters), len(voters)):
+            return Wanted(parse_initial_cluster(agreed), is_complete=True)
+        return Wanted(addresses_to_keep(members))
+
+    def _list_of(self, node: Node, member: MemberInfo) -> str:
+        """Returns "" if it is not known. An answer holds as long as the connection, which a restart ends."""
+        if member.id == node.member.member_id:
+            return self.wanted_members
+        asked_ms, answer = self._lists.get(member.id, (0, ""))
+        age_ms = node.connected_since_ms(member.id)
+        return answer if age_ms is not None and self.now_ms() - age_ms <= asked_ms else ""
+
+    async def _learn_list(self, node: Node, member: MemberInfo) -> None:
+        if self._list_of(node, member) or node.connected_since_ms(member.id) is None:
+            return
+        asked_ms = self.now_ms()
+        for url in dict.fromkeys(filter(None, (*member.peer_urls, self._others.get(member.name)))):
+            with contextlib.suppress(*_FAILURES):
+                reply = await self._describe(url, _ASK_SECONDS)
+                if reply.member_id == member.id:
+                    self._lists[member.id] = (asked_ms, reply.wanted_members)
+                    return
+
+    # Why it does not serve ----------------------------------------------------------------------
+    def _note_started(self) -> None:
+        if self._reporting is None:
+            self.report(Phase.STARTED, IS_STARTING)
+            self._reporting = asyncio.ensure_future(self._keep_reporting())
+
+    async def _keep_reporting(self) -> None:
+        while True:
+            await asyncio.sleep(_REPORT_SECONDS)
+            text = "" if self._is_well() else await self._find_trouble()
+            self.report(Phase.STARTED, "" if self._is_well() else text)
+
+    def _is_well(self) -> bool:
+        if (node := self._node) is None or not self._is_serving or not node.member.raft.leader:
+            return False
+        voters = node.member.raft.config.voters
+        connected = [voter for voter in voters if node.connected_since_ms(voter) is not None]
+        return 1 + len(connected) >= majority(len(voters))
+
+    async def _find_trouble(self) -> str:
+        own, others = Own(self._config.name), self._others
+        if (node := self._node) is not None:
+            voters = voters_of(node.member.cluster.members())
+            own = Own(own.name, node.member.cluster_id, tuple(voter.name for voter in voters))
+            listed = {one.name: one.peer_urls[0] for one in voters if one.id != node.member.member_id}
+            others = listed | others
+        return trouble(own, await self._ask_all(others, _ASK_SECONDS))
+
+    async def _ask_all(self, urls: Mapping[str, str], timeout_seconds: float) -> list[Answer]:
+        return await asyncio.gather(*(self._ask(name, urls[name], timeout_seconds) for name in sorted(urls)))
+
+    async def _ask(self, name: str, url: str, timeout_seconds: float) -> Answer:
+        answer = Answer(name, url.removeprefix("https://"))
+        try:
+            reply = await self._describe(url, timeout_seconds)
+        except ssl.SSLCertVerificationError as error:
+            return answer._replace(
+                failure=f"has a certificate that is refused ({error.verify_message})",
+                has_other_secret=error.verify_code in _UNKNOWN_AUTHORITY,
+            )
+        except _FAILURES:
+            return answer._replace(failure="does not answer")
+        return answer._replace(
+            is_empty=reply.is_empty,
+            cluster_id=reply.cluster_id,
+            has_leader=reply.leader_id != 0,
+            members=tuple(sorted(member.name for member in reply.members)),
+        )
+
+    async def _describe(self, url: str, timeout_seconds: float) -> peer_pb2.DescribeReply:
+        async with asyncio.timeout(timeout_seconds):
+            with contextlib.closing(await dial(url, self._tls)) as connection:
+                encoded = await connection.ask(SERVICE + DESCRIBE, b"", int(timeout_seconds * 1000))
+        return peer_pb2.DescribeReply.FromString(encoded)

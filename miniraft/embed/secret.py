@@ -1,0 +1,73 @@
+"""The one line that the instances share: the private key of their certificate authority, in hexadecimal.
+
+Each instance issues its own certificate with it. The secret itself stays in the program's memory.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.asymmetric import ec
+
+_PREFIX = "miniraft-"
+_SECRET = re.compile(_PREFIX + "[0-9a-f]{64}")
+_AUTHORITY = "miniraft embedded authority"
+_DAYS = 36500  # an expiry would protect nothing: the instance can issue another at any time
+_NOT_A_SECRET = (
+    f"the secret is not one of miniraft, which is {_PREFIX} and 64 hexadecimal digits: copy it whole, or "
+    "make one with `miniraft embed secret` and give it to all instances"
+)
+
+
+class Certificates(NamedTuple):
+    """A member's TLS files, in PEM format."""
+
+    authority: str
+    certificate: str
+    key: str
+
+
+def new_secret() -> str:
+    """Returns a new secret for a cluster. Make it once, and keep it like a password."""
+    from miniraft.certs.issue import new_key
+
+    return f"{_PREFIX}{new_key().private_numbers().private_value:064x}"
+
+
+def fingerprint(secret: str) -> str:
+    """Returns what tells secrets apart without giving them away. Raises ValueError."""
+    if not _SECRET.fullmatch(secret):
+        raise ValueError(_NOT_A_SECRET)
+    return hashlib.sha256(secret.encode()).hexdigest()[:32]
+
+
+def issue(secret: str, name: str, host: str) -> Certificates:
+    """Returns a new key and its certificate. Raises ValueError."""
+    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+    from miniraft.certs import CertificateError
+    from miniraft.certs.issue import MEMBER_USAGES, Issuer, make_authority, make_leaf, new_key
+
+    authority_key, key = _authority_key(secret), new_key()
+    authority = make_authority(_AUTHORITY, authority_key, _DAYS)
+    try:
+        certificate = make_leaf(name, [host], MEMBER_USAGES, key, Issuer(authority, authority_key), _DAYS)
+    except CertificateError:
+        raise ValueError(f"members: {host!r} is neither an IP address nor a host name; correct it") from None
+    return Certificates(
+        authority.public_bytes(Encoding.PEM).decode(),
+        certificate.public_bytes(Encoding.PEM).decode(),
+        key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode(),
+    )
+
+
+def _authority_key(secret: str) -> ec.EllipticCurvePrivateKey:
+    from cryptography.hazmat.primitives.asymmetric import ec
+
+    try:
+        return ec.derive_private_key(int(secret.removeprefix(_PREFIX), 16), ec.SECP256R1())
+    except ValueError:
+        raise ValueError(_NOT_A_SECRET) from None

@@ -1,0 +1,128 @@
+"""Says why an embedded member cannot serve, and what to do, from what the others answer. No I/O."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.member.healing.decisions import FORCE_FILE
+from miniraft.raft.quorum import majority
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+_LOST_MAJORITY = (
+    f"If they are gone for good, create the file {FORCE_FILE} in the folder of one instance that has data, "
+    "and restart that instance"
+)
+
+
+class Own(NamedTuple):
+    """What a member knows of itself."""
+
+    name: str
+    cluster_id: int = 0  # 0: it has no data
+    voters: tuple[str, ...] = ()
+
+
+class Answer(NamedTuple):
+    """What was found at the address of another member."""
+
+    name: str
+    address: str
+    failure: str = ""  # why it has not answered
+    has_other_secret: bool = False
+    is_empty: bool = False
+    cluster_id: int = 0  # 0: it has no data, or still loads it
+    has_leader: bool = False
+    members: tuple[str, ...] = ()  # of its cluster
+
+
+def refusal(own: Own, answers: Sequence[Answer]) -> str:
+    """Returns why a member must not start, or "".
+
+    Data vouches for a secret, because the folder has recorded it; and so does a member that accepts it.
+    """
+    if not own.cluster_id:
+        return _other_secret(answers)
+    if any(one.cluster_id == own.cluster_id for one in answers):
+        return ""
+    return _other_cluster(own, [one for one in answers if one.has_leader])
+
+
+def trouble(own: Own, answers: Sequence[Answer]) -> str:
+    """Returns why a member that does not serve, or has no leader, is waiting."""
+    if text := refusal(own, answers):
+        return text
+    if not own.cluster_id:
+        return _without_data(own, answers)
+    if own.voters == (own.name,) and answers:
+        return _other_cluster(own, answers) or (
+            f"{own.name} is the only member so far, and waits for another to join{_missing(own, answers)}. "
+            "Start them, or take them out of members"
+        )
+    voters = [one for one in answers if one.name in own.voters]
+    present = sum(one.cluster_id == own.cluster_id for one in voters) + (own.name in own.voters)
+    if present < majority(len(own.voters)):
+        return (
+            f"there is no majority, only {present} of {len(own.voters)} members{_missing(own, voters)}. "
+            f"Start them. {_LOST_MAJORITY}"
+        )
+    return f"{own.name} waits for a leader, or catches up{_missing(own, voters)}"
+
+
+def _without_data(own: Own, answers: Sequence[Answer]) -> str:
+    clusters = [one for one in answers if one.cluster_id]
+    if not clusters:
+        if missing := _missing(own, answers):
+            return f"the first start of a cluster needs all its members{missing}. Start them"
+        return "the members are founding their cluster"
+    leading = next((one for one in clusters if one.has_leader), None)
+    if leading is None:
+        return (
+            f"{own.name} has no data, and the others have no leader{_missing(own, answers)}. Start them. "
+            f"{_LOST_MAJORITY}"
+        )
+    if own.name in leading.members:
+        return f"{own.name} is joining its cluster"
+    return (
+        f"{own.name} is not a member of the cluster of {', '.join(leading.members)}. It is added once more "
+        f"than half of these run with the same members, which must include {own.name}"
+    )
+
+
+def _other_secret(answers: Sequence[Answer]) -> str:
+    others = [one for one in answers if one.has_other_secret]
+    if not others or any(not one.failure for one in answers):
+        return ""
+    return f"the secret differs from that of {_named(others)}: give all instances the same secret"
+
+
+def _other_cluster(own: Own, answers: Sequence[Answer]) -> str:
+    others = [one for one in answers if one.cluster_id not in (0, own.cluster_id)]
+    if not others:
+        return ""
+    return (
+        f"the folder of {own.name} has the data of another cluster than that of {_named(others)}: correct "
+        "the folder or members. To join them and give up this data, move the folder away"
+    )
+
+
+def _named(answers: Iterable[Answer]) -> str:
+    return " and ".join(f"{one.name} ({one.address})" for one in answers)
+
+
+def _missing(own: Own, answers: Iterable[Answer]) -> str:
+    reasons = [f"{one.name} ({one.address}) {why}" for one in answers if (why := _why_missing(own, one))]
+    return f": {'; '.join(reasons)}" if reasons else ""
+
+
+def _why_missing(own: Own, answer: Answer) -> str:
+    if answer.has_other_secret:
+        return "has another secret"
+    if answer.failure or not own.cluster_id:
+        return answer.failure
+    if answer.is_empty:
+        return "has no data"
+    if not answer.cluster_id:
+        return "is starting"
+    return "" if answer.cluster_id == own.cluster_id else "has the data of another cluster"

@@ -1,0 +1,56 @@
+"""Finds the processes of embedded members, and runs programs that use them."""
+
+import contextlib
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from miniraft.embed.folder import Folder
+from tests.support.free_ports import free_ports
+from tests.support.waiting import until
+
+ROOT = Path(__file__).parents[2]
+
+
+def addresses(names):
+    """Returns `members` for instances on this machine."""
+    return {name: f"127.0.0.1:{port}" for name, port in zip(names, free_ports(len(names)), strict=True)}
+
+
+def processes_in(folder):
+    """Returns the ids of the processes that work in a folder or below it, as a member does."""
+    found = []
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):  # it has ended
+            if (process / "cwd").readlink().is_relative_to(folder.resolve()):
+                found.append(int(process.name))
+    return found
+
+
+def member_of(folder):
+    """Returns the id of the member's process, or None."""
+    found = processes_in(folder)
+    assert len(found) <= 1, found
+    return found[0] if found else None
+
+
+def wait_until_none_is_left(folder):
+    until(lambda: not processes_in(folder), lambda: f"processes are left: {processes_in(folder)}")
+
+
+def log_of(folder):
+    return Folder(folder).log_file.read_text()[-3000:]
+
+
+@contextlib.contextmanager
+def program(source, *arguments):
+    """Runs Python with pipes to its input and output. Kills it, and its forks, at the end."""
+    command = [sys.executable, "-c", source, *map(str, arguments)]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "bufsize": 1}
+    with subprocess.Popen(command, **pipes, cwd=ROOT, start_new_session=True) as process:
+        try:
+            yield process
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, 9)

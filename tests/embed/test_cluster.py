@@ -1,0 +1,135 @@
+"""Embedded members as a cluster. One story, because each start of a member costs half a second."""
+
+import os
+import shutil
+import ssl
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from miniraft.client import Client, EtcdError, UnavailableError
+from miniraft.embed import EmbeddedEtcd, EmbedError, new_secret
+from tests.embed.helpers import addresses, log_of, member_of, wait_until_none_is_left
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import needs_linux
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.slow, needs_linux("finds processes in /proc")]
+
+
+class Instances:
+    """The instances a to d of a program, all in this process."""
+
+    def __init__(self, folder):
+        self.folder, self.secret, self.addresses = folder, new_secret(), addresses("abcd")
+        self.running = {}
+
+    def make(self, name, names, **changed):
+        members = {one: self.addresses[one] for one in names}
+        arguments = {"folder": self.folder / name, "name": name, "members": members, "secret": self.secret}
+        return EmbeddedEtcd(**arguments | changed)
+
+    def start(self, name, names):
+        """As when gunicorn reloads, the new worker enters before the old one leaves."""
+        etcd = self.make(name, names)
+        etcd.start()
+        self.stop(name)
+        self.running[name] = etcd
+
+    def stop(self, *names):
+        for name in names:
+            if name in self.running:
+                self.running.pop(name).stop()
+
+    def client(self, name):
+        return self.running[name].client.within(PATIENCE_SECONDS)
+
+    def wait_for_voters(self, name, names):
+        def voters():
+            members = self.client(name).cluster.members()
+            return "".join(sorted(one.name for one in members if not one.is_learner))
+
+        until(lambda: voters() == names, lambda: f"the voters are {voters()}: {log_of(self.folder / name)}")
+
+    def wait_for_error(self, name, words):
+        def error():
+            try:
+                return str(self.client(name).within(0.3).get("k"))
+            except UnavailableError as failure:
+                return str(failure)
+
+        until(lambda: words in error(), error)
+
+
+@pytest.fixture
+def instances(tmp_path):
+    made = Instances(tmp_path)
+    yield made
+    made.stop(*made.running)
+    wait_until_none_is_left(tmp_path)
+
+
+def test_a_cluster_grows_from_one_member_changes_and_survives_the_loss_of_its_majority(instances, tmp_path):
+    with EmbeddedEtcd(tmp_path / "a") as alone:
+        alone.client.within(PATIENCE_SECONDS).put("k", "v")
+    instances.start("a", "abc")
+    instances.wait_for_error("a", f"b ({instances.addresses['b']}) does not answer; c (")
+    instances.start("b", "abc")
+    instances.start("c", "abc")
+    instances.wait_for_voters("c", "abc")
+    check_that_only_the_secret_gives_access(instances, tmp_path)
+    check_that_mistakes_are_refused(instances, tmp_path)
+
+    # d takes the place of c, which runs on with the old list.
+    instances.start("d", "abd")
+    instances.start("a", "abd")
+    instances.wait_for_error("d", "d is not a member of the cluster of a, b, c")
+    instances.start("b", "abd")
+    instances.wait_for_voters("d", "abd")
+    instances.wait_for_error("c", "c is not a member of the cluster of a, b, d")
+
+    instances.stop("c", "a", "d")
+    instances.wait_for_error("b", "there is no majority, only 1 of 3 members: a (")
+    instances.wait_for_error("b", "create the file force-new-cluster")
+    instances.stop("b")
+    (tmp_path / "b" / "force-new-cluster").touch()
+    instances.start("b", "abd")
+    shutil.rmtree(tmp_path / "a")
+    instances.start("a", "abd")
+    assert instances.client("a").get("k").text == "v"
+
+
+def check_that_only_the_secret_gives_access(instances, folder):
+    script = 'eval "$("$0" -m miniraft embed env "$1")" && "$0" -m etcdctl_py endpoint health --cluster'
+    tools = subprocess.run(["sh", "-c", script, sys.executable, folder / "a"], capture_output=True, text=True)
+    assert (tools.stdout + tools.stderr).count("is healthy") == 3, tools.stderr
+
+    member = instances.client("a").cluster.members()[0]
+    without_certificate = ssl.create_default_context(cafile=folder / "a" / "embed" / "ca.crt")
+    with Client(member.client_urls, ssl_context=without_certificate) as stranger:
+        with pytest.raises(EtcdError, match="certificate"):
+            stranger.get("k")
+
+    files = [Path(f"/proc/{member_of(folder / 'a')}/cmdline"), *(folder / "a" / "embed").iterdir()]
+    digits = os.fsencode(instances.secret.partition("-")[2])
+    assert [file for file in files if file.is_file() and digits in file.read_bytes()] == []
+
+
+def check_that_mistakes_are_refused(instances, folder):
+    with EmbeddedEtcd(folder / "other"):
+        until((folder / "other" / "member" / "identity").exists)
+    for words, mistake in {
+        "the secret differs from that of a .*: give all instances the same secret": instances.make(
+            "d", "abcd", secret=new_secret()
+        ),
+        "another cluster than that of a .*: correct the folder or members": instances.make(
+            "d", "abcd", folder=folder / "other"
+        ),
+        "which has another secret: correct the secret": instances.make("a", "abc", secret=new_secret()),
+        "has the data of a, .*: correct the name 'b'": instances.make("b", "abc", folder=folder / "a"),
+        "give name=, members= and secret= as before": EmbeddedEtcd(folder / "a"),
+    }.items():
+        with pytest.raises(EmbedError, match=words):
+            mistake.start()

@@ -1,0 +1,160 @@
+"""What an embedded member decides without I/O: which list counts, what follows from it, and what is wrong."""
+
+import itertools
+
+import pytest
+
+from miniraft.embed import EmbeddedEtcd, new_secret
+from miniraft.embed.members import agreed_list, peer_urls
+from miniraft.embed.trouble import Answer, Own, refusal, trouble
+from miniraft.member.healing.decisions import Change, Sighting, Situation, Wanted, next_step
+from miniraft.member.membership.member_list import MemberInfo
+
+SECRET = new_secret()
+
+
+# Arguments ----------------------------------------------------------------------------------
+def test_order_and_spelling_do_not_make_another_list():
+    one = peer_urls("a", {"a": "App-1:2380", "b": "[0:0::1]:02380"})
+    other = peer_urls("b", {"b": "[::1]:2380", "a": " app-1:2380"})
+    assert (
+        list(one.items()) == list(other.items()) == [("a", "https://app-1:2380"), ("b", "https://[::1]:2380")]
+    )
+
+
+@pytest.mark.parametrize(
+    ("changed", "words"),
+    [
+        ({"name": "d"}, "'d' is not in members: give this instance one of a, b"),
+        ({"members": {}}, "give 1 to 9"),
+        ({"members": {"a": "h:1", "b,c": "h:2"}}, "'b,c' is not a name"),
+        ({"members": {"a": "https://h:1"}}, "is not host:port; write it like"),
+        ({"members": {"a": "h"}}, "is not host:port"),
+        ({"members": {"a": "h:0"}}, "is not host:port"),
+        ({"members": {"a": "[1:2]:1"}}, "is no IPv6 address"),
+        ({"members": {"a": "0.0.0.0:1"}}, "the address at which the others reach a"),
+        ({"members": {"a": "h:1", "b": "H:1"}}, "a and b have the same address"),
+        ({"secret": SECRET[:-1]}, "miniraft embed secret"),
+        ({"secret": None}, "give name=, members= and secret="),
+        ({"members": None}, "give name=, members= and secret="),
+    ],
+)
+def test_a_wrong_argument_is_refused_with_its_remedy_before_anything_is_written(tmp_path, changed, words):
+    arguments = {"name": "a", "members": {"a": "h:1", "b": "h:2"}, "secret": SECRET} | changed
+    with pytest.raises(ValueError, match=words) as refused:
+        EmbeddedEtcd(tmp_path / "data", **arguments)
+    assert SECRET[:-1] not in str(refused.value)
+    assert list(tmp_path.iterdir()) == []
+
+
+# Changes of members -------------------------------------------------------------------------
+def urls(name):
+    return (f"https://{name}:2380",)
+
+
+def listed(name, *, is_learner=False):
+    return MemberInfo(ord(name), name, urls(name), ("started",), is_learner)
+
+
+def settle(voters, lists):
+    """Returns the voters once the leader has nothing to do. `lists`: of the running instances, like "abc"."""
+    members, leader = [listed(name) for name in voters], next(name for name in voters if name in lists)
+    while True:
+        names = [one.name for one in members if not one.is_learner]
+        assert 2 * len(lists.keys() & names) > len(names), "the majority is lost"
+        agreed = agreed_list([lists[name] for name in names if name in lists], len(names))
+        wanted = Wanted({name: urls(name) for name in agreed or names}, is_complete=bool(agreed))
+        empty = {name: Sighting(is_empty=True) for name in lists.keys() - {one.name for one in members}}
+        step = next_step(wanted, Situation(ord(leader), members, set(map(ord, lists)), empty))
+        others = [one for one in members if one.name != step.name]
+        if step.change is Change.NONE:
+            return "".join(sorted(names))
+        if step.change is Change.HAND_OVER:
+            leader = step.name
+        elif step.change is Change.REMOVE:
+            members = others
+        else:
+            members = [*others, listed(step.name, is_learner=step.change is Change.ADD)]
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [("a", "abc"), ("abc", "abcd"), ("abc", "abcde"), ("abcde", "cde"), ("abc", "bc"), ("abc", "abd")],
+)
+def test_restarts_in_any_order_make_the_change_and_no_single_instance_undoes_it(old, new):
+    for order in itertools.permutations(new):
+        voters, lists = old, dict.fromkeys(old, old)
+        for name in order:
+            lists[name] = new
+            voters = settle(voters, lists)
+            assert set(old) & set(new) <= set(voters)
+        assert voters == new
+        for name in set(old) & set(new):
+            assert settle(new, lists | {name: old}) == new
+
+
+def test_half_of_the_voters_change_nothing():
+    assert settle("abcd", {"a": "ab", "b": "ab", "c": "abcd", "d": "abcd"}) == "abcd"
+
+
+def test_a_member_that_is_down_counts_against_a_list():
+    assert settle("abc", {"a": "abd", "b": "abc", "d": "abd"}) == "abc"
+    assert settle("abc", {"a": "abd", "b": "abd", "d": "abd"}) == "abd"
+
+
+@pytest.mark.parametrize(("is_complete", "change"), [(True, Change.MOVE), (False, Change.NONE)])
+def test_only_a_complete_list_moves_a_member(is_complete, change):
+    wanted = Wanted({"a": urls("a"), "b": urls("elsewhere")}, is_complete=is_complete)
+    step = next_step(wanted, Situation(ord("a"), [listed("a"), listed("b")], {ord("a"), ord("b")}, {}))
+    assert step.change is change
+
+
+# What is wrong ------------------------------------------------------------------------------
+EMPTY, WITH_DATA = Own("a"), Own("a", 7, ("a", "b", "c"))
+ANSWERS = {
+    "silent": {"failure": "does not answer"},
+    "stranger": {"failure": "has a certificate that is refused", "has_other_secret": True},
+    "empty": {"is_empty": True},
+    "ours": {"cluster_id": 7, "members": ("a", "b", "c")},
+    "led": {"cluster_id": 7, "has_leader": True, "members": ("b", "c")},
+    "other": {"cluster_id": 8},
+    "other led": {"cluster_id": 8, "has_leader": True},
+}
+
+
+def answers(b, c):
+    return [Answer("b", "b:1", **ANSWERS[b]), Answer("c", "c:1", **ANSWERS[c])]
+
+
+@pytest.mark.parametrize(
+    ("own", "b", "c", "words"),
+    [
+        (EMPTY, "stranger", "silent", "the secret differs from that of b (b:1)"),
+        (EMPTY, "stranger", "empty", ""),
+        (WITH_DATA, "stranger", "stranger", ""),
+        (WITH_DATA, "other led", "silent", "another cluster than that of b (b:1)"),
+        (WITH_DATA, "other led", "ours", ""),
+        (WITH_DATA, "other", "silent", ""),
+    ],
+)
+def test_the_mistake_of_another_instance_does_not_stop_this_one(own, b, c, words):
+    found = refusal(own, answers(b, c))
+    assert words in found
+    assert bool(found) == bool(words)
+
+
+@pytest.mark.parametrize(
+    ("own", "b", "c", "words"),
+    [
+        (EMPTY, "empty", "silent", "needs all its members: c (c:1) does not answer."),
+        (EMPTY, "empty", "stranger", "c (c:1) has another secret"),
+        (EMPTY, "ours", "empty", "a has no data, and the others have no leader"),
+        (EMPTY, "led", "led", "a is not a member of the cluster of b, c"),
+        (WITH_DATA, "silent", "empty", "only 1 of 3 members: b (b:1) does not answer; c (c:1) has no data"),
+        (WITH_DATA, "ours", "silent", "a waits for a leader"),
+        (Own("a", 7, ("a",)), "silent", "silent", "waits for another to join: b (b:1) does not answer; c"),
+        (Own("a", 7, ("a",)), "other", "silent", "another cluster than that of b"),
+    ],
+)
+def test_a_member_that_waits_names_who_is_missing(own, b, c, words):
+    assert words in trouble(own, answers(b, c))

@@ -1,0 +1,84 @@
+"""The page's example, from a wheel that is installed outside the checkout, under the page's commands."""
+
+import contextlib
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tomllib
+import urllib.request
+
+import pytest
+
+from tests.embed.helpers import ROOT, addresses, processes_in, wait_until_none_is_left
+from tests.support.free_ports import free_ports
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import needs_linux
+from tests.support.venvs import plain_environment, venv_python
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.programs, needs_linux("finds processes in /proc")]
+
+
+def install(folder):
+    """Returns the environment of a Python with the servers, and with a wheel of this checkout in `folder`."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    needs = (*project["project"]["dependencies"], *project["build-system"]["requires"])
+    python = venv_python("embed", "gunicorn", "uvicorn", *needs)
+    build = [python, "-m", "hatchling", "build", "--target", "wheel", "--directory", folder]
+    subprocess.run(build, cwd=ROOT, check=True, capture_output=True)
+    (wheel,) = folder.glob("*.whl")
+    pip = [sys.executable, "-m", "pip", "--python", python, "install", "--no-index", "--no-deps", "--no-compile"]
+    subprocess.run([*pip, "--target", folder, wheel], check=True, capture_output=True)
+    programs = f"{folder / 'bin'}:{python.parent}:{os.environ['PATH']}"
+    return plain_environment() | {"PYTHONPATH": str(folder), "PATH": programs}
+
+
+def reporter(port):
+    with contextlib.suppress(OSError):
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}", timeout=PATIENCE_SECONDS) as response:
+            found = re.match(r"report by (\w) at", response.read().decode())
+        return found and found[1]
+    return None
+
+
+def test_the_job_moves_on_when_its_instance_is_killed_and_nothing_is_left(tmp_path):
+    environment, work = install(tmp_path / "installed"), tmp_path / "work"
+    shutil.copytree(ROOT / "docs" / "examples", work)
+    secret = subprocess.check_output(["miniraft", "embed", "secret"], env=environment, cwd=work, text=True)
+    members = ",".join(f"{name}={address}" for name, address in addresses("abc").items())
+    commands = dict(re.findall(r"^NAME=(\w) (.*)$", (ROOT / "docs" / "embed.md").read_text(), re.MULTILINE))
+    assert [command.split()[0] for command in commands.values()] == ["gunicorn", "gunicorn", "uvicorn"]
+    ports, servers = dict(zip(commands, free_ports(3), strict=True)), {}
+    environment |= {"MEMBERS": members, "SECRET": secret, "HOME": str(tmp_path)}
+
+    def logs():
+        return "\n".join(file.read_text()[-2000:] for file in tmp_path.glob("*.log"))
+
+    try:
+        for name, command in commands.items():
+            words = shlex.split(re.sub(r"800\d", str(ports[name]), command))
+            with (tmp_path / f"{name}.log").open("w") as log:
+                options = {"cwd": work, "stdout": log, "stderr": log, "start_new_session": True}
+                servers[name] = subprocess.Popen(words, env=environment | {"NAME": name}, **options)
+        until(lambda: all(map(reporter, ports.values())), logs, 3 * PATIENCE_SECONDS)
+        assert [len(processes_in(work / f"data-{name}")) for name in ports] == [1, 1, 1]
+        assert all("ready to serve client requests" in (tmp_path / f"{name}.log").read_text() for name in ports)
+
+        first = reporter(ports["a"])
+        os.killpg(servers[first].pid, signal.SIGKILL)
+        wait_until_none_is_left(work / f"data-{first}")
+        others = ports.keys() - {first}
+        until(lambda: {reporter(ports[name]) for name in others} <= others, logs)
+
+        for name in others:
+            servers[name].terminate()
+        wait_until_none_is_left(work)
+    finally:
+        for server in servers.values():
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(server.pid, signal.SIGKILL)
+            server.wait()

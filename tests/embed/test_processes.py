@@ -1,0 +1,148 @@
+"""The member's process: who shares it, who restarts it, and when it ends."""
+
+import asyncio
+import contextlib
+import logging
+import os
+import shutil
+import signal
+import socket
+import stat
+
+import pytest
+
+from miniraft.client import AsyncClient, ClosedError
+from miniraft.embed import EmbeddedEtcd, EmbedError, new_secret
+from miniraft.embed.folder import Folder
+from tests.embed.helpers import addresses, member_of, program, wait_until_none_is_left
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import needs_linux
+from tests.support.waiting import until
+
+pytestmark = needs_linux("finds processes in /proc")
+
+WORKER = """
+import sys
+from miniraft.embed import EmbeddedEtcd
+
+print("imported", flush=True)
+input()
+with EmbeddedEtcd(sys.argv[1]) as etcd:
+    for line in sys.stdin:
+        print(etcd.client.within(60).idempotent().put("k", line).revision, flush=True)
+"""
+
+FORKING = """
+import os, sys
+from miniraft.embed import EmbeddedEtcd
+
+with EmbeddedEtcd(sys.argv[1]) as etcd:
+    etcd.client.within(60).put("k", "from the parent")
+    if os.fork():
+        os.wait()
+    print("forked", flush=True)
+    input()
+    print(etcd.client.within(60).get("k").text, flush=True)
+    input()
+"""
+
+
+def ask(worker):
+    worker.stdin.write("\n")
+    return worker.stdout.readline().strip()
+
+
+def test_alone_it_keeps_its_data_for_both_kinds_of_client_and_logs(tmp_path, caplog):
+    folder = tmp_path / ("a name, too long for a socket " * 3)
+    caplog.set_level(logging.INFO, "miniraft.embed")
+    with EmbeddedEtcd(folder) as etcd:
+        etcd.client.within(PATIENCE_SECONDS).put("k", "v")
+        private = [folder / "embed", folder / "member", Folder(folder).socket.parent]
+        assert {stat.S_IMODE(one.stat().st_mode) for one in private} == {0o700}
+    assert member_of(folder) is None
+    assert "ready to serve client requests" in caplog.messages
+    with pytest.raises(ClosedError):
+        etcd.client.get("k")
+
+    async def read():
+        async with EmbeddedEtcd(folder) as etcd:
+            assert isinstance(etcd.client, AsyncClient)
+            return await etcd.client.within(PATIENCE_SECONDS).get("k")
+
+    assert asyncio.run(read()).text == "v"
+    assert member_of(folder) is None
+    shutil.rmtree(private[-1])
+
+
+@pytest.mark.slow
+def test_workers_share_a_member_that_any_of_them_restarts_and_that_ends_with_the_last(tmp_path):
+    with contextlib.ExitStack() as stack:
+        workers = [stack.enter_context(program(WORKER, tmp_path)) for _ in range(3)]
+        assert [worker.stdout.readline() for worker in workers] == ["imported\n"] * 3
+        for worker in workers:
+            worker.stdin.write("all at once\n")
+        assert [ask(worker) for worker in workers] == ["2", "3", "4"]
+
+        first = member_of(tmp_path)
+        with open(f"/proc/{first}/stat") as status:  # noqa: PTH123
+            parent = int(status.read().rpartition(")")[2].split()[1])
+        last = next(worker for worker in workers if worker.pid != parent)
+        for worker in workers:
+            if worker is not last:
+                worker.kill()
+                worker.wait()
+        assert (ask(last), member_of(tmp_path)) == ("5", first)
+
+        os.kill(first, signal.SIGKILL)
+        assert ask(last) == "6"
+        last.kill()
+        wait_until_none_is_left(tmp_path)
+
+
+@pytest.mark.slow
+def test_a_fork_holds_nothing_until_it_uses_its_client(tmp_path):
+    with program(FORKING, tmp_path) as parent:
+        assert parent.stdout.readline() == "forked\n"
+        parent.kill()
+        wait_until_none_is_left(tmp_path)
+        assert ask(parent) == "from the parent"  # the fork has the pipes now
+        assert member_of(tmp_path)
+    wait_until_none_is_left(tmp_path)
+
+
+@pytest.mark.slow
+def test_a_cancelled_start_leaves_no_member(tmp_path):
+    async def cancel():
+        entering = asyncio.ensure_future(EmbeddedEtcd(tmp_path).__aenter__())
+        await asyncio.to_thread(until, lambda: member_of(tmp_path))
+        entering.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await entering
+
+    asyncio.run(cancel())
+    assert member_of(tmp_path) is None
+
+
+@pytest.mark.slow
+def test_a_port_in_use_is_an_error_with_the_remedy(tmp_path):
+    members = addresses("ab")
+    port = int(members["a"].partition(":")[2])
+    etcd = EmbeddedEtcd(tmp_path, name="a", members=members, secret=new_secret())
+    with socket.create_server(("127.0.0.1", port)), pytest.raises(EmbedError) as refused:
+        etcd.start()
+    assert f"port {port} is in use by " in str(refused.value)
+    assert "stop that process, or choose another port with members=" in str(refused.value)
+    with etcd:
+        assert member_of(tmp_path)
+
+
+def test_a_folder_that_cannot_be_made_is_an_error_with_the_remedy(tmp_path):
+    (tmp_path / "file").touch()
+    with pytest.raises(EmbedError, match="choose a folder on a local disk"):
+        EmbeddedEtcd(tmp_path / "file").start()
+
+
+def test_a_private_folder_that_leads_elsewhere_is_refused(tmp_path):
+    (tmp_path / "embed").symlink_to(tmp_path)
+    with pytest.raises(EmbedError, match="is not a folder of this user"):
+        EmbeddedEtcd(tmp_path).start()
