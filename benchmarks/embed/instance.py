@@ -11,6 +11,7 @@ import statistics
 import sys
 import threading
 import time
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +28,8 @@ class Embedded:
     def __init__(self, folder: Path, name: str, members: dict[str, str]) -> None:
         from miniraft.embed import EmbeddedEtcd
 
-        self._make = lambda: EmbeddedEtcd(folder, name=name, members=members, secret=os.environ["SECRET"])
+        secret = os.environ["SECRET"]
+        self._make = partial(EmbeddedEtcd, folder, name=name, members=members, secret=secret)
         self._etcd = self._make()
         self._etcd.start()
 
@@ -112,7 +114,7 @@ class SyncObj:
             nonlocal count
             if time.monotonic() < end:
                 count += not error
-                self._pairs.set("key-" + str(count % 1000), VALUE, callback=acknowledged)
+                self._pairs.set(f"key-{count % 1000}", VALUE, callback=acknowledged)
             else:
                 finished.release()
 

@@ -1,4 +1,4 @@
-"""The service of embed_wsgi.py with asyncio. A framework would take `lifespan` as it is. See docs/embed.md."""
+"""The service of embed_wsgi.py with asyncio. A framework takes `lifespan` as it is. See docs/embed.md."""
 
 import asyncio
 import logging
@@ -63,5 +63,6 @@ async def app(
     except EtcdError as error:
         log.warning("no answer: %s", error)
         status, text = 503, "try again later"
-    await send({"type": "http.response.start", "status": status, "headers": [(b"content-type", b"text/plain")]})
+    headers = [(b"content-type", b"text/plain")]
+    await send({"type": "http.response.start", "status": status, "headers": headers})
     await send({"type": "http.response.body", "body": f"{text}\n".encode()})

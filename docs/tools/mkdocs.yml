@@ -46,6 +46,7 @@ nav:
       - The Python client: client.md
       - An etcd in your tests: testing.md
   - Running miniraft:
+      - Inside your program: embed.md
       - Docker: docker.md
       - On Kubernetes, with Helm: helm.md
       - Members by hand: members.md

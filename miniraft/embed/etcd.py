@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from miniraft import system
@@ -97,7 +98,7 @@ class EmbeddedEtcd(Generic[AnyClient]):
     def __exit__(self: EmbeddedEtcd[Client], *_: object) -> None:
         self.stop()
 
-    async def __aenter__(self) -> EmbeddedEtcd[AsyncClient]:
+    async def __aenter__(self: EmbeddedEtcd[Any]) -> EmbeddedEtcd[AsyncClient]:
         entering = asyncio.ensure_future(asyncio.to_thread(self._enter, AsyncClient))
         try:
             await asyncio.shield(entering)
@@ -106,7 +107,7 @@ class EmbeddedEtcd(Generic[AnyClient]):
                 await entering
                 await asyncio.to_thread(self._leave)
             raise
-        return cast("EmbeddedEtcd[AsyncClient]", self)
+        return self
 
     async def __aexit__(self, *_: object) -> None:
         try:
@@ -173,7 +174,7 @@ class _Use(Endpoints):
 
         super().__init__([folder.socket_url])
         self._folder = folder
-        self._new_supervisor = lambda: Supervisor(folder, settings)
+        self._new_supervisor = partial(Supervisor, folder, settings)
         self._has_ended = False
         first = self._new_supervisor()
         self._supervisors: dict[int, Supervisor] = {os.getpid(): first}

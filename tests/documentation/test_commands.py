@@ -130,7 +130,18 @@ PROGRAMS = {
     "etcdctl": "etcdctl_py",
     "etcdutl": "miniraft.migrate.etcdutl",
 }
-OTHERS_PROGRAMS = ("docker", "export", "helm", "kind", "kubectl", "make", "touch")
+OTHERS_PROGRAMS = (
+    "docker",
+    "echo",
+    "export",
+    "gunicorn",
+    "helm",
+    "kind",
+    "kubectl",
+    "make",
+    "touch",
+    "uvicorn",
+)
 
 
 @functools.cache
@@ -143,7 +154,8 @@ def help_text(module, *words):
 def check_flags(command):
     """Checks that the program's help lists every flag of the command."""
     evaluated = re.match(r'eval "\$\((.*?)\)"', command)
-    program, *words = shlex.split(evaluated[1] if evaluated else command, comments=True)
+    without_variable = re.sub(r"^[A-Z_]+=\S* ", "", evaluated[1] if evaluated else command)
+    program, *words = shlex.split(without_variable, comments=True)
     if program == "kubectl" and "--" in words:
         program, *words = words[words.index("--") + 1 :]
     if program in OTHERS_PROGRAMS:

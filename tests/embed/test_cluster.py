@@ -108,9 +108,9 @@ def check_that_only_the_secret_gives_access(instances, folder):
 
     member = instances.client("a").cluster.members()[0]
     without_certificate = ssl.create_default_context(cafile=folder / "a" / "embed" / "ca.crt")
-    with Client(member.client_urls, ssl_context=without_certificate) as stranger:
-        with pytest.raises(EtcdError, match="certificate"):
-            stranger.get("k")
+    stranger = Client(member.client_urls, ssl_context=without_certificate)
+    with stranger, pytest.raises(EtcdError, match="certificate"):
+        stranger.get("k")
 
     files = [Path(f"/proc/{member_of(folder / 'a')}/cmdline"), *(folder / "a" / "embed").iterdir()]
     digits = os.fsencode(instances.secret.partition("-")[2])

@@ -31,8 +31,8 @@ def install(folder):
     build = [python, "-m", "hatchling", "build", "--target", "wheel", "--directory", folder]
     subprocess.run(build, cwd=ROOT, check=True, capture_output=True)
     (wheel,) = folder.glob("*.whl")
-    pip = [sys.executable, "-m", "pip", "--python", python, "install", "--no-index", "--no-deps", "--no-compile"]
-    subprocess.run([*pip, "--target", folder, wheel], check=True, capture_output=True)
+    pip = [sys.executable, "-m", "pip", "--python", python, "install", "--no-index", "--no-deps"]
+    subprocess.run([*pip, "--no-compile", "--target", folder, wheel], check=True, capture_output=True)
     programs = f"{folder / 'bin'}:{python.parent}:{os.environ['PATH']}"
     return plain_environment() | {"PYTHONPATH": str(folder), "PATH": programs}
 
@@ -66,7 +66,9 @@ def test_the_job_moves_on_when_its_instance_is_killed_and_nothing_is_left(tmp_pa
                 servers[name] = subprocess.Popen(words, env=environment | {"NAME": name}, **options)
         until(lambda: all(map(reporter, ports.values())), logs, 3 * PATIENCE_SECONDS)
         assert [len(processes_in(work / f"data-{name}")) for name in ports] == [1, 1, 1]
-        assert all("ready to serve client requests" in (tmp_path / f"{name}.log").read_text() for name in ports)
+        assert all(
+            "ready to serve client requests" in (tmp_path / f"{name}.log").read_text() for name in ports
+        )
 
         first = reporter(ports["a"])
         os.killpg(servers[first].pid, signal.SIGKILL)

@@ -94,6 +94,7 @@ def test_workers_share_a_member_that_any_of_them_restarts_and_that_ends_with_the
         assert (ask(last), member_of(tmp_path)) == ("5", first)
 
         os.kill(first, signal.SIGKILL)
+        until(lambda: member_of(tmp_path) not in (first, None))
         assert ask(last) == "6"
         last.kill()
         wait_until_none_is_left(tmp_path)

@@ -20,7 +20,7 @@ from pathlib import Path
 
 RECORDED = Path(__file__).with_name("public.txt")
 
-_PACKAGES = ("miniraft.client", "miniraft.testing")
+_PACKAGES = ("miniraft.client", "miniraft.embed", "miniraft.testing")
 # Where the classes are that the packages' methods return, today and in earlier releases
 _RETURNED_FROM = (
     *(
@@ -54,8 +54,8 @@ def _programs():
     mains["python -m miniraft.sim"] = importlib.import_module("miniraft.sim.__main__").main
     for name, main in mains.items():
         yield from _command(name, main, ())
-    for words in (("cluster",), ("view",), ("drill",), ("gateway",), ("playground",), ("open",), ("rescue",)):
-        yield from _command("miniraft", mains["miniraft"], words)
+    for word in ("cluster", "view", "drill", "gateway", "playground", "open", "rescue", "embed"):
+        yield from _command("miniraft", mains["miniraft"], (word,))
     yield from _flags("etcdctl-py", _output(mains["etcdctl-py"], ("options",)))
 
 
