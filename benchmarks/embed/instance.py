@@ -11,9 +11,11 @@ import statistics
 import sys
 import threading
 import time
-from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from miniraft.embed import EmbeddedEtcd
 
 IN_FLIGHT = 50
 VALUE = b"x" * 100
@@ -26,12 +28,14 @@ class Embedded:
     """miniraft, with the blocking client for one write at a time and with asyncio for many."""
 
     def __init__(self, folder: Path, name: str, members: dict[str, str]) -> None:
-        from miniraft.embed import EmbeddedEtcd
-
-        secret = os.environ["SECRET"]
-        self._make = partial(EmbeddedEtcd, folder, name=name, members=members, secret=secret)
+        self._folder, self._name, self._members = folder, name, members
         self._etcd = self._make()
         self._etcd.start()
+
+    def _make(self) -> EmbeddedEtcd:
+        from miniraft.embed import EmbeddedEtcd
+
+        return EmbeddedEtcd(self._folder, name=self._name, members=self._members, secret=os.environ["SECRET"])
 
     def leads(self) -> bool:
         """Whether this instance's member is the leader."""

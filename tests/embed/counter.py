@@ -21,7 +21,7 @@ LOCK_TTL_SECONDS = 2  # less, so that a holder that is held up has lost the lock
 
 
 def count(client, folder, name, attempt):
-    with client.lock("counter", ttl=LOCK_TTL_SECONDS, timeout=5) as lock:
+    with client.lock("turn", ttl=LOCK_TTL_SECONDS, timeout=5) as lock:
         found = client.get("count")
         number = str(int(found.text) + 1 if found else 1)
         if (order := folder / f"hold-gil-{name}").exists():
