@@ -31,6 +31,7 @@ _LOST_FOLDER_SECONDS = 1.0  # for whoever deletes it to finish
 _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warn": logging.WARNING}
 
 _log = logging.getLogger("miniraft.embed")
+_log.addHandler(logging.NullHandler())  # otherwise warnings would go to stderr
 
 
 class Supervisor:

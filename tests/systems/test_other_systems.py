@@ -64,6 +64,23 @@ def test_on_macos_everything_is_synced_through_the_drives_cache(tmp_path):
     assert f"full {tmp_path}/restored" in syncs
 
 
+EMBEDDING = """
+from miniraft.embed import EmbeddedEtcd, new_secret
+
+new_secret()
+with EmbeddedEtcd("data") as etcd:
+    etcd.client.within(60).put("k", "v")
+"""
+
+
+@pytest.mark.slow
+def test_on_macos_a_program_embeds_a_member(tmp_path):
+    done = run_on("macos", tmp_path, "-c", EMBEDDING, SYNCS=str(tmp_path / "syncs"))
+    assert done.returncode == 0, done.stderr
+    syncs = (tmp_path / "syncs").read_text().splitlines()
+    assert any(line.startswith("full ") and line.endswith(".wal") for line in syncs)
+
+
 @pytest.mark.parametrize(("number", "falls_back"), [(errno.ENOTSUP, True), (errno.EIO, False)])
 def test_only_a_missing_full_sync_is_replaced_by_fsync(monkeypatch, number, falls_back):
     def fail(*_):
@@ -157,6 +174,12 @@ def test_on_windows_the_servers_programs_say_where_they_run(tmp_path, words):
     assert done.returncode == 1
     assert "WSL" in line
     assert "docker compose up" in line
+
+
+def test_on_windows_embedding_says_where_it_runs(tmp_path):
+    done = run_on("windows", tmp_path, "-c", EMBEDDING)
+    assert "EmbedError: EmbeddedEtcd does not run on Windows. Run it in WSL" in done.stderr
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_on_windows_pytest_and_the_simulator_work_and_the_fixtures_explain(tmp_path):
