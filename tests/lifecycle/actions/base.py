@@ -183,4 +183,13 @@ class Operator:
         time.sleep(interruption.delay_ms / 1000)
         self.cluster.stop(victims)
         for victim in victims:
+            if self.cluster.programs.is_etcd and not (victim.data / "member" / "wal").exists():
+                self._wait_for_peers_of(victim)
             victim.start()
+
+    def _wait_for_peers_of(self, newcomer):
+        """A new etcd exits if the peer that it asks has restarted, and has not applied the addition again."""
+        voters = self.cluster.running_voters()
+        if newcomer.is_learner or len(voters) > 1:  # otherwise they have no majority without it
+            for voter in voters:
+                self.cluster.until(voter.catch_up, f"{voter.name} to apply the addition")
