@@ -27,6 +27,12 @@ if TYPE_CHECKING:
 _CLUSTER = switch("cluster", "use all endpoints from the cluster's member list")
 ENDPOINT = Group("endpoint", "show health, status and data hash of single members", _CLUSTER)
 
+_DISK_IS_FULL = (
+    "  The member's disk has no room for a copy of the database: 'endpoint status -w json' shows its size as"
+    " dbSizeInUse.\n  Free that much on the disk, or enlarge it. Then run this again, and restart the member"
+    " if it has exited."
+)
+
 
 def _chosen_endpoints(call: Invocation) -> list[str]:
     """Returns --endpoints, or with --cluster the client URLs of all members."""
@@ -300,6 +306,8 @@ def defrag(call: Invocation) -> None:
     for endpoint, _, error in _send_to_each(call, rpcs.DEFRAGMENT, pb.DefragmentRequest(), attempt):
         if error is None:
             output.line(f"Finished defragmenting etcd member[{endpoint}]")
+        elif "no space left on device" in error.message.lower():
+            call.console.error_line(_DISK_IS_FULL)
         failed = failed or error is not None
     if failed:
         raise CommandError("")

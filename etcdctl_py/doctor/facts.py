@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from miniraft.client.inspection import Certificate
     from miniraft.client.transport.diagnosis import Cause
 
+LEASES_EXPIRED = "etcd_debugging_server_lease_expired_total"
 OPENED_PEER_URL = "http://miniraft-open.invalid:2380"  # of the one member that `miniraft open` lists
 
 
@@ -41,6 +42,7 @@ class Answering:
     first: Look
     last: Look
     hash: Hash | None = None
+    gateway_error: str = ""  # what its JSON gateway answers, if it fails
 
     @property
     def id(self) -> int:
@@ -66,6 +68,11 @@ class Answering:
     def answered_twice(self) -> bool:
         """Whether the latest status is of the second look."""
         return self.status is not self.first.status
+
+    def increase(self, metric: str, **labels: str) -> int:
+        """Returns how much a counter has grown between the two looks; 0 if either lacks it."""
+        before, now = (look.metrics.value(metric, **labels) for look in (self.first, self.last))
+        return 0 if before is None or now is None else max(int(now - before), 0)
 
     @property
     def quota_bytes(self) -> int:
@@ -100,6 +107,13 @@ class Seen(NamedTuple):
     host: str = ""  # that it must cover, if any
 
 
+class LeaseSample(NamedTuple):
+    """How many leases there are, and the time to live of some. That of an expired one is negative."""
+
+    total: int
+    ttls_seconds: list[int]
+
+
 @dataclass
 class Facts:
     """All that was read."""
@@ -113,6 +127,8 @@ class Facts:
     answering: list[Answering] = field(default_factory=list)
     failures: list[Failure] = field(default_factory=list)
     certificates: list[Seen] = field(default_factory=list)
+    closed_peer_urls: list[str] = field(default_factory=list)  # tried only while a new member is missing
+    leases: LeaseSample | None = None  # taken only while many expire
     unchecked: list[Unchecked] = field(default_factory=list)
 
     @property

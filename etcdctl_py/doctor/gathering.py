@@ -7,16 +7,17 @@ from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
+from http import HTTPStatus
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from etcdctl_py.cluster import in_parallel
-from etcdctl_py.doctor.facts import Answering, Facts, Failure, Hash, Look, Seen
+from etcdctl_py.doctor.facts import LEASES_EXPIRED, Answering, Facts, Failure, Hash, LeaseSample, Look, Seen
 from etcdctl_py.doctor.metrics import Metrics
 from etcdctl_py.doctor.report import Unchecked
 from etcdctl_py.splits import Standpoint, sides_of
 from miniraft.client import CompactedError, EtcdError, UnavailableError, rpcs
 from miniraft.client import messages as pb
-from miniraft.client.transport.endpoints import address, host_and_port, uses_tls
+from miniraft.client.transport.endpoints import address, connect, host_and_port, uses_tls
 from miniraft.gotext import humanize_bytes
 
 if TYPE_CHECKING:
@@ -33,6 +34,8 @@ Result = TypeVar("Result")
 MAX_HASHED_BYTES = 100_000_000  # a hash reads the whole database, which a member needs in its page cache
 _HASH_TIMEOUT_SECONDS = 300.0
 _POLL_SECONDS = 0.25
+_MANY_EXPIRIES = 100  # between the two looks; only then is the list of all leases worth its cost
+_SAMPLED_LEASES = 20
 
 
 class Tls(NamedTuple):
@@ -84,8 +87,11 @@ class _Gatherer:
             self._second_look()
             self._find_sides(answers)
             if len(facts.sides) < 2:
+                self._sample_leases()
                 self._compare_hashes()
         if self._settings.has_network:
+            self._try_peer_urls()
+            self._each(self._try_gateway, facts.answering)
             self._read_certificates()
         self._note_missing_metrics()
         facts.now_unix_seconds = time.time()
@@ -190,6 +196,23 @@ class _Gatherer:
         cause = find_cause(url, tls[:3], verify=tls.verify, server_name=tls.server_name, timeout=timeout)
         return None if cause is HEALTHY else cause
 
+    def _try_peer_urls(self) -> None:
+        """A new member first asks the others at their peer URLs, which a lone member has never needed."""
+        members = self._facts.members
+        if all(member.name for member in members):
+            return
+
+        def is_closed(url: str) -> bool:
+            try:
+                connect(url, self._settings.timeout_seconds).close()
+            except OSError as error:
+                return isinstance(error, ConnectionRefusedError)
+            return False
+
+        urls = [url for member in members if self._facts.find(member.ID) for url in _urls(member.peerURLs)]
+        closed = zip(urls, self._each(is_closed, urls), strict=True)
+        self._facts.closed_peer_urls = [url for url, is_refused in closed if is_refused]
+
     # How they are ---------------------------------------------------------------------------
     def _look(self, url: str, status: pb.StatusResponse) -> Look:
         member_id = f"{status.header.member_id:x}"
@@ -245,6 +268,21 @@ class _Gatherer:
         member.last = member.last._replace(status=status)
         return True
 
+    def _sample_leases(self) -> None:
+        leader = self._facts.find(self._facts.leader_id)
+        if leader is None or leader.increase(LEASES_EXPIRED) < _MANY_EXPIRIES:
+            return
+        client = self._client.at(leader.url)
+        try:
+            leases = client.call(rpcs.LEASE_LEASES, pb.LeaseLeasesRequest()).leases
+            step = len(leases) // _SAMPLED_LEASES + 1
+            requests = [pb.LeaseTimeToLiveRequest(ID=one.ID) for one in leases[::step]]
+            ttls_seconds = [client.call(rpcs.LEASE_TIME_TO_LIVE, one).TTL for one in requests]
+        except EtcdError as error:
+            self._facts.unchecked.append(Unchecked("Whether leases end on time", str(error)))
+        else:
+            self._facts.leases = LeaseSample(len(leases), ttls_seconds)
+
     def _note_missing_metrics(self) -> None:
         unchecked = self._facts.unchecked
         for url in self._settings.metrics_urls:
@@ -252,7 +290,7 @@ class _Gatherer:
                 unchecked.append(Unchecked(f"The metrics at {url}", self._metrics_problems[url]))
         if without := [one for one in self._facts.answering if not one.metrics]:
             url = without[0].url
-            what = f"Disks, peers, elections and compaction of {', '.join(one.name for one in without)}"
+            what = f"Disks, peers, elections, compaction and load of {', '.join(one.name for one in without)}"
             why = self._metrics_problems.get(url, "they are not this member's")
             advice = (
                 "; if they are on another port, give --metrics-urls" if self._settings.has_network else ""
@@ -326,6 +364,21 @@ class _Gatherer:
         )
 
     # Certificates ---------------------------------------------------------------------------
+    def _try_gateway(self, member: Answering) -> None:
+        """The gateway of etcd is a client of its own member. Only a request shows whether it gets in."""
+        if member.is_miniraft or not member.metrics or not member.url.startswith("https:"):
+            return
+        from miniraft.client.transport.certificates import secure
+        from miniraft.fetch import Request
+
+        url, timeout_seconds = member.url, self._settings.timeout_seconds
+        request = Request("/v3/maintenance/status", "POST", body="{}")
+        with suppress(OSError, ValueError), connect(url, timeout_seconds) as connection:  # it may have none
+            secured = secure(connection, url, self._context(), timeout_seconds)
+            answer = request.send_on(secured, url.partition("://")[2])
+            if answer.status == HTTPStatus.SERVICE_UNAVAILABLE:
+                member.gateway_error = answer.text
+
     def _read_certificates(self) -> None:
         facts, tls = self._facts, self._settings.tls
         places = [("server", one.url, one.name) for one in facts.answering]

@@ -7,7 +7,7 @@ import re
 from contextlib import suppress
 from typing import NamedTuple
 
-_SAMPLE = re.compile(r"^((?:etcd|miniraft|process)_\w+)(?:\{(.*)\})? (\S+)", re.MULTILINE)
+_SAMPLE = re.compile(r"^((?:etcd|miniraft|process|grpc_server_msg)_\w+)(?:\{(.*)\})? (\S+)", re.MULTILINE)
 _LABEL = re.compile(r'\b(\w+)="([^"]*)"')  # those that we read are ids, versions and numbers: no escapes
 
 

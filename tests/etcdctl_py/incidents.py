@@ -5,16 +5,22 @@
 A test whose name ends with a project and a number recreates the cause of that public report.
 """
 
+import os
 import re
 import shutil
 import socket
 import subprocess
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
+import grpc
 import pytest
 
-from miniraft.client import NoSpaceError, rpcs
+from miniraft.certs.chains import CLIENT, SERVER
+from miniraft.client import NoSpaceError, prefix, rpcs
 from miniraft.client import messages as pb
 from tests.support.doctor import (
     Patient,
@@ -25,8 +31,10 @@ from tests.support.doctor import (
     make_certificates,
 )
 from tests.support.free_ports import free_port
+from tests.support.processes import MINIRAFT
 from tests.support.real_etcd import real_binary
 from tests.support.server_under_test import PROGRAMS
+from tests.support.small_disks import fill, mounted_disk
 from tests.support.stored_objects import stored
 from tests.support.values import incompressible
 from tests.support.waiting import until
@@ -64,6 +72,11 @@ def restart_once_with_force(patient, member):
     patient.restart(member)
     member.flags.pop()
     patient.restart(member)
+
+
+def update_peer_url(patient, finding, url):
+    (update,) = re.findall("'(member update .*)URL'", finding["advice"])
+    patient.run_line(f"etcdctl-py --endpoints={patient.members[0].url} {update}{url}")
 
 
 # Members ------------------------------------------------------------------------------------
@@ -125,9 +138,61 @@ def test_a_member_comes_back_at_another_peer_url_etcd_1430(start):
     url = f"http://127.0.0.1:{moved.spare_port}"
     moved.flags += [f"--listen-peer-urls={url}", f"--initial-advertise-peer-urls={url}"]
     patient.restart(moved)
-    (update,) = re.findall("'(member update .*)URL'", patient.wait_for("peer-url")["peer-url"]["advice"])
-    patient.run_line(f"etcdctl-py --endpoints={moved.url} {update}{url}")
+    update_peer_url(patient, patient.wait_for("peer-url")["peer-url"], url)
     assert_recovers(patient)
+
+
+def test_a_removed_member_exits_at_each_start_apisix_12141(start):
+    patient = start(3)
+    leader, _, removed = patient.by_role()
+    patient.run_line(
+        f"etcdctl-py --endpoints={leader.url} member remove {patient.status(removed).member_id:x}"
+    )
+    removed.process.wait(60)
+    removed.start()
+    removed.process.wait(60)
+    assert "permanently removed" in removed.log_file.read_text()
+    found = patient.wait_for("bad-endpoint", "even-count")
+    assert not found["even-count"]["commands"], "they would remove a second member"
+    (add,) = re.findall("'(member add .*)URL'", found["bad-endpoint"]["advice"])
+    add = add.replace("NAME", removed.name) + removed.peer_url
+    patient.join(removed, patient.run_line(f"etcdctl-py --endpoints={leader.url} {add}"))
+    patient.follow(patient.wait_for("learner")["learner"])
+    assert_recovers(patient)
+
+
+def test_a_member_is_added_with_the_client_port_etcd_8298(start):
+    patient = start(3)
+    others = [one.url for one in patient.members]
+    new, wrong = patient.new_member("n4"), others[0].replace("127.0.0.1", "127.0.0.2")
+    printed = patient.run_line(f"etcdctl-py --endpoints={others[0]} member add n4 --peer-urls={wrong}")
+    patient.join(new, printed.replace(wrong, new.peer_url))
+    assert new.process.wait(60)
+    found = patient.wait_for("never-started", "no-spare", at=others)["never-started"]
+    assert "serve clients, not peers" in found["evidence"][-1]
+    update_peer_url(patient, found, new.peer_url)
+    patient.restart(new)
+    assert not patient.wait_for("even-count")["even-count"]["needs_action"]
+
+
+def test_force_new_cluster_keeps_the_old_peer_url_etcd_6914(start):
+    patient = start(1)
+    (first,) = patient.members
+    url = f"http://127.0.0.1:{first.spare_port}"
+    first.flags += [f"--listen-peer-urls={url}", f"--initial-advertise-peer-urls={url}"]
+    first.flags.append(f"--initial-cluster=n1={url}")
+    restart_once_with_force(patient, first)
+    new = patient.new_member("n2")
+    add = f"etcdctl-py --endpoints={first.url} member add n2 --learner --peer-urls={new.peer_url}"
+    printed = patient.run_line(add)
+    patient.join(new, printed)
+    assert new.process.wait(60)
+    found = patient.wait_for("peer-url", "never-started", at=[first.url])["peer-url"]
+    assert first.peer_url in found["evidence"][0]
+    update_peer_url(patient, found, url)
+    patient.join(new, printed.replace(first.peer_url, url))
+    patient.follow(patient.wait_for("learner")["learner"])
+    patient.wait_for("even-count")
 
 
 def test_two_of_five_members_are_lost(start):
@@ -217,6 +282,139 @@ def test_an_alarm_on_an_empty_database_bitnami_charts_16615(start):
     assert patient.client.get("k", revision=past).text == "1"
 
 
+def test_the_disk_has_no_room_to_defragment_etcd_18810(start, tmp_path):
+    with mounted_disk(tmp_path / "n1", 160_000_000) as disk:
+        patient = start(1, *SMALL)
+        with pytest.raises(NoSpaceError):  # noqa: PT012
+            for number in range(1000):
+                patient.client.put(f"/app/{number % 60}", bytes(50_000))
+        fill(disk, 1_000_000)
+        found = patient.wait_for("alarm-nospace")["alarm-nospace"]
+        assert "room on its disk for a copy" in found["advice"]
+        compaction, defrag, disarm = found["commands"]
+        patient.run_line(compaction)
+        assert "Free that much on the disk" in patient.run(*defrag.split()[2:]).error_text
+        in_use_bytes = patient.status(patient.members[0]).db_size_in_use
+        os.truncate(disk / "filler", (disk / "filler").stat().st_size - in_use_bytes)
+        patient.run_line(defrag)
+        patient.run_line(disarm)
+        assert_recovers(patient)
+        patient.client.put("works", "again")
+
+
+# Clients ------------------------------------------------------------------------------------
+def channel_to(member):
+    """Returns a connection of another client than ours."""
+    return grpc.insecure_channel(member.url.partition("://")[2], [("grpc.max_receive_message_length", -1)])
+
+
+@follows("many-watches")
+def test_a_client_never_cancels_its_watches_etcd_11350(start):
+    patient = start(1)
+    count = 100_000
+    requests = (pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"%d" % n)) for n in range(count))
+    with channel_to(patient.members[0]) as channel:
+        responses = channel.stream_stream(rpcs.WATCH.path, pb.WatchRequest.SerializeToString)(requests)
+        for _ in range(count):
+            next(responses)
+        assert (
+            "100,000 watches, on 1 stream" in patient.wait_for("many-watches")["many-watches"]["evidence"][0]
+        )
+    assert_recovers(patient)
+
+
+@follows("lease-backlog")
+def test_leases_expire_faster_than_they_are_revoked_etcd_12105(start):
+    patient = start(1)
+    end = time.monotonic() + 30
+    with channel_to(patient.members[0]) as channel:
+        grant = channel.unary_unary(rpcs.LEASE_GRANT.path, pb.LeaseGrantRequest.SerializeToString)
+        for _ in range(50):
+            request = pb.LeaseGrantRequest(TTL=max(int(end - time.monotonic()), 1))
+            for granted in [grant.future(request) for _ in range(500)]:
+                granted.result()
+    flags = ["--sample=2s", "--command-timeout=20s"]
+    patient.wait_for("lease-backlog", flags=flags, patience_seconds=90)
+    until(lambda: not patient.client.call(rpcs.LEASE_LEASES, pb.LeaseLeasesRequest()).leases, "no lease", 90)
+    assert_clean(patient, *flags)
+
+
+@follows("large-reads")
+def test_clients_list_all_pods_again_and_again_kubernetes_34709(start):
+    patient = start(1)
+    (member,) = patient.members
+    patient.client.put("/registry/namespaces/shop", stored("Namespace", "", "shop"))
+    for batch in range(800):
+        puts = [
+            pb.PutRequest(key=b"/registry/pods/shop/%d-%d" % (batch, n), value=bytes(200)) for n in range(125)
+        ]
+        patient.client.call(rpcs.TXN, pb.TxnRequest(success=[pb.RequestOp(request_put=one) for one in puts]))
+    request = pb.RangeRequest(key=b"/registry/pods/", range_end=b"/registry/pods0")
+    stop, flags = threading.Event(), ["--sample=3s", "--command-timeout=30s"]
+
+    def read():
+        with channel_to(member) as channel:
+            while not stop.is_set():
+                channel.unary_unary(rpcs.RANGE.path)(request.SerializeToString())
+
+    with ThreadPoolExecutor() as pool, ExitStack() as stack:
+        stack.callback(stop.set)
+        readers = [pool.submit(read) for _ in range(4)]
+        found = patient.wait_for("large-reads", flags=flags)["large-reads"]
+        assert re.search("took too long.*/registry/pods/", member.log_file.read_text())
+        request.limit = 500
+        assert patient.follow(found).splitlines()[1].endswith("/registry/pods/")
+        patient.wait_for(flags=flags)
+        assert not any(one.done() for one in readers)
+
+
+# Files --------------------------------------------------------------------------------------
+def rescue_as_doctor_says(patient):
+    """Returns the report of `rescue`, after running its commands."""
+    (member,) = patient.members
+    member.start()
+    assert member.process.wait(60)
+    assert "'miniraft rescue DATA-DIR'" in patient.wait_for("bad-endpoint")["bad-endpoint"]["advice"]
+    command = [*MINIRAFT, "rescue", member.data, "--output=rescued.db"]
+    report = subprocess.run(command, capture_output=True, text=True, check=True, timeout=120).stdout
+    lines = re.findall(r"^  (.*)$", report.partition("inside it:")[2], re.MULTILINE)
+    path = f"{real_binary('etcdutl').parent}:{os.environ['PATH']}"
+    subprocess.run(["/bin/sh", "-ec", "\n".join(lines)], cwd=member.data, env={"PATH": path}, check=True)
+    patient.restart(member)
+    assert len(patient.client.get_range(prefix("k"))) == 300
+    assert_recovers(patient)
+    return report
+
+
+def write_and_lose_power(patient):
+    (member,) = patient.members
+    for number in range(300):
+        patient.client.put(f"k{number}", bytes(500))
+    patient.client.maintenance.defragment()  # commits the database
+    member.kill()
+    return member.data / "member/snap/db"
+
+
+def test_a_page_points_beyond_the_file_etcd_10722(start):
+    patient = start(1, "--snapshot-count=50")
+    file = write_and_lose_power(patient)
+    content = bytearray(file.read_bytes())
+    for page in range(0, len(content), 4096):
+        if content[page + 8 : page + 10] == b"\1\0":  # a branch, whose first child is at byte 24
+            content[page + 24 : page + 32] = b"noise..."
+    file.write_bytes(content)
+    assert "has lost a part of the bucket key" in rescue_as_doctor_says(patient)
+
+
+def test_the_database_is_older_than_the_snapshot_etcd_12492(start):
+    patient = start(1, "--snapshot-count=50")
+    patient.client.put("early", "")
+    patient.client.maintenance.defragment()
+    old = (patient.members[0].data / "member/snap/db").read_bytes()
+    write_and_lose_power(patient).write_bytes(old)
+    assert "The database is too old" in rescue_as_doctor_says(patient)
+
+
 # Certificates -------------------------------------------------------------------------------
 def test_all_certificates_have_expired_etcd_15740(secured):
     patient, folder = secured
@@ -226,6 +424,20 @@ def test_all_certificates_have_expired_etcd_15740(secured):
     found = patient.examine()["findings"]
     assert "expired" in found["certificate-expiry"]["evidence"][0]
     make_certificates("--renew", f"--out={folder}", "--member=n1", "--member=n2", "--member=n3")
+    assert_recovers(patient)
+
+
+@follows("gateway-certificate")
+def test_a_server_certificate_lacks_client_auth_etcd_9785(secured):
+    patient, folder = secured
+    first = patient.members[0]
+    issue_again(folder, "n1-server", "ca", usages=[SERVER])
+    patient.restart(first)
+    (evidence,) = patient.wait_for("gateway-certificate")["gateway-certificate"]["evidence"]
+    assert evidence.startswith(first.url)
+    assert "incompatible key usage" in first.log_file.read_text()
+    issue_again(folder, "n1-server", "ca", usages=[SERVER, CLIENT])
+    patient.restart(first)
     assert_recovers(patient)
 
 

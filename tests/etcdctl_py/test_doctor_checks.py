@@ -15,7 +15,7 @@ from etcdctl_py.commands.doctor import line_of
 from etcdctl_py.console import Console
 from etcdctl_py.doctor import Command
 from etcdctl_py.doctor.checks import judge
-from etcdctl_py.doctor.facts import Answering, Facts, Failure, Hash, Look, Seen
+from etcdctl_py.doctor.facts import Answering, Facts, Failure, Hash, LeaseSample, Look, Seen
 from etcdctl_py.doctor.metrics import Metrics, Timings
 from etcdctl_py.options import gather
 from etcdctl_py.splits import Standpoint, sides_of
@@ -242,6 +242,45 @@ def test_short_lived_certificates_and_unused_authorities_are_in_order():
     assert "restart the members" in judge(cluster(certificates=[server, old])).findings[0].advice
     ours = member(1, now='miniraft_version{version="1"} 1')
     assert "without a restart" in judge(cluster(ours, count=1, certificates=[server, old])).findings[0].advice
+
+
+def reads(count, slow, sent_bytes, snapshot_pieces=0):
+    return (
+        f'grpc_server_msg_sent_total{{grpc_method="Range"}} {count}\n'
+        f'grpc_server_msg_sent_total{{grpc_method="Snapshot"}} {snapshot_pieces}\n'
+        f"etcd_server_slow_apply_total {slow}\netcd_network_client_grpc_sent_bytes_total {sent_bytes}\n"
+    )
+
+
+@pytest.mark.parametrize(
+    ("now", "expected"),
+    [
+        (reads(500, 5, 10**8), {"large-reads": True}),
+        (reads(500, 5, 10**6), {}),  # a busy machine
+        (reads(500, 0, 10**8), {}),  # pages
+        (reads(500, 5, 10**8, snapshot_pieces=3000), {}),  # a backup
+        ("etcd_debugging_mvcc_watcher_total 99999", {}),
+        ("etcd_debugging_mvcc_watcher_total 100000", {"many-watches": False}),
+        ("etcd_debugging_mvcc_watcher_total 3.2e+07", {"many-watches": True}),
+    ],
+)
+def test_what_clients_do(now, expected):
+    assert found(cluster(member(1, reads(0, 0, 0), now))) == expected
+
+
+def test_a_lease_that_is_gone_is_not_overdue():
+    assert found(cluster(leases=LeaseSample(1000, [-1, 0, 60]))) == {}
+    assert found(cluster(leases=LeaseSample(1000, [-600, 0, 60]))) == {"lease-backlog": True}
+
+
+def test_a_local_peer_url_matters_only_to_a_new_member_elsewhere():
+    facts = cluster(count=1)
+    facts.members[0].peerURLs[:] = ["http://localhost:2380"]
+    assert found(facts) == {}
+    facts.members.append(pb.Member(ID=2, peerURLs=["http://127.0.0.1:22380"], isLearner=True))
+    assert found(facts) == {"never-started": True}
+    facts.members[1].peerURLs[:] = ["http://n2:2380"]
+    assert found(facts) == {"peer-url": True, "never-started": True}
 
 
 def test_a_members_name_stays_text():

@@ -297,8 +297,8 @@ def force_new_cluster_out_of_sight(patient):
     return forced
 
 
-def issue_again(folder, name, authority, *, days_left=300, host=None):
-    """Signs a certificate of a year again, with another end or for another host."""
+def issue_again(folder, name, authority, *, days_left=300, host=None, usages=None):
+    """Signs a certificate of a year again, with another end, host or usages."""
     old = x509.load_pem_x509_certificate((folder / f"{name}.crt").read_bytes())
     key = serialization.load_pem_private_key((folder / f"{authority}.key").read_bytes(), None)
     end = dt.datetime.now(dt.UTC) + dt.timedelta(days=days_left)
@@ -309,6 +309,8 @@ def issue_again(folder, name, authority, *, days_left=300, host=None):
         value = extension.value
         if host and isinstance(value, x509.SubjectAlternativeName):
             value = x509.SubjectAlternativeName([x509.DNSName(host)])
+        if usages and isinstance(value, x509.ExtendedKeyUsage):
+            value = x509.ExtendedKeyUsage(usages)
         builder = builder.add_extension(value, extension.critical)
     new = folder / "new"
     new.write_bytes(builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdctl_py.doctor.checks import certificates, data, members, speed
+from etcdctl_py.doctor.checks import certificates, clients, data, members, speed
 from etcdctl_py.doctor.checks.common import CHECKS
 from etcdctl_py.doctor.report import Finding, Report, Unchecked
 from etcdctl_py.selection import counted
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from etcdctl_py.doctor.facts import Facts
     from etcdctl_py.doctor.report import Command
 
-_MODULES = [module.__name__ for module in (members, certificates, data, speed)]  # causes before effects
+_MODULES = [module.__name__ for module in (members, certificates, data, clients, speed)]  # causes first
 _NOT_IN_A_BACKUP = Unchecked(
     "Members, leader, quota, free space, disks, peers, elections, hashes, certificates and versions",
     "they do not apply to files that 'miniraft open' serves; 'du' shows what fills these",

@@ -121,3 +121,23 @@ def mismatch(facts: Facts) -> Results:
                 facts, "Give all the same --trusted-ca-file, and certificates that it has signed."
             ),
         )
+
+
+@check
+def gateway(facts: Facts) -> Results:
+    """A member refuses its own JSON gateway. That needs no action where all clients use gRPC."""
+    evidence = tuple(
+        f"{one.url}/v3/ answers: {alert[0]}"
+        for one in facts.answering
+        if (alert := re.search(r"remote error: tls: [a-z ]{1,40}", one.gateway_error))
+    )
+    if evidence:
+        yield Finding(
+            "gateway-certificate",
+            False,
+            "Clients that use JSON over HTTP fail, because a member refuses its own server certificate.",
+            evidence,
+            "etcd passes their requests on to itself, with its --cert-file as the client certificate. That"
+            " must be valid, signed by --trusted-ca-file, and have the usage clientAuth besides serverAuth."
+            " Issue such a certificate, and restart the members one at a time.",
+        )

@@ -29,7 +29,10 @@ _NEARLY_FULL = 0.8  # of the quota
 _ROOMY = 0.5  # of the quota: so far below it that no request has raised the alarm at this size
 _LONG_HISTORY_REVISIONS = 10_000
 _WORTH_FREEING_BYTES = 100_000_000  # or a tenth of the quota, if that is less
-_DEFRAG_COST = "A member of etcd answers nobody while it defragments; the command takes the leader last."
+_DEFRAG_COST = (
+    "A member needs room on its disk for a copy of what is in use. A member of etcd answers nobody while it"
+    " defragments; the command takes the leader last."
+)
 
 
 def _alarms(facts: Facts, kind: str) -> list[int]:

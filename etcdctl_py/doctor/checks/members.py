@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
 from etcdctl_py.doctor.checks.common import AUTHORITIES_NEED_RESTART, check, listed, replacement, restoring
@@ -9,6 +10,8 @@ from etcdctl_py.doctor.report import Command, Finding, Unchecked
 from etcdctl_py.selection import counted
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from etcdctl_py.doctor.checks.common import Results
     from etcdctl_py.doctor.facts import Answering, Facts, Failure
     from miniraft.client import messages as pb
@@ -21,6 +24,11 @@ _START = (
 _OF_ANOTHER_CLUSTER = (
     "It was probably started on an empty or a wrong data directory, and has formed a cluster of its own. Stop"
     " it, keep that directory if clients have written to it, and start it on the right one."
+)
+_REMOVED = (
+    "If a member ran there, it was removed, and exits at each start. To bring it back, move its data"
+    " directory away, run 'member add NAME --learner --peer-urls=URL', and start it with the settings that"
+    " this prints. Otherwise correct the endpoint, or leave it out."
 )
 
 
@@ -46,6 +54,12 @@ def _causes(failures: list[Failure]) -> tuple[str, ...]:
 
 def _is_leaderless(failure: Failure) -> bool:
     return failure.metrics.value("etcd_server_has_leader") == 0
+
+
+def _may_be_removed(facts: Facts, failure: Failure) -> bool:
+    """Whether nothing runs at a given endpoint, although no member is missing."""
+    is_complete = bool(facts.members) and all(facts.find(member.ID) for member in facts.members)
+    return is_complete and failure.cause.advises_start and not failure.metrics
 
 
 @check
@@ -173,9 +187,13 @@ def unreachable_endpoints(facts: Facts) -> Results:
         if not one.member_id and (facts.leader_id or not _is_leaderless(one)):
             sentence = f"The endpoint {one.url} does not answer."
             advice = one.cause.advice
+            evidence: tuple[str, ...] = (one.cause.summary,)
             if "unknown ca" in one.cause.summary and not facts.is_miniraft:
                 advice += f" {AUTHORITIES_NEED_RESTART}"
-            if facts.members:
+            if _may_be_removed(facts, one):
+                evidence += ("all members of the list answer elsewhere, so one at this address is not in it",)
+                advice = _REMOVED
+            elif facts.members:
                 advice += " If no member is there any more, leave it out."
             if one.is_silent and not facts.answering:
                 advice += (
@@ -184,9 +202,49 @@ def unreachable_endpoints(facts: Facts) -> Results:
             if not (facts.answering or one.cause.is_permanent):
                 advice += " If a member does not start, 'miniraft rescue DATA-DIR' on its machine says why."
             commands = facts.command("doctor")
-            yield Finding("bad-endpoint", True, sentence, (one.cause.summary,), advice, commands)
+            yield Finding("bad-endpoint", True, sentence, evidence, advice, commands)
     if not facts.answering:
         yield Unchecked("All that needs a member's status", "no endpoint gave one")
+
+
+def _ports(urls: Iterable[str]) -> set[str]:
+    return {url.rpartition(":")[2] for url in urls}
+
+
+def _has_client_port(facts: Facts, new: pb.Member) -> bool:
+    started = [member for member in facts.members if member.name]
+    of_clients = _ports(url for member in started for url in member.clientURLs)
+    of_peers = _ports(url for member in started for url in member.peerURLs)
+    return bool(_ports(new.peerURLs) & (of_clients - of_peers))
+
+
+def _is_local(url: str) -> bool:
+    return bool(re.match(r"https?://(localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\]):", url))
+
+
+@check
+def first_peer_url(facts: Facts) -> Results:
+    """A new member cannot reach the only one that has started, whose peer URL nobody has needed so far."""
+    started = [member for member in facts.members if member.name]
+    new_urls = [url for member in facts.members if not member.name for url in member.peerURLs]
+    if len(started) != 1 or not new_urls:
+        return
+    (first,) = started
+    if all(map(_is_local, first.peerURLs)) and not any(map(_is_local, new_urls)):
+        why = "from another machine, that address does not lead to it"
+    elif all(url in facts.closed_peer_urls for url in first.peerURLs):
+        why = "a connection from this machine to that address is refused"
+    else:
+        return
+    yield Finding(
+        "peer-url",
+        True,
+        f"A new member cannot connect to {first.name}, so it cannot join.",
+        (f"the member list has {first.name} at {', '.join(first.peerURLs)}", why),
+        f"Check its --listen-peer-urls. New flags do not change the list, nor does --force-new-cluster: run"
+        f" 'member update {first.ID:x} --peer-urls=URL', which needs a leader. Give the new member that URL"
+        " in --initial-cluster too.",
+    )
 
 
 @check
@@ -196,13 +254,17 @@ def never_started(facts: Facts) -> Results:
         if not member.name:
             removal = "Or remove it." if facts.leader_id else "Removing it needs a leader."
             weight = "it is a learner" if member.isLearner else "it already counts for the majority"
+            evidence = [f"its peer URL is {', '.join(member.peerURLs)}", weight]
+            if _has_client_port(facts, member):
+                evidence.append("that URL has the port on which the other members serve clients, not peers")
             yield Finding(
                 "never-started",
                 True,
                 f"Member {member.ID:x} was added, but has never started.",
-                (f"its peer URL is {', '.join(member.peerURLs)}", weight),
+                tuple(evidence),
                 "Start it at that URL, with --initial-cluster-state=existing and all members in"
-                f" --initial-cluster. {removal}",
+                " --initial-cluster. If the URL is not its --initial-advertise-peer-urls, first run 'member"
+                f" update {member.ID:x} --peer-urls=URL'. {removal}",
                 facts.command("member", "remove", f"{member.ID:x}"),
             )
 
@@ -298,13 +360,18 @@ def even_count(facts: Facts) -> Results:
     followers = [member for member in facts.voters if facts.leader_id != member.ID]
     last = min(reversed(followers), key=lambda member: _is_working(facts, member))
     survives = counted(count // 2 - 1, "failure")
+    advice = "Add a member with 'member add --learner', to survive one more."
+    commands: tuple[Command, ...] = ()
+    if not any(_may_be_removed(facts, one) for one in facts.failures):  # then that one is to come back
+        advice += f" Or remove {last.name} for good."
+        commands = facts.command("member", "remove", f"{last.ID:x}", without=last.ID)
     yield Finding(
         "even-count",
         count // 2 == 1,
         f"The cluster has {count} voting members, and survives no more failures than with {count - 1}.",
         (f"a leader needs {count // 2 + 1} of them, so it survives {survives}",),
-        f"Add a member with 'member add --learner', to survive one more. Or remove {last.name} for good.",
-        facts.command("member", "remove", f"{last.ID:x}", without=last.ID),
+        advice,
+        commands,
     )
 
 

@@ -88,8 +88,9 @@ def slow_disks(facts: Facts) -> Results:
     stalls = {one.id: _beyond(one, _ALERTS, _MIN_SINCE_START) for one in facts.answering}
     # Not "give it a --wal-dir": with an empty one, etcd takes itself for a new member.
     advice = (
-        "Stop what else keeps that disk busy. Or stop the member, move its whole data directory to an SSD,"
-        " and start it with the new --data-dir; one member at a time. A restart also resets these counts."
+        "Stop what else keeps that disk or the processors busy: waiting for a processor counts in these times"
+        " too. Or stop the member, move its whole data directory to an SSD, and start it with the new"
+        " --data-dir; one member at a time. A restart also resets these counts."
     )
     quick = [
         one
