@@ -68,7 +68,7 @@ _TIMED_OUT = (
 _ADVICE = {
     errors.NoSpace.message: (
         "The store has reached its quota, and writes are refused until space is freed. Three steps:",
-        "  1. etcdctl-py compaction <revision> --physical --command-timeout=30m",
+        "  1. etcdctl-py compaction <revision> --physical --cluster --command-timeout=30m",
         "     (drops the history; 'endpoint status -w fields' shows the revision)",
         "  2. etcdctl-py defrag --cluster --command-timeout=30m",
         "     (returns the freed space)",

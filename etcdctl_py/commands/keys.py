@@ -12,6 +12,7 @@ from etcdctl_py.flags import FROM_KEY, PREFIX, number, string, switch
 from miniraft.client import key_range as range_from
 from miniraft.client import messages as pb
 from miniraft.client import prefix, rpcs
+from miniraft.errors import Compacted
 from miniraft.gotext import NumberError, parse_int, quote_text
 
 if TYPE_CHECKING:
@@ -316,7 +317,8 @@ def show_delete_fields(output: Output, answer: pb.DeleteRangeResponse) -> None:
 # compaction --------------------------------------------------------------------------------
 @command(
     "compaction [options] <revision>",
-    switch("physical", "wait until the old revisions are removed from the store"),
+    switch("physical", "wait until the old revisions are removed from the store at every endpoint"),
+    switch("cluster", "with --physical, wait for all members in the cluster's member list"),
 )
 def compaction(call: Invocation) -> None:
     """Discard the history before a revision."""
@@ -326,6 +328,28 @@ def compaction(call: Invocation) -> None:
     except NumberError as error:
         raise CommandError(str(error)) from None
     output, physical = call.output, call.flags["physical"]
+    if call.flags["cluster"] and not physical:
+        raise bad_arguments("--cluster is only for --physical", "A compaction always reaches all members.")
     request = pb.CompactionRequest(revision=revision, physical=physical)
     call.send(rpcs.COMPACT, request, limited=not physical)  # a physical compaction may take long
+    if physical:
+        _wait_for_each(call, request)
     output.line(f"compacted revision {revision}")
+
+
+def _wait_for_each(call: Invocation, request: pb.CompactionRequest) -> None:
+    """Only the member that was asked has finished. A defragmentation of another would free too little.
+
+    A member of etcd refuses the same request again, but only once it has finished too.
+    """
+    from etcdctl_py.commands.maintenance import chosen_endpoints
+
+    endpoints = chosen_endpoints(call)
+    if len(endpoints) == 1:
+        return
+    for endpoint in endpoints:
+        try:
+            call.cluster.at(endpoint).send(rpcs.COMPACT, request)
+        except CommandError as error:
+            if error.message != Compacted.message:
+                call.console.error_line(f"The member at {endpoint} may still be compacting ({error.summary})")

@@ -34,7 +34,7 @@ _DISK_IS_FULL = (
 )
 
 
-def _chosen_endpoints(call: Invocation) -> list[str]:
+def chosen_endpoints(call: Invocation) -> list[str]:
     """Returns --endpoints, or with --cluster the client URLs of all members."""
     if not call.flags["cluster"]:
         return call.options.endpoints
@@ -54,7 +54,7 @@ def _send_to_each(
 
     `failed` is the start of the error line, with `{}` for the endpoint.
     """
-    for endpoint in _chosen_endpoints(call):
+    for endpoint in chosen_endpoints(call):
         try:
             yield endpoint, call.cluster.at(endpoint).send(rpc, request), None
         except CommandError as error:
@@ -85,7 +85,7 @@ def health(call: Invocation) -> None:
     show = call.output.formatter(
         _show_health, _show_health_fields, _show_health_table, _show_health_json, unsupported
     )
-    endpoints = _chosen_endpoints(call)
+    endpoints = chosen_endpoints(call)
     cluster = call.cluster
     request = pb.RangeRequest(key=b"health")  # made here so that the time to import messages is not measured
     each = map if cluster.in_this_thread else in_parallel

@@ -272,6 +272,21 @@ def test_events_fill_the_database_and_expire_kops_4005(start):
     patient.client.put("works", "again")
 
 
+@pytest.mark.parametrize("tool", ["doctor", "du"])
+def test_a_member_that_compacts_slowly_is_not_defragmented_too_early(start, tool):
+    patient = start(3, *SMALL)
+    quick, _, slow = patient.members
+    slow.flags.append("--experimental-compaction-batch-limit=1")
+    patient.restart(slow)
+    with pytest.raises(NoSpaceError):  # noqa: PT012
+        while True:
+            patient.client.put("k", bytes(10_000))
+    shown = patient.run(tool, at=[quick.url]).out.decode()
+    for line in re.findall(r"^ +(etcdctl-py .*)", shown, re.MULTILINE):
+        patient.run_line(line)
+    assert patient.status(slow).db_size < 200_000
+
+
 def test_an_alarm_on_an_empty_database_bitnami_charts_16615(start):
     patient = start(3)
     past = patient.client.put("k", "1").revision
