@@ -234,7 +234,9 @@ def test_undo(tmp_path):
         shown = learner.shell(solution.replace(" --only-deleted", "") + "wait")
         learner.told("blog/admin was written after the accident")
         undo = re.findall(r"^  (.* revert .*)$", shown, re.MULTILINE)[-1]
-        learner.shell(f"{undo} --yes")
+        assert "with the same ETCDCTL_* variables" in shown
+        (exports,) = re.findall(r"^ *export .*$", solution, re.MULTILINE)
+        learner.shell(f"{exports}\n{undo} --yes")
         learner.follow_the_solution()
         learner.solved()
 
