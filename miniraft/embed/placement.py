@@ -11,10 +11,10 @@ from google.protobuf.message import DecodeError
 
 from miniraft.embed.folder import IS_STARTING, Phase, Status
 from miniraft.embed.members import agreed_list
-from miniraft.embed.trouble import Answer, Own, refusal, trouble
+from miniraft.embed.trouble import Answer, History, Own, refusal, trouble
 from miniraft.errors import EtcdError
 from miniraft.member.healing.decisions import Holding, Wanted, addresses_to_keep
-from miniraft.member.membership.member_list import voters_of
+from miniraft.member.membership.member_list import Cluster, voters_of
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import BootstrapError
 from miniraft.pb import peer_pb2
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from miniraft.storage.store import Store
 
 _ASK_SECONDS = 2.0
-_ASK_AT_RESTART_SECONDS = 0.25  # the program is waiting; a slower answer goes into the errors of requests
+_ASK_AT_RESTART_SECONDS = 0.25  # with the same members; a slower answer goes into the errors of requests
 _REPORT_SECONDS = 0.5
 _MAX_LOADING_SECONDS = 5.0  # after which the program does not wait for the data to be checked
 _UNKNOWN_AUTHORITY = (7, 18, 19, 20, 21)  # OpenSSL's codes for a wrong signature, and an unknown issuer
@@ -54,6 +54,7 @@ class Embedded(SelfHeal):
         self._others = {name: url for name, url in settings.members.items() if name != settings.name}
         self._is_alone = not settings.members
         self._status = Status(Phase.STARTING, "", settings.id, config.advertise_client_urls[0])
+        self._history: History | None = None  # of the data that it means to keep
         self._node: Node | None = None
         self._is_serving = False
         self._lists: dict[int, tuple[int, str]] = {}  # by member id: when it was asked, and its answer
@@ -73,7 +74,8 @@ class Embedded(SelfHeal):
         return super().begin_run(config, tls)
 
     async def place_empty(self, store: Store) -> Found | Join:
-        await self._check_start(Own(self._config.name), _ASK_SECONDS)
+        self._history = None
+        await self._check_start(_ASK_SECONDS)
         if self._is_alone and not load_position(store).index:
             return self._found()
         return await super().place_empty(store)
@@ -83,7 +85,9 @@ class Embedded(SelfHeal):
     ) -> tuple[MemberInfo, ...]:
         held = Holding.on_disk(recovered, store, identity)
         if held.applied_index and not (held.is_removed or held.is_unused_restore):  # those give way
-            await self._check_start(Own(self._config.name, held.cluster_id), _ASK_AT_RESTART_SECONDS)
+            self._history = History(held.cluster_id, identity.lineage)
+            is_as_before = addresses_to_keep(Cluster(store).members()) == self._config.initial_members
+            await self._check_start(_ASK_AT_RESTART_SECONDS if is_as_before else _ASK_SECONDS)
         self._note_started()
         return await super().place_restarted(recovered, store, identity)
 
@@ -103,9 +107,10 @@ class Embedded(SelfHeal):
         self._is_serving = True
         self.report(Phase.STARTED, "")
 
-    async def _check_start(self, own: Own, timeout_seconds: float) -> None:
+    async def _check_start(self, timeout_seconds: float) -> None:
         """Raises BootstrapError for a mistake that the program should hear of when it enters."""
         if self._status.phase == Phase.STARTING:
+            own = Own(self._config.name, self._history)
             if reason := refusal(own, await self._ask_all(self._others, timeout_seconds)):
                 raise BootstrapError(reason)
             self._note_started()
@@ -161,10 +166,11 @@ class Embedded(SelfHeal):
         return 1 + len(connected) >= majority(len(voters))
 
     async def _find_trouble(self) -> str:
-        own, others = Own(self._config.name), self._others
+        own, others = Own(self._config.name, self._history), self._others
         if (node := self._node) is not None:
             voters = voters_of(node.member.cluster.members())
-            own = Own(own.name, node.member.cluster_id, tuple(voter.name for voter in voters))
+            history = History(node.member.cluster_id, node.member.recognition.directory.lineage)
+            own = Own(own.name, history, tuple(voter.name for voter in voters))
             listed = {one.name: one.peer_urls[0] for one in voters if one.id != node.member.member_id}
             others = listed | others
         return trouble(own, await self._ask_all(others, _ASK_SECONDS))
@@ -185,7 +191,7 @@ class Embedded(SelfHeal):
             return answer._replace(failure="does not answer")
         return answer._replace(
             is_empty=reply.is_empty,
-            cluster_id=reply.cluster_id,
+            history=History(reply.cluster_id, reply.introduction.lineage) if reply.cluster_id else None,
             has_leader=reply.leader_id != 0,
             members=tuple(sorted(member.name for member in reply.members)),
         )

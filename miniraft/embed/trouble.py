@@ -16,12 +16,19 @@ _LOST_MAJORITY = (
 )
 
 
+class History(NamedTuple):
+    """Equal for members that belong together."""
+
+    cluster_id: int
+    lineage: int = 0  # changed by a restore, and when a member goes on alone
+
+
 class Own(NamedTuple):
     """What a member knows of itself."""
 
     name: str
-    cluster_id: int = 0  # 0: it has no data
-    voters: tuple[str, ...] = ()
+    history: History | None = None  # None: it has no data
+    voters: tuple[str, ...] = ()  # none until it runs
 
 
 class Answer(NamedTuple):
@@ -32,7 +39,7 @@ class Answer(NamedTuple):
     failure: str = ""  # why it has not answered
     has_other_secret: bool = False
     is_empty: bool = False
-    cluster_id: int = 0  # 0: it has no data, or still loads it
+    history: History | None = None  # None: it has no data, or still loads it
     has_leader: bool = False
     members: tuple[str, ...] = ()  # of its cluster
 
@@ -42,9 +49,9 @@ def refusal(own: Own, answers: Sequence[Answer]) -> str:
 
     Data vouches for a secret, because the folder has recorded it; and so does a member that accepts it.
     """
-    if not own.cluster_id:
+    if not own.history:
         return _other_secret(answers)
-    if any(one.cluster_id == own.cluster_id for one in answers):
+    if any(one.history == own.history for one in answers):
         return ""
     return _other_cluster(own, [one for one in answers if one.has_leader])
 
@@ -53,15 +60,17 @@ def trouble(own: Own, answers: Sequence[Answer]) -> str:
     """Returns why a member that does not serve, or has no leader, is waiting."""
     if text := refusal(own, answers):
         return text
-    if not own.cluster_id:
+    if not own.history:
         return _without_data(own, answers)
+    if not own.voters:
+        return _other_cluster(own, answers) or f"{own.name} loads its data"
     if own.voters == (own.name,) and answers:
         return _other_cluster(own, answers) or (
             f"{own.name} is the only member so far, and waits for another to join{_missing(own, answers)}. "
             "Start them, or take them out of members"
         )
     voters = [one for one in answers if one.name in own.voters]
-    present = sum(one.cluster_id == own.cluster_id for one in voters) + (own.name in own.voters)
+    present = sum(one.history == own.history for one in voters) + (own.name in own.voters)
     if present < majority(len(own.voters)):
         return (
             f"there is no majority, only {present} of {len(own.voters)} members{_missing(own, voters)}. "
@@ -71,7 +80,7 @@ def trouble(own: Own, answers: Sequence[Answer]) -> str:
 
 
 def _without_data(own: Own, answers: Sequence[Answer]) -> str:
-    clusters = [one for one in answers if one.cluster_id]
+    clusters = [one for one in answers if one.history]
     if not clusters:
         if missing := _missing(own, answers):
             return f"the first start of a cluster needs all its members{missing}. Start them"
@@ -98,7 +107,7 @@ def _other_secret(answers: Sequence[Answer]) -> str:
 
 
 def _other_cluster(own: Own, answers: Sequence[Answer]) -> str:
-    others = [one for one in answers if one.cluster_id not in (0, own.cluster_id)]
+    others = [one for one in answers if one.history not in (None, own.history)]
     if not others:
         return ""
     return (
@@ -119,10 +128,10 @@ def _missing(own: Own, answers: Iterable[Answer]) -> str:
 def _why_missing(own: Own, answer: Answer) -> str:
     if answer.has_other_secret:
         return "has another secret"
-    if answer.failure or not own.cluster_id:
+    if answer.failure or not own.history:
         return answer.failure
     if answer.is_empty:
         return "has no data"
-    if not answer.cluster_id:
+    if not answer.history:
         return "is starting"
-    return "" if answer.cluster_id == own.cluster_id else "has the data of another cluster"
+    return "" if answer.history == own.history else "has the data of another cluster"

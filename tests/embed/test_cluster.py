@@ -1,6 +1,8 @@
 """Embedded members as a cluster. One story, because each start of a member costs half a second."""
 
+import functools
 import os
+import re
 import shutil
 import ssl
 import subprocess
@@ -17,6 +19,13 @@ from tests.support.requirements import needs_linux
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, needs_linux("finds processes in /proc")]
+
+
+def error_of(client):
+    try:
+        return str(client.within(0.3).get("k"))
+    except UnavailableError as failure:
+        return str(failure)
 
 
 class Instances:
@@ -53,14 +62,16 @@ class Instances:
 
         until(lambda: voters() == names, lambda: f"the voters are {voters()}: {log_of(self.folder / name)}")
 
-    def wait_for_error(self, name, words):
-        def error():
-            try:
-                return str(self.client(name).within(0.3).get("k"))
-            except UnavailableError as failure:
-                return str(failure)
+    def expect_refusal(self, name, names, pattern):
+        """A restart waits only briefly for the others. If they answer later, requests have the error."""
+        try:
+            with self.make(name, names) as etcd:
+                until(lambda: re.search(pattern, error_of(etcd.client)), lambda: error_of(etcd.client))
+        except EmbedError as refusal:
+            assert re.search(pattern, str(refusal))  # noqa: PT017
 
-        until(lambda: words in error(), error)
+    def wait_for_error(self, name, words):
+        until(lambda: words in error_of(self.client(name)), lambda: error_of(self.client(name)))
 
 
 @pytest.fixture
@@ -99,6 +110,7 @@ def test_a_cluster_grows_from_one_member_changes_and_survives_the_loss_of_its_ma
     shutil.rmtree(tmp_path / "a")
     instances.start("a", "abd")
     assert instances.client("a").get("k").text == "v"
+    instances.expect_refusal("d", "abd", "another cluster than that of a .* move the folder away")
 
 
 def check_that_only_the_secret_gives_access(instances, folder):
@@ -120,13 +132,10 @@ def check_that_only_the_secret_gives_access(instances, folder):
 def check_that_mistakes_are_refused(instances, folder):
     with EmbeddedEtcd(folder / "other"):
         until((folder / "other" / "member" / "identity").exists)
+    newcomer = functools.partial(instances.make, "d", "abcd")
     for words, mistake in {
-        "the secret differs from that of a .*: give all instances the same secret": instances.make(
-            "d", "abcd", secret=new_secret()
-        ),
-        "another cluster than that of a .*: correct the folder or members": instances.make(
-            "d", "abcd", folder=folder / "other"
-        ),
+        "secret differs from that of a .*: give all instances the same": newcomer(secret=new_secret()),
+        "another cluster than that of a .*: correct the folder": newcomer(folder=folder / "other"),
         "which has another secret: correct the secret": instances.make("a", "abc", secret=new_secret()),
         "has the data of a, .*: correct the name 'b'": instances.make("b", "abc", folder=folder / "a"),
         "give name=, members= and secret= as before": EmbeddedEtcd(folder / "a"),

@@ -6,7 +6,7 @@ import pytest
 
 from miniraft.embed import EmbeddedEtcd, new_secret
 from miniraft.embed.members import agreed_list, peer_urls
-from miniraft.embed.trouble import Answer, Own, refusal, trouble
+from miniraft.embed.trouble import Answer, History, Own, refusal, trouble
 from miniraft.member.healing.decisions import Change, Sighting, Situation, Wanted, next_step
 from miniraft.member.membership.member_list import MemberInfo
 
@@ -110,15 +110,16 @@ def test_only_a_complete_list_moves_a_member(is_complete, change):
 
 
 # What is wrong ------------------------------------------------------------------------------
-EMPTY, WITH_DATA = Own("a"), Own("a", 7, ("a", "b", "c"))
+EMPTY, WITH_DATA = Own("a"), Own("a", History(7), ("a", "b", "c"))
 ANSWERS = {
     "silent": {"failure": "does not answer"},
     "stranger": {"failure": "has a certificate that is refused", "has_other_secret": True},
     "empty": {"is_empty": True},
-    "ours": {"cluster_id": 7, "members": ("a", "b", "c")},
-    "led": {"cluster_id": 7, "has_leader": True, "members": ("b", "c")},
-    "other": {"cluster_id": 8},
-    "other led": {"cluster_id": 8, "has_leader": True},
+    "ours": {"history": History(7), "members": ("a", "b", "c")},
+    "led": {"history": History(7), "has_leader": True, "members": ("b", "c")},
+    "other": {"history": History(8)},
+    "forced": {"history": History(7, lineage=1), "has_leader": True},
+    "other led": {"history": History(8), "has_leader": True},
 }
 
 
@@ -133,6 +134,7 @@ def answers(b, c):
         (EMPTY, "stranger", "empty", ""),
         (WITH_DATA, "stranger", "stranger", ""),
         (WITH_DATA, "other led", "silent", "another cluster than that of b (b:1)"),
+        (WITH_DATA, "forced", "silent", "move the folder away"),
         (WITH_DATA, "other led", "ours", ""),
         (WITH_DATA, "other", "silent", ""),
     ],
@@ -152,8 +154,13 @@ def test_the_mistake_of_another_instance_does_not_stop_this_one(own, b, c, words
         (EMPTY, "led", "led", "a is not a member of the cluster of b, c"),
         (WITH_DATA, "silent", "empty", "only 1 of 3 members: b (b:1) does not answer; c (c:1) has no data"),
         (WITH_DATA, "ours", "silent", "a waits for a leader"),
-        (Own("a", 7, ("a",)), "silent", "silent", "waits for another to join: b (b:1) does not answer; c"),
-        (Own("a", 7, ("a",)), "other", "silent", "another cluster than that of b"),
+        (
+            Own("a", History(7), ("a",)),
+            "silent",
+            "silent",
+            "waits for another to join: b (b:1) does not answer; c",
+        ),
+        (Own("a", History(7), ("a",)), "other", "silent", "another cluster than that of b"),
     ],
 )
 def test_a_member_that_waits_names_who_is_missing(own, b, c, words):
