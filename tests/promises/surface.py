@@ -34,6 +34,7 @@ _RETURNED_FROM = (
     "miniraft.sim.programs",
     "miniraft.sim.programs.simulated_cluster",
 )
+_INTERNAL_CONSTRUCTORS = {"Condition", "Field", "Keep", "Operation"}  # and all that take a connection
 _PROTOCOLS = {"__enter__", "__aenter__", "__iter__", "__aiter__", "__len__", "__getitem__", "__int__"}
 _MODULES = (
     *("miniraft", "miniraft.sim", "etcdctl_py", "benchmarks"),
@@ -103,6 +104,8 @@ def _project():
     plugin = Path("miniraft/testing/plugin.py").read_text()
     for name in re.findall(r"^@pytest\.fixture.*\ndef ([a-z]\w*)", plugin, re.MULTILINE):
         yield f"fixture {name}"
+    for name in re.findall(r'addoption\(\s*"(--[\w-]+)"', plugin):
+        yield f"flag pytest {name}"
 
 
 # Python -------------------------------------------------------------------------------------
@@ -124,7 +127,7 @@ def _python_names():
     for package in _import_existing(_PACKAGES):
         for name in package.__all__:
             value, path = getattr(package, name), f"{package.__name__}.{name}"
-            yield f"python {path}{_signature(value)}"
+            yield f"python {path}{'' if _is_made_by_the_client(value) else _signature(value)}"
             if inspect.isclass(value):
                 classes[path] = value
                 returnable.pop(name, None)
@@ -138,6 +141,12 @@ def _python_names():
             result = getattr(getattr(value, "fget", value), "__annotations__", {}).get("return", "")
             for word in returnable.keys() & re.findall(r"\w+", str(result)):
                 classes[f"<{word}>"] = returnable.pop(word)
+
+
+def _is_made_by_the_client(value):
+    """Such a class is exported for annotations; its constructor is not offered."""
+    name = getattr(value, "__name__", "")
+    return name in _INTERNAL_CONSTRUCTORS or _signature(value).startswith("(connection")
 
 
 def _attributes(kind):
