@@ -1,6 +1,7 @@
 """A member is its data directory: how wiped, foreign and old copies of one are recognised.
 
-Peers exchange an `introduction.py`, `rules.py` says what each difference means, and `recognition.py` acts.
+Peers exchange an `introduction.py`, in which `old_copies.py` finds what a member has forgotten. `rules.py`
+says what each difference means, and `recognition.py` acts.
 """
 
 from typing import TYPE_CHECKING

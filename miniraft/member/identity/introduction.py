@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import DirectoryIdentity, format_id
-from miniraft.member.identity.log_summary import LogSummary, are_out_of_order
+from miniraft.member.identity.log_summary import LogSummary
+from miniraft.member.identity.old_copies import has_forked, is_old_copy
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -124,7 +125,7 @@ def compare(one: Introduction, other: Introduction) -> Verdict | None:
 
 def _compare_logs(one: Introduction, other: Introduction) -> Verdict | None:
     pairs = ((one, other), (other, one))
-    if any(_has_forked(subject, witness) for subject, witness in pairs):
+    if any(has_forked(subject, witness) for subject, witness in pairs):
         return Verdict(
             Difference.ENTRIES,
             f"{one} and {other} have committed different entries: the cluster was continued from old copies "
@@ -149,30 +150,3 @@ def is_replaced(subject: Introduction, record: Record | None) -> bool:
     if record.directory_id:
         return record.directory_id != subject.directory.id
     return record.has_run and not subject.directory.is_established  # it ran an earlier release
-
-
-def is_old_copy(subject: Introduction, witness: Introduction) -> bool:
-    """Returns whether the witness knows that the subject has had entries that it lacks."""
-    record = witness.record_of(subject.member_id)
-    if record is None:
-        return False
-    return record.held_index > subject.last_index or _was_added_unseen(subject, witness)
-
-
-def _was_added_unseen(subject: Introduction, witness: Introduction) -> bool:
-    """Only a sole voter can add a member. If it does not know the witness, it has forgotten doing so."""
-    if not subject.log.is_alone or subject.is_receiver_removed:
-        return False
-    record = witness.record_of(subject.member_id)
-    if record is None or not record.directory_id:
-        return False
-    return subject.record_of(witness.member_id) is None
-
-
-def _has_forked(subject: Introduction, witness: Introduction) -> bool:
-    if witness.has_other_entries or are_out_of_order(subject.log, witness.log):
-        return True
-    # The subject has committed past the entry that added the witness, and has another one there.
-    has_passed = witness.record_of(witness.member_id) is not None and witness.log.commit_index > 0
-    has_passed &= subject.log.commit_index >= witness.log.commit_index
-    return has_passed and _was_added_unseen(subject, witness)

@@ -16,11 +16,11 @@ from miniraft.member.identity.introduction import (
     Introduction,
     Verdict,
     compare,
-    is_old_copy,
     is_replaced,
     records_of,
 )
 from miniraft.member.identity.log_summary import LogSummary, contradicts, summarise
+from miniraft.member.identity.old_copies import is_old_copy
 from miniraft.member.identity.rules import Action, Fact, action_for
 from miniraft.member.membership.member_list import voters_of
 from miniraft.raft.quorum import majority
