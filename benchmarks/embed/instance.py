@@ -51,6 +51,7 @@ class Embedded:
 
         async def run() -> int:
             async with self._make() as etcd:
+                await etcd.client.put(next(_keys), VALUE)  # connects
                 count, end = 0, time.monotonic() + seconds
 
                 async def keep_writing() -> None:

@@ -147,7 +147,8 @@ class EmbeddedEtcd(Generic[AnyClient]):
         if wanted.members:
             host, _ = host_and_port(wanted.members[wanted.name])
             wanted = wanted._replace(certificates=issue(self._secret, wanted.name, host))
-        folder.write_settings(wanted)
+        with contextlib.suppress(FileNotFoundError):  # the folder is gone: the supervisor makes it again
+            folder.write_settings(wanted)
         return wanted
 
 

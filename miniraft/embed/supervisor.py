@@ -54,14 +54,17 @@ class Supervisor:
         folder, attempts = self._folder, 0
         deadline = time.monotonic() + START_TIMEOUT_SECONDS
         while time.monotonic() < deadline:
-            self._pass_log_on()
-            if self._use.take(shared=True):
-                if self._member.take():
-                    self._check_attempts(attempts)
-                    self._start_member()
-                    attempts += 1
-                elif self._has_started():
-                    return
+            try:
+                if self._join():
+                    if self._member.take():
+                        self._check_attempts(attempts)
+                        self._start_member()
+                        attempts += 1
+                    elif self._has_started():
+                        return
+            except FileNotFoundError:
+                if folder.private.exists():  # otherwise it was deleted just now, and is made again
+                    raise
             time.sleep(_WAITING_POLL_SECONDS)
         raise EmbedError(
             f"the member in {folder.root} has not started within {START_TIMEOUT_SECONDS:g} s: see "
@@ -86,9 +89,22 @@ class Supervisor:
             self._pass_log_on()
         self._logging.release()
 
+    def _join(self) -> bool:
+        """Counts this process as a user, also in a folder that was deleted. False while the member ends."""
+        folder = self._folder
+        if not self._use.is_held:
+            folder.make()
+        self._pass_log_on()
+        # Those in the folder count, so that a worker of an earlier deployment undoes nothing.
+        if found := folder.read_settings():
+            self._settings = found
+        else:
+            folder.write_settings(self._settings)
+        return self._use.take(shared=True)
+
     def _has_started(self) -> bool:
         status = self._folder.read_status()
-        return status.phase == Phase.STARTED and status.settings_id == self._current_settings().id
+        return status.phase == Phase.STARTED and status.settings_id == self._settings.id
 
     def _check_attempts(self, attempts: int) -> None:
         status = self._folder.read_status()
@@ -107,7 +123,6 @@ class Supervisor:
         return not has_users and not is_free(self._folder.member_lock)
 
     def _run(self) -> None:
-        # Under gevent this is a greenlet, which a fork inherits.
         while self._process_id == os.getpid():
             try:
                 self._look_after_member()
@@ -118,20 +133,16 @@ class Supervisor:
                     _log.error("%s", self.problem)
             if self._leaving.wait(_POLL_SECONDS):
                 return
+        # Under gevent a fork inherits this thread. If it ended there, `threading` would print a KeyError.
+        threading.Event().wait()
 
     def _look_after_member(self) -> None:
         if not self._folder.private.exists():
             _log.warning("%s was deleted; the member starts again without it", self._folder.private)
             if self._leaving.wait(_LOST_FOLDER_SECONDS):
                 return
-        if not self._use.is_held:
-            self._folder.make()
-        self._pass_log_on()
-        if not self._use.take(shared=True):
-            return  # the member is ending
-        self._current_settings()
         try:
-            if self._member.take() and self._is_restart_due():
+            if self._join() and self._member.take() and self._is_restart_due():
                 _log.warning("the member does not run; starting it")
                 self._start_member()
         finally:
@@ -142,14 +153,6 @@ class Supervisor:
         if delay_seconds is None:
             return True
         return abs(time.time() - self._folder.status_file.stat().st_mtime) >= delay_seconds
-
-    def _current_settings(self) -> Settings:
-        """Those in the folder count, so that a worker of an earlier deployment undoes nothing."""
-        if found := self._folder.read_settings():
-            self._settings = found
-        else:
-            self._folder.write_settings(self._settings)
-        return self._settings
 
     def _start_member(self) -> None:
         folder = self._folder

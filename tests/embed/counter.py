@@ -34,9 +34,12 @@ def count(client, folder, name, attempt):
 
 
 def main(folder, name, members):
+    director = os.getppid()
     logging.basicConfig(level=logging.INFO, format=f"%(asctime)s {name} %(process)d %(message)s")
     with EmbeddedEtcd(folder / name, name=name, members=members, secret=os.environ["SECRET"]) as etcd:
         for number in itertools.count():
+            if os.getppid() != director:
+                return
             if not (folder / "enough").exists():
                 with contextlib.suppress(EtcdError, TimeoutError):
                     count(etcd.client, folder, name, f"{name}-{os.getpid()}-{number}")

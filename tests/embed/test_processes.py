@@ -125,6 +125,18 @@ def test_a_cancelled_start_leaves_no_member(tmp_path):
 
 
 @pytest.mark.slow
+def test_a_start_goes_on_if_the_folder_is_lost_meanwhile(tmp_path):
+    folder = tmp_path / "data"
+    with program(WORKER, folder) as worker:
+        assert ask(worker) == "imported"
+        os.kill(member := until(lambda: member_of(folder)), signal.SIGSTOP)
+        folder.rename(tmp_path / "lost")
+        os.kill(member, signal.SIGCONT)
+        assert ask(worker) == "2"
+    wait_until_none_is_left(tmp_path)
+
+
+@pytest.mark.slow
 def test_a_port_in_use_is_an_error_with_the_remedy(tmp_path):
     members = addresses("ab")
     port = int(members["a"].partition(":")[2])
