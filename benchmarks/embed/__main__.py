@@ -45,6 +45,7 @@ class Instance:
                 stdout=subprocess.PIPE,
                 stderr=log,
                 text=True,
+                start_new_session=True,  # like a member: Linux divides a busy processor between sessions
             )
         self._log = folder / "log"
         self.start_seconds: float = self._read()
