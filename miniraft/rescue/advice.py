@@ -43,7 +43,16 @@ def steps(outcome: Outcome, output: Path | None, new_cluster: Mapping[str, Seque
     saved = outcome.saved
     voters = [member for member in members_of(outcome) if not member.is_learner]
     found = []
-    if not any(outcome.findings.values()):
+    listed = {member.id for member in members_of(outcome)}
+    if removed := [
+        one for one in outcome.findings if listed and one.log and one.log.member_id not in {0, *listed}
+    ]:
+        sentence = (
+            f"The cluster's list of members lacks the member in {', '.join(one.name for one in removed)}. A "
+            "member that was removed stops at each start: replace it, and leave out the removal."
+        )
+        found.append(Step(sentence))
+    elif not any(outcome.findings.values()):
         sentence = "If a member does not start, the cause is not in these files: its own log names it."
         if len(voters) > 1:
             sentence += (
@@ -149,35 +158,47 @@ def _restore(
         etcdutl = "etcdctl"
     # Clients may have seen later revisions; a new token keeps out a member that was forgotten.
     bump = _BUMP if saved.is_kubernetes or not saved.is_complete else ()
-    swap = f"mkdir -p member && mv member member.old-{saved.index} && mv rescued/member . && rm -r rescued"
+    # The old data stays in the folder of the restore, so a second paste fails before it changes anything.
+    aside = f"before-rescue-{saved.index}"
+    swap = f"mv member {aside}/old-member && mv {aside}/member ."
     quiet = "" if is_etcds else " >/dev/null"  # etcdutl-py would say to start on the folder that is moved
     stop = "Stop every member." if len(cluster) > 1 else "Stop the member."
     found = [Step(f"{stop} With kubeadm:", (f"mv {_MANIFEST} {_PARKED}",)) if is_kubeadm else Step(stop)]
     for name, urls in cluster.items():
         restore = [
-            *(etcdutl, "snapshot", "restore", str(output.absolute()), "--data-dir", "rescued"),
+            *(etcdutl, "snapshot", "restore", str(output.absolute()), "--data-dir", aside),
             f"--name={name}",
             _initial_cluster(cluster),
             f"--initial-advertise-peer-urls={','.join(urls)}",
             f"--initial-cluster-token=rescued-{saved.index}",
             *bump,
         ]
-        # If the restore fails, the old folder must stay: without one, etcd would start empty.
-        commands = (f"{shlex.join(restore)}{quiet} &&\n  {swap}",)
+        # `ls` fails in a wrong folder. If the restore fails, the old data stays, or etcd would start empty.
+        commands = (f"ls member >/dev/null &&\n  {shlex.join(restore)}{quiet} &&\n  {swap}",)
         where = "its data directory (with kubeadm, /var/lib/etcd)" if is_kubeadm else "its data directory"
         copied = " with a copy of the snapshot," if len(cluster) > 1 else ""
-        found.append(Step(f"For {name},{copied} as the owner of {where} and inside it:", commands))
+        found.append(Step(f"For {name},{copied} change into {where} as its owner, and run:", commands))
+    found.append(
+        Step("If a data directory is gone or new, first create it, with an empty folder named member.")
+    )
     if bump and is_etcds:
         sentence = (
             f"If your {etcdutl} is too old for --bump-revision, leave out that flag and --mark-compacted, "
             "and restart all clients afterwards."
         )
         found.append(Step(sentence))
-    start = "Start as before, with new addresses if any. With --wal-dir, first move member/wal in its place."
+    start = (
+        "If a member has a --wal-dir, replace that folder with the new member/wal. Then start each member as "
+        "before, with its new addresses if any."
+    )
     found.append(
         Step(f"{start} With kubeadm:", (f"mv {_PARKED} {_MANIFEST}",)) if is_kubeadm else Step(start)
     )
     if saved.has_alarms:
         disarm = f"{_program('etcdctl', outcome)} alarm disarm"
         found.append(Step("The cluster had an alarm. Once its cause is gone:", (disarm,)))
-    return found
+    last = (
+        f"Once the cluster serves your data, delete {aside} (etcd warns about it), the snapshot and your "
+        "copies. They all hold every secret."
+    )
+    return [*found, Step(last)]

@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 import tarfile
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -24,6 +25,7 @@ from tests.rescue.damage import overwrite
 from tests.rescue.fuzz import fuzz
 from tests.rescue.generator import copy, rescued
 from tests.support.member_processes import Processes, initial_cluster
+from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import MINIRAFT
 from tests.support.real_etcd import real_binary
 
@@ -69,8 +71,12 @@ def test_the_report_and_its_exit_codes(lives, tmp_path):
     (new := tmp_path / "new").mkdir()
     printed = re.search(r"^For x, .*\n((?:  .*\n)+)", said, re.MULTILINE)[1]
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.defpath}"
-    assert subprocess.check_output(printed, shell=True, cwd=new, env={"PATH": path}) == b""
-    assert (database_of(new).exists(), (new / "rescued").exists()) == (True, False)
+    paste = partial(subprocess.run, printed, shell=True, cwd=new, env={"PATH": path}, capture_output=True)
+    assert (paste().returncode != 0, [*new.iterdir()]) == (True, []), "this is no data directory"
+    (new / "member").mkdir()
+    assert (paste().returncode, database_of(new).exists()) == (0, True)
+    restored = files_in(new)
+    assert (paste().returncode != 0, files_in(new)) == (True, restored), "a second paste changes nothing"
 
     (segment,) = data.glob("member/wal/*.wal")
     with segment.open("rb") as file:
@@ -189,6 +195,15 @@ def test_the_printed_commands_bring_three_members_of_etcd_back(tmp_path):
         assert Session(members[1]).soon("KV/Range", pb.RangeRequest(key=b"k")).header.revision > 10**9
         assert pairs_at(Session(members[1])) == truth
 
+        assert follow(step, member) != 0, "a second paste"
         (tmp_path / "out.db").unlink()
+        shutil.rmtree(*member.data.glob("before-rescue-*"))
         assert follow(step, member) != 0
         assert database_of(member.data).exists()
+
+        removed_id = member.status().header.member_id
+        Session(members[1]).soon("Cluster/MemberRemove", pb.MemberRemoveRequest(ID=removed_id))
+        member.process.wait(PATIENCE_SECONDS)
+        for one in members[:2]:
+            one.kill()
+        assert "A member that was removed" in rescued(*folders)[1]["steps"][0]["sentence"]
