@@ -36,6 +36,10 @@ def env(folder: str) -> None:
     Use it as: eval "$(miniraft embed env FOLDER)". They hold until the member is restarted.
     """
     found = Folder(folder)
+    if not found.root.exists():
+        raise EmbedError(
+            f"{found.root} does not exist: name the folder that the program gives to EmbeddedEtcd"
+        )
     try:
         is_running = found.member_lock.exists() and not is_free(found.member_lock)
     except PermissionError:

@@ -159,8 +159,7 @@ def _check_same_member(folder: Folder, recorded: Settings, wanted: Settings) -> 
     if recorded.fingerprint != wanted.fingerprint:
         raise EmbedError(
             f"{found}, which has another secret: correct the secret, or choose another folder. To change a "
-            f"cluster's secret, stop all instances and delete {folder.settings_file.name} in the folder "
-            f"{folder.private.name} of each"
+            "cluster's secret, stop all instances and delete embed/settings.json in the folder of each"
         )
     if recorded.name != wanted.name:
         raise EmbedError(f"{found}: correct the name {wanted.name!r}, or give it a folder of its own")

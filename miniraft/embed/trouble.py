@@ -11,8 +11,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
 _LOST_MAJORITY = (
-    f"If they are gone for good, create the file {FORCE_FILE} in the folder of one instance that has data, "
-    "and restart that instance"
+    f"If a majority is gone for good, create the file {FORCE_FILE} in the folder of one instance that has "
+    "data, and restart that instance"
 )
 
 
@@ -67,14 +67,14 @@ def trouble(own: Own, answers: Sequence[Answer]) -> str:
     if own.voters == (own.name,) and answers:
         return _other_cluster(own, answers) or (
             f"{own.name} is the only member so far, and waits for another to join{_missing(own, answers)}. "
-            "Start them, or take them out of members"
+            "Start what is missing, or take it out of members"
         )
     voters = [one for one in answers if one.name in own.voters]
     present = sum(one.history == own.history for one in voters) + (own.name in own.voters)
     if present < majority(len(own.voters)):
         return (
-            f"there is no majority, only {present} of {len(own.voters)} members{_missing(own, voters)}. "
-            f"Start them. {_LOST_MAJORITY}"
+            f"there is no majority, only {present} of the {len(own.voters)} members that have joined"
+            f"{_missing(own, voters)}. Start what is missing. {_LOST_MAJORITY}"
         )
     return f"{own.name} waits for a leader, or catches up{_missing(own, voters)}"
 
@@ -83,13 +83,13 @@ def _without_data(own: Own, answers: Sequence[Answer]) -> str:
     clusters = [one for one in answers if one.history]
     if not clusters:
         if missing := _missing(own, answers):
-            return f"the first start of a cluster needs all its members{missing}. Start them"
+            return f"the first start of a cluster needs all its members{missing}. Start what is missing"
         return "the members are founding their cluster"
     leading = next((one for one in clusters if one.has_leader), None)
     if leading is None:
         return (
-            f"{own.name} has no data, and the others have no leader{_missing(own, answers)}. Start them. "
-            f"{_LOST_MAJORITY}"
+            f"{own.name} has no data, and the others have no leader{_missing(own, answers)}. "
+            f"Start what is missing. {_LOST_MAJORITY}"
         )
     if own.name in leading.members:
         return f"{own.name} is joining its cluster"

@@ -102,7 +102,7 @@ def test_a_cluster_grows_from_one_member_changes_and_survives_the_loss_of_its_ma
     instances.wait_for_error("c", "c is not a member of the cluster of a, b, d")
 
     instances.stop("c", "a", "d")
-    instances.wait_for_error("b", "there is no majority, only 1 of 3 members: a (")
+    instances.wait_for_error("b", "there is no majority, only 1 of the 3 members that have joined: a (")
     instances.wait_for_error("b", "create the file force-new-cluster")
     instances.stop("b")
     (tmp_path / "b" / "force-new-cluster").touch()

@@ -152,7 +152,12 @@ def test_the_mistake_of_another_instance_does_not_stop_this_one(own, b, c, words
         (EMPTY, "empty", "stranger", "c (c:1) has another secret"),
         (EMPTY, "ours", "empty", "a has no data, and the others have no leader"),
         (EMPTY, "led", "led", "a is not a member of the cluster of b, c"),
-        (WITH_DATA, "silent", "empty", "only 1 of 3 members: b (b:1) does not answer; c (c:1) has no data"),
+        (
+            WITH_DATA,
+            "silent",
+            "empty",
+            "1 of the 3 members that have joined: b (b:1) does not answer; c (c:1) has no data",
+        ),
         (WITH_DATA, "ours", "silent", "a waits for a leader"),
         (
             Own("a", History(7), ("a",)),
