@@ -169,10 +169,12 @@ def test_a_member_registers_again_if_the_service_lost_its_data(tmp_path, retry_r
 
         async def start_service(name):
             config = single_config(tmp_path / name, listen_client_urls=(url,), advertise_client_urls=(url,))
-            started = await start_server(config)
-            await put(started, size_key(TOKEN), "2")
-            return started
+            return await start_server(config)
 
+        for name in ("first", "second"):  # a member that asked before the size is there would give up
+            prepared = await start_service(name)
+            await put(prepared, size_key(TOKEN), "2")
+            await prepared.stop(hand_over=False)
         first = await start_service("first")
         async with members(tmp_path, [url]) as cluster:
             waiting = asyncio.ensure_future(cluster.start("m1"))
