@@ -25,10 +25,11 @@ if TYPE_CHECKING:
 def widen_holes(database: Database, log: Log) -> None:
     """Adds a hole to each state that provably lacks a record: for all compacted revisions, or at its end."""
     for state in database.states if database.loose_revision else ():
-        lost = []
-        if state.compacted and _lacks_a_put(state, database, log):
+        lost, lacks_its_end = [], _lacks_its_end(state, database, log)
+        # A tree with one foreign page may have more, and among compacted revisions no gap shows them.
+        if state.compacted and (lacks_its_end or _lacks_a_put(state, database, log)):
             lost.append((0, first_place(state.compacted + 1)))
-        if _lacks_its_end(state, database, log):
+        if lacks_its_end:
             lost.append((first_place(state.revision + 1), END))
         state.holes = without([(0, END)], without(without([(0, END)], state.holes), lost))
         if lost and state is database.states[0] and not database.damage:
