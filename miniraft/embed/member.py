@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import gc
-import ipaddress
 import logging
 import os
 import signal
@@ -21,7 +20,7 @@ from miniraft.embed.folder import Folder, Phase
 from miniraft.embed.locks import FileLock
 from miniraft.embed.placement import Embedded
 from miniraft.local.process import MAX_LOG_BYTES, STOP_TIMEOUT_SECONDS
-from miniraft.server.config.checks import ConfigError
+from miniraft.server.config.checks import ConfigError, is_ip
 from miniraft.server.config.load import load
 from miniraft.server.reporting import log
 from miniraft.server.server import run_server
@@ -83,7 +82,8 @@ def _flags(folder: Folder, settings: Settings) -> list[str]:
 def _cluster_flags(folder: Folder, settings: Settings) -> dict[str, object]:
     url = settings.members[settings.name]
     own, without_port = parse_url(url), url.rpartition(":")[0]
-    listening = without_port if _is_address(own.host) else "https://0.0.0.0"
+    # A name may resolve to another address here than for the others, or stand for a NAT.
+    listening = without_port if is_ip(own.host) or own.host == "localhost" else "https://0.0.0.0"
     tools_port = _free_port()
     flags: dict[str, object] = {
         "listen-client-urls": f"{folder.socket_url},{listening}:{tools_port}",
@@ -102,15 +102,6 @@ def _cluster_flags(folder: Folder, settings: Settings) -> dict[str, object]:
             f"{prefix}client-cert-auth": "true",
         }
     return flags
-
-
-def _is_address(host: str) -> bool:
-    """A name may resolve to another address here than for the others, or stand for a NAT."""
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return host == "localhost"
-    return True
 
 
 def _free_port() -> int:

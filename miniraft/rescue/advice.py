@@ -6,6 +6,7 @@ import shlex
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.member.membership.member_list import MemberInfo, decode_member
+from miniraft.raft.quorum import majority
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -56,7 +57,7 @@ def steps(outcome: Outcome, output: Path | None, new_cluster: Mapping[str, Seque
         sentence = "If a member does not start, the cause is not in these files: its own log names it."
         if len(voters) > 1:
             sentence += (
-                f" It serves only once {_majority_of(voters)} of the {len(voters)} members run and reach "
+                f" It serves only once {majority(len(voters))} of the {len(voters)} members run and reach "
                 "each other."
             )
         found.append(Step(sentence))
@@ -76,10 +77,6 @@ def steps(outcome: Outcome, output: Path | None, new_cluster: Mapping[str, Seque
         )
         found.append(Step(f"{known}, run this again with --initial-cluster NAME=PEER-URL,..."))
     return found
-
-
-def _majority_of(voters: Sequence[MemberInfo]) -> int:
-    return len(voters) // 2 + 1
 
 
 def _peer_urls(members: Sequence[MemberInfo]) -> dict[str, Sequence[str]]:
@@ -102,11 +99,11 @@ def _replacement(outcome: Outcome, voters: Sequence[MemberInfo]) -> list[Step]:
     ids = {one: one.log.member_id if one.log else 0 for one in outcome.findings}
     # Two copies of a member count once. Without a log, a directory does not name its member.
     damaged = {ids[one] or one.name for one, findings in outcome.findings.items() if findings}
-    if len(voters) - max(1, len(damaged)) < _majority_of(voters):
+    if len(voters) - max(1, len(damaged)) < majority(len(voters)):
         return []
     others = [one for one in voters if one.id not in ids.values()]
     sound = [one for one in voters if one not in others and one.id not in damaged]
-    is_shown = len(sound) >= _majority_of(voters)
+    is_shown = len(sound) >= majority(len(voters))
     if damaged:
         broken = [one for one in members_of(outcome) if one.id in damaged]
         if not broken and len(others) == len(damaged):
