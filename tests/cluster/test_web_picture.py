@@ -145,28 +145,36 @@ def test_a_write_is_followed_from_a_follower_into_every_log(page):
     index = re.search(r"entry (\d+)", page.locator("#way li").nth(1).inner_text())[1]
     for name in ("n1", "n2", "n3"):
         cell = page.locator(f"[data-log={name}] td.applied[title*='index {index}:']")
-        assert re.fullmatch(r"followedterm \d+", cell.text_content())
+        assert re.fullmatch(r"put followedterm \d+ ✓", cell.text_content())
     page.locator("#lanes .written").first.wait_for(state="attached")
 
 
-def test_bookkeeping_shares_columns_and_the_legend_has_the_cells_colours(page):
+def test_the_logs_show_the_users_writes_and_the_legend_names_each_terms_colour(page):
     put(page, "mine")
-    wait_for_text(page, "[data-log=n1] td.applied", "mine")
+    wait_for_text(page, "[data-log=n1] td.applied", "put mine")
     shown = page.evaluate(LOGS_AND_LEGEND)
-    assert any(re.fullmatch(r"\d+\W\d+", header) for header in shown["narrow"]), "a range of indexes"
-    assert "publish" not in shown["text"]
-    assert shown["legend"]
-    assert set(shown["legend"]) <= set(shown["cells"])
+    kinds = "".join("-" if cell["isBookkeeping"] else "w" for cell in shown["cells"])
+    assert "-" in kinds
+    assert "--" not in kinds, "one bar for all bookkeeping between two writes"
+    for cell in shown["cells"]:
+        if cell["isBookkeeping"]:
+            assert (cell["text"], cell["width"] <= 10) == ("", True)
+        elif term := re.search(r"term \d+", cell["text"]):
+            assert shown["legend"][term[0]] == cell["colour"]
+    colours = {cell["colour"] for cell in shown["cells"]}
+    assert shown["legend"]["✓ committed"] not in colours
 
 
 LOGS_AND_LEGEND = """() => {
     const all = (selector, read) => [...document.querySelectorAll(selector)].map(read);
-    const look = (one) => `${getComputedStyle(one).backgroundColor} ${getComputedStyle(one).borderTop}`;
+    const colour = (one) => getComputedStyle(one).backgroundColor;
     return {
-        narrow: all("#logs th.narrow", (one) => one.textContent),
-        text: document.getElementById("logs").textContent,
-        cells: all("#logs td.cell", look).map((words) => words.replace(/[\\d.]+px/, "")),
-        legend: all("#logs-legend .cell", look).map((words) => words.replace(/[\\d.]+px/, "")),
+        cells: all("[data-log=n1] td.applied", (one) => ({
+            isBookkeeping: one.matches(".bookkeeping"), text: one.textContent, width: one.offsetWidth,
+            colour: colour(one),
+        })),
+        legend: Object.fromEntries(
+            all("#logs-legend li", (one) => [one.textContent.trim(), colour(one.firstChild)])),
     };
 }"""
 
@@ -297,9 +305,12 @@ def test_the_introduction_waits_for_a_command_that_has_to_be_typed(cluster, brow
 
 def test_members_come_and_go_without_a_reload(page):
     page.evaluate("() => { window.notReloaded = true; }")
+    put(page, "earlier")
     page.locator("#add").click()
     wait_for_text(page, "#quorum-words", "alive 4/4, quorum 3, can lose 1")
     wait_for_text(page, "#result", "member add")
+    wait_for_text(page, "[data-log=n4] td", "put earliersnapshot ✓")
+    wait_for_text(page, "#logs-legend", "in a snapshot")
     put(page, "new", member="n4")
     page.locator("[data-node=n4]").click()
     page.locator("#menu [data-command=remove]").click()

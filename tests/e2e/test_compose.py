@@ -10,7 +10,6 @@ import shlex
 import subprocess
 import threading
 import time
-from itertools import takewhile
 
 import pytest
 
@@ -173,10 +172,8 @@ def test_the_page_shows_a_killed_leader_and_a_split_of_five(healthy):
 
         def logs_agree():
             rows = page.locator("#logs tbody tr").evaluate_all(_ENTRIES)
-            # Members that joined got the first entries as a snapshot.
-            first = max((len([*takewhile(lambda cell: not cell, row)]) for row in rows), default=0)
-            rows = [row[first:] for row in rows if row[first:]]
-            return len(rows) == 5 and rows.count(rows[0]) == 5 and all("applied" in one for one in rows[0])
+            is_applied = len(rows) == 5 and rows[0] and all("and applied" in one for one in rows[0])
+            return is_applied and rows.count(rows[0]) == 5
 
         until(logs_agree, lambda: page.inner_text("#logs"))
 
@@ -197,10 +194,10 @@ def test_the_page_shows_keys_and_its_command_brings_a_value_back(healthy):
     assert healthy.get("n1", "it's a key") == "old"
 
 
-# What each cell of "Logs compared" says, without the member's name
+# What each cell of "Logs compared" says, without the member's name and whether it came in a snapshot
 _ENTRIES = (
     "rows => rows.map(row => [...row.querySelectorAll('td')]"
-    ".map(cell => cell.textContent.trim() && cell.title.replace(/^n\\d/, '')))"
+    ".map(cell => cell.title.replace(/^n\\d|, in a snapshot/g, '')))"
 )
 
 

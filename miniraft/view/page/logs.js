@@ -1,24 +1,32 @@
-// A table of the end of each member's log: each entry's term and key, and whether it is committed.
+// A table of the end of each member's log: the users' writes, their terms, and whether they are committed.
 
-import { columnsOf, isBookkeeping, stateAt } from "./columns.js";
-import { entryAt } from "./way.js";
+import { cellOf, columnsOf, isBookkeeping, labelOf } from "./columns.js";
 import { explained } from "./glossary.js";
 import { byId, html } from "./dom.js";
 import { termClass } from "./words.js";
 
-const NAME_WIDTH = 60;
+const NAME_WIDTH = 58;
+const GAP = 2; // between cells
 const WORDS = {
   applied: "committed and applied",
   committed: "committed, not yet applied",
   uncommitted: "not known to be committed",
 };
 const DIFFERS = "differs from the leader's";
-const UNLISTED = "older, or from a snapshot";
 const BOOKKEEPING = {
   "new leader": "a new leader's first entry",
   "publish member": "a member's name and address",
   "set cluster version": "the cluster's version",
 };
+// The legend has those that the table has: the cells' selector, the sample's class and text, and the meaning.
+const LEGEND = [
+  [":not(.uncommitted, .bookkeeping)", "check", "✓", "committed"],
+  [".committed:not(.bookkeeping)", "cell committed no-term", "", "not yet applied"],
+  [".uncommitted:not(.differs)", "cell uncommitted no-term", "", WORDS.uncommitted],
+  [".differs", "cell uncommitted differs no-term", "", DIFFERS],
+  [".snapshot:not(.bookkeeping)", "cell applied snapshot", "", "in a snapshot"],
+  [".bookkeeping", "cell applied bookkeeping", "", "the cluster's own bookkeeping"],
+];
 
 export class Logs {
   #drawn = "";
@@ -33,14 +41,13 @@ export class Logs {
     const state = JSON.stringify([width, moment.leader?.name, rows.map(({ name, log, answers }) => [name, log, answers])]);
     if (state === this.#drawn) return;
     this.#drawn = state;
-    const columns = columnsOf(rows.flatMap(({ log }) => log ?? []), width);
-    const header = (column, place) => html("th", { scope: "col", class: column.isBookkeeping && "narrow" },
-      `${place && column.first > columns[place - 1].last + 1 ? "… " : ""}${range(column)}`);
+    const logs = rows.flatMap(({ log }) => log ?? []);
+    const columns = columnsOf(logs, width);
     this.table.replaceChildren(
       html("thead", {}, html("tr", {}, html("th", { scope: "col" }, ...explained("index")), ...columns.map(header))),
-      html("tbody", {}, ...rows.map((row) => line(row, columns, moment.leader))),
+      html("tbody", {}, ...rows.map((row) => line(row, columns, logs, moment.leader))),
     );
-    drawLegend([...this.table.querySelectorAll("td[data-means]")]);
+    drawLegend(this.table, columns.length > 0 && columns.every((column) => column.isBookkeeping));
   }
 }
 
@@ -49,41 +56,49 @@ const fromStatus = (report) => report && { commit: report.committed, applied: re
 
 const range = ({ first, last }) => (first === last ? `${first}` : `${first}–${last}`);
 
-// Each sample is a copy of the newest cell of its kind, so the legend has what the table has, in the same colours.
-function drawLegend(cells) {
-  const newest = new Map(cells.sort((one, other) => one.cellIndex - other.cellIndex).map((cell) => [cell.dataset.means, cell]));
-  const items = [WORDS.applied, WORDS.committed, WORDS.uncommitted, DIFFERS, "bookkeeping", UNLISTED].filter((words) => newest.has(words))
-    .map((words) => html("li", {}, html("b", { class: newest.get(words).className }), " ", ...explained(words)));
+function header(column, place, columns) {
+  const skips = column.first > (columns[place - 1]?.last ?? 0) + 1;
+  const made = column.isBookkeeping ? html("th", { scope: "col", "aria-label": range(column) })
+    : html("th", { scope: "col" }, `${skips ? "… " : ""}${column.first}`);
+  made.style.width = `${column.width - GAP}px`;
+  return made;
+}
+
+function drawLegend(table, hasNoWrite) {
+  const item = (kind, text, words) => html("li", {}, html("b", { class: kind }, text), " ", ...explained(words));
+  const terms = new Set([...table.querySelectorAll("td[data-term]")].map((cell) => Number(cell.dataset.term)));
+  const items = [
+    ...(hasNoWrite ? [html("li", { class: "empty" }, "No recent write. Put a key to see it here.")] : []),
+    ...[...terms].sort((one, other) => one - other).map((term) => item(`cell applied ${termClass(term)}`, "", `term ${term}`)),
+    ...LEGEND.filter(([cells]) => table.querySelector(`td.cell:not(.none)${cells}`)).map(([, ...sample]) => item(...sample)),
+  ];
   const legend = html("ul", {}, ...items);
   if (legend.innerHTML !== byId("logs-legend").innerHTML) byId("logs-legend").replaceChildren(...items);
 }
 
-function line(member, columns, leader) {
-  const { name, log, answers } = member;
+function line({ name, log, answers }, columns, logs, leader) {
   const cells = columns.map((column) => {
-    const index = column.first;
-    const kind = log ? stateAt(log, index) : "none";
-    if (kind === "none") return html("td", { class: "cell none" });
-    const entry = entryAt(member, index);
-    const leaders = kind === "uncommitted" && entry && leader && entryAt(leader, index);
-    const differs = leaders && leaders.term !== entry.term;
-    const own = entry && isBookkeeping(entry);
-    const entries = log.entries.filter((one) => one.index >= index && one.index <= column.last);
-    const what = [...new Set(entries.map(({ operation, key }) => BOOKKEEPING[operation] ?? `${operation} ${key}`.trim()))];
-    const title = `${name}, index ${range(column)}: ${entry ? `term ${entry.term}, ${what.join("; ")}, ` : ""}${WORDS[kind]}${differs ? `, ${DIFFERS}` : ""}`;
-    const settled = own ? "bookkeeping" : !entry && log.entries.length ? UNLISTED : WORDS.applied;
-    const means = differs ? DIFFERS : kind === "applied" ? settled : WORDS[kind];
-    return html("td", { class: `cell ${kind} ${termClass(entry?.term)}${differs ? " differs" : ""}${own ? " bookkeeping" : ""}`,
-      title, "aria-label": title, "data-means": means },
-      entry && !column.isBookkeeping && html("span", { class: entry.key ? "key" : "" }, entry.key ? shortKey(entry.key) : shortOperation(entry.operation)),
-      entry && html("small", {}, `term ${entry.term}`));
+    const cell = log && cellOf(log, column, logs, leader?.log);
+    return cell ? drawCell(name, column, cell) : html("td", { class: "cell none" });
   });
   const note = answers ? "" : log ? "last known state" : "no answer yet";
   return html("tr", { class: answers ? "" : "old", "data-log": name },
     html("th", { scope: "row", title: `${name} ${note}`.trim() }, `${name}${name === leader?.name ? " ★" : ""}`), ...cells);
 }
 
-const shortOperation = (words) => (words.length > 12 ? words.slice(0, 12).replace(/ \S*$/, "") : words);
-
-// Keys that are paths differ at their ends.
-const shortKey = (key) => (key.length > 9 && /\/./.test(key) ? `…${key.slice(key.lastIndexOf("/", key.length - 2))}` : key);
+function drawCell(name, column, { state, entries, inSnapshot, differs }) {
+  const what = new Set(entries.map(({ term, operation, key }) => `term ${term}, ${BOOKKEEPING[operation] ?? `${operation} ${key}`.trim()}`));
+  const facts = [[...what].join("; "), WORDS[state], inSnapshot && "in a snapshot", differs && DIFFERS];
+  const title = `${name}, index ${range(column)}: ${facts.filter(Boolean).join(", ")}`;
+  const [entry] = entries;
+  const term = !column.isBookkeeping && !inSnapshot && entry?.term;
+  const kinds = ["cell", state, termClass(term), column.isBookkeeping && "bookkeeping", inSnapshot && "snapshot", differs && "differs"];
+  const cell = (...parts) => html("td", { class: kinds.filter(Boolean).join(" "), title, "aria-label": title, "data-term": !differs && term }, ...parts);
+  if (column.isBookkeeping) return cell();
+  const check = state === "uncommitted" ? "" : " ✓";
+  if (!entry) return cell(check);
+  const [operation, key] = labelOf(entry);
+  return cell(
+    html("span", { class: isBookkeeping(entry) ? "" : "write" }, operation, key && " ", key && html("b", { class: "key" }, key)),
+    html("small", {}, `${inSnapshot ? "snapshot" : `term ${term}`}${check}`));
+}
