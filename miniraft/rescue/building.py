@@ -39,7 +39,9 @@ if TYPE_CHECKING:
 _RUN_BYTES = 256 << 10
 _COMMIT_BYTES = 16 << 20
 _COMPACTION_STEP = 10_000
-_SEVERITY = {Kind.LEASES: 2, Kind.USERS: 2, Kind.LOST_KEYS: 2, Kind.LOST_CHANGES: 3, Kind.ANYTHING: 4}
+# How bad a result is; a complete one has 0.
+_LISTED_KEYS, _NEEDS_RELEASE = 1, 2
+_SEVERITY = {Kind.LEASES: 3, Kind.USERS: 3, Kind.LOST_KEYS: 3, Kind.LOST_CHANGES: 4, Kind.ANYTHING: 5}
 
 
 @dataclass
@@ -86,13 +88,17 @@ def rescue(evidence: Evidence, scratch: Path, release: Release | None = None) ->
         widen_holes(database, evidence.log)
     found, best = sort_out(evidence), None
     last_revision = max((state.revision for state in found.states), default=0)
+    tried_files: set[str] = set()
     for number, plan in enumerate(plans_for(evidence, found)):
+        if best and not best.doubts and (plan.doubts or plan.base.file in tried_files):
+            continue  # only single keys are in doubt, and this plan would not know them better
+        tried_files.add(plan.base.file)
         saved = _build(plan, evidence, last_revision, scratch / f"keyspace-{number}", release)
         if best is not None:
             best, worse = sorted((best, saved), key=_severity)
             worse.store_file.unlink()
         best = best or saved
-        if not best.doubts:
+        if best.is_complete:
             break
     faults = found.left_out
     if best is not None:
@@ -114,8 +120,9 @@ def rescue(evidence: Evidence, scratch: Path, release: Release | None = None) ->
 
 def _severity(saved: Saved) -> int:
     if saved.needs_release:
-        return 1
-    return max((_SEVERITY[doubt.kind] for doubt in saved.doubts), default=0)
+        return _NEEDS_RELEASE
+    least = _LISTED_KEYS if saved.listed else 0
+    return max((_SEVERITY[doubt.kind] for doubt in saved.doubts), default=least)
 
 
 def _doubts_about_the_end(evidence: Evidence, last_index: int, saved: Saved) -> list[Doubt]:

@@ -54,6 +54,12 @@ def span_with(spans: list[Span], number: int) -> Span | None:
     return spans[position] if position >= 0 and number < spans[position][1] else None
 
 
+def overlaps(spans: list[Span], other: Span) -> bool:
+    """Whether one of these ascending spans has a number in common with another span."""
+    position = bisect_right(spans, (other[1] - 1, 2 * END)) - 1
+    return position >= 0 and other[0] < spans[position][1]
+
+
 def mark_of(key: bytes, value: bytes) -> int:
     """Returns a number by which a put is recognised, in a log and in a database."""
     return hash((key, value))
@@ -108,8 +114,8 @@ class Database:
     file: str
     states: list[State]  # the newest first
     damage: list[str]  # of its last commit, in sentences
-    loose: Callable[[], Iterator[Record]]  # in all its pages, reached or not; ascending
-    loose_revision: int  # the highest among those
+    loose: Callable[[list[Span]], Iterator[Record]]  # at these places, in pages reached or not; ascending
+    loose_revision: int  # the highest in any page
 
 
 @dataclass(eq=False)

@@ -39,7 +39,7 @@ def widen_holes(database: Database, log: Log) -> None:
 def _lacks_its_end(state: State, database: Database, log: Log) -> bool:
     if state.has_lost_end or database.loose_revision <= state.revision:
         return False
-    later = (record for record in database.loose() if record.place >= first_place(state.revision + 1))
+    later = database.loose([(first_place(state.revision + 1), END)])
     return any(0 < index_of(record, log) <= state.index for record in later)
 
 
@@ -50,10 +50,8 @@ def _lacks_a_put(state: State, database: Database, log: Log) -> bool:
         return False
     suspects: SortedDict[bytes, Record] = SortedDict()
     kept = {hash(record.key) for record in state.records(0) if record.place < end}
-    for record in database.loose():
-        if record.place >= end:
-            break
-        index = index_of(record, log) if record.place >= first and hash(record.key) not in kept else 0
+    for record in database.loose([(first, end)]):
+        index = index_of(record, log) if hash(record.key) not in kept else 0
         if index and log.has(index, state.index) and not KeyValue.FromString(record.pair).lease:
             suspects[record.key] = record
     for entry, _, _ in log.entries(0) if suspects else ():

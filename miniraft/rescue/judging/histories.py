@@ -15,7 +15,7 @@ from operator import attrgetter, ne
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.rescue import RescueError
-from miniraft.rescue.evidence import count_between, first_place, revision_at, span_with
+from miniraft.rescue.evidence import count_between, first_place, revision_at, span_with, without
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -127,6 +127,13 @@ def looks_like_noise(one: bytes, other: bytes) -> bool:
 def index_of(record: Record, log: Log) -> int:
     """Returns the entry that has made a put, if exactly one can have; otherwise 0."""
     return 0 if record.key in log.kept_values else max(0, log.puts.get(record.mark, 0))
+
+
+def revision_before_log(state: State, log: Log) -> int:
+    """Returns a revision of a state up to which the log has made none. An entry makes one at most."""
+    gaps = without([(log.runs[0][0], state.index + 1)], log.runs) if log.runs else []
+    unknown_count = sum(end - start for start, end in gaps)
+    return state.revision - count_between(log.writes, 0, state.index) - unknown_count
 
 
 def _misfit(state: State, log: Log, fewest_puts: int = _UNLIKELY_FAILURES) -> str:

@@ -15,7 +15,7 @@ from miniraft.past.writes import likely_writes, request_in
 from miniraft.pb.rpc_pb2 import PutRequest
 from miniraft.raft.entry import EntryKind
 from miniraft.rescue.evidence import span_with
-from miniraft.rescue.judging.histories import index_of
+from miniraft.rescue.judging.histories import index_of, revision_before_log
 from miniraft.storage.keyspace.key_ranges import upper_bound
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ def _entries_of_holes(plan: Plan, log: Log) -> list[Span]:
     """Returns the indexes around each hole, from the last record before it that the log has to the next."""
     base, holes, windows = plan.base, deque(plan.holes), []
     before = 0
-    for record in base.records(0) if holes and log.puts else ():
+    for record in base.records(revision_before_log(base, log)) if holes and log.puts else ():
         index = index_of(record, log)
         if not before < index <= base.index:
             continue

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 from miniraft.past.writes import puts_in, request_in
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.raft.entry import EntryKind
-from miniraft.rescue.evidence import END, count_between, first_place, revision_at, span_with, without
-from miniraft.rescue.judging.histories import looks_like_noise
+from miniraft.rescue.evidence import END, first_place, revision_at, span_with, without
+from miniraft.rescue.judging.histories import looks_like_noise, revision_before_log
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -55,10 +55,7 @@ class Merge:
         self._sources = [*dict.fromkeys((base, *plan.fillers, *witnesses))]
         self._may_lack_deletions = {state for state in self._spans if not self._has_deletions_since(state)}
         self._suspects: dict[bytes, Record] = {}
-        # An entry makes one revision at most, so the log has none before this.
-        gaps = without([(log.runs[0][0], base.index + 1)], log.runs) if log.runs else []
-        unknown_count = sum(end - start for start, end in gaps)
-        self._logged_from = base.revision - count_between(log.writes, 0, base.index) - unknown_count
+        self._logged_from = revision_before_log(base, log)
 
     def _has_deletions_since(self, state: State) -> bool:
         """Whether the sources have all deletions that other sources have compacted, and this one has not."""
@@ -71,7 +68,8 @@ class Merge:
     def records(self) -> Iterator[Record]:
         """Yields the records in order."""
         streams: list[Iterator[Copy]] = [zip(state.records(0), repeat(state)) for state in self._sources]
-        streams += [zip(self._plan.loose.loose(), repeat(None))] if self._plan.loose else []
+        if database := self._plan.loose:
+            streams.append(zip(database.loose(self._plan.holes), repeat(None)))
         for place, group in groupby(heapq.merge(*streams, key=_place), _place):
             if place >= self._end:
                 break

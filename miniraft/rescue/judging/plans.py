@@ -82,13 +82,23 @@ def plans_for(evidence: Evidence, found: Sorted) -> list[Plan]:
 
     reaching = [*filter(reaches_end, plans)]
     whole = sorted(
-        (plan for plan in reaching if not plan.doubts), key=lambda one: (*trust(one), -one.base.index)
+        (plan for plan in reaching if not plan.doubts),
+        key=lambda plan: (*trust(plan), bool(plan.fillers), -plan.base.index),
     )
     damaged = [plan for plan in reaching if plan.doubts]
     last_resort = (
         [min(damaged, key=loss)] if damaged else [] if whole else _after_a_gap(plans, evidence, found)
     )
-    return whole[:_WHOLE_PLANS] + last_resort
+    return _worth_trying(whole) + last_resort
+
+
+def _worth_trying(ranked: list[Plan]) -> list[Plan]:
+    """Returns the best few, and the best of each other file: that may be the only sound one."""
+    chosen = ranked[:_WHOLE_PLANS]
+    for plan in ranked:
+        if all(plan.base.file != other.base.file for other in chosen):
+            chosen.append(plan)
+    return chosen
 
 
 def _after_a_gap(plans: list[Plan], evidence: Evidence, found: Sorted) -> list[Plan]:
@@ -188,16 +198,24 @@ def _doubts_about(holes: list[Span], base: State) -> Iterator[Doubt]:
         joined.append((joined.pop()[0] if is_adjacent else start, end))
     for start, end in joined:
         first, last = max(1, revision_at(start)), 0 if end == END else revision_at(end - 1)
-        revisions = f"from {first:,} on" if not last else f"{first:,} to {last:,}"
+        damaged = _damaged(first, last)
         if last and last < base.finished:
-            sentence = f"Revisions {revisions} are damaged: keys that were last written then may be missing."
+            sentence = f"{damaged}: keys that were last written then may be missing."
             yield Doubt(Kind.LOST_KEYS, sentence, first, last)
         else:
             sentence = (
-                f"Revisions {revisions} are damaged: a key that was created, changed or deleted then, and "
+                f"{damaged}: a key that was created, changed or deleted then, and "
                 "not since, may be missing, out of date, or back."
             )
             yield Doubt(Kind.LOST_CHANGES, sentence, first, last)
+
+
+def _damaged(first: int, last: int) -> str:
+    if first == last:
+        return f"Revision {first:,} is damaged"
+    return (
+        f"Revisions {first:,} to {last:,} are damaged" if last else f"Revisions from {first:,} on are damaged"
+    )
 
 
 # Filling a hole from the log ------------------------------------------------------------------

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import struct
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
@@ -12,7 +13,7 @@ from miniraft.pb.auth_pb2 import Role, User
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.lease_pb2 import Lease
 from miniraft.pb.rpc_pb2 import AlarmMember
-from miniraft.rescue.evidence import Record, first_place, mark_of
+from miniraft.rescue.evidence import Record, first_place, mark_of, revision_at
 from miniraft.storage.log.records import SECTOR_BYTES
 from miniraft.storage.store import MAX_KEY_BYTES, Bucket
 
@@ -21,7 +22,8 @@ if TYPE_CHECKING:
 
 NAME = re.compile(rb"[A-Za-z_.]{1,64}")  # of a bucket, or a key in `meta`
 _REVISION = re.compile(rb"[\0-\x3f].{7}_\0{4}.{4}t?", re.DOTALL)
-_PUT_BYTES = 17
+_PLACE = struct.Struct(">QxQ")
+_PUT_BYTES = _PLACE.size
 _NUMBER = re.compile(rb"[\0-\x3f].{7}", re.DOTALL)
 _VALUES = {
     b"consistent_index": _NUMBER,
@@ -38,7 +40,8 @@ def place_of(stored_key: bytes) -> int | None:
     """Returns the place that a key of the bucket `key` stands for; None if it is no revision."""
     if not _REVISION.fullmatch(stored_key):
         return None
-    return first_place(int.from_bytes(stored_key[:8], "big")) | int.from_bytes(stored_key[9:17], "big")
+    revision, position = _PLACE.unpack_from(stored_key)
+    return first_place(revision) + int(position)
 
 
 def record_of(stored_key: bytes, pair: bytes, offset: int) -> Record | None:
@@ -49,7 +52,7 @@ def record_of(stored_key: bytes, pair: bytes, offset: int) -> Record | None:
     decoded = KeyValue()
     if not _decodes(decoded, pair):
         return None
-    key, value, revision = decoded.key, decoded.value, int.from_bytes(stored_key[:8], "big")
+    key, value, revision = decoded.key, decoded.value, revision_at(place)
     if len(stored_key) > _PUT_BYTES or not pair:  # a restore that bumps the revision writes an empty pair
         is_valid = (key or len(stored_key) == _PUT_BYTES) and not value and not decoded.version
         return Record(place, stored_key, key, pair, 0, has_zeros=False) if is_valid else None

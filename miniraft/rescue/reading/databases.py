@@ -13,12 +13,13 @@ from bisect import bisect_left
 from collections import deque
 from functools import partial
 from itertools import pairwise
+from operator import itemgetter
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.member.position import APPLIED_INDEX_KEY, TERM_KEY
 from miniraft.migrate.snapshot.contents import BUCKETS
 from miniraft.rescue import RescueError
-from miniraft.rescue.evidence import END, Database, State, first_place, revision_at, span_with
+from miniraft.rescue.evidence import END, Database, State, first_place, overlaps, revision_at, span_with
 from miniraft.rescue.reading.buckets import NAME, is_valid, place_of, record_of
 from miniraft.rescue.reading.pages import Node, pages_of
 from miniraft.storage.keyspace.encoding import main_of
@@ -103,8 +104,9 @@ class _Reader:
         self._pages = pages_of(file)
         self._page_count = -(-file.size_bytes // self._pages.page_bytes)
         self._done_pages = 0
+        self._passes = len(self._pages.heads)  # over the file, as far as is known
         self._lost_pages: set[int] = set()
-        self._loose_leaves: list[tuple[int, int]] = []  # the first place in each, and its number
+        self._loose_leaves: list[tuple[int, int, int]] = []  # the first and last place in each; its number
         self._loose_revision = 0
         self._ends_early = False  # a tree lacks its compacted revision: rare, unless it is another one
         self._last_part: dict[bytes, Node] = {}
@@ -161,7 +163,7 @@ class _Reader:
 
     def _count(self, pages: int) -> None:
         self._done_pages += pages
-        self._progress(self._done_pages, max(2 * self._page_count, self._done_pages + 1))
+        self._progress(self._done_pages, max(self._passes * self._page_count, self._done_pages + 1))
 
     # Trees ------------------------------------------------------------------------------------
     def _walk(self, root: Root) -> Iterator[_Leaf]:
@@ -301,6 +303,7 @@ class _Reader:
     def _unreached_states(self, reached: list[State]) -> list[State]:
         """Scans all pages. Each commit has left its list of buckets somewhere, until the page is reused."""
         heads, indexes, budget = self._pages.heads, {}, _SCANS * self._page_count
+        self._passes += 1 + _UNREACHED_STATES
         for number in range(2, self._page_count):
             self._count(1)
             node = self._pages.node(number)
@@ -311,10 +314,10 @@ class _Reader:
             if node.lists_buckets and all(number != head.root for head in heads):
                 meta = self._bucket(Bucket.META, self._roots(number)[b"meta"]) or {}
                 indexes[number] = int.from_bytes(meta.get(APPLIED_INDEX_KEY, b""), "big")
-            elif places := [record.place for record in self._records(node, _no_part) if record]:
-                self._loose_leaves.append((min(places), number))
-                self._loose_revision = max(self._loose_revision, revision_at(max(places)))
+            elif places := [*filter(None, (place_of(pair.key) for pair in node.pairs if pair))]:
+                self._loose_leaves.append((min(places), max(places), number))
         self._loose_leaves.sort()
+        self._loose_revision = self._last_loose_revision()
         if len(heads) == 2 and reached and reached[0].is_last_commit:  # a later one was never completed
             indexes = {number: index for number, index in indexes.items() if index <= reached[0].index}
         newest = heapq.nlargest(_UNREACHED_STATES, indexes, key=indexes.__getitem__)
@@ -323,14 +326,27 @@ class _Reader:
             state.is_reached, state.is_last_commit = False, state is states[0] and len(heads) < 2
         return states
 
-    def _loose(self) -> Iterator[Record]:
+    def _last_loose_revision(self) -> int:
+        """The scan has read only the keys. Noise may have changed one, so the highest are decoded."""
+        revision = 0
+        for _, last, number in sorted(self._loose_leaves, key=itemgetter(1), reverse=True):
+            if revision_at(last) <= revision:
+                break
+            for record in filter(None, self._records(self._pages.node(number), _no_part)):
+                revision = max(revision, revision_at(record.place))
+        return revision
+
+    def _loose(self, spans: list[Span]) -> Iterator[Record]:
         """Merges the leaves, which overlap. A place can come several times."""
         waiting: list[Record] = []
-        for first, number in self._loose_leaves:
+        for first, last, number in self._loose_leaves:
+            if not overlaps(spans, (first, last + 1)):
+                continue
             while waiting and waiting[0].place < first:
                 yield heapq.heappop(waiting)
-            for record in filter(None, self._records(self._pages.node(number), _no_part)):
-                heapq.heappush(waiting, record)
+            for record in self._records(self._pages.node(number), _no_part):
+                if record and span_with(spans, record.place):
+                    heapq.heappush(waiting, record)
         yield from sorted(waiting)
 
 
