@@ -1,6 +1,7 @@
 """The commands of `miniraft drill`, and how its kubelet treats manifests and processes."""
 
 import os
+import re
 import shutil
 import signal
 import socket
@@ -12,7 +13,8 @@ from pathlib import Path
 import pytest
 
 from miniraft.lab.drills import control
-from miniraft.lab.drills.site import choose_base_port, find_folder
+from miniraft.lab.drills.site import choose_api_port, choose_base_port, find_folder
+from miniraft.lab.drills.terminal.command import main as stand_in
 from tests.support.drills import run_drill, started
 from tests.support.free_ports import free_ports
 from tests.support.waiting import until
@@ -69,18 +71,54 @@ def test_a_half_edited_manifest_stops_the_pod_and_is_explained(learner):
 
 
 def test_a_member_that_fails_shows_why_with_the_containers_paths(learner):
-    pki = learner.nodes["cp1"].pki
-    with learner.edited((f"--key-file={pki}/server.key", f"--key-file={pki.parent}/apiserver.key")):
+    with learner.edited(("pki/etcd/server.key", "pki/apiserver.key")):
         said = until(lambda: "CrashLoopBackOff" in (said := learner.drill("status")) and said)
+        typed = learner.shell(
+            "sudo crictl logs $(crictl ps -aq --name etcd --state exited); echo =====\n"
+            "cat /var/log/pods/kube-system_etcd-cp1_*/etcd/0.log; echo =====\n"
+            "sudo systemctl status kubelet"
+        )
+    log, file, journal = typed.split("=====")
+    for text in (log, file):
+        assert " /etc/kubernetes/pki/apiserver.key" in text
+        assert "kubelet: " not in text
+    assert re.search(r"(?s)active \(running\).* cp1 kubelet.*etcd-cp1: the container exited", journal)
     assert "is in no volume" in said
     assert "exited with code 1" in said
-    assert said.count(f"{pki.parent}/apiserver.key") >= 2
-    assert ".drill" not in said
+    assert said.count("/etc/kubernetes/pki/apiserver.key") >= 2
+    assert ".drill/" not in said + typed
+
+
+def test_crictl_stops_a_container_and_keeps_its_log(learner):
+    first = learner.container()
+    said = learner.shell('ID=$(crictl ps -q); crictl stop "$ID"; crictl ps -a; crictl logs --tail 1 "$ID"')
+    assert learner.container().pid not in (first.pid, None)
+    run = first.runs[-1][0]
+    assert re.search(rf"Running +etcd +{run + 1} .*\n{said[:13]} .* Exited +etcd +{run} .*\n{{.*}}\n$", said)
+
+
+@pytest.mark.parametrize(
+    ("typed", "said"),
+    [
+        ("crictl exec -it 1 sh", "stand-in has ps"),
+        ("crictl logs etcd", "see the first column of: crictl ps -a"),
+        ("crictl ps --name (", "no regular expression"),
+        ("systemctl stop kubelet", "move its file out of /etc/kubernetes/manifests"),
+        ("journalctl -xeu containerd", "only kubelet"),
+        ("journalctl -n many", "no number of lines"),
+        ("kubeadm reset -f", "rm for reset"),
+        ("kubeadm certs renew admin.conf", "use one of all, apiserver,"),
+    ],
+)
+def test_what_a_stand_in_cannot_do_takes_one_line(learner, capsys, typed, said):
+    assert stand_in(str(learner.folder), *typed.split()) == 1
+    (line,) = capsys.readouterr().err.splitlines()
+    assert said in line
 
 
 def test_a_missing_directory_is_created_only_if_the_type_says_so(learner):
     data = learner.nodes["cp1"].data
-    with learner.edited((f"{data}\n      type: DirectoryOrCreate", f"{data}-new\n      type: Directory")):
+    with learner.edited(("lib/etcd\n      type: DirectoryOrCreate", "lib/etcd-new\n      type: Directory")):
         assert "of the volume etcd-data does not exist" in learner.drill("status")
     assert not Path(f"{data}-new").exists()
 
@@ -134,6 +172,9 @@ def test_ports_in_use_are_passed_over(monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         monkeypatch.setattr("miniraft.lab.drills.site._DEFAULT_BASE_PORTS", (taken.getsockname()[1], free))
         assert choose_base_port(None, 3) == free
+        for usual, chosen in ((taken.getsockname()[1], 0), (free, free)):
+            monkeypatch.setattr("miniraft.lab.drills.site.USUAL_API_PORT", usual)
+            assert (choose_api_port(None), choose_api_port(free)) == (chosen, 0)
 
 
 def stop(learner):

@@ -44,10 +44,9 @@ def test_backup(tmp_path):
 
 def moved(learner, *places, to="etcd-restored"):
     """The changes that rename the data directory in some of its three places in the manifest."""
-    return [
-        (f"{place}{learner.nodes['cp1'].data}\n", f"{place}{learner.folder}/cp1/var/lib/{to}\n")
-        for place in places
-    ]
+    text = (learner.folder / MANIFEST).read_text()
+    lines = [re.search(f"{place}.*/var/lib/etcd\n", text)[0] for place in places]
+    return [(line, line.replace("/var/lib/etcd\n", f"/var/lib/{to}\n")) for line in lines]
 
 
 FLAG, MOUNT, HOST = "--data-dir=", "mountPath: ", " path: "
@@ -57,7 +56,7 @@ FLAG, MOUNT, HOST = "--data-dir=", "mountPath: ", " path: "
 def test_restore(tmp_path, tools):
     folder = real_binary("etcdutl").parent if tools == "etcd's" else None
     with started("restore", tmp_path, folder) as learner:
-        assert learner.shell("command -v etcdutl") == f"{folder or learner.site.tools}/etcdutl\n"
+        assert learner.shell("sh -c 'command -v etcdutl'") == f"{folder or learner.site.tools}/etcdutl\n"
         learner.told("no restored data directory")
         learner.shell(
             f"etcdutl snapshot restore {SNAPSHOT} --data-dir cp1/var/lib/etcd", refused="not empty|in use"
@@ -78,6 +77,11 @@ def test_restore(tmp_path, tools):
             learner.told("etcd.yaml.bak is used in place of etcd.yaml")
         (learner.folder / f"{MANIFEST}.bak").unlink()
         with learner.edited(*moved(learner, FLAG, MOUNT, HOST)):
+            learner.solved()
+        with learner.edited():  # as the manual of 0.5.0 has it
+            learner.shell(
+                f"sed '/ path: /s|cp1/var/lib/etcd|&-restored|' {MANIFEST} > new; mv new {MANIFEST}"
+            )
             learner.solved()
 
         learner.told("etcd uses cp1/var/lib/etcd, not")
@@ -105,6 +109,8 @@ def test_certificate(tmp_path):
     require_program("openssl")
     with started("certificate", tmp_path) as learner:
         learner.told("server.crt expired on")
+        listed = learner.shell("kubeadm certs check-expiration")
+        assert re.findall(r"(\S+) .*<invalid>", listed) == ["etcd-server"]
         solution = learner.drill("solution")
         for right, wrong, told in (
             ("$PKI/ca.", "$PKI/../ca.", "was signed by CN=kubernetes"),
@@ -113,6 +119,8 @@ def test_certificate(tmp_path):
         ):
             learner.shell(solution.replace(right, wrong))
             learner.told(told)
+        learner.shell("sudo kubeadm certs renew etcd-server")
+        learner.solved()
         learner.follow_the_solution()
         learner.solved()
 

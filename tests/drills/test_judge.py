@@ -1,5 +1,7 @@
 """What a check says while it waits."""
 
+import pytest
+
 from miniraft.lab.drills.judge import Judge, NotYet
 from miniraft.lab.drills.site import Site
 
@@ -18,3 +20,19 @@ def test_a_check_gives_each_advice_at_once_and_only_once(tmp_path):
     judge.wait_for(attempt)
     assert [line.partition("; waiting")[0] for line in said] == ["no pods: restart it", "no node"]
     assert said_before == [0, 1, 1, 1, 2]
+
+
+@pytest.mark.parametrize(("cover", "shown"), [("", []), ("not ready", ["not ready"])])
+def test_a_reason_that_would_tell_the_cause_is_covered(tmp_path, monkeypatch, cover, shown):
+    monkeypatch.setattr("miniraft.lab.drills.judge._QUIET_SECONDS", -1)
+    said, reasons = [], [NotYet("the scheduler fails", "see its log")]
+
+    def attempt():
+        if reasons:
+            raise reasons.pop()
+
+    judge = Judge(Site(tmp_path, "scheduling", 2379, 1), said.append)
+    judge.is_advising = True
+    with judge.saying_only(cover):
+        judge.wait_for(attempt)
+    assert [line.partition("; waiting")[0] for line in said] == shown

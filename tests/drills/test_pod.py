@@ -18,10 +18,12 @@ def site(tmp_path):
 def read(site, *changes):
     text = manifest_text(site.nodes[0], site.nodes)
     for change in changes:
-        old, new = (one.replace("DATA", str(site.nodes[0].data)) for one in change)
+        old, new = (
+            one.replace("DATA", "/var/lib/etcd").replace("ROOT", f"{site.folder}/cp1") for one in change
+        )
         assert old in text
         text = text.replace(old, new)
-    return read_pod(text.encode(), site.folder, site.scratch("cp1"))
+    return read_pod(text.encode(), site, site.nodes[0])
 
 
 def flag(text):
@@ -35,7 +37,10 @@ def flag(text):
         ([(" path: DATA", " path: DATA-new")], "cp1/var/lib/etcd-new", True),
         ([("dir=DATA", "dir=DATA/below")], "cp1/var/lib/etcd/below", True),
         ([("dir=DATA", "dir=/data"), ("mountPath: DATA", "mountPath: /data/")], "cp1/var/lib/etcd", True),
-        ([("dir=DATA", "dir=/var/lib/etcd")], ".drill/containers/cp1/var/lib/etcd", False),
+        ([(" path: DATA", " path: ROOTDATA-new")], "cp1/var/lib/etcd-new", True),
+        ([("dir=DATA", "dir=ROOTDATA")], "cp1/var/lib/etcd", True),
+        ([("mountPath: DATA", "mountPath: ROOTDATA")], "cp1/var/lib/etcd", True),
+        ([("dir=DATA", "dir=DATA-new")], ".drill/containers/cp1/var/lib/etcd-new", False),
         ([("dir=DATA", "dir=../../../up")], ".drill/containers/cp1/up", False),
         ([("dir=DATA", "dir\n    - //two")], ".drill/containers/cp1/two", False),
         ([("    - --data-dir=DATA\n", "")], ".drill/containers/cp1/cp1.etcd", False),
@@ -54,6 +59,7 @@ def test_the_member_gets_the_directory_that_a_container_would_see(site, changes,
         (("- etcd\n", "- miniraft\n    - cluster\n"), "not a valid flag"),
         (("client-urls=https://127.0.0.1", "client-urls=https://0.0.0.0"), "stays on this machine"),
         (("cp1=https://127.0.0.1", "cp1=https://cp1.invalid"), "--initial-cluster has"),
+        (("cp1=https://127.0.0.1:2380", "cp1=https://127.0.0.1:2390"), "that port is not the drill's"),
         (flag("--listen-client-http-urls=unix://localhost:1"), "stays on this machine"),
         (flag("--config-file=etcd.yaml"), "--config-file cannot be used"),
         (flag("--discovery-srv=example.invalid"), "--discovery-srv cannot be used"),
@@ -63,7 +69,7 @@ def test_the_member_gets_the_directory_that_a_container_would_see(site, changes,
         (flag("--data-dri=x"), "did you mean --data-dir"),
         (flag("--name: cp1"), "one line of text"),
         (("    image:", "    env: [{name: ETCD_NAME, value: x}]\n    image:"), "no environment variables"),
-        ((" path: DATA", " path: /var/lib/etcd"), "outside the drill"),
+        ((" path: DATA", " path: /srv/etcd"), "outside the drill"),
         ((" path: DATA", " path: DATA/../../../../.."), "outside the drill"),
         ((" path: DATA", " path: cp1/var/lib/new"), "must be absolute"),
         (("- hostPath:", "- hostpath:"), "`hostPath` of the volume etcd-data is missing"),
@@ -107,8 +113,8 @@ def test_a_half_edited_manifest_raises_nothing_else(site):
         try:
             read_pod(
                 text[:start] + typed + text[start + chance.choice((0, 2, 30, 9999)) :],
-                site.folder,
-                site.scratch("cp1"),
+                site,
+                site.nodes[0],
             )
         except ManifestError:
             refused += 1

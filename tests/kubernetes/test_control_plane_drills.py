@@ -12,9 +12,12 @@ import shutil
 import pytest
 
 from miniraft.lab.drills.drill import all_drills
+from miniraft.lab.drills.exercises import api_server, scheduling
 from miniraft.lab.drills.exercises.join_nodes import CONFIGURATION
 from miniraft.lab.drills.exercises.scheduling import FAULTS
 from miniraft.lab.drills.joining import SHARED_FILES
+from miniraft.local.layout import why_taken
+from miniraft.system import IS_LINUX
 from tests.support.drills import IS_MATRIX, run_drill, started
 from tests.support.kubernetes import KUBERNETES_PATIENCE_SECONDS, require_kubernetes
 from tests.support.requirements import require_program
@@ -69,7 +72,7 @@ class TestOneNode:
 
     def test_the_first_moves_tell_the_truth(self, learner):
         pods, pod = "kubectl get pods -n kube-system", "-n kube-system kube-controller-manager-cp1"
-        eventually_shows(learner, "kubectl get nodes", r"cp1 +Ready +control-plane")
+        eventually_shows(learner, "k get nodes", r"cp1 +Ready +control-plane")
         eventually_shows(learner, pods, r"kube-controller-manager-cp1 +0/1 +CrashLoopBackOff +[1-9]")
         eventually_shows(learner, pods, r"etcd-cp1 +1/1 +Running +0")
         eventually_shows(
@@ -77,6 +80,7 @@ class TestOneNode:
         )
         logs = f"kubectl logs {pod} --previous --tail=1"
         eventually_shows(learner, logs, r"^Error: unknown flag: --clustername\n$")
+        learner.told_only(scheduling.SYMPTOM)
         learner.follow_the_solution()
         learner.solved()
         eventually_shows(learner, pods, r"kube-controller-manager-cp1 +1/1 +Running")
@@ -92,7 +96,7 @@ class TestOneNode:
             "scheduler-image": ("ImagePullBackOff", "Failed to pull image"),
             "scheduler-kubeconfig": ("CrashLoopBackOff", "scheduler.config: no such file"),
             "controller-manager-flag": ("CrashLoopBackOff", "unknown flag: --clustername"),
-            "controller-manager-volume": ("CrashLoopBackOff", f"{learner.folder}/{PKI}/ca.crt: no such file"),
+            "controller-manager-volume": ("CrashLoopBackOff", " /etc/kubernetes/pki/ca.crt: no such file"),
             "controller-manager-yaml": (None, "invalid YAML in line"),
         }[cause]
         pattern = rf"{program}-cp1 +0/1 +{shown}" if shown else rf"(?s)\ANAME(?!.*{program})"
@@ -101,8 +105,12 @@ class TestOneNode:
         assert sum("nodeName" in pod["spec"] for pod in listed) == learner.site.facts["replicas"] - 2
 
         learner.shell(f"kubectl delete pod -n kube-system {program}-cp1 --ignore-not-found --wait=false")
-        learner.told(told)
+        learner.told_only(scheduling.SYMPTOM)
+        logs = "journalctl -u kubelet -n 5; cat /var/log/containers/kube-*"
+        eventually_shows(learner, logs, re.escape(told))
         file = f"{MANIFESTS}/{program}.yaml"
+        with learner.edited(("--leader-elect=true", "--leader-elect=false"), file=file):
+            learner.told_only(scheduling.SYMPTOM, file)
         if shown:
             with with_a_copy(learner, file), learner.edited((wrong, right), file=file):
                 learner.told(f"{program}.yaml.bak is used in place of {program}.yaml")
@@ -117,15 +125,18 @@ class TestOneNode:
         learner.solved()
         learner.draw("api-server", cause)
         cp1 = learner.nodes["cp1"]
-        logged, told = {
-            "address": (f"{learner.site.balancer_port}: connect: connection refused", "--listen-client-urls"),
-            "authority": ("certificate signed by unknown authority", "is not the authority of the member"),
-            "client-certificate": ("tls: ", "signed by CN=kubernetes"),
-            "expired-certificate": ("tls: ", "expired on"),
-        }[cause]
-        eventually_shows(learner, "miniraft drill logs kube-apiserver --tail 10", logged)
+        logged = {
+            "address": f"{learner.site.balancer_port}: connect: connection refused",
+            "authority": "certificate signed by unknown authority",
+        }.get(cause, "tls: ")
+        eventually_shows(learner, "crictl logs --tail 10 $(crictl ps -aql --name apiserver)", logged)
         learner.shell("kubectl get nodes --request-timeout=2s", refused=".")
-        learner.told(told)
+        learner.told_only(api_server.SYMPTOM)
+        with learner.edited(("--allow-privileged=true", "--allow-privileged=false"), file=API_SERVER):
+            learner.told_only(api_server.SYMPTOM, API_SERVER)
+        with learner.edited(("hostNetwork", "hostnetwork"), file=API_SERVER):
+            learner.told("without `hostNetwork: true`")
+            assert why_taken(learner.site.kubernetes.port) or not IS_LINUX, "the port stays the drill's"
 
         solution = learner.drill("solution").rpartition("until ")[0]
         if cause == "address":
@@ -133,12 +144,11 @@ class TestOneNode:
             with learner.edited((f"https://127.0.0.1:{learner.site.balancer_port}", plain), file=API_SERVER):
                 learner.told(f"--etcd-servers has {plain}")
         elif cause == "authority":
-            with learner.edited(
-                (f"cafile={cp1.pki.parent}/", f"cafile={cp1.pki.parent}/front-proxy-"), file=API_SERVER
-            ):
+            flag = "--etcd-cafile=/etc/kubernetes/pki/"
+            with learner.edited((flag, f"{flag}front-proxy-"), file=API_SERVER):
                 learner.told("front-proxy-ca.crt, is not the authority")
         elif cause == "client-certificate":
-            certificate = f"certfile={cp1.pki.parent}/apiserver-"
+            certificate = "certfile=/etc/kubernetes/pki/apiserver-"
             with learner.edited((f"{certificate}kubelet", f"{certificate}etcd"), file=API_SERVER):
                 learner.told("does not belong to a key in apiserver-kubelet-client.key")
         else:
@@ -188,11 +198,10 @@ def test_external_etcd(tmp_path, cause):
         manifest = learner.folder / API_SERVER
         manifest.write_text(manifest.read_text().replace(hosts[0].client_url, urls))
         if cause == "own-authority":
-            learner.told("is not the authority of the member on etcd1")
+            learner.told("the API server cannot use them")
             learner.shell("\n".join(re.findall(r"(?m)^cp etcd1/etc.*", solution)))
-            learner.drill("restart", "kube-apiserver")
-        assert "Opaque" in learner.shell(solution.splitlines()[-1])
         learner.solved()
+        assert "Opaque" in learner.shell(solution.splitlines()[-1])
         eventually_shows(learner, "kubectl get pods -n kube-system", r"(?s)\ANAME(?!.*etcd-cp1)")
 
 
@@ -217,12 +226,11 @@ def test_join_nodes(tmp_path, cause):
             for file in SHARED_FILES:
                 shutil.copy(learner.folder / PKI / file, learner.nodes["cp2"].pki.parent / file)
             assert "one learner at a time" in refused("cp2")
-            learner.told("belongs to no node")
         else:
             assert "cp3/var/lib/etcd is not empty" in refused("cp3")
             learner.shell("rm -r cp3/var/lib/etcd/member")
             assert "ca.crt is not this cluster's" in refused("cp3")
-            learner.told("cp2 has not joined")
+        assert learner.drill("check", code=1).endswith("Not solved.\ncp2 has not joined.\n")
 
         joins, servers, restart = re.split(
             r"(?m)(?<=^done\n)|^(?=miniraft drill restart)", learner.drill("solution")

@@ -26,8 +26,7 @@ def test_deployment(tmp_path, monkeypatch):
         learner.shell("kubectl delete deployment web")
 
         learner.shell("etcdutl snapshot restore cp1/opt/backup/etcd.db --data-dir cp1/var/lib/etcd-plain")
-        data = learner.nodes["cp1"].data
-        with learner.edited((f" path: {data}", f" path: {data}-plain")):
+        with learner.edited((" path: /var/lib/etcd", " path: /var/lib/etcd-plain")):
             learner.told("the API server's cache", "restart kube-apiserver")
 
         learner.follow_the_solution()

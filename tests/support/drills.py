@@ -66,6 +66,13 @@ class Learner:
         said = self.drill("check", code=1).partition("Not solved.")[2]
         assert [text for text in texts if text not in said] == [], said
 
+    def told_only(self, symptom, changed=""):
+        """Expects that the check fails, and says nothing but this and which file the learner has changed."""
+        own = changed and f" Your changes to {changed} have not removed the cause."
+        said = self.drill("check", code=1)
+        assert said.endswith(f"Not solved.\n{symptom}{own} For a hint: miniraft drill hint\n"), said
+        assert not re.search("scheduler|controller", said.partition("Not solved.")[0]), said
+
     def shell(self, script, *, refused=""):
         """Runs a script. `refused`: a pattern for the output with which it must fail."""
         typed = f"{self.drill('env')}{script}\n"
@@ -106,7 +113,7 @@ class Learner:
         """Turns a solved drill into another that begins with the same cluster, which saves its start."""
         self.site.drill, self.site.cause = name, cause
         with opened(self.site, str) as drill:
-            drill.spoil()
+            drill.draw()
         self.site.save()
 
     @contextlib.contextmanager

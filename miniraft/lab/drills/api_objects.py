@@ -76,11 +76,16 @@ def lease(name: str, now: float) -> Object:
     }
 
 
+def static_pod_id(spec: str, node_name: str) -> str:
+    """Returns the id under which the kubelet knows a static pod. It changes with the manifest."""
+    return hashlib.sha256(f"{node_name}{spec}".encode()).hexdigest()[:32]
+
+
 def mirror_pod(spec: str, name: str, owner: Object) -> Object:
     """Returns the pod that stands for a static one in the API. `spec` is its manifest as JSON."""
     manifest = json.loads(spec)
     metadata, node_name = manifest["metadata"], owner["metadata"]["name"]
-    digest = hashlib.sha256(f"{node_name}{spec}".encode()).hexdigest()[:32]
+    digest = static_pod_id(spec, node_name)
     own = {MIRROR: digest, "kubernetes.io/config.hash": digest, "kubernetes.io/config.source": "file"}
     given = metadata.get("annotations")
     reference = {"apiVersion": "v1", "kind": "Node", "name": node_name, "uid": owner["metadata"]["uid"]}

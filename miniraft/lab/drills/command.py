@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import os
 import re
 import shlex
 import shutil
@@ -16,6 +17,7 @@ import click
 
 from miniraft.lab.drills import control
 from miniraft.lab.drills import site as sites
+from miniraft.lab.drills.terminal.command import FUNCTIONS_FILE, NODE_VARIABLE
 from miniraft.local.layout import as_typed
 from miniraft.local.state import ClusterError
 from miniraft.program import run_command
@@ -64,7 +66,8 @@ def command(context: click.Context) -> None:
 @click.option(
     "--base-port",
     type=int,
-    help="First of the consecutive ports, at most 20.  [default: 2379, if those are free]",
+    help="First of the consecutive ports, at most 20.  [default: 2379, and 6443 for the API server, if those "
+    "are free]",
 )
 @click.option(
     "--cause", help="What is wrong, to repeat a drill; `check` names it.  [default: drawn at random]"
@@ -108,15 +111,20 @@ def env(site: Site) -> None:
     """Print the variables for a drill's terminal: eval "$(miniraft drill env)".
 
     They keep etcdctl and kubectl away from your other clusters, and provide etcdctl and etcdutl if you
-    have none. Finding the endpoints and certificates is left to you.
+    have none. Until you close the terminal, /etc/kubernetes and the like mean the node's folders there, and
+    k, crictl, journalctl, systemctl, kubeadm, ssh and sudo are the drill's.
     """
-    click.echo(f"unset {_STALE_VARIABLES}")
+    click.echo(f"unset {_STALE_VARIABLES} {NODE_VARIABLE}")
     click.echo(f'export PATH="$PATH":{shlex.quote(str(site.tools))}')
     for name, value in {
         sites.FOLDER_VARIABLE: str(site.folder),
         **site.kubernetes.kubectl_environment,
     }.items():
         click.echo(f"export {name}={shlex.quote(value)}")
+    if site.has_stand_ins:
+        click.echo(f'export PATH={shlex.quote(str(site.stand_ins))}:"$PATH"')
+        functions = shlex.quote(str(site.stand_ins / FUNCTIONS_FILE))
+        click.echo(f'if [ -n "${{BASH_VERSION-}}${{ZSH_VERSION-}}" ]; then . {functions}; fi')
 
 
 @_subcommand
@@ -231,6 +239,8 @@ def stop(data_dir: str | None) -> None:
     was_running = control.is_running(folder)
     control.stop_kubelet(folder)
     click.echo("the drill has ended" if was_running else f"no drill runs in {folder}")
+    if str(folder / sites.PRIVATE / sites.STAND_INS) in os.get_exec_path():
+        click.echo("This terminal keeps the drill's sudo, ssh and paths; open another for other work.")
 
 
 def _opened(site: Site) -> AbstractContextManager[Drill]:
@@ -243,10 +253,24 @@ def _show_task(site: Site) -> None:
     with _opened(site) as drill:
         paragraphs = textwrap.dedent(drill.task()).strip().split("\n\n")
     note = f"Paths are relative to {site.folder}, in which each node has a folder that stands for its disk."
+    notes = [note, _what_stands_in(site)] if site.has_stand_ins else [note]
     click.echo(
         "\n\n".join(
-            [f"{click.style(drill.title, bold=True)}\n{drill.topic}", *map(_wrapped, (*paragraphs, note))]
+            [f"{click.style(drill.title, bold=True)}\n{drill.topic}", *map(_wrapped, (*paragraphs, *notes))]
         )
+    )
+
+
+def _what_stands_in(site: Site) -> str:
+    ports = {sites.USUAL_ETCD_PORT: site.base_port}
+    if site.version:
+        ports[sites.USUAL_API_PORT] = site.kubernetes.port
+    moved = "".join(f", port {used} for {usual}" for usual, used in ports.items() if used != usual)
+    others = " (`ssh NODE` changes the node)" if site.node_count > 1 else ""
+    return (
+        f"In the drill's terminal, cp1's folders stand in for /etc/kubernetes, /var/lib and /var/log{others}"
+        f"{moved}, and small programs for {'k, ' if site.version else ''}crictl, journalctl, systemctl, "
+        "kubeadm and sudo; for Tab or `>`, `cd` to such a folder first."
     )
 
 

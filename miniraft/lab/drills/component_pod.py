@@ -9,26 +9,27 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from miniraft.lab.drills.manifest import image_of
 from miniraft.lab.drills.pod import (
     ManifestError,
     Pod,
     absolute,
-    check_loopback,
+    check_own,
     confined,
     mount_of,
     read_manifest,
     read_pod,
 )
-from miniraft.lab.drills.site import API_SERVER, CONTROLLER_MANAGER, ETCD
+from miniraft.lab.drills.site import API_SERVER, CONTROLLER_MANAGER, ETCD, image_of
 from miniraft.local.layout import HOST
+from miniraft.system import IS_LINUX
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Collection, Iterator, Sequence
 
     from miniraft.lab.drills.pod import Manifest
     from miniraft.lab.drills.site import EtcdNode, Site
 
+CAN_RESERVE_PORTS = IS_LINUX  # elsewhere, the socket that does so might get the connections
 _PATH_FLAG = re.compile(r".*(file|-dir|-path|kubeconfig|-certificate|-client-key|-authority|-manifest)")
 # They name other hosts, or files that do.
 _REFUSED_FLAG = re.compile(
@@ -47,12 +48,14 @@ def read_static_pod(content: bytes, site: Site, node: EtcdNode, program: str) ->
     """Parses the manifest of etcd or a component. Raises ManifestError."""
     scratch = site.scratch(node.container(program))
     if program == ETCD:
-        return read_pod(content, site.folder, scratch)
-    manifest = read_manifest(content, site.folder)
+        return read_pod(content, site, node)
+    manifest = read_manifest(content, node)
     arguments, flags, host_paths, unmounted, links = [], {}, {}, [], {}
     if program in _OWN_FOLDERS:
         flag, folder = _OWN_FOLDERS[program]
         arguments.append(f"--{flag}={scratch / folder}")
+    if program == API_SERVER and CAN_RESERVE_PORTS:
+        arguments.append("--permit-port-sharing=true")  # with the kubelet, which reserves the port
     for word in _joined(manifest.command[1:]):
         name, _, value = word.removeprefix("--").partition("=")
         name = name.replace("_", "-")  # as Kubernetes reads it
@@ -62,35 +65,32 @@ def read_static_pod(content: bytes, site: Site, node: EtcdNode, program: str) ->
         if not (_PATH_FLAG.fullmatch(name) and value not in ("", "-")):
             arguments.append(word)
             continue
-        inside = absolute(value)
+        inside = absolute(value, node)
         given = host_paths[name] = scratch / inside.relative_to("/")
         if mount := mount_of(inside, manifest.mounts):
-            host = host_paths[name] = confined(
-                mount.host / inside.relative_to(mount.inside), site.folder, word
-            )
-            if str(host) == str(inside):
-                given = host
-            else:  # through a link, so that the log has the path in the container
-                links[given] = host
+            # Through a link, so that the log has the path in the container
+            host = mount.host / inside.relative_to(mount.inside)
+            links[given] = host_paths[name] = confined(host, site.folder, word)
         else:
             unmounted.append(name)
         arguments.append(f"--{name}={given}")
     if flags.get("bind-address") != HOST:
         raise ManifestError(f"a drill stays on this machine; use --bind-address={HOST}")
     if servers := flags.get("etcd-servers"):
-        check_loopback(
-            "etcd-servers", [url if "//" in url else f"http://{url}" for url in servers.split(",")]
-        )
+        urls = [url if "//" in url else f"http://{url}" for url in servers.split(",")]
+        check_own("etcd-servers", urls, site.ports)
     obstacle = _obstacle(manifest, program, site.version)
     mounts = manifest.mounts
     return Pod(manifest.spec, tuple(arguments), mounts, flags, host_paths, tuple(unmounted), links, obstacle)
 
 
-def check_balancer(configuration: str) -> None:
-    """Raises ManifestError if HAProxy would listen or connect elsewhere than on loopback."""
+def check_balancer(configuration: str, ports: Collection[int]) -> None:
+    """Raises ManifestError if HAProxy would listen or connect elsewhere than on these ports of loopback."""
     for address in _BALANCER_ADDRESS.findall(configuration):
         if not re.fullmatch(rf"({re.escape(HOST)}|localhost)(:\d+)?", address):
             raise ManifestError(f"haproxy.cfg has {address}, but a drill stays on this machine; use {HOST}")
+        if (port := address.partition(":")[2]) and port not in map(str, ports):
+            raise ManifestError(f"haproxy.cfg has {address}, but that port is not the drill's; see the task")
 
 
 def _joined(words: Sequence[str]) -> Iterator[str]:

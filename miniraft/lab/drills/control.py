@@ -50,6 +50,9 @@ class ContainerStatus(NamedTuple):
     data_inode: int = 0  # `pod.data_inode` when the process was new
     reason: str = ""  # why it cannot start, in kubectl's words, if that is no CrashLoopBackOff
     started_at: float = 0.0  # of the last process, in seconds since the epoch
+    pod_id: str = ""  # see `api_objects.static_pod_id`
+    pod_created_at: float = 0.0
+    runs: Sequence[tuple[int, float]] = ()  # the number and start of each whose log the node has
 
 
 @contextlib.contextmanager

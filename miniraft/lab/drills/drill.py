@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import hashlib
 import importlib
 import inspect
 import pkgutil
@@ -12,7 +14,9 @@ from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, ClassVar
 
 from miniraft.lab.drills import control, exercises
+from miniraft.lab.drills.judge import Unsolved
 from miniraft.lab.drills.kubernetes import DrillKubernetes
+from miniraft.lab.drills.site import CONTROLLER_MANAGER, SCHEDULER
 from miniraft.local.state import ClusterError
 
 if TYPE_CHECKING:
@@ -28,6 +32,7 @@ AVAILABILITY = "CKA: Implement and configure a highly-available control plane"
 BACKUP = "Backup and restore, which the CKA curriculum named until v1.31"
 BEYOND = "Not part of the CKA"
 TOPICS = (TROUBLESHOOTING, AVAILABILITY, BACKUP, BEYOND)
+_MAX_NAMED_FILES = 5
 # What a small cluster would keep, in fewer words
 _SAMPLE_KEYS = (
     *(f"/registry/namespaces/{name}" for name in ("default", "kube-system", "shop")),
@@ -67,6 +72,13 @@ class Drill(ABC):
     def spoil(self) -> None:  # noqa: B027 (for drills with causes)
         """Brings about `site.cause`, after `prepare`. Its progress must not tell which that is."""
 
+    def draw(self) -> None:
+        """Calls `spoil`, and notes the files as the learner gets them."""
+        with self.judge.saying_only(""):
+            self.spoil()
+        if self.causes:
+            self.site.facts["files"] = self._digests()
+
     @abstractmethod
     def task(self) -> str:
         """Returns what is to be done, without saying how."""
@@ -81,7 +93,47 @@ class Drill(ABC):
 
     @abstractmethod
     def check(self) -> str:
-        """Judges the state without changing it. Returns what was achieved, or raises Unsolved."""
+        """Judges the state without changing it. Returns what was achieved, or raises Unsolved.
+
+        It explains the learner's own mistakes. Of `site.cause` it tells only the symptom: see `symptom`.
+        """
+
+    # For checks --------------------------------------------------------------------------------
+    def symptom(self, text: str) -> Unsolved:
+        """Returns the verdict while the cause is as it was drawn. `text` is the same for all causes."""
+        changed = ", ".join(sorted(map(self.site.short, self._changed_files() or ()))[:_MAX_NAMED_FILES])
+        own = f" Your changes to {changed} have not removed the cause." if changed else ""
+        return Unsolved(f"{text}{own} For a hint: miniraft drill hint")
+
+    def expect_controllers_unharmed(self) -> None:
+        """Waits for cp1's controller manager and scheduler, but only if the learner has changed their files.
+
+        Otherwise they follow their API server by themselves, which can take most of a minute.
+        """
+        changed = self._changed_files()
+        for program in (CONTROLLER_MANAGER, SCHEDULER):
+            files = {self.cp1.manifest_of(program), *self.judge.pod(self.cp1, program).host_paths.values()}
+            if changed is None or changed & files:
+                self.kubernetes.expect_ready([self.cp1], [program])
+
+    def has_changed(self, file: Path) -> bool:
+        """Returns whether the learner is known to have changed a manifest or certificate of cp1."""
+        return file in (self._changed_files() or ())
+
+    def _changed_files(self) -> set[Path] | None:
+        """Returns those that are new, gone or different; None if an earlier release has begun the drill."""
+        if "files" not in self.site.facts:
+            return None
+        differences = self.site.facts["files"].items() ^ self._digests().items()
+        return {self.site.folder / name for name, _ in differences}
+
+    def _digests(self) -> dict[str, str]:
+        own, digests = self.site.kubernetes, {}
+        for pattern in ("*.conf", "manifests/[!.]*", "pki/**/[!.]*"):
+            for file in own.folder.glob(pattern):
+                with contextlib.suppress(OSError), file.open("rb") as content:
+                    digests[self.site.short(file)] = hashlib.file_digest(content, "sha256").hexdigest()
+        return digests
 
     # For preparations --------------------------------------------------------------------------
     def start_cluster(self, members: Sequence[EtcdNode], more_flags: Mapping[str, object] = {}) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from typing import TYPE_CHECKING
 
@@ -22,7 +23,7 @@ from miniraft.raft.quorum import majority
 from miniraft.view.sources.caller import Access, Caller
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
     from pathlib import Path
 
     from miniraft.lab.drills.control import ContainerStatus
@@ -54,6 +55,7 @@ class Judge:
         self._site = site
         self._progress = progress
         self.is_advising = False  # for a check: say at once what it waits for, and what may be done
+        self._cover: str | None = None  # see `saying_only`
         self._clients: dict[str, Client] = {}
 
     def _files(self, node: EtcdNode) -> tuple[Path, Path, Path]:
@@ -77,7 +79,7 @@ class Judge:
     def wait_for(self, attempt: Callable[[], object], seconds: float = WAIT_SECONDS) -> None:
         """Repeats `attempt` while it raises NotYet, and shows each reason once. Raises Unsolved."""
         began = time.monotonic()
-        shown = set()
+        shown = {""}
         while True:
             try:
                 attempt()
@@ -85,13 +87,24 @@ class Judge:
                 waited = time.monotonic() - began
                 if waited > seconds:
                     raise
-                if reason.summary not in shown and (self.is_advising or waited > _QUIET_SECONDS):
-                    shown.add(reason.summary)
-                    text = str(reason).rstrip(".") if self.is_advising else reason.summary
+                told = reason if self._cover is None else NotYet(self._cover)
+                is_due = (self.is_advising and told is reason) or waited > _QUIET_SECONDS
+                if is_due and told.summary not in shown:
+                    shown.add(told.summary)
+                    text = str(told).rstrip(".") if self.is_advising else told.summary
                     self._progress(f"{text}; waiting up to {seconds - waited:.0f} s")
                 time.sleep(_PAUSE_SECONDS)
             else:
                 return
+
+    @contextlib.contextmanager
+    def saying_only(self, text: str) -> Iterator[None]:
+        """Lets long waits show this text, which may be empty, because their reasons would tell the cause."""
+        self._cover = text
+        try:
+            yield
+        finally:
+            self._cover = None
 
     @property
     def begin_again(self) -> str:

@@ -15,6 +15,7 @@ import json
 import os
 import shutil
 import signal
+import socket
 import time
 from datetime import UTC, datetime
 from pathlib import Path
@@ -22,22 +23,27 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft import system
 from miniraft.lab.drills import control
-from miniraft.lab.drills.component_pod import check_balancer, read_static_pod
+from miniraft.lab.drills.api_objects import static_pod_id
+from miniraft.lab.drills.component_pod import CAN_RESERVE_PORTS, check_balancer, read_static_pod
 from miniraft.lab.drills.control import ContainerStatus
+from miniraft.lab.drills.node_logs import PodLogs
 from miniraft.lab.drills.pod import MAX_MANIFEST_BYTES, ManifestError, Pod, data_inode, program_of
-from miniraft.lab.drills.site import BALANCER, COMPONENTS, ETCD, load
+from miniraft.lab.drills.site import API_SERVER, BALANCER, COMPONENTS, ETCD, load
 from miniraft.local.control import ADDRESS_FILE, serving
 from miniraft.local.fork_server import MINIRAFT, ForkServer
+from miniraft.local.layout import HOST
 from miniraft.local.process import Process, RestartPolicy
 from miniraft.local.state import ClusterError, ProcessState
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from miniraft.lab.drills.site import EtcdNode, Site
 
 ROUND_SECONDS = 0.1
 RESTART = RestartPolicy(1.0, 8.0)  # the real kubelet waits up to five minutes
+# For a component to stop. An API server that waits for etcd, or has watchers, takes until it is killed.
+GRACE_SECONDS = 1.0
 MAX_MANIFESTS = 20  # in one folder
 Files = dict[str, bytes | str]  # for each name, the content or why it is unreadable
 
@@ -94,7 +100,7 @@ class Container:
                 self._error = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
                 self.last_run = (code, self.process.started_at, time.time())
             self._exits += 1
-            self.note(f"the container {self._error}; next attempt in {delay_seconds:g} s")
+            self.note(f"the container {self._error}; next attempt in {delay_seconds:g} s", is_error=True)
 
     def status(self) -> ContainerStatus:
         """Returns the state, in the words of `kubectl get pods`."""
@@ -105,9 +111,10 @@ class Container:
         status = ContainerStatus(state, self.process.pid, self._exits, self._error)
         return status._replace(reason=self._reason, started_at=self.process.started_at)
 
-    def note(self, text: str) -> None:
+    def note(self, text: str, *, is_error: bool = False) -> None:
         """Adds a line of the kubelet's to the container's log."""
-        line = {"level": "info", "ts": datetime.now(UTC).isoformat(), "msg": f"{control.NOTE}{text}"}
+        level = "error" if is_error else "info"
+        line = {"level": level, "ts": datetime.now(UTC).isoformat(), "msg": f"{control.NOTE}{text}"}
         with contextlib.suppress(OSError), self.site.log_file(self.name).open("a") as log:
             log.write(json.dumps(line) + "\n")
 
@@ -128,7 +135,7 @@ class Balancer(Container):
     """HAProxy. Its command ends with its configuration file, which the learner edits."""
 
     def _set_up(self) -> None:
-        check_balancer(Path(self._command[-1]).read_text(errors="replace"))
+        check_balancer(Path(self._command[-1]).read_text(errors="replace"), self.site.ports)
 
 
 def read_manifests(folder: Path) -> Files:
@@ -160,6 +167,7 @@ class StaticPod(Container):
         self._file = self._hidden = ""
         self._warnings: list[str] = []
         self._data_inode = 0
+        self._logs = PodLogs(site, node, program)
 
     def see(self, all_files: Files) -> None:
         """Takes the manifests of the node, once in each round."""
@@ -174,19 +182,25 @@ class StaticPod(Container):
         self._seen = files
 
     def step(self) -> None:
+        process = self.process
+        if self.program != ETCD and process.is_ending and time.time() > process.changed_at + GRACE_SECONDS:
+            process.kill()
         super().step()
+        self._logs.copy()
         if self.program == ETCD and self.pod and self.process.pid and not self._data_inode:
             self._data_inode = data_inode(self.pod)
 
     def status(self) -> ContainerStatus:
-        status = (
-            super()
-            .status()
-            ._replace(
-                manifest=self._file, hidden=self._hidden, warnings=self._warnings, data_inode=self._data_inode
-            )
+        logs, status = self._logs, super().status()
+        status = status._replace(
+            manifest=self._file, hidden=self._hidden, warnings=self._warnings, data_inode=self._data_inode
         )
+        status = status._replace(pod_id=logs.pod_id, pod_created_at=logs.created_at, runs=logs.runs)
         return status if self._seen == self._applied else status._replace(state=control.CHANGING)
+
+    def note(self, text: str, *, is_error: bool = False) -> None:
+        super().note(text, is_error=is_error)
+        self._logs.add_to_journal(text, is_error=is_error)
 
     def _apply(self, files: Files) -> None:
         self._applied, self.pod, self._warnings = files, None, []
@@ -213,7 +227,8 @@ class StaticPod(Container):
                 for flag in self.pod.unmounted
             ]
         for warning in self._warnings:
-            self.note(warning)
+            self.note(warning, is_error=True)
+        self._logs.set_pod(static_pod_id(self.pod.spec, self.node.name) if self.pod else "")
         program = MINIRAFT if self.program == ETCD else (str(self.site.private / "programs" / self.program),)
         self.want(*((self.pod.spec, [*program, *self.pod.arguments]) if self.pod else (None, ())))
 
@@ -244,6 +259,7 @@ class StaticPod(Container):
                 link.parent.mkdir(parents=True, exist_ok=True)
                 link.symlink_to(target)
         self._data_inode = 0
+        self._logs.begin_run()
 
 
 class Kubelet:
@@ -265,6 +281,8 @@ class Kubelet:
             if self._site.version:
                 from miniraft.lab.drills.reporter import reporting
 
+                for port in _often_unused_ports(self._site):
+                    stack.enter_context(_reserved(port))
                 await stack.enter_async_context(reporting(self._site, self._pods))
             while not stop.is_set() and self._is_wanted():
                 files = {node: read_manifests(node.manifest.parent) for node in self._site.nodes}
@@ -299,6 +317,21 @@ class Kubelet:
             found = {name: container.status() for name, container in self._containers.items()}
             if all(one.state != control.CHANGING for one in found.values()):
                 return {"containers": {name: one._asdict() for name, one in found.items()}}
+
+
+def _often_unused_ports(site: Site) -> list[int]:
+    return [*(site.port(node, API_SERVER) for node in site.control_plane_nodes), site.balancer_port]
+
+
+@contextlib.contextmanager
+def _reserved(port: int) -> Iterator[None]:
+    """Keeps other servers off a port while the drill's own is down. Connections are refused meanwhile."""
+    with socket.socket() as holder:
+        if CAN_RESERVE_PORTS:
+            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)  # as API server and HAProxy do
+            with contextlib.suppress(OSError):  # connections of an earlier server linger
+                holder.bind((HOST, port))
+        yield
 
 
 def main(folder: str) -> None:

@@ -19,7 +19,7 @@ from miniraft.lab.drills.site import API_SERVER, COMPONENTS, CONTROLLER_MANAGER,
 from miniraft.local.layout import HOST
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from miniraft.lab.drills.api_objects import Object
     from miniraft.lab.drills.control import ContainerStatus
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 WAIT_SECONDS = 300.0  # Kubernetes starts slowly on a busy machine
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 _TIMEOUT_SECONDS = 10.0
+_GLANCE_SECONDS = 1.0  # an API server that waits for etcd accepts connections, and answers none
 # A component with a sound manifest exits like this while the one that it needs is away or slow.
 _PASSING_FAILURE = re.compile(
     r"leader ?election lost|lost lease|failed to wait for apiserver|deadline exceeded|PostStartHook .* failed"
@@ -125,8 +126,15 @@ class DrillKubernetes:
             port = str(self._site.port(node, program))
             if pod.flags.get("secure-port") != port:
                 raise Unsolved(f"{program} on {node.name} must keep its --secure-port={port}.")
-            if program == API_SERVER and (problem := self._etcd_problem(pod)):
-                raise Unsolved(f"{program} on {node.name} cannot reach etcd: {problem}.")
+            if program == API_SERVER:
+                self.expect_none(node, self.etcd_problems(pod))
+        if outdated := [
+            node.container(program)
+            for (node, program), pod in pods.items()
+            if _has_newer_files(pod, containers[node.container(program)])
+            and not self._answers(node, program, _GLANCE_SECONDS)
+        ]:
+            containers = control.ask(self._site, restart=outdated)  # as after their failure, 20 s from now
 
         def attempt() -> None:
             now = self._judge.containers()
@@ -148,13 +156,18 @@ class DrillKubernetes:
         if status.state == control.FAILING:
             raise NotYet(f"{name} is being started again", words)
 
-    def _expect_answer(self, node: EtcdNode, program: str) -> None:
+    def _answers(self, node: EtcdNode, program: str, seconds: float = _TIMEOUT_SECONDS) -> bool:
         context = api_context(self._site)
         if program != API_SERVER:  # their certificates are self-signed
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        status, _ = _request(self._site.port(node, program), context, READINESS_PATHS[program])
-        if status != HTTPStatus.OK:
+        status, _ = _request(
+            self._site.port(node, program), context, READINESS_PATHS[program], seconds=seconds
+        )
+        return status == HTTPStatus.OK
+
+    def _expect_answer(self, node: EtcdNode, program: str) -> None:
+        if not self._answers(node, program):
             name = node.container(program)
             raise NotYet(f"{name} is not ready", f"if that stays so, see `miniraft drill logs {name}`")
 
@@ -164,35 +177,61 @@ class DrillKubernetes:
         urls = pod.flags.get("etcd-servers", "").split(",")
         return {url: nodes.get(url.replace("//localhost:", f"//{HOST}:").rstrip("/")) for url in urls}
 
-    def _etcd_problem(self, pod: Pod) -> str:
-        """Finds in its flags what an API server would take 20 seconds to fail over."""
+    def expect_none(self, node: EtcdNode, problems: Mapping[str, str]) -> None:
+        """Raises the first of these `etcd_problems`."""
+        for problem in problems.values():
+            raise Unsolved(f"{API_SERVER} on {node.name} cannot reach etcd: {problem}.")
+
+    def etcd_problems(self, pod: Pod) -> dict[str, str]:
+        """Finds what an API server would take 20 seconds to fail over, by the flag that it is about."""
+        problems = {}
         for flag in ("etcd-servers", "etcd-cafile", "etcd-certfile", "etcd-keyfile"):
             if not pod.flags.get(flag):
-                return f"it has no --{flag}"
-            if flag in pod.unmounted:
-                return f"--{flag}={pod.flags[flag]} is in no volume, so its container does not see that file"
+                problems[flag] = f"it has no --{flag}"
+            elif flag in pod.unmounted:
+                problems[flag] = (
+                    f"--{flag}={pod.flags[flag]} is in no volume, so its container does not see that file"
+                )
+        if problems:
+            return problems
         authority, certificate, key = (pod.host_paths[f"etcd-{use}file"] for use in ("ca", "cert", "key"))
         containers = self._judge.containers()
         for url, node in self.members_of(pod).items():
             if node is None or not containers[node.name].manifest:
-                return f"--etcd-servers has {url}, which is in no running member's --listen-client-urls"
+                problems["etcd-servers"] = (
+                    f"--etcd-servers has {url}, which is in no running member's --listen-client-urls"
+                )
+                continue
             files = self._judge.pod_of(node, containers[node.name]).host_paths
             with contextlib.suppress(KeyError, ValueError):  # `expect_serving` judges the member's own files
                 if not pki.is_signed_by(pki.read_certificates(files["cert-file"])[0], authority):
                     short = self._site.short(authority)
-                    return f"its --etcd-cafile, {short}, is not the authority of the member on {node.name}"
+                    problem = f"its --etcd-cafile, {short}, is not the authority of the member on {node.name}"
+                    problems.setdefault("etcd-cafile", problem)
                 if problem := pki.client_certificate_problem(certificate, key, files["trusted-ca-file"]):
-                    return f"its client certificate {self._site.short(certificate)} {problem}"
-        return ""
+                    problem = f"its client certificate {self._site.short(certificate)} {problem}"
+                    problems.setdefault("etcd-certfile", problem)
+        return problems
+
+
+def _has_newer_files(pod: Pod, status: ContainerStatus) -> bool:
+    """Returns whether a running program has read a certificate or kubeconfig that has changed since."""
+    files = (path for flag, path in pod.host_paths.items() if "-log-" not in flag and path.is_file())
+    return bool(status.pid) and any(file.stat().st_ctime > status.started_at for file in files)
 
 
 def _request(
-    port: int, context: ssl.SSLContext, path: str, method: str = "GET", body: Any = None
+    port: int,
+    context: ssl.SSLContext,
+    path: str,
+    method: str = "GET",
+    body: Any = None,
+    seconds: float = _TIMEOUT_SECONDS,
 ) -> tuple[int, str]:
     """Returns the status and text of the answer, or 0 and why there is none."""
     kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
     request = Request(path, method, {"Content-Type": kind}, None if body is None else json.dumps(body))
     try:
-        return request.send(HOST, port, context, _TIMEOUT_SECONDS)
+        return request.send(HOST, port, context, seconds)
     except (OSError, ValueError) as error:
         return 0, str(error)

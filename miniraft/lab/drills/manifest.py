@@ -7,13 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 import yaml
 
-from miniraft.lab.drills.site import API_SERVER, CONTROLLER_MANAGER, SCHEDULER
+from miniraft.lab.drills.site import API_SERVER, CONTROLLER_MANAGER, ETCD_IMAGE, SCHEDULER, image_of
 from miniraft.lab.node import Etcd
 from miniraft.local.layout import HOST
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
-    from pathlib import Path
 
     from miniraft.lab.drills.site import EtcdNode, Site
 
@@ -21,8 +20,17 @@ READINESS_PATHS = {API_SERVER: "/readyz", CONTROLLER_MANAGER: "/healthz", SCHEDU
 _CPU_REQUESTS = {API_SERVER: "250m", CONTROLLER_MANAGER: "200m", SCHEDULER: "100m"}
 
 
-def manifest_text(node: EtcdNode, members: Sequence[EtcdNode], more_flags: Mapping[str, object] = {}) -> str:
-    """Returns the manifest of a node in a new cluster of these members."""
+def manifest_text(
+    node: EtcdNode,
+    members: Sequence[EtcdNode],
+    more_flags: Mapping[str, object] = {},
+    *,
+    has_whole_data_path: bool = False,
+) -> str:
+    """Returns the manifest of a node in a new cluster of these members.
+
+    `has_whole_data_path`: the hostPath of the data is its path on this machine.
+    """
     flags = {
         "advertise-client-urls": node.client_url,
         "cert-file": node.pki / "server.crt",
@@ -46,9 +54,12 @@ def manifest_text(node: EtcdNode, members: Sequence[EtcdNode], more_flags: Mappi
         **more_flags,
     }
     volumes = {"etcd-certs": node.pki, "etcd-data": node.data}
+    host_paths = {name: node.as_in_manifest(path) for name, path in volumes.items()}
+    if has_whole_data_path:
+        host_paths["etcd-data"] = str(node.data)
     container = {
         "name": "etcd",
-        "image": "registry.k8s.io/etcd:3.6.5-0",
+        "image": ETCD_IMAGE,
         "imagePullPolicy": "IfNotPresent",
         "command": ["etcd", *(f"--{name}={value}" for name, value in sorted(flags.items()))],
         "ports": [{"containerPort": node.metrics_port, "name": "probe-port", "protocol": "TCP"}],
@@ -59,12 +70,7 @@ def manifest_text(node: EtcdNode, members: Sequence[EtcdNode], more_flags: Mappi
         "volumeMounts": [{"mountPath": str(path), "name": name} for name, path in reversed(volumes.items())],
     }
     annotations = {"kubeadm.kubernetes.io/etcd.advertise-client-urls": node.client_url}
-    return _pod_text(container, volumes, annotations)
-
-
-def image_of(program: str, version: str) -> str:
-    """Returns the image of a component of Kubernetes."""
-    return f"registry.k8s.io/{program}:{version}"
+    return _pod_text(node, container, host_paths, annotations)
 
 
 def component_text(site: Site, node: EtcdNode, program: str) -> str:
@@ -109,10 +115,16 @@ def component_text(site: Site, node: EtcdNode, program: str) -> str:
     if program != CONTROLLER_MANAGER:
         container["readinessProbe"] = _probe("/readyz", "HTTPS", failureThreshold=3, periodSeconds=1)
     endpoint = {"kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint": f"{HOST}:{port}"}
-    return _pod_text(container, volumes, endpoint if program == API_SERVER else {})
+    host_paths = {name: node.as_in_manifest(path) for name, path in volumes.items()}
+    return _pod_text(node, container, host_paths, endpoint if program == API_SERVER else {})
 
 
-def _pod_text(container: dict[str, Any], volumes: Mapping[str, Path], annotations: dict[str, str]) -> str:
+def _pod_text(
+    node: EtcdNode, container: dict[str, Any], volumes: Mapping[str, str], annotations: dict[str, str]
+) -> str:
+    container["command"] = [node.as_in_manifest(word) for word in container["command"]]
+    for mount in container["volumeMounts"]:
+        mount["mountPath"] = node.as_in_manifest(mount["mountPath"])
     kinds = {name: "FileOrCreate" if name == "kubeconfig" else "DirectoryOrCreate" for name in volumes}
     pod = {
         "apiVersion": "v1",
@@ -130,7 +142,7 @@ def _pod_text(container: dict[str, Any], volumes: Mapping[str, Path], annotation
             "priorityClassName": "system-node-critical",
             "securityContext": {"seccompProfile": {"type": "RuntimeDefault"}},
             "volumes": [
-                {"hostPath": {"path": str(path), "type": kinds[name]}, "name": name}
+                {"hostPath": {"path": path, "type": kinds[name]}, "name": name}
                 for name, path in volumes.items()
             ],
         },

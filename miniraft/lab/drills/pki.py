@@ -85,14 +85,27 @@ def _issue(
 
 def expire(node: EtcdNode, path: Path) -> None:
     """Replaces a certificate of etcd's authority with the same one, but valid only until yesterday."""
-    folder, file = Folder(path.parent), path.name
-    old = folder.certificate(file)
-    end = datetime.now(UTC) - timedelta(days=1)
+    _sign_again(path, node.pki / "ca.crt", datetime.now(UTC) - timedelta(days=1 + _DAYS))
+
+
+def renew(path: Path, authority: Path) -> None:
+    """Replaces a certificate with the same one, but valid for a year from now. Raises CertificateError."""
+    _sign_again(path, authority, datetime.now(UTC) - timedelta(minutes=5))
+
+
+def _sign_again(path: Path, authority: Path, start: datetime) -> None:
+    folder, file, signers = Folder(path.parent), path.name, Folder(authority.parent)
+    old, issuer = folder.certificate(file), signers.certificate(authority.name)
+    # The old signer's key id would be wrong if that was another authority.
+    extensions = [one for one in old.extensions if not isinstance(one.value, x509.AuthorityKeyIdentifier)]
     builder = x509.CertificateBuilder(
-        old.issuer, old.subject, old.public_key(), old.serial_number, extensions=list(old.extensions)
+        issuer.subject, old.subject, old.public_key(), x509.random_serial_number(), extensions=extensions
     )
-    builder = builder.not_valid_before(end - timedelta(days=_DAYS)).not_valid_after(end)
-    key = Folder(node.pki).key("ca.key")
+    key = signers.key(authority.with_suffix(".key").name)
+    builder = builder.add_extension(
+        x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key()), False
+    )
+    builder = builder.not_valid_before(start).not_valid_after(start + timedelta(days=_DAYS))
     folder.write_certificate(file, builder.sign(key, hashes.SHA256()), replace=True)
 
 

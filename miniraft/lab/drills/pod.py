@@ -1,8 +1,11 @@
 """Turns a static pod manifest into a command line: a member's here, a component's in `component_pod.py`.
 
 There is no container. Instead, each path in a flag is replaced by the place on the host that a container
-would see there: in a volume, or else in a scratch folder. A manifest can start nothing but these programs,
-on loopback, with files in the drill's folder; this guards against slips, not against the folder's owner.
+would see there: in a volume, or else in a scratch folder. A node's file can be named as on the node, such as
+/etc/kubernetes/pki/ca.crt, or by its whole path on this machine.
+
+A manifest can start nothing but these programs, on loopback, with files in the drill's folder; this guards
+against slips, not against the folder's owner.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 import yaml
 
 from miniraft.datadir.layout import format_file
-from miniraft.lab.drills.site import ETCD
+from miniraft.lab.drills.site import ETCD, NODE_FOLDERS
 from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import read_command_line
 from miniraft.server.config.settings import FLAGS
@@ -25,8 +28,9 @@ from miniraft.server.config.values import OUTPUTS, STRINGS, TEXT, URLS
 from miniraft.urls import parse_initial_cluster, parse_url
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Collection, Iterator, Mapping, Sequence
 
+    from miniraft.lab.drills.site import EtcdNode, Site
     from miniraft.server.config.load import Settings
 
 MAX_MANIFEST_BYTES = 1 << 16
@@ -91,8 +95,8 @@ def program_of(file_name: str, content: bytes | str, components: tuple[str, ...]
     return next((one for one in components if one in file_name), ETCD)
 
 
-def read_manifest(content: bytes, folder: Path) -> Manifest:
-    """Parses a manifest whose volumes must be in `folder`. Raises ManifestError."""
+def read_manifest(content: bytes, node: EtcdNode) -> Manifest:
+    """Parses a manifest of a node. Raises ManifestError."""
     pod = _parse(content)
     if (pod.get("apiVersion"), pod.get("kind")) != ("v1", "Pod"):
         raise ManifestError("this is no pod: it needs `apiVersion: v1` and `kind: Pod`")
@@ -104,12 +108,13 @@ def read_manifest(content: bytes, folder: Path) -> Manifest:
     if spec.get("hostNetwork") is not True:
         raise ManifestError("without `hostNetwork: true` under `spec`, nothing can reach the container")
     command = _command(containers[0])
-    return Manifest(_meaning(pod), containers[0], command, tuple(_mounts(spec, containers[0], folder)))
+    return Manifest(_meaning(pod), containers[0], command, tuple(_mounts(spec, containers[0], node)))
 
 
-def read_pod(content: bytes, folder: Path, scratch: Path) -> Pod:
-    """Parses etcd's manifest, whose volumes must be in `folder`. Raises ManifestError."""
-    spec, container, command, mounts = read_manifest(content, folder)
+def read_pod(content: bytes, site: Site, node: EtcdNode) -> Pod:
+    """Parses etcd's manifest. Raises ManifestError."""
+    folder, scratch = site.folder, site.scratch(node.name)
+    spec, container, command, mounts = read_manifest(content, node)
     if not command or command[0] not in _PROGRAMS:
         raise ManifestError("this pod starts nothing but etcd: the first item of `command` must be `etcd`")
     for mount in container.get("volumeMounts") or ():
@@ -120,13 +125,13 @@ def read_pod(content: bytes, folder: Path, scratch: Path) -> Pod:
         settings = read_command_line(arguments)
     except ConfigError as error:
         raise ManifestError(f"{error.message} ({error.fix})") from None
-    _check_flags(settings)
+    _check_flags(settings, site.ports)
     flags = settings.values
     flags["data-dir"] = flags.get("data-dir") or f"{flags.get('name', 'default')}.etcd"
     host_paths, unmounted = {}, []
     for name, value in flags.items():
         if _is_path(name) and value:
-            inside = absolute(value)
+            inside = absolute(value, node)
             if (mount := mount_of(inside, mounts)) is None:
                 unmounted.append(name)
             on_host = (
@@ -206,7 +211,7 @@ def _command(container: dict[str, Any]) -> list[str]:
     return words
 
 
-def _mounts(spec: dict[str, Any], container: dict[str, Any], folder: Path) -> Iterator[Mount]:
+def _mounts(spec: dict[str, Any], container: dict[str, Any], node: EtcdNode) -> Iterator[Mount]:
     volumes = {_get(volume, "name", str, " of a volume"): volume for volume in _items(spec, "volumes")}
     for mount in _items(container, "volumeMounts"):
         name = _get(mount, "name", str, " of a volume mount")
@@ -217,18 +222,25 @@ def _mounts(spec: dict[str, Any], container: dict[str, Any], folder: Path) -> It
         host_path = _get(volumes[name], "hostPath", dict, f" of the volume {name}")
         path = _get(host_path, "path", str, f" of the volume {name}")
         if not posixpath.isabs(path):
-            raise ManifestError(f"the hostPath {path} must be absolute, as in {folder / path}")
+            raise ManifestError(f"the hostPath {path} must be absolute, as in /var/lib/etcd")
         kind = host_path.get("type") or "DirectoryOrCreate"
         if kind not in _VOLUME_KINDS:
             raise ManifestError(f"the `type` of the volume {name} must be one of {', '.join(_VOLUME_KINDS)}")
-        inside = absolute(_get(mount, "mountPath", str, f" of the volume mount {name}"))
-        host = confined(Path(path), folder, f"the hostPath {path}")
-        yield Mount(name, inside, host, kind)
+        inside = absolute(_get(mount, "mountPath", str, f" of the volume mount {name}"), node)
+        yield Mount(name, inside, _on_host(path, node), kind)
 
 
-def absolute(path: str) -> PurePosixPath:
-    """Returns a path in a container, whose working directory is its root."""
-    return PurePosixPath(posixpath.normpath("/" + path.lstrip("/")))
+def _on_host(host_path: str, node: EtcdNode) -> Path:
+    folder, path = node.root.parent, Path(posixpath.normpath(host_path))
+    if not path.is_relative_to(folder) and any(map(path.is_relative_to, NODE_FOLDERS)):
+        path = node.root / path.relative_to("/")
+    return confined(path, folder, f"the hostPath {host_path}")
+
+
+def absolute(path: str, node: EtcdNode) -> PurePosixPath:
+    """Returns a path in a container, whose working directory is its root, without the node's folder."""
+    found = PurePosixPath(posixpath.normpath("/" + path.lstrip("/")))
+    return "/" / found.relative_to(node.root) if found.is_relative_to(node.root) else found
 
 
 def confined(path: Path, folder: Path, what: str) -> Path:
@@ -238,7 +250,8 @@ def confined(path: Path, folder: Path, what: str) -> Path:
     except (OSError, RuntimeError) as error:  # a loop of links
         raise ManifestError(f"{what} cannot be followed: {error}") from None
     if folder not in resolved.parents:
-        raise ManifestError(f"{what} is outside the drill; use a path below {folder}")
+        places = ", ".join(NODE_FOLDERS)
+        raise ManifestError(f"{what} is outside the drill; use a path below {places} or {folder}")
     return resolved
 
 
@@ -246,7 +259,7 @@ def _is_path(flag: str) -> bool:
     return flag.endswith(("-file", "-dir"))
 
 
-def _check_flags(settings: Settings) -> None:
+def _check_flags(settings: Settings, ports: Collection[int]) -> None:
     refused = list(settings.retired)
     if settings.config_file:
         refused.append("config-file")
@@ -255,13 +268,24 @@ def _check_flags(settings: Settings) -> None:
             check_loopback(name, value)
         elif name == "initial-cluster" and value:
             try:
-                check_loopback(name, [url for urls in parse_initial_cluster(value).values() for url in urls])
+                peers = [url for urls in parse_initial_cluster(value).values() for url in urls]
             except ValueError as error:
                 raise ManifestError(str(error)) from None
+            check_own(name, peers, ports)
         elif FLAGS[name].kind in (TEXT, STRINGS, OUTPUTS) and value != FLAGS[name].default:
             refused += [] if name in _HARMLESS or _is_path(name) else [name]
     if refused:
         raise ManifestError(f"--{refused[0]} cannot be used in a drill; remove it")
+
+
+def check_own(flag: str, urls: Sequence[str], ports: Collection[int]) -> None:
+    """Raises ManifestError if one of a flag's URLs may lead to a server that is not the drill's."""
+    check_loopback(flag, urls)
+    for text in urls:
+        if parse_url(text).port not in ports:
+            raise ManifestError(
+                f"--{flag} has {text}, but that port is not the drill's; see etcd's manifests"
+            )
 
 
 def check_loopback(flag: str, urls: Sequence[str]) -> None:

@@ -24,6 +24,7 @@ from miniraft.lab.drills.logs import last_run
 from miniraft.lab.drills.manifest import READINESS_PATHS
 from miniraft.lab.drills.site import API_SERVER, ETCD
 from miniraft.local.layout import HOST
+from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
@@ -113,7 +114,7 @@ class Reporter:
                 except Refused as error:
                     if self._refusals.get(name) != str(error):
                         self._refusals[name] = str(error)
-                        pod.note(f"the mirror pod is refused: {error}")
+                        pod.note(f"the mirror pod is refused: {error}", is_error=True)
 
     async def _is_ready(self, pod: StaticPod) -> bool:
         if not (pod.process.pid and (url := _url(pod))):
@@ -195,12 +196,13 @@ def _path(pod: Object) -> str:
 
 
 def _url(pod: StaticPod) -> str:
-    """Returns where a pod answers probes; empty if it does so nowhere."""
+    """Returns where a pod answers probes; empty if it does so on no port of the drill."""
     flags = pod.pod.flags if pod.pod else {}
     if pod.program == ETCD:
-        return str(next(iter(flags.get("listen-metrics-urls", ())), ""))
+        urls: Sequence[str] = flags.get("listen-metrics-urls", ())
+        return next((url for url in urls if parse_url(url).port in pod.site.ports), "")
     port = flags.get("secure-port", "")
-    return f"https://{HOST}:{port}" if port.isdecimal() else ""
+    return f"https://{HOST}:{port}" if port in map(str, pod.site.ports) else ""
 
 
 @contextlib.asynccontextmanager

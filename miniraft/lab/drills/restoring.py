@@ -14,7 +14,7 @@ RESTORED = "cp1/var/lib/etcd-restored"
 # A step of the solutions. `sed -i` differs between systems, and may leave a copy for the kubelet to run.
 POINT_THE_MANIFEST = """\
 echo "Only the hostPath of etcd-data changes: the container sees the new directory at the old mountPath."
-sed '/ path: /s|cp1/var/lib/etcd|&-restored|' cp1/etc/kubernetes/manifests/etcd.yaml > etcd.yaml
+sed '/ path: /s|/var/lib/etcd$|&-restored|' cp1/etc/kubernetes/manifests/etcd.yaml > etcd.yaml
 mv etcd.yaml cp1/etc/kubernetes/manifests/etcd.yaml"""
 
 

@@ -23,8 +23,10 @@ from miniraft.lab.drills.site import (
     PRIVATE,
     SCHEDULER,
     Site,
+    choose_api_port,
     choose_base_port,
 )
+from miniraft.lab.drills.terminal.command import install
 from miniraft.lab.programs import Programs, find_programs
 from miniraft.local.state import ClusterError
 from miniraft.program import module_command
@@ -61,12 +63,14 @@ def begin(
     site.cause = cause or random.choice(kind.causes or [""])
     site.version = _version(programs) if programs else ""
     site.base_port = choose_base_port(base_port, site.port_count)
+    site.api_port = choose_api_port(base_port) if programs else 0
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     site.private.mkdir(mode=0o700, exist_ok=True)
     with contextlib.ExitStack() as on_failure:
         with control.claim(folder) as lock:
             _clear(site)
             _write_tools(site, programs)
+            install(site)
             site.save()
             on_failure.push(lambda failed, *_: control.stop_kubelet(folder) if failed else None)
             control.start_kubelet(site, lock)
@@ -77,7 +81,7 @@ def begin(
                 write_api_credentials(site)
             with opened(site, progress) as drill:
                 drill.prepare()
-                drill.spoil()
+                drill.draw()
         except (Unsolved, EtcdError, CertificateError) as error:
             raise ClusterError(f"the drill could not be prepared; try again. {error}") from None
         site.is_prepared = True

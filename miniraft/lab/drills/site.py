@@ -1,11 +1,12 @@
 """The folder of a drill, and its nodes with their ports and files.
 
 drill-data/
-  cp1/ cp2/ ...     each node's disk: etc/kubernetes/manifests/, etc/kubernetes/pki/, var/lib/etcd/
+  cp1/ cp2/ ...     each node's disk: etc/kubernetes/manifests/, etc/kubernetes/pki/, var/lib/etcd/, var/log/
   .drill/           not the learner's business:
     drill.json      which drill this is, and what its check has to know
     pki/            the certificates as they were issued, for the check
     bin/            etcdctl and etcdutl for those who have none
+    terminal/       crictl and the other stand-ins, and the functions for the learner's shell
     programs/       links to the programs of Kubernetes, which stand for their images
     kubernetes/     the certificates with which the kubelet and the check use the API
     joined/         a file for each node that the kubelet registers
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
 DEFAULT_FOLDER = "drill-data"
 FOLDER_VARIABLE = "MINIRAFT_DRILL"  # overrides the default; set by `miniraft drill env`
 PRIVATE = ".drill"
+STAND_INS = "terminal"
 PORTS_PER_NODE = 3  # for clients, peers and metrics
 ETCD = "etcd"
 API_SERVER, CONTROLLER_MANAGER, SCHEDULER = COMPONENTS = (
@@ -38,7 +40,12 @@ API_SERVER, CONTROLLER_MANAGER, SCHEDULER = COMPONENTS = (
     "kube-scheduler",
 )
 BALANCER = "haproxy"
-_DEFAULT_BASE_PORTS = (2379, *range(13379, 14379, 100))
+ETCD_IMAGE = "registry.k8s.io/etcd:3.6.5-0"
+FORMAT = 2  # of a drill's folder. In 1, manifests have the paths of this machine, and there is no terminal/.
+# In a manifest and in the drill's terminal, these mean the folders of a node, never this machine's.
+NODE_FOLDERS = ("/etc/kubernetes", "/var/lib", "/var/log", "/opt/backup")
+USUAL_ETCD_PORT, USUAL_API_PORT = 2379, 6443
+_DEFAULT_BASE_PORTS = (USUAL_ETCD_PORT, *range(13379, 14379, 100))
 
 
 class EtcdNode(NamedTuple):
@@ -47,6 +54,11 @@ class EtcdNode(NamedTuple):
     name: str
     root: Path
     client_port: int
+    has_kubeadms_paths: bool = True  # in its manifests
+
+    def as_in_manifest(self, text: object) -> str:
+        """Returns a path in the node's folder, or a flag with one, as the node's manifests have it."""
+        return str(text).replace(f"{self.root}/", "/", 1) if self.has_kubeadms_paths else str(text)
 
     @property
     def client_url(self) -> str:
@@ -101,6 +113,8 @@ class Site:
     cause: str = ""  # one of the drill's `causes`
     etcd_host_count: int = 0  # the last of the nodes run etcd alone
     version: str = ""  # of Kubernetes, if its components are static pods
+    api_port: int = 0  # of cp1's API server, unless that is one of the consecutive ports
+    format: int = FORMAT
 
     @property
     def nodes(self) -> list[EtcdNode]:
@@ -108,7 +122,7 @@ class Site:
         names = [f"cp{number + 1}" for number in range(self.node_count - self.etcd_host_count)]
         names += [f"etcd{number + 1}" for number in range(self.etcd_host_count)]
         return [
-            EtcdNode(name, self.folder / name, self.base_port + PORTS_PER_NODE * number)
+            EtcdNode(name, self.folder / name, self.base_port + PORTS_PER_NODE * number, self.format > 1)
             for number, name in enumerate(names)
         ]
 
@@ -133,6 +147,8 @@ class Site:
 
     def port(self, node: EtcdNode, program: str) -> int:
         """Returns the port of one of COMPONENTS. These ports follow those of the members."""
+        if self.api_port and (node, program) == (self.nodes[0], API_SERVER):
+            return self.api_port
         first = self.base_port + PORTS_PER_NODE * self.node_count
         return first + len(COMPONENTS) * self.nodes.index(node) + COMPONENTS.index(program)
 
@@ -141,6 +157,11 @@ class Site:
         """How many ports the drill uses. With Kubernetes, the kubelet's and the balancer's are the last."""
         for_kubernetes = len(COMPONENTS) * len(self.control_plane_nodes) + 2 if self.version else 0
         return PORTS_PER_NODE * self.node_count + for_kubernetes
+
+    @property
+    def ports(self) -> set[int]:
+        """All ports of the drill. On any other, a program of the user's may listen."""
+        return {*range(self.base_port, self.base_port + self.port_count), self.api_port} - {0}
 
     @property
     def kubelet_port(self) -> int:
@@ -183,6 +204,16 @@ class Site:
         """The folder that `miniraft drill env` puts at the end of the PATH."""
         return self.private / "bin"
 
+    @property
+    def stand_ins(self) -> Path:
+        """The folder that `miniraft drill env` puts at the beginning of the PATH."""
+        return self.private / STAND_INS
+
+    @property
+    def has_stand_ins(self) -> bool:
+        """Whether the drill's terminal has crictl and the like."""
+        return self.format > 1
+
     def log_file(self, name: str) -> Path:
         """Returns the log of a container."""
         return self.private / "logs" / f"{name}.log"
@@ -199,7 +230,13 @@ class Site:
         """Writes drill.json."""
         fields = asdict(self)
         del fields["folder"]
+        fields["drawn"] = fields.pop("cause").encode().hex()  # so that a `grep -r` does not show it
         write_json(self.private / "drill.json", fields)
+
+
+def image_of(program: str, version: str) -> str:
+    """Returns the image of a component of Kubernetes."""
+    return f"registry.k8s.io/{program}:{version}"
 
 
 def write_json(file: Path, content: Any) -> None:
@@ -222,7 +259,10 @@ def find_folder(given: str | None) -> Path:
 def load(folder: Path) -> Site:
     """Reads the drill in a folder. Raises ClusterError."""
     try:
-        return Site(folder, **json.loads((folder / PRIVATE / "drill.json").read_text()))
+        fields = {"format": 1} | json.loads((folder / PRIVATE / "drill.json").read_text())
+        if "drawn" in fields:
+            fields["cause"] = bytes.fromhex(fields.pop("drawn")).decode()
+        return Site(folder, **fields)
     except (FileNotFoundError, NotADirectoryError):
         raise ClusterError(
             f"there is no drill in {folder}; name its --data-dir, or begin one: miniraft drill start NAME"
@@ -245,6 +285,11 @@ def choose_base_port(wanted: int | None, count: int) -> int:
         if not problem:
             return base_port
     raise ClusterError(f"{problem}; choose another --base-port, with {count} free ports from there on")
+
+
+def choose_api_port(wanted_base_port: int | None) -> int:
+    """Returns `Site.api_port`: kubeadm's, if that is free and the user has not chosen the ports."""
+    return 0 if wanted_base_port is not None or why_taken(USUAL_API_PORT) else USUAL_API_PORT
 
 
 def _problem_with(port: int) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from miniraft.lab.drills import control
 from miniraft.lab.drills.drill import TROUBLESHOOTING, Drill
 from miniraft.lab.drills.judge import Unsolved
@@ -9,8 +11,12 @@ from miniraft.lab.drills.pki import expire
 from miniraft.lab.drills.site import API_SERVER
 from miniraft.local.layout import HOST
 
+if TYPE_CHECKING:
+    from miniraft.lab.drills.pod import Pod
+
+SYMPTOM = "kubectl still fails, because the API server does not serve."
 _RENEW = """\
-echo "On a real node: kubeadm certs renew apiserver-etcd-client"
+echo "This does what kubeadm certs renew apiserver-etcd-client does."
 PKI=cp1/etc/kubernetes/pki
 openssl req -new -key $PKI/apiserver-etcd-client.key -subj /CN=kube-apiserver-etcd-client -out client.csr
 echo 'extendedKeyUsage = clientAuth' > client.ext
@@ -48,7 +54,7 @@ class ApiServer(Drill):
     def _change(self) -> tuple[str, str] | None:
         """Returns the right and the wrong text in the manifest, if the cause is there."""
         files = "file={0}/apiserver-{1}-client.crt\n    - --etcd-keyfile={0}/apiserver-{1}-client.key"
-        pki = self.site.kubernetes.pki
+        pki = self.cp1.as_in_manifest(self.site.kubernetes.pki)
         return {
             "address": (self.cp1.client_url, self._unused_url),
             "authority": ("pki/etcd/ca.crt", "pki/ca.crt"),
@@ -65,10 +71,12 @@ class ApiServer(Drill):
             """
 
     def hints(self) -> list[str]:
+        how = "`crictl ps -a`, then `crictl logs ID`"
+        if not self.site.has_stand_ins:
+            how = "`miniraft drill status`, then `miniraft drill logs kube-apiserver-cp1`"
         return [
-            "Without an API server, ask the container runtime: `miniraft drill status` is `crictl ps -a`, "
-            "and `miniraft drill logs kube-apiserver-cp1` is `crictl logs`.",
-            "The log says whom the API server cannot reach. `miniraft drill logs cp1` has the other side.",
+            f"Without an API server, ask the container runtime: {how}.",
+            "The log says whom the API server cannot reach. etcd's log has the other side.",
             "Compare the four --etcd flags in kube-apiserver.yaml with --listen-client-urls and "
             "--trusted-ca-file in etcd.yaml. `openssl x509 -noout -issuer -enddate -in FILE` shows who has "
             "signed a certificate, and until when.",
@@ -95,6 +103,23 @@ class ApiServer(Drill):
                 "etcd must keep --client-cert-auth=true: whoever reaches it can read every Secret."
             )
         self.judge.expect_keys(self.cp1)
+        pod = self.judge.pod(self.cp1, API_SERVER)
+        problems = self.kubernetes.etcd_problems(pod)
+        if problems.pop(self._flag_as_drawn(pod), None):
+            self.kubernetes.expect_none(self.cp1, problems)  # those are of the learner's making
+            raise self.symptom(SYMPTOM)
         self.kubernetes.expect_ready([self.cp1], [API_SERVER])
-        self.kubernetes.expect_ready([self.cp1])
+        self.expect_controllers_unharmed()
         return "The API server reaches etcd again, with TLS in both directions."
+
+    def _flag_as_drawn(self, pod: Pod) -> str:
+        """Returns the flag that has the fault; empty once the learner has found it, and tried a repair."""
+        pki, cause = self.site.kubernetes.pki, self.site.cause
+        if cause == "address":
+            return "etcd-servers" if pod.flags.get("etcd-servers") == self._unused_url else ""
+        if cause == "authority":
+            return "etcd-cafile" if pod.host_paths.get("etcd-cafile") == pki / "ca.crt" else ""
+        name = "apiserver-kubelet-client" if cause == "client-certificate" else "apiserver-etcd-client"
+        pair = [pod.host_paths.get(flag) for flag in ("etcd-certfile", "etcd-keyfile")]
+        is_as_drawn = pair == [pki / f"{name}.crt", pki / f"{name}.key"]
+        return "etcd-certfile" if is_as_drawn and not self.has_changed(pki / f"{name}.crt") else ""

@@ -32,11 +32,13 @@ class ExternalEtcd(Drill):
     def spoil(self) -> None:
         self.progress("preparing the hosts")
         hosts = self.nodes[1:]
+        first, *others = (self.site.private / f"pki-{host.name}" for host in hosts)
         if self.site.cause == "own-authority":
-            first, *others = (self.site.private / f"pki-{host.name}" for host in hosts)
             new_etcd_authority(hosts, first)
-            for folder in others:
-                shutil.copytree(first, folder)
+        else:  # so that the names of the folders tell nothing
+            shutil.copytree(self.site.etcd_credentials(self.cp1), first)
+        for folder in others:
+            shutil.copytree(first, folder)
         for host in hosts:
             self.write_manifest(host.root / TEMPLATE, host, hosts)
             host.manifest.parent.mkdir(exist_ok=True)
@@ -131,7 +133,8 @@ class ExternalEtcd(Drill):
                     f"{', '.join(sorted(voters))}. A restore needs --name, --initial-cluster and "
                     "--initial-advertise-peer-urls; a learner has to be promoted."
                 )
-        used = self.kubernetes.members_of(self.judge.pod(self.cp1, API_SERVER)).values()
+        pod = self.judge.pod(self.cp1, API_SERVER)
+        used = self.kubernetes.members_of(pod).values()
         if self.cp1 in used:
             raise Unsolved("The API server's --etcd-servers still names the etcd on cp1.")
         if missing := [host.name for host in hosts if host not in used]:
@@ -141,6 +144,10 @@ class ExternalEtcd(Drill):
             )
         if self.judge.containers()[self.cp1.name].state != control.ABSENT:
             raise Unsolved("etcd still runs on cp1. Move its manifest out of the manifests folder.")
+        authority = self.cp1.pki / "ca.crt"
+        is_untouched = pod.host_paths.get("etcd-cafile") == authority and not self.has_changed(authority)
+        if is_untouched and "etcd-cafile" in self.kubernetes.etcd_problems(pod):
+            raise Unsolved("The hosts have the data, but the API server cannot use them. Its log says why.")
         self.kubernetes.expect_ready([self.cp1], [API_SERVER])
-        self.kubernetes.expect_ready([self.cp1])
+        self.expect_controllers_unharmed()
         return "The API server uses all three hosts, which are one cluster with all the data."

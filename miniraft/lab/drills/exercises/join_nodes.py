@@ -144,14 +144,16 @@ class JoinNodes(Drill):
     def check(self) -> str:
         self.judge.expect_serving([self.cp1])
         members = {url: member for member in self.judge.members(self.cp1) for url in member.peerURLs}
-        if strangers := members.keys() - {node.peer_url for node in self.nodes}:
-            raise Unsolved(f"etcd lists a member at {min(strangers)}, which belongs to no node. Remove it.")
+        voters = sum(not member.isLearner for member in members.values())
         for node in self.nodes:
             if node not in self.site.joined_nodes or node.peer_url not in members:
-                why = "With two members, etcd needs both, so neither may fail." if len(members) == 2 else ""
+                why = "With two members, etcd needs both, so neither may fail." if voters == 2 else ""
                 raise Unsolved(f"{node.name} has not joined. {why}".strip())
             if members[node.peer_url].isLearner:
                 raise Unsolved(f"The member on {node.name} is a learner, and does not vote. Promote it.")
+        # Only now, because before any join this would tell the cause
+        if strangers := members.keys() - {node.peer_url for node in self.nodes}:
+            raise Unsolved(f"etcd lists a member at {min(strangers)}, which belongs to no node. Remove it.")
         self.judge.expect_serving(self.nodes)
         self.kubernetes.expect_ready(self.nodes, [API_SERVER])
         self._expect_independent()

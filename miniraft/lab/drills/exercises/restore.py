@@ -5,6 +5,7 @@ from __future__ import annotations
 from miniraft.client import prefix
 from miniraft.lab.drills.drill import BACKUP, Drill
 from miniraft.lab.drills.judge import Unsolved
+from miniraft.lab.drills.manifest import manifest_text
 from miniraft.lab.drills.restoring import POINT_THE_MANIFEST, RESTORED, why_not_restored
 
 FILE = "cp1/opt/backup/etcd.db"
@@ -18,7 +19,12 @@ class Restore(Drill):
     order = 20
 
     def prepare(self) -> None:
-        self.start_cluster([self.cp1])
+        self.progress("starting etcd on cp1")
+        self.cp1.manifest.parent.mkdir()
+        # The manual of earlier releases changes the hostPath with a `sed` that looks for cp1/var/lib/etcd.
+        text = manifest_text(self.cp1, [self.cp1], has_whole_data_path=True)
+        self.cp1.manifest.write_text(text, encoding="utf-8")
+        self.judge.expect_serving([self.cp1])
         self.put_keys()
         self.save_snapshot(self.site.folder / FILE)
         client = self.judge.client(self.cp1).idempotent()

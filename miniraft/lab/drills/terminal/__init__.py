@@ -1,0 +1,1 @@
+"""What makes the learner's terminal answer like a kubeadm node's, without root and without a container."""

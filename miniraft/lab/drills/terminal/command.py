@@ -1,0 +1,67 @@
+"""Installs the stand-ins for a node's programs in a drill's folder, and runs them."""
+
+from __future__ import annotations
+
+import importlib
+import os
+import shlex
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from miniraft.lab.drills.site import load
+from miniraft.local.state import ClusterError
+from miniraft.program import python_command, report_output_error
+
+if TYPE_CHECKING:
+    from miniraft.lab.drills.site import EtcdNode, Site
+
+FUNCTIONS_FILE = "functions.sh"
+NODE_VARIABLE = "MINIRAFT_DRILL_NODE"  # set by the stand-in for ssh
+# The module that has each `run_PROGRAM`. Only that one is imported, so that they answer at once.
+_PROGRAMS = {
+    "crictl": "crictl",
+    "journalctl": "systemd",
+    "systemctl": "systemd",
+    "service": "systemd",
+    "kubeadm": "kubeadm",
+}
+
+
+def install(site: Site) -> None:
+    """Fills `site.stand_ins`. They are programs, so that `watch` and `xargs` find them too."""
+    site.stand_ins.mkdir()
+    functions = site.stand_ins / FUNCTIONS_FILE
+    functions.write_bytes(Path(__file__).with_name(FUNCTIONS_FILE).read_bytes())
+    command = python_command(f"from {__name__} import main; sys.exit(main(*sys.argv[1:]))", str(site.folder))
+    scripts = {name: f'#!/bin/sh\nexec {shlex.join(command)} {name} "$@"\n' for name in _PROGRAMS}
+    for name in ("k", "sudo"):
+        scripts[name] = f'#!/usr/bin/env bash\n. {shlex.quote(str(functions))}\n{name} "$@"\n'
+    for name, script in scripts.items():
+        (site.stand_ins / name).write_text(script)
+        (site.stand_ins / name).chmod(0o700)
+
+
+def _current_node(site: Site) -> EtcdNode:
+    name = os.environ.get(NODE_VARIABLE) or site.nodes[0].name
+    for node in site.nodes:
+        if node.name == name and node.root.exists():
+            return node
+    raise ClusterError(f"this drill has no node {name}; go to another: ssh {site.nodes[0].name}")
+
+
+def main(folder: str, program: str, *words: str) -> int:
+    """Runs a stand-in, and returns its exit code. An error takes one line."""
+    try:
+        site = load(Path(folder))
+        module = importlib.import_module(f"{__package__}.{_PROGRAMS[program]}")
+        getattr(module, f"run_{program}")(site, _current_node(site), list(words))
+        sys.stdout.flush()
+    except ClusterError as error:
+        sys.stderr.write(f"{program}: {error}\n")
+        return 1
+    except OSError as error:
+        return report_output_error(program, error)
+    except KeyboardInterrupt:
+        return 130
+    return 0

@@ -1,0 +1,66 @@
+"""What the stand-ins share: reading a command line, and printing tables and logs."""
+
+from __future__ import annotations
+
+import argparse
+import time
+from typing import TYPE_CHECKING, NoReturn
+
+from miniraft.local.state import ClusterError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+    from pathlib import Path
+
+_POLL_SECONDS = 0.2
+
+
+class Parser(argparse.ArgumentParser):
+    """Answers whatever it does not know with one line, which says what the stand-in can do."""
+
+    def __init__(self, offer: str, switches: Sequence[str] = (), values: Sequence[str] = ()) -> None:
+        """Each of `switches` and `values` has the names of one flag, such as "-a --all"."""
+        super().__init__(add_help=False, allow_abbrev=False)
+        self._offer = offer
+        self.add_argument("words", nargs="*")
+        for names in switches:
+            self.add_argument(*names.split(), action="store_true")
+        for names in values:
+            self.add_argument(*names.split())
+
+    def error(self, message: str = "") -> NoReturn:  # noqa: ARG002 (the offer says more)
+        raise ClusterError(self._offer)
+
+    def count(self, text: str | None) -> int | None:
+        """Returns a flag's number of lines; None for all."""
+        if text in (None, "all", "-1"):
+            return None
+        if not (text and text.isdecimal() and len(text) < 10):
+            raise ClusterError(f"{text!r} is no number of lines; use one such as 20")
+        return int(text)
+
+
+def print_table(*rows: Sequence[object]) -> None:
+    """Prints rows in columns."""
+    widths = [max(len(str(cell)) for cell in column) + 3 for column in zip(*rows, strict=True)]
+    for row in rows:
+        print("".join(str(cell).ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip())
+
+
+def ago(moment: float) -> str:
+    """Returns how long ago something was."""
+    seconds = max(0, int(time.time() - moment))
+    for unit, length in (("hours", 3600), ("minutes", 60)):
+        if seconds >= 2 * length:
+            return f"{seconds // length} {unit} ago"
+    return f"{seconds} seconds ago"
+
+
+def read_lines(file: Path, count: int | None, goes_on: Callable[[], bool]) -> Iterator[str]:
+    """Yields the last `count` lines of a log, and then new ones as long as `goes_on` says so."""
+    with file.open(encoding="utf-8", errors="replace") as log:
+        lines = log.readlines()
+        yield from lines if count is None else lines[max(0, len(lines) - count) :]
+        while goes_on():
+            time.sleep(_POLL_SECONDS)
+            yield from log.readlines()

@@ -1,0 +1,103 @@
+# Read by bash or zsh in `eval "$(miniraft drill env)"`. In the arguments of the usual programs, the paths of a
+# kubeadm node then mean those in the node's folder. Only typed commands change; scripts see no functions.
+#
+# `function NAME` is used because `NAME()` would expand an alias such as ls='ls --color'.
+
+# Sets _drill_words to the words after $1, which is their program, with the node's paths made real.
+function _drill_translate {
+    if [ -n "${ZSH_VERSION-}" ]; then emulate -L ksh; fi
+    local IFS= word flag found last= pattern=
+    local root="$MINIRAFT_DRILL/${MINIRAFT_DRILL_NODE:-cp1}"
+    case $1 in *grep | sed | awk) pattern=due ;; esac
+    shift
+    _drill_words=()
+    for word in "$@"; do
+        flag=
+        case $pattern:$last:$word in
+            # A pattern or script is text, even if it looks like a path.
+            ?*:-e:* | due:--:* | due:*:--regexp=* | due:*:--expression=*) pattern=given ;;
+            due:-[ABCm]:*) ;;
+            due:*) if [[ $word != -* ]]; then pattern=given; fi ;;
+            *)
+                case $word in -*=/*) flag="${word%%=*}=" word="${word#*=}" ;; esac
+                case $word/ in
+                    "$MINIRAFT_DRILL"/*) ;;
+                    /etc/kubernetes/* | /var/lib/* | /var/log/* | /opt/backup/*)
+                        # The shell has found nothing for a wildcard, and has left it in.
+                        for found in "$root"$word; do _drill_words+=("$flag$found"); done
+                        last=
+                        continue
+                        ;;
+                esac
+                ;;
+        esac
+        _drill_words+=("$flag$word")
+        last=${word//:/}
+    done
+}
+
+# Runs a program. Assignments may come before it, as for `env`.
+function _drill_run {
+    local name value
+    local -a _drill_words settings
+    settings=()
+    for name in KUBECONFIG ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY; do
+        eval "value=\${$name-}"
+        if [ -n "$value" ]; then set -- "$name=$value" "$@"; fi
+    done
+    while [[ ${1-} == *=* ]]; do
+        _drill_translate env "${1#*=}"
+        settings+=("${1%%=*}=${_drill_words[*]}")
+        shift
+    done
+    _drill_translate "$@"
+    command env ${settings[@]+"${settings[@]}"} "$1" ${_drill_words[@]+"${_drill_words[@]}"}
+}
+
+for _drill_name in ls tree find stat file du cat less more head tail grep egrep sed awk diff wc tee \
+    vi vim view nvim nano emacs cp mv rm mkdir rmdir touch ln chmod chown tar \
+    openssl curl kubectl etcdctl etcdutl etcdctl-py; do
+    eval "function $_drill_name { _drill_run $_drill_name \"\$@\"; }"
+done
+unset _drill_name
+if [ -n "${ZSH_VERSION-}" ]; then setopt no_nomatch; fi
+
+function k { _drill_run kubectl "$@"; }
+
+function cd {
+    local -a _drill_words
+    _drill_translate cd "$@"
+    builtin cd ${_drill_words[@]+"${_drill_words[@]}"}
+}
+
+function sudo {
+    while [[ ${1-} == -* ]]; do
+        case $1 in -u | -g | --user) if [ $# -gt 1 ]; then shift; fi ;; esac
+        shift
+    done
+    case $* in
+        "" | su | "su -" | "su root" | "su - root" | bash | zsh | sh)
+            echo "A drill needs no root: go on in this shell. For the real sudo, open another terminal."
+            ;;
+        apt* | dnf* | yum* | brew* | snap*)
+            echo "sudo gives no root in a drill's terminal; install programs in another one." >&2
+            return 1
+            ;;
+        *) _drill_run "$@" ;;
+    esac
+}
+
+function ssh {
+    local node="${1-}"
+    node="${node#*@}"
+    if [[ $node != [a-z]* || $node == */* || ! -d $MINIRAFT_DRILL/$node/etc ]]; then
+        echo "In a drill's terminal, ssh reaches only the drill's nodes, as in: ssh cp1" >&2
+        return 255
+    elif [ $# -gt 1 ]; then
+        shift
+        (export MINIRAFT_DRILL_NODE="$node" && eval "$*")
+    else
+        export MINIRAFT_DRILL_NODE="$node"
+        echo "Paths and commands now mean $node. This is still the same shell, so leave out the exit."
+    fi
+}
