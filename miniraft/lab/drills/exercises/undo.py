@@ -51,9 +51,10 @@ class Undo(Drill):
 
     def solution(self) -> str:
         past = f"{_SECRETS} --prefix --from unix://past.sock"
+        # Without `env`, `miniraft` is a function of the drill's terminal, and `kill` would miss the program.
         return f"""
             {self.exports(self.cp1)}
-            miniraft open {FILE} --log cp1/var/lib/etcd --listen-client-urls unix://past.sock &
+            env miniraft open {FILE} --log cp1/var/lib/etcd --listen-client-urls unix://past.sock &
             opened=$!
             until etcdctl-py history {past}; do kill -0 $opened || break; sleep 1; done
             etcdctl-py revert {past} --to-rev {self.site.facts["revision"]} --only-deleted --yes

@@ -18,6 +18,11 @@ if TYPE_CHECKING:
 
 FUNCTIONS_FILE = "functions.sh"
 NODE_VARIABLE = "MINIRAFT_DRILL_NODE"  # set by the stand-in for ssh
+_KUBELET_FILE = "var/lib/kubelet/config.yaml"  # where one looks for the manifests' folder
+_KUBELET_TEXT = """\
+# The drill's stand-in for the kubelet has no configuration, and does not read this file.
+staticPodPath: /etc/kubernetes/manifests
+"""
 # The module that has each `run_PROGRAM`. Only that one is imported, so that they answer at once.
 _PROGRAMS = {
     "crictl": "crictl",
@@ -40,6 +45,9 @@ def install(site: Site) -> None:
     for name, script in scripts.items():
         (site.stand_ins / name).write_text(script)
         (site.stand_ins / name).chmod(0o700)
+    for node in site.nodes:
+        (node.root / _KUBELET_FILE).parent.mkdir(parents=True)
+        (node.root / _KUBELET_FILE).write_text(_KUBELET_TEXT)
 
 
 def _current_node(site: Site) -> EtcdNode:

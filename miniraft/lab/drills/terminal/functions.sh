@@ -64,6 +64,10 @@ if [ -n "${ZSH_VERSION-}" ]; then setopt no_nomatch; fi
 
 function k { _drill_run kubectl "$@"; }
 
+function miniraft {
+    case ${1-} in open | rescue) _drill_run miniraft "$@" ;; *) command miniraft "$@" ;; esac
+}
+
 function cd {
     local -a _drill_words
     _drill_translate cd "$@"
@@ -85,6 +89,11 @@ function sudo {
             ;;
         *) _drill_run "$@" ;;
     esac
+}
+
+function scp {
+    echo "In a drill, cp stands in for scp, as in: cp cp1/etc/kubernetes/pki/ca.crt cp2/etc/kubernetes/pki/" >&2
+    return 1
 }
 
 function ssh {
