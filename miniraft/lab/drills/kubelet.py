@@ -329,8 +329,12 @@ def _reserved(port: int) -> Iterator[None]:
     with socket.socket() as holder:
         if CAN_RESERVE_PORTS:
             holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)  # as API server and HAProxy do
-            with contextlib.suppress(OSError):  # connections of an earlier server linger
-                holder.bind((HOST, port))
+            for passes_lingering in (False, True):  # the connections of an earlier server
+                holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, passes_lingering)
+                with contextlib.suppress(OSError):
+                    holder.bind((HOST, port))
+                    break
+            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, False)  # or others could pass it too
         yield
 
 
