@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from miniraft.lab.drills.site import NODE_FOLDERS, Site
-from miniraft.lab.drills.terminal.command import FUNCTIONS_FILE, install
+from miniraft.lab.drills.terminal.command import ENDPOINT_VARIABLE, FUNCTIONS_FILE, install
 from tests.support.requirements import require_program
 
 # What is typed, and what it prints. ROOT is the drill's folder.
@@ -29,6 +29,10 @@ SESSION = (
     ("sed -e 's|/etc/kubernetes|it|' /etc/kubernetes/drill-test/a.yaml", "cp1 has it/pki"),
     ("KUBECONFIG=/etc/kubernetes/a sudo printenv KUBECONFIG", "ROOT/cp1/etc/kubernetes/a"),
     ("sudo ETCDCTL_KEY=/etc/kubernetes/a printenv ETCDCTL_KEY", "ROOT/cp1/etc/kubernetes/a"),
+    ("k get nodes 2>&1 || true", "kubectl: this drill runs only etcd; use etcdctl, or crictl ps"),
+    ("etcdctl get a", "[127.0.0.1:1]"),
+    ("ETCDCTL_ENDPOINTS=own etcdctl get a", "[own]"),
+    ("sudo etcdctl --endpoints=own get a", "[]"),
     ("sh -c 'sudo echo /var/log'", "ROOT/cp1/var/log"),
     ("sudo -i", "A drill needs no root: go on in this shell. For the real sudo, open another terminal."),
     ("ssh cp2 cat /etc/kubernetes/drill-test/a.yaml", "cp2 has /etc/kubernetes/pki"),
@@ -47,10 +51,13 @@ def test_the_paths_of_a_node_lead_into_its_folder(tmp_path, shell):
     for node in site.nodes:
         (folder := node.root / "etc/kubernetes/drill-test").mkdir(parents=True)
         (folder / "a.yaml").write_text(f"{node.name} has /etc/kubernetes/pki\n")
+    (site.stand_ins / "etcdctl").write_text('#!/bin/sh\necho "[$ETCDCTL_ENDPOINTS]"\n')
+    (site.stand_ins / "etcdctl").chmod(0o700)
     functions = shlex.quote(str(site.stand_ins / FUNCTIONS_FILE))
     aliases = "shopt -s expand_aliases" if shell == "bash" else ""
     script = "\n".join((aliases, "alias ls='ls -1'", f". {functions}", *(typed for typed, _ in SESSION)))
     environment = {"PATH": f"{site.stand_ins}:{os.environ['PATH']}", "MINIRAFT_DRILL": str(site.folder)}
+    environment[ENDPOINT_VARIABLE] = "127.0.0.1:1"
     done = subprocess.run([shell, "-eu"], input=script, env=environment, capture_output=True, text=True)
     assert done.stderr == ""
     assert done.stdout.replace(str(site.folder), "ROOT").splitlines() == [printed for _, printed in SESSION]

@@ -17,8 +17,8 @@ import click
 
 from miniraft.lab.drills import control
 from miniraft.lab.drills import site as sites
-from miniraft.lab.drills.terminal.command import FUNCTIONS_FILE, NODE_VARIABLE
-from miniraft.local.layout import as_typed
+from miniraft.lab.drills.terminal.command import ENDPOINT_VARIABLE, FUNCTIONS_FILE, NODE_VARIABLE
+from miniraft.local.layout import HOST, as_typed
 from miniraft.local.state import ClusterError
 from miniraft.program import run_command
 from miniraft.progress import show_step
@@ -122,6 +122,7 @@ def env(site: Site) -> None:
     }.items():
         click.echo(f"export {name}={shlex.quote(value)}")
     if site.has_stand_ins:
+        click.echo(f"export {ENDPOINT_VARIABLE}={HOST}:{site.base_port}")
         click.echo(f'export PATH={shlex.quote(str(site.stand_ins))}:"$PATH"')
         functions = shlex.quote(str(site.stand_ins / FUNCTIONS_FILE))
         click.echo(f'if [ -n "${{BASH_VERSION-}}${{ZSH_VERSION-}}" ]; then . {functions}; fi')
@@ -265,12 +266,12 @@ def _what_stands_in(site: Site) -> str:
     ports = {sites.USUAL_ETCD_PORT: site.base_port}
     if site.version:
         ports[sites.USUAL_API_PORT] = site.kubernetes.port
-    moved = "".join(f", port {used} for {usual}" for usual, used in ports.items() if used != usual)
+    moved = "".join(f", port {used} stands in for {usual}" for usual, used in ports.items() if used != usual)
     others = " (`ssh NODE` changes the node)" if site.node_count > 1 else ""
     return (
-        f"In the drill's terminal, cp1's folders stand in for /etc/kubernetes, /var/lib and /var/log{others}"
-        f"{moved}, and small programs for {'k, ' if site.version else ''}crictl, journalctl, systemctl, "
-        "kubeadm and sudo; for Tab or `>`, `cd` to such a folder first."
+        f"In the drill's terminal, type as on cp1{others}: /etc/kubernetes, /var/lib and /var/log lead into "
+        f"its folder (for Tab or `>`, `cd` there first){moved}, and {'k, ' if site.version else ''}crictl, "
+        "journalctl, systemctl, kubeadm and sudo are stand-ins."
     )
 
 

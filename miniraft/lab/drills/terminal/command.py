@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from miniraft.lab.drills.site import EtcdNode, Site
 
 FUNCTIONS_FILE = "functions.sh"
+ENDPOINT_VARIABLE = "MINIRAFT_DRILL_ENDPOINT"  # what the functions give etcdctl in place of its default
 NODE_VARIABLE = "MINIRAFT_DRILL_NODE"  # set by the stand-in for ssh
 _KUBELET_FILE = "var/lib/kubelet/config.yaml"  # where one looks for the manifests' folder
 _KUBELET_TEXT = """\

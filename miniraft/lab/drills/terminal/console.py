@@ -61,6 +61,8 @@ def read_lines(file: Path, count: int | None, goes_on: Callable[[], bool]) -> It
     with file.open(encoding="utf-8", errors="replace") as log:
         lines = log.readlines()
         yield from lines if count is None else lines[max(0, len(lines) - count) :]
-        while goes_on():
+        is_growing = goes_on()
+        while is_growing:
             time.sleep(_POLL_SECONDS)
+            is_growing = goes_on()  # before reading, so that the last words are not missed
             yield from log.readlines()

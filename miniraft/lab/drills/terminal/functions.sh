@@ -50,6 +50,20 @@ function _drill_run {
         settings+=("${1%%=*}=${_drill_words[*]}")
         shift
     done
+    # Their default addresses may be those of the user's own servers.
+    case ${1-} in
+        kubectl)
+            if [ ! -d "$MINIRAFT_DRILL/.drill/programs" ]; then
+                echo "kubectl: this drill runs only etcd; use etcdctl, or crictl ps" >&2
+                return 1
+            fi
+            ;;
+        etcdctl | etcdctl-py)
+            if [[ $* != *--endpoints* && ${settings[*]-} != *ETCDCTL_ENDPOINTS=* ]]; then
+                settings+=("ETCDCTL_ENDPOINTS=${ETCDCTL_ENDPOINTS:-$MINIRAFT_DRILL_ENDPOINT}")
+            fi
+            ;;
+    esac
     _drill_translate "$@"
     command env ${settings[@]+"${settings[@]}"} "$1" ${_drill_words[@]+"${_drill_words[@]}"}
 }
