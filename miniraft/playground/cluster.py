@@ -11,9 +11,11 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
+from miniraft.client.keyspace import to_pair
 from miniraft.local.membership import Change
 from miniraft.local.state import CHANGES, COMMANDS, DONE, ClusterError, ProcessState
 from miniraft.member.monitoring.report import Report, election_timer
+from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.playground.membership import SimulatedOwner
 from miniraft.playground.network import TabNetwork, message_record
 from miniraft.sim.cluster.server import Servers
@@ -22,6 +24,7 @@ from miniraft.sim.programs.client_network import ClientNetwork
 from miniraft.sim.world import Observer, Trace, World
 from miniraft.tasks import Future
 from miniraft.view.model.model import Model
+from miniraft.view.model.requests import get_answer, refused_answer
 from miniraft.view.sources.members import exchange
 from miniraft.view.sources.source import Offer, Source
 
@@ -135,6 +138,15 @@ class TabCluster(Observer):
             },
             "match": {name_of(peer.member_id): peer.match for peer in service.member.raft.progress()},
         }
+
+    def look_up(self, request: KeyRequest) -> KeyAnswer:
+        """Answers a get from a member's own data, without a message and without any time passing."""
+        name, server = request.member, self.server(request.member)
+        if server is None or server.member is None:
+            return refused_answer(name, f"{name} is not running; start it, or use another member")
+        keyspace = server.member.keyspace
+        pair = keyspace.get(request.key.encode())
+        return get_answer(name, keyspace.revision, to_pair(KeyValue.FromString(pair)) if pair else None)
 
     def record_of(self, flight: Flight) -> Record:
         """Returns the record of a message."""

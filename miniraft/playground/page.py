@@ -16,6 +16,7 @@ Requests that are actions of the run (see `Run`): those of `view/web/session.py`
 
 Other requests:
 
+/copy {key, member}            looks into the member's data, so that the run stays as it is
 /pace {slowness}, /stop {on}, /step
 /seek {timeUs} or {before}     goes to a time, or to just before the action with that index, which may share
                                its time with others; later actions stay until the user makes another
@@ -33,7 +34,7 @@ from typing import TYPE_CHECKING, Any
 from miniraft.playground.pace import MAX_SLOWNESS, STEP_US, Pace
 from miniraft.playground.run import Answer, Run, read_field, read_number
 from miniraft.playground.script import MAX_MEMBERS, MAX_SEED, Action, Script, from_link
-from miniraft.view.model.requests import BadRequest
+from miniraft.view.model.requests import BadRequest, read_copy_request
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -68,6 +69,7 @@ class Page:
         self._inbox: deque[tuple[int, str, str]] = deque()
         self._unanswered: set[int] = set()
         self._controls: dict[str, Callable[[str], Answer | None]] = {
+            "/copy": self._copy,
             "/pace": self._set_pace,
             "/stop": self._stop,
             "/step": lambda _: self._pace.step(),
@@ -239,6 +241,9 @@ class Page:
         self._send(json.dumps(message))
 
     # Controls ----------------------------------------------------------------------------------
+    def _copy(self, body: str) -> Answer:
+        return self.run.cluster.look_up(read_copy_request(body.encode(errors="replace")))._asdict()
+
     def _set_pace(self, body: str) -> None:
         self._pace.slowness = read_number(body, "slowness", 1, MAX_SLOWNESS)
 

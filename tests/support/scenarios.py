@@ -59,27 +59,45 @@ def run_scenario(page, title):
     return [run_step(page, index) for index in range(page.locator(".steps > li").count())]
 
 
-def run_introduction(page):
-    """Goes from the offer to the end. Returns what each screen, by its title, says after its action."""
+def run_introduction(page, look=lambda _step, _when: None):
+    """Goes from the offer to the end. Returns what each screen, by its title, says after its action.
+
+    Calls `look` with the step's number and "before" or "after" its action; in the slow motion of an
+    election also with "silence" and "candidate".
+    """
     button, result = page.locator("#introduction .do"), page.locator("#introduction .result")
     said, label = {}, ""
     button.filter(has_text="Start the introduction").click()
     while label != "Finish":
-        title = page.locator("#introduction h3").inner_text()
-        _press_until_seen(page)
+        title, step = page.locator("#introduction h3").inner_text(), len(said) + 1
+        _wait_for(page, _READY_OR_PREPARING)
+        look(step, "before")
+        _wait_for(page, _PRESSED_OR_SEEN)
+        if title == "The leader fails":
+            for when, selector in (("silence", ".timer.runs-down"), ("candidate", ".request")):
+                page.locator(f"#stage {selector}").first.wait_for(state="attached")
+                look(step, when)
+        _wait_for(page, "part('.result').textContent")
+        look(step, "after")
         said[title], label = result.inner_text(), button.inner_text()
         button.click()
     return said
 
 
-# Also presses what the page offers to prepare a screen.
-_SEEN_OR_PRESSED = """() => {
-    const text = (selector) => document.querySelector(`#introduction ${selector}`).textContent;
-    if (!text(".result") && !text(".bad")) document.querySelector("#introduction .do").click();
-    return text(".result") || text(".bad");
-}"""
+# Presses what the page offers to prepare a screen.
+_READY_OR_PREPARING = """
+    part(".note").textContent ? part(".do").click() : part(".do").ariaDisabled === "false"
+"""
+_PRESSED_OR_SEEN = f"""
+    part(".result").textContent || (({_READY_OR_PREPARING}) && (part(".do").click(), true))
+"""
 
 
-def _press_until_seen(page):
-    page.wait_for_function(_SEEN_OR_PRESSED, polling=100)
+def _wait_for(page, condition):
+    """`part` is an element of the introduction's card. Fails if the card reports a failure."""
+    script = f"""() => {{
+        const part = (selector) => document.querySelector(`#introduction ${{selector}}`);
+        return part(".bad").textContent || ({condition});
+    }}"""
+    page.wait_for_function(script, polling=100)
     assert page.locator("#introduction .bad").text_content() == ""

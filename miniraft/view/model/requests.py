@@ -40,6 +40,7 @@ class KeyRequest(NamedTuple):
     value: str
     member: str
     serializable: bool
+    needs_leader: bool = False  # a member without a leader refuses it at once, instead of waiting for one
 
 
 class KeyAnswer(NamedTuple):
@@ -50,6 +51,7 @@ class KeyAnswer(NamedTuple):
     member: str  # the member that it was sent to in the end
     took_ms: int  # 0 until set by the sender
     detail: str = ""
+    mod_revision: int = 0  # of the key that a get has found
 
 
 class WriterSwitch(NamedTuple):
@@ -93,7 +95,7 @@ def read_action(body: bytes) -> MemberAction:
 
 
 def read_key_request(body: bytes) -> KeyRequest:
-    """Parses {"operation", "key", "value", "member", "serializable"}. Raises BadRequest."""
+    """Parses {"operation", "key", "value", "member", "serializable", "needsLeader"}. Raises BadRequest."""
     document = read_object(body)
     operation = _text(document, "operation", 20)
     if operation not in ("put", "get"):
@@ -103,7 +105,16 @@ def read_key_request(body: bytes) -> KeyRequest:
         raise BadRequest("the key is empty; enter one")
     value = _text(document, "value", MAX_VALUE_BYTES) if operation == "put" else ""
     serializable = read_flag(document, "serializable") if operation == "get" else False
-    return KeyRequest(operation, key, value, _text(document, "member", MAX_NAME_BYTES), serializable)
+    needs_leader = "needsLeader" in document and read_flag(document, "needsLeader")
+    member = _text(document, "member", MAX_NAME_BYTES)
+    return KeyRequest(operation, key, value, member, serializable, needs_leader)
+
+
+def read_copy_request(body: bytes) -> KeyRequest:
+    """Parses {"key", "member"} as a get that the member answers from its own data. Raises BadRequest."""
+    document = read_object(body)
+    key, member = _text(document, "key", MAX_KEY_BYTES), _text(document, "member", MAX_NAME_BYTES)
+    return KeyRequest("get", key, "", member, serializable=True)
 
 
 def read_writer_switch(body: bytes) -> WriterSwitch:
@@ -177,7 +188,7 @@ def get_answer(member: str, revision: int, found: KeyValue | None) -> KeyAnswer:
         return KeyAnswer(True, "(no such key)", member, 0, f"read at revision {revision}")
     detail = f"written at revision {found.mod_revision}, read at revision {revision}"
     text = "(a Secret, hidden)" if values.is_secret(found.key, found.value) else _readable(found.value)
-    return KeyAnswer(True, text, member, 0, detail)
+    return KeyAnswer(True, text, member, 0, detail, found.mod_revision)
 
 
 def _readable(value: bytes) -> str:

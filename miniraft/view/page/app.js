@@ -3,6 +3,7 @@
 import { Ask } from "./ask.js";
 import { Guide } from "./guide.js";
 import { History } from "./history.js";
+import { drawLesson } from "./lesson.js";
 import { Logs } from "./logs.js";
 import { Members } from "./members.js";
 import { Motion } from "./motion.js";
@@ -26,6 +27,7 @@ const LONGEST_FRAME_MS = 1000; // busy browsers and hidden tabs may not call req
 
 let views = null; // created by the first `hello`, which has the members
 let panels = []; // of the source's modules
+let lesson = null; // what the introduction wants of the picture
 let connected = false;
 let isScheduled = false;
 
@@ -49,10 +51,13 @@ function drawMoment() {
   const { history } = views;
   const now = sourceNow();
   const present = history.at(Infinity);
-  const moment = playback.live ? present : history.at(playback.time);
   const usable = playback.live && connected;
+  views.guide.update(present, history, usable);
+  lesson = playback.live ? views.guide.introduction.lesson : null;
+  const moment = shownTime() === null ? present : history.at(shownTime());
   drawHeader(moment);
-  views.picture.update(moment, playback.time ?? now, shownSince());
+  drawLesson(lesson, moment);
+  views.picture.update(moment, shownTime() ?? now, shownSince(), lesson);
   views.motion.draw();
   views.network.update(moment, views.cluster.can.includes("partition"), usable);
   const event = playback.live ? null : history.eventAt(playback.time);
@@ -65,16 +70,19 @@ function drawMoment() {
   views.ask.updateTargets(present);
   if (views.typed && hasHappened(views.typed, present) && byId("result").className === "typed") setText(byId("result"), "");
   document.body.classList.toggle("status-only", moment.members.every((member) => !member.log));
-  views.guide.update(present, history, usable);
   for (const panel of panels) panel.update(moment, history);
 }
 
 // The picture leaves out the votes and the write of an earlier scenario.
-const shownSince = () => (playback.live ? Math.min(views.guide.since, sourceNow()) : 0);
+const shownSince = () => lesson?.since ?? (playback.live ? Math.min(views.guide.since, sourceNow()) : 0);
+
+// Null: the present.
+const shownTime = () => playback.time ?? lesson?.time ?? null;
 
 function scene() {
   const { history, picture } = views;
-  return { history, places: picture.places, time: playback.time ?? sourceNow(), live: playback.live, since: shownSince(), slowed: isSlowed() };
+  const time = shownTime();
+  return { history, places: picture.places, time: time ?? sourceNow(), live: time === null, since: shownSince(), slowed: isSlowed(), lesson };
 }
 
 function drawHeader(moment) {
@@ -86,9 +94,9 @@ function drawHeader(moment) {
   const pips = Array.from({ length: known ? moment.total : 0 }, (_, place) => (place < moment.alive ? "●" : "○"));
   setText(byId("pips"), pips.join(""));
   const mode = !connected ? `✕ not connected: ${LOST}`
-    : playback.live ? "● live" : `◷ ${clock(playback.time)}, the past`;
+    : lesson?.time ? "◷ slow motion" : playback.live ? "● live" : `◷ ${clock(playback.time)}, the past`;
   setText(byId("mode"), mode);
-  setClass(byId("mode"), !connected ? "bad" : playback.live ? "live" : "past");
+  setClass(byId("mode"), !connected ? "bad" : shownTime() === null ? "live" : "past");
   document.body.classList.toggle("past", !playback.live);
   byId("live").hidden = playback.live;
   setText(byId("play"), playback.playing ? "❚❚ pause" : "▶ play");
@@ -143,7 +151,9 @@ function initialize(message) {
 function createViews(cluster, { modules = [] }) {
   const ask = new Ask(cluster);
   const picture = new Picture(byId("picture"), byId("picture-words"), draw);
-  const guide = new Guide(byId("guide"), byId("scenario"), cluster, { carryOut, ask, changed: draw, hasModules: modules.length > 0 });
+  const guide = new Guide(byId("guide"), byId("scenario"), cluster, {
+    carryOut, ask, changed: draw, hasModules: modules.length > 0, isWriting: () => views.motion.isWriting,
+  });
   picture.drawing.addEventListener("click", ({ target, clientX, clientY }) => {
     views.members.openMenu(target.closest("[data-node]")?.dataset.node, clientX, clientY);
   });

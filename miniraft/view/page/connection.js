@@ -26,7 +26,12 @@ export function connect({ hello, news, lost }) {
       token = message.token;
       aheadMs = message.nowMs ? message.nowMs - Date.now() : 0;
       hello(message);
-    } else news(message);
+    } else {
+      // A busy page takes `hello` late, and its clock would stay behind by that much.
+      const pulse = message.records.findLast(({ kind }) => kind === "pulse");
+      if (pulse) aheadMs = Math.max(aheadMs, pulse.time - Date.now());
+      news(message);
+    }
   });
   socket.addEventListener("close", () => {
     clearTimeout(timer);

@@ -71,6 +71,19 @@ export function ballotsOf(moment, since) {
   return [...new Map(latest.map((vote) => [`${vote.from} ${vote.to}`, vote])).values()];
 }
 
+/**
+ * Returns a candidate's requests to the members that have not voted yet, as ballots the other way round.
+ * @param {Moment} moment
+ */
+export function requestsOf({ members }) {
+  const running = members.filter(({ status, votes }) => status === "running" && votes);
+  return running
+    .filter(({ role }) => role === "candidate")
+    .flatMap(({ name, term }) =>
+      running.filter((voter) => voter.term < term).map((voter) => ({ from: name, to: voter.name, term, asks: true })),
+    );
+}
+
 /** @param {Member} member */
 function cause({ why, silenceMs }) {
   if (why === "disconnected") return "the leader's connection closed";

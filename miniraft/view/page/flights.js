@@ -19,7 +19,7 @@ import { wayOf } from "./way.js";
  * @property {Message} [message]
  */
 
-const LEG_MS = 420;
+export const LEG_MS = 420;
 const HEARTBEAT_LEG_MS = 600;
 
 /** @param {Message} message */
@@ -43,6 +43,7 @@ const reaches = ({ cuts }, from, to) =>
   to.status === "running" && !cuts.links.some((link) => link.includes(from) && link.includes(to.name));
 
 export class Replay {
+  legMs = LEG_MS; // of a message from one member to another
   /** @type {Flight[]} */
   #flights = [];
   /** @type {Map<string, Member>} */
@@ -98,7 +99,7 @@ export class Replay {
     const same = this.#flights.some((one) => one.from === from && one.to === to && one.kind === kind);
     if (from === to || same) return;
     this.#sent += 1;
-    const arrives = time + (kind === "heartbeat" ? HEARTBEAT_LEG_MS : LEG_MS);
+    const arrives = time + (kind === "heartbeat" ? HEARTBEAT_LEG_MS : this.legMs);
     this.#flights.push({ id: String(this.#sent), from, to, kind, time, arrives, lost });
   }
 
@@ -123,7 +124,7 @@ export class Replay {
         received.votes.find(({ member }) => member === voter.name) ??
         (cast?.term === received.term ? cast.votes.find(({ member }) => member === name) : undefined);
       this.#send(name, voter.name, "ask", now, !vote && !reaches(moment, name, voter));
-      if (vote) this.#send(voter.name, name, vote.granted ? "granted" : "refused", now + LEG_MS);
+      if (vote) this.#send(voter.name, name, vote.granted ? "granted" : "refused", now + this.legMs);
     }
   }
 
@@ -134,7 +135,7 @@ export class Replay {
     const way = wayOf(write.entry, moment, history);
     const { origin } = write.entry;
     const skipped = origin && origin !== way?.leader ? 0 : 1; // the leader has received it itself
-    const station = skipped + Math.floor((now - write.begun) / LEG_MS);
+    const station = skipped + Math.floor((now - write.begun) / this.legMs);
     if (!way || station > 3) this.#write = null;
     if (!way || station === write.station) return;
     write.station = station;

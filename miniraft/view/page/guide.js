@@ -18,12 +18,13 @@ export class Guide {
   since = 0; // when the scenario was chosen; the picture leaves out what happened before
   #typed = null; // the command that the user has to type, and what to call when it has had its effect
 
-  constructor(place, chooser, cluster, { carryOut, ask, changed, hasModules }) {
+  constructor(place, chooser, cluster, { carryOut, ask, changed, hasModules, isWriting }) {
     Object.assign(this, { place, cluster, carryOut, ask, changed, chooser, hasModules });
     this.introduction = new Introduction(byId("introduction"), cluster, {
       run: (actions, isWanted) => this.#carryOutAll(actions, isWanted),
       clear: () => this.#clear(now()),
       changed: () => this.#redraw(),
+      isWriting,
       leave: () => {
         chooser.value = 0;
         chooser.onchange({});
@@ -103,7 +104,7 @@ export class Guide {
   update(present, history, usable) {
     Object.assign(this, { present, history, usable });
     if (this.#typed && hasHappened(this.#typed.action, present)) this.#typed.settle(true);
-    if (!this.introduction.place.hidden) this.introduction.update(present, usable, this.#typed?.action);
+    if (!this.introduction.place.hidden) this.introduction.update(present, history, usable, this.#typed?.action);
     if (!this.scenario) return;
     this.again.hidden = !this.known;
     setText(this.count, `${this.steps.filter((step) => step.state === "seen").length} of ${this.steps.length} steps done`);

@@ -1,13 +1,19 @@
 // Offers the introduction, and leads through its screens (screens.js) on the running members.
 
 import { commandOf } from "./command.js";
-import { html, setAttributes, setText } from "./dom.js";
+import { now as clock, post } from "./connection.js";
+import { Copies } from "./copies.js";
+import { byId, html, setAttributes, setText } from "./dom.js";
 import { setExplained } from "./glossary.js";
-import { openPanel, recall, remember } from "./panels.js";
+import { closePanel, openPanel, recall, remember } from "./panels.js";
 import { isPossible, offers, preparation } from "./preparation.js";
 import { down, followers, kill, SCREENS, USES } from "./screens.js";
 import { actionLine } from "./shell.js";
+import { SlowElection } from "./slow-election.js";
 
+/** @import { History } from "./history.js" */
+/** @import { Lesson, Write } from "./lesson.js" */
+/** @import { Screen } from "./screens.js" */
 /** @import { Action, Answer, Cluster, Moment } from "./types.js" */
 
 /**
@@ -16,18 +22,32 @@ import { actionLine } from "./shell.js";
  * @property {(actions: Action[], isWanted: () => boolean) => Promise<{answer?: Answer, left: Action[] | null}>} run
  * @property {() => void} clear removes the traces of the last action
  * @property {() => void} changed
+ * @property {() => boolean} isWriting whether the picture still shows a write on its way
  * @property {() => void} leave
  */
 
-/** @typedef {{state: "to do" | "running" | "done" | "seen", before?: Moment, seen?: string, failure?: string}} Visit */
+/**
+ * @typedef {object} Visit
+ * @property {"to do" | "running" | "done" | "seen"} state
+ * @property {Moment} [before] the cluster when the screen's own action began
+ * @property {number} [since] the time of that
+ * @property {Write[]} [writes]
+ * @property {SlowElection} [election]
+ * @property {string} [seen]
+ * @property {string} [failure]
+ */
 
 const OFFER = -1; // comes before the first screen
+const REDRAW_MS = 80; // while an action has its effects
 
 export class Introduction {
   #index = OFFER;
   /** @type {Visit} */
   #visit = { state: "to do" };
   #press = () => {};
+  #timer = 0;
+  /** @type {Lesson | null} */
+  lesson = null;
 
   /**
    * @param {HTMLElement} place
@@ -38,6 +58,7 @@ export class Introduction {
     this.place = place;
     this.cluster = cluster;
     this.host = host;
+    this.copies = new Copies(host.changed);
     this.progress = html("div", { class: "dots", role: "img" });
     this.title = html("h3");
     this.idea = html("p", { class: "idea" });
@@ -82,11 +103,14 @@ export class Introduction {
     if (!this.place.hidden) remember("introduction", "seen");
     this.place.hidden = true;
     this.#visit = { state: "to do" };
+    this.lesson = null;
   }
 
   /** @param {number} index */
   #go(index) {
     const screens = this.#screens;
+    closePanel(screens[this.#index]?.shows);
+    this.copies.forgetChanges();
     this.#visit = { state: "to do" };
     this.#index = index < screens.length ? index : OFFER;
     if (index >= screens.length) return this.host.leave();
@@ -96,14 +120,10 @@ export class Introduction {
       `See in ${screens.length} short steps how it keeps data safe when machines fail. ` +
       "The circles are running right now, and you get to break them.";
     setExplained(this.idea, screen?.idea ?? offer);
-    const rows = screen?.table ?? [];
-    this.table.replaceChildren(
-      ...rows.map((row, at) => html("tr", {}, ...row.map((cell) => html(at ? "td" : "th", {}, String(cell))))),
-    );
+    this.table.replaceChildren(...(screen?.sizes ? comparison(screen.sizes) : []));
     this.progress.hidden = !screen;
     this.progress.replaceChildren(...screens.map((_, at) => html("i", { class: at <= index && "reached" })));
     setAttributes(this.progress, { "aria-label": `Step ${index + 1} of ${screens.length}` });
-    this.place.classList.toggle("early", screen?.isEarly ?? !screen);
     this.back.hidden = index <= 0;
     setText(this.skip, screen ? "skip" : "no, thanks");
     openPanel(screen?.shows);
@@ -113,17 +133,23 @@ export class Introduction {
 
   /**
    * @param {Moment} now
+   * @param {History} history
    * @param {boolean} usable
    * @param {Action} [typed] the command that the user has to type
    */
-  update(now, usable, typed) {
+  update(now, history, usable, typed) {
     const [screen, visit] = [this.#screens[this.#index], this.#visit];
     const lacking = screen?.begins && visit.state === "to do" ? this.#lacking(screen.begins, now) : null;
-    const actions = lacking?.actions ?? screen?.run(now) ?? [];
-    if (screen && (visit.state === "done" || (visit.state === "to do" && !lacking && !actions.length))) {
-      visit.seen = screen.seen(now, visit.before ?? now) || "";
-      if (visit.seen) visit.state = "seen";
+    const { copies, cluster } = this;
+    const actions = lacking?.actions ?? screen?.run?.(now, cluster) ?? [];
+    const isIdle = !lacking && !actions.length && !screen?.writes;
+    this.lesson = screen ? this.#lessonOf(screen, now, history) : null;
+    if (screen && !this.lesson?.time && (visit.state === "done" || (visit.state === "to do" && isIdle))) {
+      this.#observe(screen, now);
     }
+    clearTimeout(this.#timer);
+    const isBusy = (visit.state === "running" || visit.state === "done") && usable && !typed;
+    if (isBusy) this.#timer = setTimeout(this.host.changed, REDRAW_MS);
     setExplained(this.seen, visit.seen);
     setText(this.failure, visit.failure);
     setText(this.lacks, typed ? "Type this in a terminal:" : lacking?.words);
@@ -133,8 +159,59 @@ export class Introduction {
     if (!screen || visit.state === "seen") {
       const next = this.#index + 1 < this.#screens.length ? "Next" : "Finish";
       this.#offer(screen ? next : "Start the introduction", () => this.#go(this.#index + 1));
-    } else if (visit.state !== "to do" || !actions.length) this.#offer("waiting …", null);
-    else this.#offer(lacking?.label ?? screen.label(now), usable ? () => this.#run(actions, now, !lacking) : null);
+    } else if (this.lesson?.time) this.#offer("slow motion …", null);
+    else if (visit.state !== "to do" || (lacking && !actions.length)) this.#offer("waiting …", null);
+    else {
+      const press = () => this.#run(actions, lacking ? null : screen, now, history);
+      this.#offer(lacking?.label ?? screen.label(now, copies, cluster), usable ? press : null);
+    }
+  }
+
+  /** @type {(screen: Screen, now: Moment, history: History) => Lesson} */
+  #lessonOf({ marks, keys = [] }, now, history) {
+    const { since = Infinity, writes = [], election } = this.#visit;
+    // A copy changes when the picture's slow entry arrives, not before.
+    const isOnItsWay = writes.length > 0 && marks.includes("entry") && this.host.isWriting();
+    if (!isOnItsWay) this.copies.update(keys, now, history);
+    return {
+      marks,
+      since,
+      cards: this.copies.cards(keys, now, marks.includes("index")),
+      writes: isOnItsWay ? writes.map(({ action }) => ({ action })) : writes,
+      ...election?.shown(now, clock()),
+    };
+  }
+
+  /**
+   * Sends the screen's writes once the cluster is ready for them, and then waits for its result.
+   * @type {(screen: Screen, now: Moment) => void}
+   */
+  #observe(screen, now) {
+    const visit = this.#visit;
+    const before = visit.before ?? now;
+    if (screen.writes && !visit.writes) {
+      const puts = screen.writes(now, before, this.copies);
+      if (puts) this.#write(puts, visit);
+      return;
+    }
+    visit.seen = screen.seen(now, before, this.copies, visit.writes?.map(({ action }) => action) ?? []) || "";
+    if (visit.seen) visit.state = "seen";
+  }
+
+  /** @type {(puts: Action[], visit: Visit) => Promise<void>} */
+  async #write(puts, visit) {
+    visit.state = "running";
+    visit.writes = puts.map((action) => ({ action }));
+    for (const write of visit.writes) {
+      /** @type {Answer} */
+      const answer = await post("/key", write.action);
+      write.answer = answer;
+      // Only the writes that are meant to be refused ask for a leader.
+      if (answer.ok && write.action.needsLeader) visit.failure = "The cluster has changed meanwhile. Try again.";
+      if (!answer.ok && !write.action.needsLeader) visit.failure = failureWords(answer);
+    }
+    visit.state = visit.failure ? "to do" : "done";
+    this.host.changed();
   }
 
   /**
@@ -159,17 +236,43 @@ export class Introduction {
     return whole ?? { words: "This step begins with one member down.", label: `Kill ${name}`, actions: [kill(name)] };
   }
 
-  /** @type {(actions: Action[], before: Moment, isOwn: boolean) => Promise<void>} */
-  async #run(actions, before, isOwn) {
+  /**
+   * Without a screen, the actions only prepare one.
+   * @type {(actions: Action[], screen: Screen | null, before: Moment, history: History) => Promise<void>}
+   */
+  async #run(actions, screen, before, history) {
     /** @type {Visit} */
     const visit = { state: "running", before };
     this.#visit = visit;
+    if (screen) {
+      visit.since = Math.max(clock(), (history.latest("written")?.time ?? 0) + 1);
+      if (screen.marks.includes("vote")) visit.election = new SlowElection(before, history);
+      this.copies.noteChanges();
+    }
+    byId("stage")?.scrollIntoView({ block: "nearest" });
     this.host.changed();
     const { answer, left } = await this.host.run(actions, () => visit === this.#visit);
-    if (left || answer?.ok === false) visit.failure = `That did not work: ${answer?.text ?? answer?.message}`;
+    if (left || answer?.ok === false) visit.failure = failureWords(answer);
     // The records come after the answer. Until then, the button would offer the same preparation again.
-    if (!isOwn) await new Promise((done) => setTimeout(done, 500));
-    visit.state = isOwn && !visit.failure ? "done" : "to do";
+    if (!screen) await new Promise((done) => setTimeout(done, 500));
+    visit.state = screen && !visit.failure ? "done" : "to do";
     this.host.changed();
   }
+}
+
+/** @param {Answer} [answer] */
+const failureWords = (answer) => `That did not work: ${answer?.text ?? answer?.message}`;
+
+/**
+ * Returns the rows of a table that compares clusters of several sizes.
+ * @param {number[]} sizes
+ */
+function comparison(sizes) {
+  /** @param {number} count */
+  const seats = (count) => html("td", {}, `${count} `, ...Array.from({ length: count }, () => html("i")));
+  const rows = sizes.map((size) => {
+    const majority = Math.floor(size / 2) + 1;
+    return html("tr", {}, html("td", {}, String(size)), seats(majority), seats(size - majority));
+  });
+  return [html("tr", {}, ...["members", "majority", "can lose"].map((words) => html("th", {}, words))), ...rows];
 }

@@ -2,13 +2,15 @@
 
 import { setAttributes, svg, syncChildren } from "./dom.js";
 import { timerOf } from "./election.js";
-import { flightOf, Replay } from "./flights.js";
+import { flightOf, LEG_MS, Replay } from "./flights.js";
+import { draws } from "./lesson.js";
 import { along, between, pathThrough, RIM } from "./ring.js";
 import { WayLine, wayOf } from "./way.js";
 import { termClass } from "./words.js";
 
 /** @import { Flight } from "./flights.js" */
 /** @import { History } from "./history.js" */
+/** @import { Lesson } from "./lesson.js" */
 /** @import { Place, Places } from "./ring.js" */
 /** @import { Member } from "./types.js" */
 
@@ -21,12 +23,14 @@ import { termClass } from "./words.js";
  * @property {boolean} live
  * @property {number} since nothing earlier is shown
  * @property {boolean} slowed the source reports its messages, and is slow enough to follow them
+ * @property {Lesson | null} lesson
  */
 
 const FRAME_MS = 33;
 const REST_MS = 250;
 // Drawing heartbeats is most of what an idle page costs, so they get rare while nobody uses it.
-const HEARTBEAT_EVERY_MS = { used: 2000, idle: 12_000 };
+const HEARTBEAT_EVERY_MS = { taught: 600, used: 2000, idle: 12_000 };
+const TAUGHT_LEG_MS = 800;
 const IDLE_AFTER_MS = 10_000;
 const HELD_AT = 0.35; // where a message waits that the playground holds; it has no time of arrival
 const LOST_AT = 0.5; // the part of its way that a lost message travels
@@ -65,17 +69,26 @@ export class Motion {
     }
   }
 
+  /** Whether the replay of a write has not yet reached the followers. */
+  get isWriting() {
+    return this.#replay.station < 2;
+  }
+
   /** Draws now, and from then on as often as needed. */
   draw() {
     clearTimeout(this.#timer);
-    const { history, places, time, live, since, slowed } = this.scene();
+    const { history, places, time, live, since, slowed, lesson } = this.scene();
     const moment = history.at(live ? Infinity : time);
     const animated = live && this.#inSight && !document.hidden && !reducedMotion.matches;
     const replayed = animated && !slowed;
     if (!replayed) this.#replay.reset();
-    const everyMs = HEARTBEAT_EVERY_MS[performance.now() - this.#usedAt < IDLE_AFTER_MS ? "used" : "idle"];
+    const isUsed = performance.now() - this.#usedAt < IDLE_AFTER_MS;
+    const everyMs = HEARTBEAT_EVERY_MS[lesson ? "taught" : isUsed ? "used" : "idle"];
+    this.#replay.legMs = lesson ? TAUGHT_LEG_MS : LEG_MS;
     const reported = slowed ? history.messages.underWay(time).map(flightOf) : [];
-    const flights = replayed ? this.#replay.advance(moment, history, time, everyMs) : reported;
+    const flights = (replayed ? this.#replay.advance(moment, history, time, everyMs) : reported).filter(
+      ({ kind, lost }) => draws(lesson, kind) && (!lost || draws(lesson, "lost")),
+    );
     this.#flights = new Map(flights.map((flight) => [flight.id, flight]));
 
     /** @type {Map<string, SVGElement>} */
@@ -83,7 +96,7 @@ export class Motion {
     let moves = flights.length > 0 || this.#replay.station < Infinity;
     for (const member of moment.members) {
       const [place, timer] = [places.get(member.name), timerOf(member, history, time, slowed)];
-      if (!place || !timer) continue;
+      if (!place || !timer || !draws(lesson, "timer")) continue;
       const id = `timer ${member.name}`;
       parts.set(id, this.#arc(id, member, place, timer.remainingMs / history.longestTimerMs, timer.runsDown));
       moves ||= timer.runsDown;
@@ -96,7 +109,7 @@ export class Motion {
     syncChildren(this.layer, [...parts.values()]);
 
     const written = history.latest("written", moment.time);
-    const way = written && written.time >= since ? wayOf(written.entry, moment, history) : null;
+    const way = written && written.time >= since && draws(lesson, "way") ? wayOf(written.entry, moment, history) : null;
     this.wayLine.update(way, moment, this.#replay.station);
 
     const soon = animated && moves && time !== this.#drawnTime; // the playground's time may stand still

@@ -33,6 +33,14 @@ export function openPanel(name) {
 }
 
 /**
+ * Closes a panel that a step has opened, unless the user keeps it open.
+ * @param {string} [name]
+ */
+export function closePanel(name) {
+  if (name) panel(name).open = recall(name) === "open";
+}
+
+/**
  * Opens the panels that the user left open.
  * @param {() => void} changed
  */

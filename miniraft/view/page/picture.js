@@ -1,7 +1,9 @@
 // Draws the members as nodes, with the links between them, the sides of a partition and the votes of an election.
 
 import { RIM, SUM, along, between, distance, layOut, pairsOf, pathThrough, rifts, sumPlaces } from "./ring.js";
-import { ballotsOf, stands } from "./election.js";
+import { ballotsOf, requestsOf, stands } from "./election.js";
+import { answerTag, cardRoom, cardsOf } from "./cards.js";
+import { draws } from "./lesson.js";
 import { leaderWords, list, quorumWords, roleWords, termClass } from "./words.js";
 import { setAttributes, setDrawing, setText, svg } from "./dom.js";
 import { isCut } from "./network.js";
@@ -20,15 +22,17 @@ export class Picture {
     this.changed = changed;
   }
 
-  // Votes cast before `since` are left out.
-  update(moment, now, since) {
+  // Votes cast before `since` are left out. A lesson chooses what else is.
+  update(moment, now, since, lesson) {
     const { width, height } = this.drawing.getBoundingClientRect();
     const { members, cuts } = moment;
     const sides = cuts.sides.length > 1 ? cuts.sides : [];
-    const wanted = layOut(members.map((member) => member.name), sides, width, height);
+    const wanted = layOut(members.map((member) => member.name), sides, width, height, cardRoom(lesson, width));
     const places = this.#glideTo(wanted, `${width} ${height}`);
-    const sums = sumPlaces(wanted, sides, width, height);
-    const ballots = ballotsOf(moment, Math.max(since, now - VOTES_SHOWN_MS));
+    const cards = cardsOf(lesson, places, width, height);
+    const sums = sumPlaces(wanted, sides, width, height, cards.flatMap((card) => card.covers));
+    const ballots = !lesson ? ballotsOf(moment, Math.max(since, now - VOTES_SHOWN_MS))
+      : draws(lesson, "vote") ? [...requestsOf(moment), ...ballotsOf(moment, since).filter((vote) => vote.granted && !vote.preVote)] : [];
     const voted = ballots.map(({ from, to }) => [from, to]);
     setAttributes(this.drawing, { viewBox: `0 0 ${width} ${height}` });
     setDrawing(
@@ -36,9 +40,11 @@ export class Picture {
       arrowHeads(),
       ...sides.map((side) => island(side, places)),
       ...rifts(places, sides).map((rift) => svg("path", { class: "rift", d: pathThrough(rift) })),
-      ...pairsOf(members).map((pair) => link(pair, places, cuts, voted)),
+      ...pairsOf(members).map((pair) => link(pair, places, cuts, voted, lesson)),
       ...ballots.map((vote) => voteArrow(vote, places)),
-      ...members.map((member) => node(member, places.get(member.name), moment)),
+      ...members.map((member) => node(member, places.get(member.name), moment, lesson)),
+      ...cards.map((card) => card.drawing),
+      ...(lesson?.writes ?? []).map((write) => answerTag(write, places, width)),
       ...sides.map((side, index) => sum(side, sums[index])),
     );
     setText(this.words, description(moment));
@@ -93,7 +99,7 @@ function sum(side, { x, y }) {
 }
 
 // Draws the link between two members: cut, as an arrow from a follower to its leader, or as a faint line.
-function link([one, other], places, cuts, voted) {
+function link([one, other], places, cuts, voted, lesson) {
   const names = [one.name, other.name];
   const line = (from, to) => between(places.get(from.name), places.get(to.name), 0);
   if (isCut(cuts.links, names)) {
@@ -105,9 +111,9 @@ function link([one, other], places, cuts, voted) {
       svg("circle", { cx: x, cy: y, r: 12 }),
       svg("text", { x, y: y + 5 }, "✕"));
   }
-  const follows = (from, to) => from.status === "running" && from.leader === to.name;
+  const follows = (from, to) => from.status === "running" && from.leader === to.name && draws(lesson, "follows");
   const [from, to] = follows(one, other) ? [one, other] : [other, one];
-  if (!follows(from, to)) return isCut(voted, names) ? null : svg("path", { class: "link", d: pathThrough(line(from, to)) });
+  if (!follows(from, to)) return isCut(voted, names) || !draws(lesson, "link") ? null : svg("path", { class: "link", d: pathThrough(line(from, to)) });
   return svg("path", { class: "follows", d: pathThrough(line(from, to)), "marker-end": "url(#head-tip)" });
 }
 
@@ -117,12 +123,14 @@ function voteArrow(vote, places) {
   if (!from || !to) return null;
   const [start, end] = between(from, to, 14);
   const tag = along(start, end, 0.42);
-  const kind = vote.granted ? "granted" : "refused";
+  const kind = vote.granted || vote.asks ? "granted" : "refused";
   const name = vote.preVote ? "pre-vote" : "vote";
-  const words = `${vote.granted ? "✓" : "✗"}${distance(start, end) > 110 ? ` ${name}` : ""}`;
+  const isLong = distance(start, end) > 110;
+  const words = vote.asks ? `${isLong ? "vote for me" : ""}?` : `${vote.granted ? "✓" : "✗"}${isLong ? ` ${name}` : ""}`;
   const width = words.length * 7.4 + 12;
-  return svg("g", { class: "ballot" },
-    svg("title", {}, vote.granted ? `${vote.from} gave its ${name} to ${vote.to} for term ${vote.term}`
+  return svg("g", { class: vote.asks ? "request" : "ballot" },
+    svg("title", {}, vote.asks ? `${vote.from} asks ${vote.to} for its vote in term ${vote.term}`
+      : vote.granted ? `${vote.from} gave its ${name} to ${vote.to} for term ${vote.term}`
       : `${vote.from} refused its ${name} to ${vote.to} for term ${vote.term}: ${vote.reason}`),
     svg("path", {
       class: `vote ${kind}${vote.preVote ? " pre" : ""}`,
@@ -136,7 +144,7 @@ function voteArrow(vote, places) {
 
 const SIGNS = { leader: "★", down: "✕", paused: "❚❚" };
 
-function node(member, place, moment) {
+function node(member, place, moment, lesson) {
   const { x, y, size } = place;
   const { status, role } = member;
   const what = status === "running" ? role || "starting" : status;
@@ -157,7 +165,7 @@ function node(member, place, moment) {
     text("name", name, -0.22, size * 0.44, 2.5),
     text("role", words, 0.16, Math.max(11, size * 0.23), 2.8),
     text("term", below, 0.48, Math.max(9.5, size * 0.2), 2.5),
-    stands(member) && member.received ? tally(member.received, moment.quorum, size) : null,
+    stands(member) && member.received && draws(lesson, "tally") ? tally(member.received, moment.quorum, size) : null,
   );
 }
 

@@ -51,9 +51,10 @@ function ringOrder(names, sides) {
  * @param {Side[]} sides
  * @param {number} width
  * @param {number} height
+ * @param {number} [free] the room to leave above and below
  * @returns {Places}
  */
-export function layOut(names, sides, width, height) {
+export function layOut(names, sides, width, height, free = sides.length ? SUM.height : 0) {
   const order = ringOrder(names, sides);
   const count = order.length;
   const size = Math.min(
@@ -75,7 +76,7 @@ export function layOut(names, sides, width, height) {
   ]);
   const margin = size + RIM + 8;
   const wide = (width - 2 * margin) / Math.max(right - left, 1);
-  const high = (height - 2 * margin - (sides.length ? 2 * SUM.height : 0)) / Math.max(bottom - top, 1);
+  const high = (height - 2 * margin - 2 * free) / Math.max(bottom - top, 1);
   const [scaleX, scaleY] = [Math.min(wide, 1.6 * high, width / 3.2), Math.min(high, 1.2 * wide)];
   return new Map(
     points.map(({ x, y }, index) => [
@@ -125,10 +126,10 @@ export function rifts(places, sides) {
  * @param {Side[]} sides
  * @param {number} width
  * @param {number} height
+ * @param {Point[]} [covered] the centres of other labels
  */
-export function sumPlaces(places, sides, width, height) {
-  /** @type {Point[]} */
-  const taken = [];
+export function sumPlaces(places, sides, width, height, covered = []) {
+  const taken = [...covered];
   const [halfX, halfY] = [SUM.width / 2, SUM.height / 2];
   /** @type {(value: number, half: number, most: number) => number} */
   const inside = (value, half, most) => Math.max(half + 2, Math.min(most - half - 2, value));
@@ -155,10 +156,13 @@ export function sumPlaces(places, sides, width, height) {
         })),
       ),
     );
+    for (const { x, y, size } of covered.length ? own : []) {
+      for (const way of [-1, 1]) choices.push({ x: inside(x + way * (size + RIM + halfX), halfX, width), y, extra: 0 });
+    }
     choices.sort((one, other) => cost(one) + one.extra - cost(other) - other.extra);
     taken.push(choices[0] ?? { x: halfX, y: halfY });
   }
-  return taken;
+  return taken.slice(covered.length);
 }
 
 /**

@@ -6,7 +6,8 @@ import { repairs } from "./preparation.js";
 import { put } from "./scenarios.js";
 import { list } from "./words.js";
 
-/** @import { Action, Moment } from "./types.js" */
+/** @import { Copies } from "./copies.js" */
+/** @import { Action, Cluster, Moment } from "./types.js" */
 
 /**
  * @typedef {object} Screen
@@ -14,12 +15,14 @@ import { list } from "./words.js";
  * @property {string} idea
  * @property {{size: number, down: 0 | 1}} [begins] the cluster that it needs; without, any will do
  * @property {string[]} [uses] what the source must be able to do, beyond `USES`
- * @property {boolean} [isEarly] it comes before elections, so the picture leaves them out
+ * @property {string[]} marks what the picture draws, see `Lesson`; with "vote", it shows the election in slow motion
+ * @property {string[]} [keys] of which each member shows its copy
  * @property {string} [shows] the panel to open
- * @property {(string | number)[][]} [table]
- * @property {(now: Moment) => string} label of the button
- * @property {(now: Moment) => Action[]} run
- * @property {(now: Moment, before: Moment) => string | false | null | undefined} seen
+ * @property {number[]} [sizes] of the clusters to compare in a table
+ * @property {(now: Moment, copies: Copies, cluster: Cluster) => string} label of the button
+ * @property {(now: Moment, cluster: Cluster) => Action[]} [run]
+ * @property {(now: Moment, before: Moment, copies: Copies) => Action[] | false} [writes] after `run`; false: not yet
+ * @property {(now: Moment, before: Moment, copies: Copies, writes: Action[]) => string | false | null} seen
  */
 
 export const USES = ["kill", "restart", "partition", "key"];
@@ -35,16 +38,47 @@ const leaderOf = (moment) => moment.leader?.name ?? running(moment)[0];
 /** @type {(moment: Moment) => string[]} */
 export const followers = (moment) => running(moment).filter((name) => name !== leaderOf(moment));
 
+/** @type {Record<string, string[]>} */
+const VALUES = { city: ["Oslo", "Lima", "Rome", "Kyiv"], drink: ["tea", "milk", "juice"] };
+const KEYS = Object.keys(VALUES);
+const COPIES = ["copy", "changed"];
+
 /**
- * Returns the index of a key's latest entry once every running member has applied it, else 0.
- * @type {(moment: Moment, before: Moment, key: string) => number}
+ * Returns a value that the key does not have now, so that the write is seen, also on a second visit.
+ * @type {(copies: Copies, key: string, skip?: number) => string}
  */
-function storedAt({ members }, before, key) {
-  const indexes = members
-    .filter(({ status }) => status === "running")
-    .map(({ log }) => log?.entries.findLast((entry) => entry.key === key && entry.index <= log.applied)?.index ?? 0);
-  return indexes.every((index) => index === indexes[0] && index > (before.leader?.log?.commit ?? 0)) ? indexes[0] : 0;
+function fresh(copies, key, skip = 0) {
+  const values = VALUES[key];
+  return values[(values.indexOf(copies.newest(key)?.value ?? "") + 1 + skip) % values.length];
 }
+
+/** @type {(key: string, value: string, member: string) => Action} */
+const hopelessPut = (key, value, member) => ({ ...put(key, value, member), needsLeader: true });
+
+/** @type {(copies: Copies, names: string[], write: Action) => boolean} */
+const have = (copies, names, { key = "", value }) => names.every((name) => copies.of(name, key)?.value === value);
+
+/** @type {(copies: Copies, now: Moment) => boolean} */
+const areAlike = (copies, now) =>
+  Boolean(logsAgree(now)) &&
+  KEYS.every((key) => now.members.every(({ name }) => copies.of(name, key)?.revision === copies.newest(key)?.revision));
+
+/**
+ * Whether these members have noticed that they have no leader.
+ * @type {(moment: Moment, names: string[]) => boolean}
+ */
+const areLeaderless = ({ members }, names) => members.every(({ name, leader }) => !names.includes(name) || !leader);
+
+/** @type {(count: number) => Screen["writes"]} */
+const putWithOnly = (count) => (now, _before, copies) =>
+  running(now).length === count &&
+  areLeaderless(now, running(now)) && [hopelessPut("city", fresh(copies, "city"), running(now)[0])];
+
+/**
+ * A killed process closes its connections, which the others notice at once. A paused one only falls silent.
+ * @param {Cluster} cluster
+ */
+const silencing = ({ can }) => (can.includes("pause") ? "pause" : "kill");
 
 /** @type {Screen[]} */
 export const SCREENS = [
@@ -54,11 +88,12 @@ export const SCREENS = [
       "etcd stores small but vital data, such as all that Kubernetes knows. Any machine can fail, so etcd runs on " +
       "several. Each circle is one member, with its own copy of the data.",
     begins: { size: 3, down: 0 },
-    isEarly: true,
-    label: () => "Store city = Oslo",
-    run: () => [put("city", "Oslo")],
-    seen: (now, before) =>
-      storedAt(now, before, "city") > 0 &&
+    marks: [...COPIES, "link", "entry"],
+    keys: ["city"],
+    label: (_now, copies) => `Store city = ${fresh(copies, "city")}`,
+    writes: (now, _before, copies) => [put("city", fresh(copies, "city"), leaderOf(now))],
+    seen: (now, _before, copies, [write]) =>
+      have(copies, running(now), write) &&
       `You wrote it once, and ${list(running(now))} each have it on disk. This copying is called replication.`,
   },
   {
@@ -67,28 +102,31 @@ export const SCREENS = [
       "Copies stay alike only if all make the same changes in the same order. So the leader ★ numbers every write, " +
       "and the others follow. Each keeps the numbered list: its log.",
     begins: { size: 3, down: 0 },
-    isEarly: true,
+    marks: [...COPIES, "follows", "entry", "way", "index"],
+    keys: KEYS,
     shows: "logs",
-    label: (now) => `Send a write to ${followers(now)[0]}, a follower`,
-    run: (now) => [put("drink", "tea", followers(now)[0])],
-    seen: (now, before) =>
-      storedAt(now, before, "drink") > 0 &&
-      `${followers(before)[0]} passed it on to the leader, ${leaderOf(before)}. ` +
-        `It is now entry ${storedAt(now, before, "drink")} in all three logs.`,
+    label: (now, copies) => `Send drink = ${fresh(copies, "drink")} to ${followers(now)[0]}`,
+    writes: (now, _before, copies) => [put("drink", fresh(copies, "drink"), followers(now)[0])],
+    seen: (now, before, copies, [write]) =>
+      have(copies, running(now), write) &&
+      `${write.member}, a follower, passed it on to the leader, ${leaderOf(before)}. It is now entry ` +
+        `${now.leader?.log?.entries.findLast(({ key }) => key === write.key)?.index} in all three logs.`,
   },
   {
     title: "The leader fails",
     idea:
-      "The leader keeps sending heartbeats, to show that it is alive. When it falls silent, a follower asks the " +
-      "others to vote for it. This election needs no person's help.",
+      "The leader keeps sending heartbeats, and each one refills a follower's timer. When the leader falls silent, " +
+      "the timers run down, and a follower asks the others to vote for it.",
     begins: { size: 3, down: 0 },
-    label: (now) => `Kill the leader, ${leaderOf(now)}`,
-    run: (now) => [kill(leaderOf(now))],
+    marks: ["heartbeat", "timer", "follows", "request", "vote", "tally"],
+    label: (now, _copies, cluster) =>
+      `${silencing(cluster) === "pause" ? "Pause" : "Kill"} the leader, ${leaderOf(now)}`,
+    run: (now, cluster) => [{ command: silencing(cluster), member: leaderOf(now) }],
     seen: ({ leader }, before) =>
       leader &&
       leader.term > before.term &&
-      `${leader.name} won the election and leads now. Each election begins a new term, which has its own colour ` +
-        `here. This is term ${leader.term}.`,
+      `${leader.name} won the election, without any person's help. Each election begins a new term, which has ` +
+        `its own colour here. This is term ${leader.term}.`,
   },
   {
     title: "A majority is enough",
@@ -96,12 +134,13 @@ export const SCREENS = [
       "The leader does not wait for everyone. A write is committed, which means final, once a majority has it: " +
       "more than half of all members. Of three, that is two.",
     begins: { size: 3, down: 1 },
-    shows: "logs",
-    label: (now) => `Write while ${list(down(now))} is down`,
-    run: () => [put("pet", "cat")],
-    seen: (now, before) =>
-      storedAt(now, before, "pet") > 0 &&
-      `It worked: ${list(running(now))} have it, 2 of 3. Only the log of ${list(down(before))} lacks it.`,
+    marks: [...COPIES, "behind", "follows", "entry", "lost", "way", "seats"],
+    keys: KEYS,
+    label: (now, copies) => `Store city = ${fresh(copies, "city")} without ${list(down(now))}`,
+    writes: (now, _before, copies) => Boolean(now.leader) && [put("city", fresh(copies, "city"), leaderOf(now))],
+    seen: (now, before, copies, [write]) =>
+      have(copies, running(before), write) &&
+      `It worked: ${list(running(before))} have it, 2 of ${now.total}. Only ${list(down(before))} lacks it.`,
   },
   {
     title: "One failure too many",
@@ -109,22 +148,25 @@ export const SCREENS = [
       "An election needs a majority too. Members that are down still count, so the majority of three stays two. " +
       "That number is called the quorum.",
     begins: { size: 3, down: 1 },
-    label: (now) => `Kill ${leaderOf(now)} as well`,
+    marks: ["copy", "behind", "follows", "tally", "seats"],
+    keys: KEYS,
+    label: (now) => `Kill ${leaderOf(now)}, then try a write`,
     run: (now) => [kill(leaderOf(now))],
-    seen: (now) =>
-      running(now).length === 1 &&
-      !now.leader &&
-      `${running(now)[0]} has only its own vote, and needs two. Without a leader, the cluster accepts no writes. ` +
-        "Three members can lose one, but not two.",
+    writes: putWithOnly(1),
+    seen: (_now, _before, _copies, [write]) =>
+      `${write.member} has only its own vote, and needs two. Without a leader, it refused your write. ` +
+      "Three members can lose one, but not two.",
   },
   {
     title: "Coming back",
-    idea: "A member that starts again reads its log from its disk. The leader sends it whatever it has missed.",
-    shows: "logs",
-    label: (now) => `Start ${list(down(now)) || "all members"} again`,
+    idea: "A member that comes back still has its log, on its disk. The leader sends it whatever it has missed.",
+    marks: [...COPIES, "behind", "follows", "tally", "seats"],
+    keys: KEYS,
+    label: (now) => `Bring ${list(down(now)) || "all members"} back`,
     run: repairs,
-    seen: (now) =>
-      logsAgree(now) && `${leaderOf(now)} leads, and all logs are the same again. No committed write was lost.`,
+    seen: (now, _before, copies) =>
+      areAlike(copies, now) &&
+      `${leaderOf(now)} leads, and all copies are the same again. No committed write was lost.`,
   },
   {
     title: "Why not go on alone?",
@@ -132,58 +174,66 @@ export const SCREENS = [
       "A silent member may be dead, or only behind a broken network: a partition. The others cannot tell which. " +
       "If both sides went on writing, their copies would disagree.",
     begins: { size: 3, down: 0 },
-    label: (now) => `Cut off the leader, ${leaderOf(now)}`,
+    marks: [...COPIES, "behind", "follows", "link", "rift", "tally"],
+    keys: KEYS,
+    label: (now) => `Cut ${leaderOf(now)} off, write on both sides`,
     run: (now) => [partition([[leaderOf(now)], followers(now)])],
-    seen: (now, before) =>
-      now.leader &&
-      !now.members.some(({ name, role }) => name === leaderOf(before) && role === "leader") &&
-      `${leaderOf(before)} has stepped down, and ${list(followers(before))} have elected ${now.leader.name}. ` +
+    writes: (now, before, copies) =>
+      Boolean(now.leader) &&
+      areLeaderless(now, [leaderOf(before)]) && [
+        hopelessPut("drink", fresh(copies, "drink", 1), leaderOf(before)),
+        put("drink", fresh(copies, "drink"), leaderOf(now)),
+      ],
+    seen: (_now, before, copies, [, write]) =>
+      have(copies, followers(before), write) &&
+      `${leaderOf(before)} has stepped down, and ${list(followers(before))} have elected ${write.member}. ` +
         "Only one side can have more than half, so only one side goes on.",
   },
   {
     title: "One cluster again",
     idea: "The side without a majority has committed nothing, so there is nothing to merge. It only has to catch up.",
+    marks: [...COPIES, "behind", "follows", "link", "rift", "tally"],
+    keys: KEYS,
     label: () => "Heal the network",
     run: (now) => (now.cuts.links.length ? repairs(now) : [HEAL, ...repairs(now)]),
-    seen: (now) => logsAgree(now) && `All follow ${leaderOf(now)}, and all logs are the same.`,
+    seen: (now, _before, copies) =>
+      areAlike(copies, now) && `All follow ${leaderOf(now)}, and all copies are the same.`,
   },
   {
     title: "Would four be safer?",
     idea: "Three members can lose one. A fourth means one more copy. But what is more than half of four?",
     begins: { size: 3, down: 0 },
     uses: ["add", "remove"],
+    marks: [...COPIES, "behind", "follows", "seats"],
+    keys: KEYS,
     label: () => "Add a fourth member",
     run: () => [{ command: "add", member: "" }],
-    seen: (now) =>
+    seen: (now, _before, copies) =>
       now.total === 4 &&
-      logsAgree(now) &&
-      "The new member got all keys at once, as a snapshot: the grey cells. The majority has grown too, " +
-        `from 2 of 3 to ${now.quorum} of 4. The top of the page still says: can lose ${now.canLose}.`,
+      areAlike(copies, now) &&
+      `The new member got all keys. But the majority has grown too, from 2 of 3 to ${now.quorum} of 4. ` +
+        `So only one is spare, as before: the cluster can lose ${now.canLose}.`,
   },
   {
     title: "Two of four fail",
     idea: "A cluster of three stopped when two members failed. Guess first: does a cluster of four go on?",
     begins: { size: 4, down: 0 },
     uses: ["add", "remove"],
-    label: (now) => `Kill ${list([followers(now)[0], leaderOf(now)].sort())}`,
+    marks: ["follows", "tally", "seats"],
+    label: (now) => `Kill ${list([followers(now)[0], leaderOf(now)].sort())}, then try a write`,
     run: (now) => [followers(now)[0], leaderOf(now)].map(kill),
+    writes: putWithOnly(2),
     seen: (now) =>
-      running(now).length === 2 &&
-      !now.leader &&
       `No. ${list(running(now))} are only half, so they cannot elect a leader. If half were enough, ` +
-        "a partition could leave two halves that both go on.",
+      "a partition could leave two halves that both go on.",
   },
   {
     title: "Four are no safer than three",
     idea:
       "A fourth member raises the majority from 2 to 3, so the cluster still survives only one failure. " +
       "It takes five to survive two. That is why clusters have three or five members.",
-    table: [
-      ["members", "majority", "can lose"],
-      [3, 2, 1],
-      [4, 3, 1],
-      [5, 3, 2],
-    ],
+    marks: ["follows", "tally", "seats"],
+    sizes: [3, 4, 5],
     label: () => "Go back to three members",
     run: (now) => (now.total === 4 ? [...repairs(now), { command: "remove", member: now.members[3].name }] : []),
     seen: (now) =>

@@ -105,6 +105,7 @@
  * @property {string} [key]
  * @property {string} [value]
  * @property {boolean} [serializable]
+ * @property {boolean} [needsLeader]
  * @property {boolean} [write]
  * @property {string} [post]
  * @property {Record<string, any>} [body]

@@ -54,6 +54,8 @@ async def exchange(
         operation: Operation[Any] = put(request.key, request.value)
     else:
         operation = get_range(request.key, serializable=request.serializable)
+    if request.needs_leader:
+        metadata = (*metadata, ("hasleader", "true"))
     try:
         answer = await transport.call(
             url, operation.rpc.path, operation.request.SerializeToString(), metadata, ANSWER_TIMEOUT_SECONDS

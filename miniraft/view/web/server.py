@@ -188,14 +188,15 @@ class PageServer:
         return handle
 
     async def _post(self, path: str, body: bytes) -> web.Response:
-        if path == "/key" and self._waiting_requests >= MAX_WAITING_REQUESTS:
+        asks_member = path in ("/key", "/copy")
+        if asks_member and self._waiting_requests >= MAX_WAITING_REQUESTS:
             text = f"{MAX_WAITING_REQUESTS} requests are already pending; wait until one has finished"
             return _reply(429, ok=False, message=text)
-        self._waiting_requests += path == "/key"
+        self._waiting_requests += asks_member
         try:
             answer = await self._session.post(path, body)
         finally:
-            self._waiting_requests -= path == "/key"
+            self._waiting_requests -= asks_member
         if self._session.writes.is_on and (self._writing is None or self._writing.done()):
             self._writing = asyncio.get_running_loop().create_task(self._write())
         self._wake()

@@ -17,10 +17,12 @@ From the page:
 /member     {command, member}: kill, stop, pause, resume, restart, add, remove or replace
 /partition  {groups: [[names]]}, where members not named form one more group, or {link: [a, b], cut}
 /heal       {}
-/key        {operation, key, value, member, serializable}: put or get
+/key        {operation, key, value, member, serializable}: put or get; with {needsLeader: true}, a member
+            without a leader refuses it at once
+/copy       {key, member}: a get from that member's own data, which leaves no record
 /writer     {on, member}: start or stop writing once a second
-/sequence   {requests: [{path, body}]}: some of the above, one after the other, for a scenario that must be
-            faster than an election timeout. Ends at one that is refused. The answer is that of the last.
+/sequence   {requests: [{path, body}]}: /member, /partition or /key, one after the other, for a scenario that
+            must be faster than an election timeout. Ends at one that is refused. The answer is the last's.
 """
 
 from __future__ import annotations
@@ -54,6 +56,7 @@ class Session:
             "/partition": self._partition,
             "/heal": self._heal,
             "/key": self._key,
+            "/copy": self._copy,
             "/writer": self._switch_writer,
             "/sequence": self._sequence,
         } | source.offer.posts
@@ -124,6 +127,9 @@ class Session:
 
     async def _key(self, body: bytes) -> dict[str, Any]:
         return (await self._ask(requests.read_key_request(body), writer=False))._asdict()
+
+    async def _copy(self, body: bytes) -> dict[str, Any]:
+        return (await self._members.ask(requests.read_copy_request(body)))._asdict()
 
     async def _sequence(self, body: bytes) -> dict[str, Any]:
         answers = [await self.post(path, each) for path, each in requests.read_sequence(body)]

@@ -1,0 +1,113 @@
+// What each member holds of a few keys, read from its own data whenever it has applied more.
+
+import { post } from "./connection.js";
+
+/** @import { History } from "./history.js" */
+/** @import { Member, Moment } from "./types.js" */
+
+/** @typedef {{value: string, revision: number}} Copy of one key; revision 0: the member does not have it */
+/** @typedef {{words: string, state: "same" | "unset" | "changed" | "behind"}} Row */
+/** @typedef {{name: string, answers: boolean, rows: Row[]}} Card */
+
+const PAUSE_MS = { read: 100, failed: 1000 }; // before a member is asked again
+const LONGEST_VALUE = 8; // characters
+
+export class Copies {
+  /** @type {Map<string, Map<string, Copy>>} by member and key; of a member that has failed, the last that were read */
+  #read = new Map();
+  /** @type {Map<string, Map<string, Copy>>} */
+  #shown = new Map();
+  /** @type {Map<string, Map<string, Copy>> | null} */
+  #before = null;
+  /** @type {Map<string, string>} the state of each member when it was last asked */
+  #asked = new Map();
+  /** @type {Set<string>} */
+  #busy = new Set();
+  /** @type {History | null} */
+  #history = null;
+
+  /** @param {() => void} changed */
+  constructor(changed) {
+    this.changed = changed;
+  }
+
+  /** @type {(keys: string[], now: Moment, history: History) => void} */
+  update(keys, { members }, history) {
+    for (const name of this.#asked.keys()) {
+      // The playground has another history after it has gone back.
+      if (history === this.#history && members.some((member) => member.name === name)) continue;
+      this.#read.delete(name);
+      this.#asked.delete(name);
+    }
+    this.#history = history;
+    this.#shown = new Map(this.#read);
+    for (const { name, answers, pid, log } of keys.length ? members : []) {
+      const state = `${keys} ${pid} ${log?.applied}`;
+      if (answers && state !== this.#asked.get(name) && !this.#busy.has(name)) this.#ask(name, keys, state);
+    }
+  }
+
+  /** @type {(member: string, keys: string[], state: string) => Promise<void>} */
+  async #ask(member, keys, state) {
+    this.#busy.add(member);
+    this.#asked.set(member, state);
+    const copies = new Map(this.#read.get(member));
+    let isRead = true;
+    for (const key of keys) {
+      const answer = await post("/copy", { member, key });
+      if (answer.ok) copies.set(key, { value: answer.text, revision: answer.mod_revision });
+      isRead &&= answer.ok;
+    }
+    if (this.#asked.has(member)) this.#read.set(member, copies);
+    if (!isRead) this.#asked.set(member, "");
+    this.changed();
+    await new Promise((done) => setTimeout(done, isRead ? PAUSE_MS.read : PAUSE_MS.failed));
+    this.#busy.delete(member);
+    this.changed();
+  }
+
+  /** From now on, what changes is marked. */
+  noteChanges() {
+    this.#before = this.#shown;
+  }
+
+  forgetChanges() {
+    this.#before = null;
+  }
+
+  /** @type {(name: string, key: string) => Copy | undefined} */
+  of(name, key) {
+    return this.#shown.get(name)?.get(key);
+  }
+
+  /** @type {(key: string) => Copy | undefined} */
+  newest(key) {
+    const all = [...this.#shown.values()].flatMap((copies) => copies.get(key) ?? []);
+    return all.sort((one, other) => other.revision - one.revision)[0];
+  }
+
+  /** @type {(keys: string[], now: Moment, withIndexes: boolean) => Card[]} */
+  cards(keys, { members }, withIndexes) {
+    return (keys.length ? members : []).map((member) => ({
+      name: member.name,
+      answers: Boolean(member.answers),
+      rows: keys.map((key) => this.#row(member, key, withIndexes)),
+    }));
+  }
+
+  /** @type {(member: Member, key: string, withIndex: boolean) => Row} */
+  #row({ name, log }, key, withIndex) {
+    const copy = this.of(name, key);
+    if (!copy) return { words: `${key}: ?`, state: "unset" };
+    const isBehind = copy.revision < (this.newest(key)?.revision ?? 0);
+    if (!copy.revision) return { words: `no ${key} yet`, state: isBehind ? "behind" : "unset" };
+    const isChanged = this.#before && this.#before.get(name)?.get(key)?.revision !== copy.revision;
+    const entry = withIndex && log?.entries.findLast((one) => one.key === key && one.index <= log.applied);
+    const letters = [...copy.value];
+    const value = letters.length > LONGEST_VALUE ? `${letters.slice(0, LONGEST_VALUE - 1).join("")}…` : copy.value;
+    return {
+      words: `${entry ? `entry ${entry.index}: ` : ""}${key} = ${value}`,
+      state: isBehind ? "behind" : isChanged ? "changed" : "same",
+    };
+  }
+}

@@ -1,0 +1,75 @@
+// What a step of the introduction wants of the picture, and the parts around the picture that only it has.
+
+import { byId, html } from "./dom.js";
+
+/** @import { Card } from "./copies.js" */
+/** @import { Action, Answer, Moment } from "./types.js" */
+
+/** @typedef {{action: Action, answer?: Answer}} Write */
+
+/**
+ * @typedef {object} Lesson
+ * @property {string[]} marks all that the picture draws besides the members, and all that its legend has: the legend's
+ *   `data-mark`s, and "way", "index" and "seats", which have their own words
+ * @property {number} since nothing earlier is shown
+ * @property {Card[]} cards
+ * @property {Write[]} writes
+ * @property {number} [time] to show instead of the present, in slow motion
+ * @property {[string, boolean][]} [stations] of an election, each with whether it has been passed
+ */
+
+/** @type {(lesson: Lesson | null, mark: string) => boolean} */
+export const draws = (lesson, mark) => !lesson || lesson.marks.includes(mark);
+
+/** @type {(lesson: Lesson | null, moment: Moment) => void} */
+export function drawLesson(lesson, moment) {
+  document.body.classList.toggle("taught", Boolean(lesson));
+  for (const item of document.querySelectorAll("li[data-mark]")) {
+    item.toggleAttribute("hidden", !draws(lesson, item.getAttribute("data-mark") ?? ""));
+  }
+  const hasSeats = Boolean(lesson?.marks.includes("seats"));
+  byId("majority")?.toggleAttribute("hidden", !hasSeats);
+  fill("majority", hasSeats ? [seats(moment)] : []);
+  const writes = lesson?.marks.includes("way") ? [] : (lesson?.writes ?? []);
+  fill("told", [...writes.map(writeLine), ...(lesson?.stations ? [electionLine(lesson)] : [])]);
+}
+
+/** @type {(id: string, children: HTMLElement[]) => void} */
+function fill(id, children) {
+  const [place, wanted] = [byId(id), html("div", {}, ...children)];
+  if (place && place.innerHTML !== wanted.innerHTML) place.replaceChildren(...children);
+}
+
+/**
+ * The members that answer fill the seats of the majority first.
+ * @param {Moment} moment
+ */
+function seats({ members, quorum, total, canLose }) {
+  const voters = members.filter(({ votes }) => votes);
+  const all = [
+    ...voters.filter(({ answers }) => answers).map(({ name }) => html("b", {}, name)),
+    ...voters.filter(({ answers }) => !answers).map(({ name }) => html("b", { class: "failed" }, `✕ ${name}`)),
+  ];
+  const needed = html("p", {}, ...all.slice(0, quorum));
+  return html(
+    "section",
+    { class: "seats" },
+    html("div", { class: canLose < 0 ? "needed lacks" : "needed" }, `majority: ${quorum} of ${total}`, needed),
+    html("div", {}, `spare: ${total - quorum}`, html("p", {}, ...all.slice(quorum))),
+  );
+}
+
+/** @param {Write} write */
+function writeLine({ action: { key, value, member }, answer }) {
+  const reason = (answer?.text ?? answer?.message ?? "").replace("etcdserver: ", "");
+  const words = !answer ? "…" : answer.ok ? "✓ OK" : `✗ ${reason}`;
+  const result = html("b", { class: answer && (answer.ok ? "good" : "bad") }, words);
+  return html("p", {}, html("code", {}, `put ${key} = ${value}`), ` sent to ${member}: `, result);
+}
+
+/** @param {Lesson} lesson */
+function electionLine({ stations = [], time }) {
+  const items = stations.map(([words, isPassed]) => html("li", { class: isPassed && "passed" }, words));
+  const title = html("code", { class: time ? "warn" : "" }, time ? "slow motion" : "the election");
+  return html("div", { class: "way" }, title, html("ol", {}, ...items));
+}
