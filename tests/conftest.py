@@ -13,6 +13,8 @@ from hypothesis.internal.conjecture.providers import AVAILABLE_PROVIDERS
 
 from tests.support import requirements
 
+pytest.register_assert_rewrite("tests.support.introduction")
+
 # The README sets these in the user's terminal. Tests must not talk to that cluster.
 for _name in [name for name in os.environ if name.startswith("ETCD") or name == "MINIRAFT_CLUSTER"]:
     del os.environ[_name]

@@ -15,8 +15,8 @@ from miniraft.playground.build import build
 from tests.playground.test_playground_page import serving
 from tests.support.browser import running_browser
 from tests.support.free_ports import free_ports
+from tests.support.introduction import run_introduction
 from tests.support.local_cluster import running
-from tests.support.scenarios import run_introduction
 
 SETTLE_MS = 1500  # members glide to their places, and the replay of a write ends
 SHEET_WIDTH = 2000
@@ -50,7 +50,7 @@ def take(page, url, prefix):
         page.screenshot(path=files[-1])
 
     page.set_default_timeout(120_000)
-    page.on("pageerror", lambda error: print(error))
+    page.on("pageerror", print)
     page.goto(url)
     run_introduction(page, look)
     return files

@@ -372,6 +372,7 @@ def test_a_phone_shows_what_to_try_below_the_picture(page):
     picture, step = (page.locator(selector).first.bounding_box() for selector in ("#picture", ".steps .do"))
     assert picture["y"] + picture["height"] < step["y"]
     assert step["y"] + step["height"] < 844
+    assert "can\xa0lose\xa01" in page.locator("#quorum-words").text_content(), "on one line"
 
 
 MISPLACED = """async (sizes) => {
@@ -409,12 +410,6 @@ def test_members_and_sums_do_not_cover_each_other_in_any_split(page):
     """Of up to seven members, or five on a phone."""
     sizes = [[348, 300, 5], [500, 340, 7], [870, 340, 7], [680, 500, 7], [1000, 720, 7]]
     assert page.evaluate(MISPLACED, sizes) == []
-
-
-def test_a_phone_shows_the_quorum_on_one_line(page):
-    page.set_viewport_size({"width": 390, "height": 844})
-    wait_for_frame(page)
-    assert "can\xa0lose\xa01" in page.locator("#quorum-words").text_content()
 
 
 def test_a_stopped_cluster_shows_no_leader(browser, tmp_path):

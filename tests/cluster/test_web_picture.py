@@ -301,6 +301,7 @@ def test_the_introduction_waits_for_a_command_that_has_to_be_typed(cluster, brow
         name = wait_for_text(page, "#introduction .line", "kill it ").split()[-1]
         miniraft(cluster.folder, "kill", name)
         wait_for_text(page, "#introduction .result", "won the election")
+        assert "sees its connection close" in page.locator("#told").inner_text(), "no timer ran out"
 
 
 def test_members_come_and_go_without_a_reload(page):

@@ -6,8 +6,9 @@ import pytest
 
 from tests.support.browser import running_browser, wait_for_text
 from tests.support.free_ports import free_ports
+from tests.support.introduction import check_introduction
 from tests.support.local_cluster import running
-from tests.support.scenarios import run_introduction, run_scenario, titles
+from tests.support.scenarios import run_scenario, titles
 
 pytestmark = pytest.mark.programs
 
@@ -61,8 +62,9 @@ def test_a_scenario_has_its_expected_results(page, title):
 @pytest.mark.timeout(600)
 def test_the_introduction_shows_that_four_members_are_no_safer_than_three(page):
     """It comes last, so it first has to bring the cluster to three members."""
+    page.set_viewport_size({"width": 390, "height": 664})  # what a phone's browser leaves of its screen
     page.locator("#scenario").select_option("introduction")
-    said = run_introduction(page)
+    said = check_introduction(page)
     assert len(said) == 11
     assert "n1, n2 and n3 each have it" in said["Why three copies?"]
     assert "3 of 4" in said["Would four be safer?"]

@@ -212,7 +212,7 @@ async def test_pages_and_waiting_requests_are_bounded_and_a_paused_member_is_nam
         assert refused.value.status == 503
         await browser.post("member", {"command": "pause", "member": "n1"})
         get = {"operation": "get", "key": "k", "serializable": True, "member": "n1"}
-        answers = await asyncio.gather(*(browser.post("key", get) for _ in range(3)))
+        answers = await asyncio.gather(*(browser.post(path, get) for path in ("key", "copy", "copy")))
         assert sorted(status for status, _ in answers) == [200, 200, 429]
         assert all("n1 is paused. Resume n1" in answer["text"] for status, answer in answers if status == 200)
 

@@ -42,8 +42,24 @@ def test_without_a_majority_only_serializable_reads_succeed(tab):
     refused = tab.put("lost", last)
     assert not refused["ok"]
     assert f"{last} has no leader: 1 of 3 members answer, and a quorum is 2" in refused["text"]
+    at_once = tab.ask("/key", operation="put", key="k", value="lost", member=last, needsLeader=True)
+    assert at_once["text"] == "etcdserver: no leader"
     assert not tab.get(last)["ok"]
     assert tab.get(last, serializable=True)["text"] == "kept"
+
+
+def test_each_members_copy_is_read_without_changing_the_run(tab):
+    alone, *rest = tab.others(tab.leader())
+    assert tab.ask("/copy", key="k", member=alone)["mod_revision"] == 0
+    assert tab.put("old", alone)["ok"]
+    tab.must("/partition", groups=[[alone]])
+    assert tab.put("new", rest[0])["ok"]
+    actions, requests = list(tab.actions), tab.of_kind("request")
+    copies = [tab.must("/copy", key="k", member=name) for name in (alone, rest[0])]
+    assert [(copy["text"], copy["mod_revision"]) for copy in copies] == [("old", 2), ("new", 3)]
+    assert (tab.actions, tab.of_kind("request")) == (actions, requests)
+    assert "is not running" in tab.ask("/copy", key="k", member="n9")["text"]
+    assert '"key" is missing' in tab.ask("/copy", member=alone)["message"]
 
 
 def test_entries_that_only_a_killed_leader_had_are_dropped(tab):

@@ -13,7 +13,8 @@ import pytest
 from miniraft.playground.build import build
 from miniraft.playground.command import Files
 from tests.support.browser import open_panels, running_browser, wait_for_text
-from tests.support.scenarios import press_step, run_introduction, run_scenario, titles
+from tests.support.introduction import check_introduction
+from tests.support.scenarios import press_step, run_scenario, titles
 
 TIMEOUT_MS = 300_000  # the browser compiles Python, possibly on a busy machine
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.programs]
@@ -138,7 +139,7 @@ def test_the_first_visit_has_the_command_line_in_view_and_offers_the_introductio
 
     for selector in ("#line", "#put", "#stop-time", "#introduction .do"):
         expect(page.locator(selector)).to_be_in_viewport(ratio=1, timeout=TIMEOUT_MS)
-    said = run_introduction(page)
+    said = check_introduction(page)
     assert len(said) == 11
     assert "only half" in said["Two of four fail"]
 

@@ -20,7 +20,7 @@ const inside = (x, half, width) => Math.max(half + 1, Math.min(width - half - 1,
  * Returns the room that the cards need above and below the members, if there are any.
  * @type {(lesson: Lesson | null, width: number) => number | undefined}
  */
-export const cardRoom = (lesson, width) => lesson?.cards[0] && heightOf(lesson.cards[0].rows.length, width) - RIM;
+export const cardRoom = (lesson, width) => lesson?.cards[0] && heightOf(lesson.cards[0].rows.length, width) - 8;
 
 /**
  * Returns each card, on the side of its member that is away from the middle, and the centres of its rows.

@@ -86,27 +86,29 @@ export class Copies {
     return all.sort((one, other) => other.revision - one.revision)[0];
   }
 
-  /** @type {(keys: string[], now: Moment, withIndexes: boolean) => Card[]} */
-  cards(keys, { members }, withIndexes) {
+  /** @type {(keys: string[], now: Moment, marks: string[]) => Card[]} */
+  cards(keys, { members }, marks) {
     return (keys.length ? members : []).map((member) => ({
       name: member.name,
       answers: Boolean(member.answers),
-      rows: keys.map((key) => this.#row(member, key, withIndexes)),
+      rows: keys.map((key) => this.#row(member, key, marks)),
     }));
   }
 
-  /** @type {(member: Member, key: string, withIndex: boolean) => Row} */
-  #row({ name, log }, key, withIndex) {
+  /** @type {(member: Member, key: string, marks: string[]) => Row} */
+  #row({ name, log }, key, marks) {
     const copy = this.of(name, key);
     if (!copy) return { words: `${key}: ?`, state: "unset" };
-    const isBehind = copy.revision < (this.newest(key)?.revision ?? 0);
+    const isBehind = marks.includes("behind") && copy.revision < (this.newest(key)?.revision ?? 0);
     if (!copy.revision) return { words: `no ${key} yet`, state: isBehind ? "behind" : "unset" };
-    const isChanged = this.#before && this.#before.get(name)?.get(key)?.revision !== copy.revision;
-    const entry = withIndex && log?.entries.findLast((one) => one.key === key && one.index <= log.applied);
+    const before = marks.includes("changed") && this.#before;
+    const isChanged = before && before.get(name)?.get(key)?.revision !== copy.revision;
+    const entry =
+      marks.includes("index") && log?.entries.findLast((one) => one.key === key && one.index <= log.applied);
     const letters = [...copy.value];
     const value = letters.length > LONGEST_VALUE ? `${letters.slice(0, LONGEST_VALUE - 1).join("")}…` : copy.value;
     return {
-      words: `${entry ? `entry ${entry.index}: ` : ""}${key} = ${value}`,
+      words: `${entry ? `#${entry.index} ` : ""}${key} = ${value}`,
       state: isBehind ? "behind" : isChanged ? "changed" : "same",
     };
   }

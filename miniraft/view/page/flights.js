@@ -89,8 +89,8 @@ export class Replay {
       if (grew && !this.#write && member.leader) this.#send(member.leader, member.name, "entry", now);
     }
     this.#before = new Map(moment.members.map((member) => [member.name, member]));
-    if (now - this.#heartbeatAt >= heartbeatEveryMs && !this.#write) this.#heartbeats(moment, now);
     this.#flights = this.#flights.filter((flight) => flight.arrives > now);
+    if (now - this.#heartbeatAt >= heartbeatEveryMs && !this.#write) this.#heartbeats(moment, now);
     return this.#flights.filter((flight) => flight.time <= now);
   }
 

@@ -6,7 +6,7 @@ import { Copies } from "./copies.js";
 import { byId, html, setAttributes, setText } from "./dom.js";
 import { setExplained } from "./glossary.js";
 import { closePanel, openPanel, recall, remember } from "./panels.js";
-import { isPossible, offers, preparation } from "./preparation.js";
+import { isPossible, offers, preparation, repairs } from "./preparation.js";
 import { down, followers, kill, SCREENS, USES } from "./screens.js";
 import { actionLine } from "./shell.js";
 import { SlowElection } from "./slow-election.js";
@@ -156,7 +156,12 @@ export class Introduction {
     const line = typed ? actionLine(typed, now, this.cluster) : "";
     if (this.typed.textContent !== line) this.typed.replaceChildren(...(line ? [commandOf(line)] : []));
     this.skip.hidden = visit.state === "seen";
-    if (!screen || visit.state === "seen") {
+    if (screen?.leavesAllUp && visit.state === "seen") {
+      this.#offer("Next, with all members", () => {
+        this.#go(this.#index + 1);
+        this.#run(repairs(now), null, now, history);
+      });
+    } else if (!screen || visit.state === "seen") {
       const next = this.#index + 1 < this.#screens.length ? "Next" : "Finish";
       this.#offer(screen ? next : "Start the introduction", () => this.#go(this.#index + 1));
     } else if (this.lesson?.time) this.#offer("slow motion …", null);
@@ -176,7 +181,7 @@ export class Introduction {
     return {
       marks,
       since,
-      cards: this.copies.cards(keys, now, marks.includes("index")),
+      cards: this.copies.cards(keys, now, marks),
       writes: isOnItsWay ? writes.map(({ action }) => ({ action })) : writes,
       ...election?.shown(now, clock()),
     };
@@ -227,9 +232,9 @@ export class Introduction {
     };
   }
 
-  /** @type {(begins: {size: number, down: number}, now: Moment) => ReturnType<typeof preparation>} */
+  /** @type {(begins: {size?: number, down: number}, now: Moment) => ReturnType<typeof preparation>} */
   #lacking(begins, now) {
-    const whole = preparation({ needs: begins.size, size: begins.size }, now, this.cluster);
+    const whole = preparation({ needs: begins.size ?? 1, size: begins.size }, now, this.cluster);
     if (!begins.down) return whole;
     if (now.members.length === begins.size && down(now).length === 1 && !now.cuts.links.length) return null;
     const [name] = followers(now);

@@ -165,13 +165,13 @@ function node(member, place, moment, lesson) {
     text("name", name, -0.22, size * 0.44, 2.5),
     text("role", words, 0.16, Math.max(11, size * 0.23), 2.8),
     text("term", below, 0.48, Math.max(9.5, size * 0.2), 2.5),
-    stands(member) && member.received && draws(lesson, "tally") ? tally(member.received, moment.quorum, size) : null,
+    stands(member) && member.received && draws(lesson, "tally") ? tally(member, moment.quorum, size) : null,
   );
 }
 
-// Draws a dot for each vote that a candidate needs, filled if it has the vote.
-function tally(received, quorum, size) {
-  const votes = received.votes.filter((vote) => vote.granted).length;
+// Draws a dot for each vote that a candidate needs, filled if it has the vote. It always has its own.
+function tally({ name, received }, quorum, size) {
+  const votes = 1 + received.votes.filter((vote) => vote.granted && vote.member !== name).length;
   return svg("g", { class: "tally" },
     svg("title", {}, `has ${votes} of ${quorum} needed`),
     ...Array.from({ length: quorum }, (_, index) => svg("circle", { class: index < votes ? "has" : "",

@@ -13,10 +13,11 @@ import { list } from "./words.js";
  * @typedef {object} Screen
  * @property {string} title
  * @property {string} idea
- * @property {{size: number, down: 0 | 1}} [begins] the cluster that it needs; without, any will do
+ * @property {{size?: number, down: 0 | 1}} [begins] the cluster that it needs; without, any will do
  * @property {string[]} [uses] what the source must be able to do, beyond `USES`
  * @property {string[]} marks what the picture draws, see `Lesson`; with "vote", it shows the election in slow motion
  * @property {string[]} [keys] of which each member shows its copy
+ * @property {boolean} [leavesAllUp] going on to the next screen starts the members that this one has killed
  * @property {string} [shows] the panel to open
  * @property {number[]} [sizes] of the clusters to compare in a table
  * @property {(now: Moment, copies: Copies, cluster: Cluster) => string} label of the button
@@ -136,7 +137,7 @@ export const SCREENS = [
     begins: { size: 3, down: 1 },
     marks: [...COPIES, "behind", "follows", "entry", "lost", "way", "seats"],
     keys: KEYS,
-    label: (now, copies) => `Store city = ${fresh(copies, "city")} without ${list(down(now))}`,
+    label: (_now, copies) => `Store city = ${fresh(copies, "city")}`,
     writes: (now, _before, copies) => Boolean(now.leader) && [put("city", fresh(copies, "city"), leaderOf(now))],
     seen: (now, before, copies, [write]) =>
       have(copies, running(before), write) &&
@@ -150,7 +151,7 @@ export const SCREENS = [
     begins: { size: 3, down: 1 },
     marks: ["copy", "behind", "follows", "tally", "seats"],
     keys: KEYS,
-    label: (now) => `Kill ${leaderOf(now)}, then try a write`,
+    label: (now) => `Kill ${leaderOf(now)}, then write`,
     run: (now) => [kill(leaderOf(now))],
     writes: putWithOnly(1),
     seen: (_now, _before, _copies, [write]) =>
@@ -176,7 +177,7 @@ export const SCREENS = [
     begins: { size: 3, down: 0 },
     marks: [...COPIES, "behind", "follows", "link", "rift", "tally"],
     keys: KEYS,
-    label: (now) => `Cut ${leaderOf(now)} off, write on both sides`,
+    label: (now) => `Cut ${leaderOf(now)} off, then write`,
     run: (now) => [partition([[leaderOf(now)], followers(now)])],
     writes: (now, before, copies) =>
       Boolean(now.leader) &&
@@ -220,9 +221,10 @@ export const SCREENS = [
     begins: { size: 4, down: 0 },
     uses: ["add", "remove"],
     marks: ["follows", "tally", "seats"],
-    label: (now) => `Kill ${list([followers(now)[0], leaderOf(now)].sort())}, then try a write`,
+    label: (now) => `Kill ${list([followers(now)[0], leaderOf(now)].sort())}, then write`,
     run: (now) => [followers(now)[0], leaderOf(now)].map(kill),
     writes: putWithOnly(2),
+    leavesAllUp: true,
     seen: (now) =>
       `No. ${list(running(now))} are only half, so they cannot elect a leader. If half were enough, ` +
       "a partition could leave two halves that both go on.",
@@ -232,10 +234,11 @@ export const SCREENS = [
     idea:
       "A fourth member raises the majority from 2 to 3, so the cluster still survives only one failure. " +
       "It takes five to survive two. That is why clusters have three or five members.",
+    begins: { down: 0 },
     marks: ["follows", "tally", "seats"],
     sizes: [3, 4, 5],
     label: () => "Go back to three members",
-    run: (now) => (now.total === 4 ? [...repairs(now), { command: "remove", member: now.members[3].name }] : []),
+    run: (now) => (now.total === 4 ? [{ command: "remove", member: now.members[3].name }] : []),
     seen: (now) =>
       now.total !== 4 && "The rules that you have seen are called Raft. The scenarios that follow go further.",
   },
