@@ -23,6 +23,8 @@ export class Copies {
   #asked = new Map();
   /** @type {Set<string>} */
   #busy = new Set();
+  /** @type {Set<string>} the members whose last answer was an error */
+  #refusing = new Set();
   /** @type {History | null} */
   #history = null;
 
@@ -59,11 +61,24 @@ export class Copies {
       isRead &&= answer.ok;
     }
     if (this.#asked.has(member)) this.#read.set(member, copies);
-    if (!isRead) this.#asked.set(member, "");
+    if (isRead) this.#refusing.delete(member);
+    else {
+      this.#refusing.add(member);
+      this.#asked.set(member, "");
+    }
     this.changed();
     await new Promise((done) => setTimeout(done, isRead ? PAUSE_MS.read : PAUSE_MS.failed));
     this.#busy.delete(member);
     this.changed();
+  }
+
+  /**
+   * Whether all that can be known of these keys is shown.
+   * @type {(keys: string[], now: Moment) => boolean}
+   */
+  areRead(keys, { members }) {
+    const asked = members.filter(({ name, answers }) => answers && !this.#refusing.has(name));
+    return asked.every(({ name }) => keys.every((key) => this.of(name, key)));
   }
 
   /** From now on, what changes is marked. */

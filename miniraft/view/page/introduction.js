@@ -168,7 +168,8 @@ export class Introduction {
     else if (visit.state !== "to do" || (lacking && !actions.length)) this.#offer("waiting …", null);
     else {
       const press = () => this.#run(actions, lacking ? null : screen, now, history);
-      this.#offer(lacking?.label ?? screen.label(now, copies, cluster), usable ? press : null);
+      const isReady = usable && (lacking || copies.areRead(screen.keys ?? [], now));
+      this.#offer(lacking?.label ?? screen.label(now, copies, cluster), isReady ? press : null);
     }
   }
 
