@@ -3,6 +3,7 @@
 import re
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -147,7 +148,7 @@ def test_etcdctl_reaches_the_members(tab):
     assert table.count("true") == 1, "exactly one leader"
     assert tab.etcdctl("etcdctl endpoint health")[1].count("is healthy") == 3
     for typed, words in (
-        ("cat", "unknown command"),
+        ("cat", "no files"),
         ("etcdctl --endpoints=n1 snapshot save backup.db", "miniraft cluster"),
         ("etcdctl put 'a", "quote"),
         ("etcdctl gt", "unknown command"),
@@ -156,6 +157,48 @@ def test_etcdctl_reaches_the_members(tab):
         assert code != 0
         assert words in output
     assert tab.etcdctl("etcdctl --endpoints=n9 get greeting")[0] != 0
+
+
+def test_the_prompt_takes_the_commands_of_miniraft_cluster(tab):
+    first = tab.leader()
+    assert tab.etcdctl("miniraft cluster kill leader") == (0, f"{first} killed\n")
+    code, second = tab.etcdctl(".venv/bin/miniraft cluster kill leader")  # waits for the election
+    assert (code, second.split()[0] in tab.others(first)) == (0, True)
+    assert tab.etcdctl("miniraft cluster kill leader") == (
+        1,
+        "there is no leader; give the name of a member\n",
+    )
+    assert tab.etcdctl("miniraft cluster restart all")[1].count("started") == 2
+    tab.leader()
+    assert "can lose 1" in tab.etcdctl("miniraft cluster status")[1]
+    for wrong in ("kill", "kill n1 n2", "heal n1", "partition", "fly", "status --json"):
+        code, output = tab.etcdctl(f"miniraft cluster {wrong}")
+        assert (code, "kill MEMBER" in output) == (1, True)
+
+    pasted = tab.etcdctl("$ etcdctl-py put a 1\n$ miniraft cluster heal\n$ etcdctl-py get a")[1]
+    assert re.findall(r"(?m)^[^$].*", pasted) == ["OK", "healed: no link is cut", "a", "1"]
+    tab.while_waiting = [lambda: tab.send("/interrupt")]
+    assert tab.etcdctl("miniraft cluster add\netcdctl put a 2")[0] == 130
+    assert tab.etcdctl("get a") == (0, "a\n1\n")
+
+
+def test_the_prompt_runs_or_explains_each_command_of_the_first_pages(tab):
+    pages = (Path(__file__).parents[2] / name for name in ("README.md", "docs/first-cluster.md"))
+    blocks = re.findall(
+        r"```(sh|console).*?\n(.*?)```", "".join(page.read_text() for page in pages), re.DOTALL
+    )
+    lines = [
+        line.removeprefix("$ ")
+        for kind, block in blocks
+        for line in block.splitlines()
+        if kind == "sh" or line.startswith("$ ")
+    ]
+    assert "miniraft cluster kill leader" in lines
+    for line in lines:
+        code, output = tab.etcdctl(line)
+        assert not re.search("unknown|^Error.*refused", output), line
+        if line.startswith("miniraft cluster") and "restore" not in line:
+            assert code == 0, (line, output)
 
 
 def test_etcdctl_without_a_majority_times_out_in_virtual_time(tab):
@@ -265,6 +308,7 @@ def test_the_archive_needs_nothing_but_python(tmp_path):
     subprocess.run([sys.executable, "-m", "zipfile", "-e", tmp_path / "code.zip", tmp_path], check=True)
     lines = [
         "etcdctl member list",
+        "miniraft cluster status",
         "etcdctl user add root:secret",
         "etcdctl user grant-role root root",
         "etcdctl auth enable",
@@ -276,6 +320,7 @@ def test_the_archive_needs_nothing_but_python(tmp_path):
     done = subprocess.run(isolated, capture_output=True, text=True, timeout=300)
     assert done.stderr == ""
     assert done.stdout.count("started") == 3
+    assert "can lose 1" in done.stdout
     assert "Authentication Enabled" in done.stdout
     assert "user name is empty" in done.stdout
     assert "invalid user ID or password" in done.stdout

@@ -1,4 +1,4 @@
-// Replaces the shell commands of the buttons, as there is no shell here, by descriptions. Only etcdctl works.
+// Replaces the shell commands of the buttons, as there is no shell here, by descriptions.
 
 import { splitVote } from "./split_vote.js";
 import { etcdctlLine } from "./words.js";

@@ -34,6 +34,7 @@ listen("hello", () => {
 const EXAMPLES = [
   "etcdctl put greeting hello",
   "etcdctl get greeting",
+  "miniraft cluster kill leader",
   "etcdctl endpoint status -w table",
   "etcdctl member list -w table",
   "etcdctl watch greeting",
@@ -105,7 +106,7 @@ document.querySelector(".picture").after(
     stalled,
     html("div", { class: "bar" }, html("span", { class: "note" }, "Try:"),
       ...EXAMPLES.map((example) => html("button", { type: "button", class: "example", onclick: () => write(example) },
-        example.split("\n")[0].replace("etcdctl ", "").replace(" -w table", "")))),
+        example.split("\n")[0].replace(/^(etcdctl|miniraft cluster) /, "").replace(" -w table", "")))),
   ),
 );
 if (built.pyodide) document.querySelector("main").append(html("p", { class: "note python" }, `Python in this tab: ${built.pyodide}.`));
