@@ -11,8 +11,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
+from miniraft.cluster.folder import hides_running_cluster, is_from_variable, with_origin
 from miniraft.local import layout as layouts
+from miniraft.local.control import is_served
 from miniraft.local.state import CHANGES, COMMANDS, ClusterError
 from miniraft.program import run_command
 
@@ -53,6 +56,7 @@ _data_dir = click.option("--data-dir", help=_HELP)
     "[default: one below the first member's port, so 2378]",
 )
 @click.option("--no-web", is_flag=True, help="Do not serve the page.")
+@click.option("--no-keys", is_flag=True, help='Serve the page without "Keys", which lists keys and values.')
 @click.pass_context
 def command(
     context: click.Context,
@@ -66,6 +70,7 @@ def command(
     plain: bool,
     web_port: int | None,
     no_web: bool,
+    no_keys: bool,
     **values: Any,
 ) -> None:
     """Run a local cluster, and see how it reacts to failures.
@@ -80,8 +85,10 @@ def command(
     from miniraft.cluster.run import Options, difference, locked, run
 
     folder = Path(data_dir or layouts.DEFAULT_FOLDER)
+    if not _is_chosen(context, None) and is_from_variable(folder):
+        _note(with_origin(f"this is the cluster in {layouts.as_typed(folder)}", folder))
     interactive = sys.stdin.isatty() and sys.stdout.isatty() and not plain
-    options = Options(folder, nodes, base_port, tls, fresh, web_port, not no_web)
+    options = Options(folder, nodes, base_port, tls, fresh, web_port, not no_web, not no_keys)
     for extension in _extensions(context):
         extension.check(values)
     existing = layouts.load(folder)
@@ -114,14 +121,29 @@ def _folder(context: click.Context, data_dir: str | None) -> Path:
     return Path(data_dir or outer or layouts.DEFAULT_FOLDER)
 
 
+def _is_chosen(context: click.Context, data_dir: str | None) -> bool:
+    """Returns whether --data-dir was given, after or before the subcommand."""
+    outer = context.find_root().get_parameter_source("data_dir")
+    return bool(data_dir) or outer is ParameterSource.COMMANDLINE
+
+
+def _note(text: str) -> None:
+    click.echo(f"miniraft cluster: {text}", err=True)
+
+
 def _layout(folder: Path) -> ClusterLayout:
     layout = layouts.load(folder)
     if layout is None:
-        raise ClusterError(
-            f"there is no cluster in {folder}; "
-            f"start one with: miniraft cluster --data-dir {shlex.quote(str(folder))}"
-        )
+        start = f"miniraft cluster --data-dir {shlex.quote(str(folder))}"
+        raise ClusterError(with_origin(f"there is no cluster in {folder}; start one with: {start}", folder))
     return layout
+
+
+def _note_if_stopped(folder: Path) -> None:
+    if not is_served(folder):
+        name = layouts.as_typed(folder)
+        start = f"miniraft cluster --data-dir {shlex.quote(name)}"
+        _note(with_origin(f"the cluster in {name} is not running; start it with: {start}", folder))
 
 
 def _member_command(name: str, words: str) -> Callable[..., None]:
@@ -214,6 +236,10 @@ def restore(context: click.Context, snapshot: Path, data_dir: str | None) -> Non
     from miniraft.cluster.restore import restore as restore_all
 
     layout = _layout(_folder(context, data_dir))
+    if not _is_chosen(context, data_dir) and hides_running_cluster(layout.folder):
+        name = layouts.as_typed(layout.folder)
+        text = f"nothing was changed: {name} is stopped; to restore it, add --data-dir {shlex.quote(name)}"
+        raise ClusterError(with_origin(text, layout.folder))
     flags = [flag for extension in _extensions(context) for flag in extension.restore_flags(layout)]
     restore_all(layout, snapshot, click.echo, flags)
 
@@ -226,13 +252,20 @@ def env(context: click.Context, member: str | None, data_dir: str | None) -> Non
     """Print the environment variables for etcdctl: eval "$(miniraft cluster env)".
 
     With MEMBER, a name or `leader`, etcdctl uses only that member, as needed for a snapshot.
+
+    If the cluster in $MINIRAFT_CLUSTER is stopped and the one in cluster-data runs, it takes that one.
     """
-    layout = _layout(_folder(context, data_dir))
+    folder = _folder(context, data_dir)
+    if not _is_chosen(context, data_dir) and hides_running_cluster(folder):
+        _note(f"using {layouts.DEFAULT_FOLDER}, as no cluster runs in {layouts.as_typed(folder)}")
+        folder = Path(layouts.DEFAULT_FOLDER)
+    layout = _layout(folder)
     if member == "leader":
         from miniraft.cluster.control import ask
 
         member = str(ask(layout.folder, "leader")["message"])
     only = None if member is None else layout.member(member)
+    _note_if_stopped(layout.folder)
     programs = str(Path(sys.argv[0]).absolute().parent)
     if shutil.which("etcdctl-py") is None and Path(programs, "etcdctl-py").exists():
         click.echo(f'export PATH={shlex.quote(programs)}:"$PATH"')
@@ -262,6 +295,8 @@ def logs(context: click.Context, member: str, data_dir: str | None, follow: bool
     file = next(filter(None, others), None) or layout.log_file(layout.member(member))
     if not file.exists():
         raise ClusterError(f"{file} does not exist: {member} was never started")
+    if not _is_chosen(context, data_dir) and is_from_variable(layout.folder):
+        _note_if_stopped(layout.folder)
     file.open().close()  # raises if it cannot be read, which a Tail would wait out
     tail = Tail(file, from_start=True)
     while (lines := tail.read()) or follow:

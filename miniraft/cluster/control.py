@@ -7,6 +7,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from miniraft.cluster.folder import with_origin
 from miniraft.local import control
 from miniraft.local.layout import as_typed
 from miniraft.local.state import CHANGES, ClusterError
@@ -119,6 +120,5 @@ def ask(
     except PermissionError:
         raise ClusterError(f"the cluster in {name} belongs to another user; run this as that user") from None
     except OSError:
-        raise ClusterError(
-            f"no cluster runs in {name}; start one with: miniraft cluster --data-dir {shlex.quote(name)}"
-        ) from None
+        text = f"no cluster runs in {name}; start one with: miniraft cluster --data-dir {shlex.quote(name)}"
+        raise ClusterError(with_origin(text, folder)) from None

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 @contextlib.asynccontextmanager
-async def served_page(source: Source, where: WebPort) -> AsyncIterator[str]:
+async def served_page(source: Source, where: WebPort, *, has_keys: bool = True) -> AsyncIterator[str]:
     """Serves the page while the body runs. Yields an empty text, or the reason if it cannot be served.
 
     Raises ClusterError if the port was set by the user and cannot be used. If the default port cannot be
@@ -33,5 +33,5 @@ async def served_page(source: Source, where: WebPort) -> AsyncIterator[str]:
             raise ClusterError(f"{problem}; choose another --web-port, or --no-web") from None
         yield f"no page in the browser: {problem}; choose one with --web-port"
         return
-    async with serving(source, listener):
+    async with serving(source, listener, has_keys=has_keys):
         yield ""

@@ -40,6 +40,7 @@ class Options(NamedTuple):
     fresh: bool = False
     web_port: int | None = None
     has_page: bool = True
+    has_keys: bool = True
 
 
 def run(
@@ -61,7 +62,7 @@ def run(
         page = page_place(layout, options)
         cluster = LocalCluster(layout, forks)
         parts = [part for extension in extensions if (part := extension.prepare(cluster, values or {}))]
-        return asyncio.run(_run(cluster, page, parts, interactive=interactive))
+        return asyncio.run(_run(cluster, page, parts, interactive=interactive, has_keys=options.has_keys))
 
 
 def prepare(options: Options) -> ClusterLayout:
@@ -156,7 +157,9 @@ def _wipe(folder: Path, extensions: Sequence[Extension]) -> None:
     (folder / layouts.LAYOUT_FILE).unlink()
 
 
-async def _run(cluster: LocalCluster, place: WebPort, parts: Sequence[Running], *, interactive: bool) -> int:
+async def _run(
+    cluster: LocalCluster, place: WebPort, parts: Sequence[Running], *, interactive: bool, has_keys: bool
+) -> int:
     # Imported while the fork server starts
     from miniraft.cluster.page import served_page
     from miniraft.cluster.supervisor import Supervisor
@@ -173,7 +176,7 @@ async def _run(cluster: LocalCluster, place: WebPort, parts: Sequence[Running], 
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         loop.add_signal_handler(number, ask_to_stop)
-    async with control_server(supervisor), served_page(source, place) as why_no_page:
+    async with control_server(supervisor), served_page(source, place, has_keys=has_keys) as why_no_page:
         try:
             view: Screen | PlainOutput = (
                 Screen(source, ask_to_stop, why_no_page) if interactive else PlainOutput(source, why_no_page)

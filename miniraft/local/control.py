@@ -81,6 +81,21 @@ async def _serve(answer: Answer, reader: asyncio.StreamReader, writer: asyncio.S
         writer.close()
 
 
+def is_served(folder: Path) -> bool:
+    """Returns whether a program takes requests in `folder`. It does not wait for one that is suspended."""
+    try:
+        with socket.socket(socket.AF_UNIX) as connection:
+            connection.setblocking(False)
+            connection.connect(_address(folder))
+    except (OSError, ValueError):
+        return False
+    return True
+
+
+def _address(folder: Path) -> str:
+    return (folder / ADDRESS_FILE).read_text(errors="replace").strip()
+
+
 def send(
     folder: Path, request: dict[str, Any], timeout_seconds: float, report: Callable[[str], object] = str
 ) -> dict[str, Any]:
@@ -89,10 +104,9 @@ def send(
     Raises ClusterError if the request fails, TimeoutError after `timeout_seconds` without a line,
     PermissionError if the program is another user's, and another OSError if none runs there.
     """
-    path = (folder / ADDRESS_FILE).read_text(errors="replace").strip()
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(timeout_seconds)
-        connection.connect(path)
+        connection.connect(_address(folder))
         connection.sendall(json.dumps(request).encode() + b"\n")
         with connection.makefile("rb") as lines:
             try:

@@ -1,4 +1,4 @@
-"""What the prompt does with the manual's commands other than etcdctl: `miniraft cluster`, or an explanation."""
+"""The prompt's commands other than etcdctl: it runs `miniraft cluster`, and explains why not the rest."""
 
 from __future__ import annotations
 
@@ -22,9 +22,7 @@ _USAGE = (
     f"In this tab, miniraft cluster has: {', '.join(name + rest for name, rest in _ARGUMENTS.items())}. "
     "MEMBER is a name, leader or all; a GROUP is names with commas between them."
 )
-_NOT_NEEDED = (
-    "not needed here: the cluster is running, and etcdctl uses all members, or one with --endpoints=n1"
-)
+_NOT_NEEDED = "not needed here: the cluster runs, and etcdctl uses all members, or one with --endpoints=n1"
 _ELSEWHERE = "a browser tab has no {}; use a cluster on your machine: make cluster"
 _LACKS = {
     **dict.fromkeys(("etcdutl", "etcdutl-py", "rm", "mv", "cd", "ls", "cat"), "files"),

@@ -1,4 +1,4 @@
-"""The page's command line: the real etcdctl-py with a client for the simulated members, and `miniraft cluster`."""
+"""The page's command line: the real etcdctl-py for the simulated members, and `miniraft cluster`."""
 
 from __future__ import annotations
 
@@ -108,9 +108,7 @@ class Prompt:
         if next((word for word in words if not word.startswith("-")), "") == "snapshot":
             return self._refuse(_NO_FILES)
         if _OWN_MACHINE.search(line):
-            return self._refuse(
-                f"the members of this tab are at {', '.join(names)}, without TLS: --endpoints=n1"
-            )
+            return self._refuse("the members of this tab have names, and no TLS; write --endpoints=n1")
         if any(word.startswith("--endpoints") for word in words):
             del environment["ETCDCTL_ENDPOINTS"]  # because etcdctl refuses to have both
         return await self._execute(partial(self._main, words, rest, environment))

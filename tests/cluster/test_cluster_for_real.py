@@ -1,10 +1,12 @@
 """`miniraft cluster` as people run it: real members, TLS, from a script, a second terminal and tmux."""
 
+import contextlib
 import re
 import shutil
 import socket
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,7 +14,7 @@ import pytest
 from miniraft.local import layout as layouts
 from tests.cluster.helpers import process_exists
 from tests.support.free_ports import free_ports
-from tests.support.local_cluster import ENVIRONMENT, Running, miniraft, running, status
+from tests.support.local_cluster import ENVIRONMENT, Running, hello_of, miniraft, running, status
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 from tests.support.requirements import require
@@ -131,8 +133,9 @@ def old_data_dirs(folder):
 
 
 def test_the_view_keeps_working_with_authentication_enabled(tmp_path):
-    with running(tmp_path, "--base-port", str(free_ports(2)[0]), "--nodes", "1", "--no-web") as cluster:
+    with running(tmp_path, "--base-port", str(free_ports(3)[0] + 1), "--nodes", "1", "--no-keys") as cluster:
         cluster.wait_for("^ready ")
+        assert hello_of(cluster.wait_for("^web url=").removeprefix("web url="))["keys"] is False
         etcdctl = f"{sys.executable} -m etcdctl_py"
         shell(tmp_path, f"{etcdctl} user add root:secret; {etcdctl} auth enable")
         before = len(cluster.lines)
@@ -148,8 +151,9 @@ def test_without_tls_and_its_environment(tmp_path):
     ) as cluster:
         cluster.wait_for("^ready leader=n1 ")
         assert not any(line.startswith("web ") for line in cluster.lines)
-        lines = miniraft(tmp_path, "env", "--data-dir", "d").stdout.splitlines()
-        assert lines == [
+        result = miniraft(tmp_path, "env", "--data-dir", "d")
+        assert result.stderr == ""
+        assert result.stdout.splitlines() == [
             f"export MINIRAFT_CLUSTER={tmp_path / 'd'}",
             "unset ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY",
             f"export ETCDCTL_ENDPOINTS=http://127.0.0.1:{base}",
@@ -248,10 +252,31 @@ def test_usage_errors_say_what_to_type(tmp_path, words, message):
 
 
 def test_the_folder_from_the_environment_is_shown_as_a_relative_path(tmp_path):
-    environment = ENVIRONMENT | {"MINIRAFT_CLUSTER": str(tmp_path / "mine")}
-    command = [sys.executable, "-m", "miniraft", "cluster", "status"]
-    result = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, env=environment)
+    result = miniraft(tmp_path, "status", check=False, MINIRAFT_CLUSTER=str(tmp_path / "mine"))
     assert "no cluster runs in mine; start one with: miniraft cluster --data-dir mine\n" in result.stderr
+    assert result.stderr.endswith("To use cluster-data instead: unset MINIRAFT_CLUSTER\n")
+
+
+def test_a_stopped_cluster_in_the_environment_is_never_taken_silently(tmp_path):
+    for name, port in (("old", 1000), ("cluster-data", 2000)):
+        (tmp_path / name).mkdir()
+        layouts.save(layouts.plan(tmp_path / name, 1, port, tls=False))
+    (tmp_path / "old" / "n1.log").touch()
+    in_old_shell = partial(miniraft, tmp_path, check=False, MINIRAFT_CLUSTER=str(tmp_path / "old"))
+    assert "$MINIRAFT_CLUSTER names old" in in_old_shell("--nodes=9").stderr, "before it starts"
+    with socket.socket(socket.AF_UNIX) as control, contextlib.chdir(tmp_path):  # as of a running cluster
+        control.bind("control.sock")
+        control.listen()
+        (tmp_path / "cluster-data" / "control").write_text("control.sock")
+        result = in_old_shell("env")
+        assert result.stdout.endswith(":2000\n")
+        assert result.stderr == "miniraft cluster: using cluster-data, as no cluster runs in old\n"
+        result = in_old_shell("--data-dir=old", "env")
+        assert (result.stdout[-6:], "old is not running" in result.stderr) == (":1000\n", True)
+        for words, code in (("logs n1", 0), ("kill n1", 1), ("restore backup.db", 1)):
+            result = in_old_shell(*words.split())
+            assert result.returncode == code
+            assert result.stderr.endswith('which is running: eval "$(miniraft cluster env)"\n')
 
 
 def test_a_port_in_use_and_an_unrelated_folder_are_reported(tmp_path):

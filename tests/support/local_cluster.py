@@ -1,5 +1,6 @@
 """Runs `miniraft cluster` as a subprocess, with plain line output."""
 
+import asyncio
 import contextlib
 import json
 import os
@@ -18,14 +19,14 @@ CLEAN = {key: value for key, value in os.environ.items() if not key.startswith((
 ENVIRONMENT = CLEAN | {"PYTHONPATH": str(ROOT)}
 
 
-def miniraft(folder, *words, check=True):
+def miniraft(folder, *words, check=True, **variables):
     result = subprocess.run(
         [sys.executable, "-m", "miniraft", "cluster", *words],
         capture_output=True,
         text=True,
         timeout=PATIENCE_SECONDS,
         cwd=folder,
-        env=ENVIRONMENT,
+        env=ENVIRONMENT | variables,
         stdin=subprocess.DEVNULL,
     )
     assert not check or result.returncode == 0, result.stderr
@@ -77,6 +78,17 @@ def running(folder, *words, command="cluster"):
         if cluster.process.poll() is None:
             cluster.process.kill()
             cluster.process.wait()
+
+
+def hello_of(url):
+    """The first message that a page gets."""
+    import aiohttp
+
+    async def receive():
+        async with aiohttp.ClientSession() as session, session.ws_connect(url + "stream") as stream:
+            return await stream.receive_json()
+
+    return asyncio.run(receive())
 
 
 def status(folder):

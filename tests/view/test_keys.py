@@ -14,7 +14,6 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
-import aiohttp
 import pytest
 
 from miniraft.client import Client, prefix, put, rpcs
@@ -29,7 +28,7 @@ from tests.support.browser import running_browser, wait_for_text
 from tests.support.doctor import Patient, make_certificates
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_port, free_ports
-from tests.support.local_cluster import ENVIRONMENT, miniraft, running
+from tests.support.local_cluster import ENVIRONMENT, hello_of, miniraft, running
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
 from tests.support.server_under_test import PROGRAMS
@@ -45,12 +44,8 @@ class Page:
     """Makes the requests that the view makes."""
 
     def __init__(self, viewer):
-        async def hello():
-            async with aiohttp.ClientSession() as session, session.ws_connect(self.url + "stream") as stream:
-                return await stream.receive_json()
-
         self.url = viewer.wait_for("^web url=").removeprefix("web url=")
-        self.hello = asyncio.run(hello())
+        self.hello = hello_of(self.url)
         self._tickets = itertools.count(1)
 
     def post(self, path, body, **headers):
@@ -147,7 +142,10 @@ def test_the_tree_and_the_search_go_page_by_page(server, page):
     changes = page.ask("changes", b"/tree/", isFolder=True, withPuts=True)
     assert [(one["puts"], len(one["keys"])) for one in changes["changes"]] == [(3, 3), (125, 3), (125, 3)]
     others = [page.ask("folder", b"/tree/"), page.ask("versions", b"/tree/a")]
-    assert "private" not in str([room, changes, others])
+    table = page.ask("table", b"/tree/")
+    assert (table["keys"], len(table["rows"])) == (253, reader.TABLE_ROWS)
+    assert [table["rows"][0][name] for name in ("name", "bytes", "version")] == ["a", len("private"), 1]
+    assert "private" not in str([room, changes, others, table])
 
 
 @pytest.mark.parametrize("shell", ["bash", pytest.param("zsh", marks=pytest.mark.programs)])
@@ -251,6 +249,20 @@ def test_a_user_sees_only_what_it_may_read(server):
             assert "may not read this" in page.ask(name, key)["message"]
 
 
+def test_a_large_database_is_not_read_unasked(server, page):
+    before = page.ask("state")
+    assert 0 < before["bytes"] <= before["cheapBytes"]
+    for _ in range(11):
+        server.root.put("/heavy", os.urandom(1_000_000))
+    until(lambda: page.ask("state")["bytes"] > key_routes.CHEAP_BYTES, "the file to grow")
+    assert page.ask("state")["applied"] > before["applied"]
+    assert "only up to a database of 10,000,000 bytes" in page.ask("table")["message"]
+    server.root.delete("/heavy")
+    server.root.compact(server.root.put("/other", "").revision, physical=True)
+    server.root.maintenance.defragment()
+    until(lambda: page.ask("table")["ok"], "the file to shrink")
+
+
 def test_beyond_loopback_it_needs_a_flag(tmp_path):
     words = (f"--endpoints=127.0.0.1:{free_port()}", "--listen=0.0.0.0:0")
     with running(tmp_path, *words, command="view") as viewer:
@@ -298,6 +310,12 @@ def test_in_a_browser_on_a_local_cluster_and_on_its_backup(tmp_path):
                 client.put(ODD, value)
             tab.goto(cluster.wait_for("^web url=").removeprefix("web url="))
             tab.get_by_role("link", name="Keys").click()
+            assert wait_for_text(tab, ".pairs tbody tr", "second").split("\t")[2:] == ["16\u00a0B", "2"]
+            wait_for_text(tab, ".change", '= "<b>first</b>"')
+            client.put("live", "news")
+            for part in (".pairs", ".change", "#key-tree"):
+                wait_for_text(tab, part, "live")
+            assert tab.locator(".pairs th").first.bounding_box()["width"] > 60
             tab.get_by_role("button", name="measure").click()
             wait_for_text(tab, "#keys .tile", "/odd/")
             wait_for_text(tab, "#key-tree", "<img src=x>")
@@ -314,9 +332,23 @@ def test_in_a_browser_on_a_local_cluster_and_on_its_backup(tmp_path):
             assert tab.evaluate("document.documentElement.scrollWidth") <= 390
             tab.get_by_role("button", name="created").click()
             line = wait_for_text(tab, "#keys .revert code", "revert")
+            client.put(ODD, "third")
+            wait_for_text(tab, "#keys .newer", "show what has changed")
+            assert tab.locator("#keys .revert code").inner_text() == line, "what the user opened stays"
             run(f"{line} --dry-run", **variables)
             run(f"{line} --yes")
             assert client.get(ODD).text == "<b>first</b>"
+
+            tab.get_by_role("button", name="All keys").click()
+            for part in (".pairs", ".change"):
+                wait_for_text(tab, part, "news")
+            client.auth.add_user("root", None)
+            client.auth.grant_role("root", "root")
+            client.auth.enable()
+            assert "miniraft cluster --no-keys" in wait_for_text(tab, "#key-access", "looks as root")
+            tab.locator("#key-details .summary").first.wait_for(state="detached")
+            wait_for_text(tab, ".pairs", "live")
+            client.auth.disable()
             tab.get_by_role("link", name="Cluster").click()
             tab.locator("#picture").wait_for()
             assert not tab.locator("#keys").is_visible()
@@ -330,6 +362,7 @@ def test_in_a_browser_on_a_local_cluster_and_on_its_backup(tmp_path):
             ):
                 viewer.wait_for("^ready ")
                 tab.goto(viewer.wait_for("^web url=").removeprefix("web url=") + "#keys")
+                assert "news" not in wait_for_text(tab, ".pairs", "live"), "only a local cluster's values"
                 tab.locator("#key-tree .row", has_text="<img").click()
                 run(f"{wait_for_text(tab, '#keys .revert code', '--from')} --yes", **variables)
             assert client.get(ODD).text == "<b>first</b>"

@@ -29,6 +29,7 @@ Item = TypeVar("Item")
 
 PAGE_KEYS = 200
 PAGE_REVISIONS = 20
+TABLE_ROWS = 25
 SLICE_SECONDS = 0.5  # after which a listing or a search answers with what it has
 _SLICE_PER_FIRST_PAGE = 10
 _NAMED_KEYS = 3  # of a revision
@@ -41,14 +42,18 @@ class _Revision:
     revision: int
     puts: int = 0
     deletions: int = 0
-    keys: list[tuple[bytes, bool]] = field(default_factory=list)  # the first few, and whether deleted
+    # The first few: the key, whether it was deleted, and the value if that may be shown
+    keys: list[tuple[bytes, bool, bytes | None]] = field(default_factory=list)
 
 
 class Reader:
-    """Its methods raise what the client raises."""
+    """Its methods raise what the client raises.
 
-    def __init__(self, client: Client, lines: Lines) -> None:
-        self._client, self._lines = client, lines
+    With `lists_values`, tables and changes have the beginnings of values, unless authentication is on.
+    """
+
+    def __init__(self, client: Client, lines: Lines, *, lists_values: bool = False) -> None:
+        self._client, self._lines, self._lists_values = client, lines, lists_values
 
     def folder(self, folder: bytes, start: bytes, progress: OnProgress) -> Fields:
         """Returns a page of one level of the tree. It skips what is in the folders."""
@@ -76,7 +81,21 @@ class Reader:
     def about(self, folder: bytes) -> Fields:
         """Returns the number of keys in a folder."""
         count = self._client.get_range(prefix(folder), count_only=True).total
-        return {"path": shown.path(folder), "keys": count}
+        return {"path": shown.path(folder), "keys": count, "tableRows": TABLE_ROWS}
+
+    def table(self, folder: bytes) -> Fields:
+        """Returns the first keys in a folder and below, with their sizes and versions."""
+        found = self._client.get_range(prefix(folder), limit=TABLE_ROWS)
+        with_value = self._shows_values()
+        return {"rows": [shown.row(one, folder, with_value=with_value) for one in found], "keys": found.total}
+
+    def has_authentication(self) -> bool:
+        """Returns whether authentication is on."""
+        return self._client.auth.enabled()
+
+    def _shows_values(self) -> bool:
+        """Asked after the values were read, in case authentication was turned on meanwhile."""
+        return self._lists_values and not self.has_authentication()
 
     def versions(self, key: bytes, revision: int) -> Fields:
         """Returns a page of the puts of a key, from a revision (0: now) back to its creation.
@@ -129,7 +148,8 @@ class Reader:
             first = max(oldest, last - span + 1)
             found += reversed(self._replay(selection.keys, range(first, last + 1), with_puts, progress))
             last, span = first - 1, 10 * span
-        rows = [self._row(selection, one) for one in found[:PAGE_REVISIONS]]
+        with_values = self._shows_values()
+        rows = [self._row(selection, one, with_values=with_values) for one in found[:PAGE_REVISIONS]]
         return {
             "changes": rows,
             "next": rows[-1]["revision"] if len(found) > PAGE_REVISIONS else None,
@@ -155,16 +175,22 @@ class Reader:
                 one.deletions += change.deleted
                 one.puts += not change.deleted
                 if len(one.keys) < _NAMED_KEYS:
-                    one.keys.append((change.key, change.deleted))
+                    data = change.pair.value if self._lists_values and not change.deleted else None
+                    one.keys.append((change.key, change.deleted, data))
         return list(found.values())
 
-    def _row(self, selection: Selection, one: _Revision) -> Fields:
+    def _row(self, selection: Selection, one: _Revision, *, with_values: bool) -> Fields:
         """An accident may take many revisions, so the command is for the folder, except after one put."""
         if (one.puts, one.deletions) == (1, 0):
             selection = Selection(one.keys[0][0], is_prefix=False)
         flags = [] if one.puts else ["--only-deleted"]
         return asdict(one) | {
-            "keys": [shown.named(key) | {"isDeleted": is_deleted} for key, is_deleted in one.keys],
+            "keys": [
+                shown.named(key)
+                | {"isDeleted": is_deleted}
+                | (shown.brief(key, data) if with_values and data is not None else {})
+                for key, is_deleted, data in one.keys
+            ],
             "revert": self._lines.revert(selection, one.revision - 1, *flags),
             "isOfFolder": selection.is_prefix,
         }

@@ -49,6 +49,19 @@ def version(pair: KeyValue) -> Fields:
     return {"revision": pair.mod_revision, "version": pair.version, "lease": lease}
 
 
+def row(pair: KeyValue, folder: bytes, *, with_value: bool) -> Fields:
+    """Returns a key's row in the table of a folder."""
+    fields = (
+        named(pair.key, b"" if pair.key == folder else folder) | version(pair) | {"bytes": len(pair.value)}
+    )
+    return fields | brief(pair.key, pair.value) if with_value else fields
+
+
+def brief(key: bytes, data: bytes) -> Fields:
+    """Returns a value in a few words. Secrets stay hidden."""
+    return {"value": values.summary(key, data)[:MAX_NAME_BYTES]}
+
+
 def value(pair: KeyValue, before: KeyValue | None) -> Fields:
     """Returns a value, and how it differs from the one before, if that is known. Secrets stay hidden."""
     key, data = pair.key, pair.value

@@ -1,14 +1,16 @@
-// What is shown of the chosen folder or key: its room and changes, or its value and versions.
+// What is shown of the chosen folder or key: its keys, changes and room, or its value and versions.
 
 import { html } from "./dom.js";
+import { Renewed } from "./keys-live.js";
 import { ask, button, command, counted, link, note, once, working } from "./keys-parts.js";
 import { roomParts } from "./keys-room.js";
+import { tableParts } from "./keys-table.js";
 
 /** @import { Named, Open } from "./keys-parts.js" */
 
 /**
  * @typedef {{revision: number, version: number, lease: string}} Version
- * @typedef {{revision: number, puts: number, deletions: number, keys: (Named & {isDeleted: boolean})[],
+ * @typedef {{revision: number, puts: number, deletions: number, keys: (Named & {isDeleted: boolean, value?: string})[],
  *   revert: string, isOfFolder: boolean}} Change
  */
 
@@ -17,6 +19,10 @@ const MAP_HEIGHT_PX = 320;
 
 // One choice of the user. Its requests end when `signal` aborts.
 export class Details {
+  /** @type {Record<string, Renewed>} the parts that are shown, by name */
+  #parts = {};
+  isFolder = false;
+
   /**
    * @param {HTMLElement} place
    * @param {string} id
@@ -32,45 +38,84 @@ export class Details {
     place.replaceChildren(this.heading);
   }
 
-  /** @param {boolean} measures whether to begin the picture at once */
-  showFolder(measures) {
+  async renew() {
+    for (const part of Object.values(this.#parts)) await part.renew();
+  }
+
+  /**
+   * @param {boolean} measures whether to begin the picture at once
+   * @param {boolean} isCheap whether to read without being asked
+   */
+  showFolder(measures, isCheap) {
+    this.isFolder = true;
     return working(this.place, "counting", this.signal, async () => {
-      const { path, keys } = await ask("about", { id: this.id }, this.signal);
+      const { path, keys, tableRows } = await ask("about", { id: this.id }, this.signal);
       this.#showPath(path);
-      this.place.append(note(counted(keys, "key")));
-      const room = this.#section("What takes the room", "room");
-      this.#offerRoom(room, measures);
-      const changes = this.#section("Latest changes", "changes");
+      const room = html("section", { class: "room" }, html("h3", {}, "What takes the room"));
       const listed = html("div", { class: "listed" });
       /** @param {boolean} withPuts */
       const list = (withPuts) => {
-        listed.replaceChildren(html("div"));
-        return this.#listChanges(listed.firstChild, { isFolder: true, withPuts }, 0);
+        for (const [place, one] of choices.entries()) one.setAttribute("aria-current", String(withPuts === !place));
+        return this.#showPart("changes", listed, (part) => this.#listChanges(part, { isFolder: true, withPuts }, 0));
       };
       const choices = [button("list all", () => list(true)), button("list deletions", () => list(false))];
-      changes.append(html("div", { class: "choices" }, ...choices), listed);
+      const bar = html("div", { class: "choices" }, html("h3", {}, "Latest changes"), ...choices);
+      const changes = html("section", { class: "changes" }, bar, listed);
+      const table = html("div", {}, note(counted(keys, "key")));
+      // The picture says more than a table that holds only a part of the keys.
+      const measuresNow = measures || (isCheap && keys > tableRows);
+      if (!isCheap) this.place.append(table, room, changes);
+      else this.place.append(...(measuresNow ? [room, table, changes] : [table, changes, room]));
+      this.#offerRoom(room, measuresNow);
+      if (!isCheap) return;
+      this.#showPart("table", table, (part) => this.#showTable(part));
+      list(true);
     });
   }
 
   /** @param {number} revision 0 for the present */
   showKey(revision) {
-    return working(this.place, "reading", this.signal, async () => {
+    return this.#showPart("key", this.place.appendChild(html("div")), (part) => this.#showVersions(part, revision));
+  }
+
+  /**
+   * @param {string} name
+   * @param {HTMLElement} place
+   * @param {(part: HTMLElement) => Promise<void>} fill
+   */
+  #showPart(name, place, fill) {
+    const part = new Renewed(fill);
+    this.#parts[name] = part;
+    place.replaceChildren(part.place);
+    return part.show();
+  }
+
+  /** @param {HTMLElement} place */
+  #showTable(place) {
+    return working(place, "reading", this.signal, async () => {
+      place.append(...tableParts(await ask("table", { id: this.id }, this.signal), this.open));
+    });
+  }
+
+  /**
+   * @param {HTMLElement} place
+   * @param {number} revision
+   */
+  #showVersions(place, revision) {
+    return working(place, "reading", this.signal, async () => {
       const page = await ask("versions", { id: this.id, revision }, this.signal);
-      this.#showPath(page.path);
+      if (!this.heading.firstChild) this.#showPath(page.path);
       const changes = html("section", { class: "changes" }, html("h3", {}, "Latest changes"));
       if (!page.versions.length) {
-        this.place.append(
-          note(revision ? `Revision ${revision} is compacted.` : "This key does not exist now."),
-          changes,
-        );
+        place.append(note(revision ? `Revision ${revision} is compacted.` : "This key does not exist now."), changes);
         return this.#listChanges(changes, { isFolder: false, withPuts: true }, 0);
       }
-      if (revision) this.place.append(note(`As it was at revision ${revision}, before its deletion.`));
+      if (revision) place.append(note(`As it was at revision ${revision}, before its deletion.`));
       const [list, shown] = [html("ol", { "aria-label": "Versions" }), html("div", { class: "version" })];
-      this.place.append(html("div", { class: "versions" }, list, shown), changes);
-      this.#listVersions(list, shown, page, !revision);
-      list.querySelector("button").click();
+      place.append(html("div", { class: "versions" }, list, shown), changes);
       changes.append(once("list deletions", () => this.#listChanges(changes, { isFolder: false, withPuts: false }, 0)));
+      const [showLatest] = this.#listVersions(list, shown, page, !revision);
+      await showLatest();
     });
   }
 
@@ -84,20 +129,13 @@ export class Details {
   }
 
   /**
-   * @param {string} heading
-   * @param {string} kind
-   */
-  #section(heading, kind) {
-    return this.place.appendChild(html("section", { class: kind }, html("h3", {}, heading)));
-  }
-
-  /**
    * @param {HTMLElement} section
    * @param {boolean} atOnce
    */
   #offerRoom(section, atOnce) {
     const place = section.appendChild(html("div"));
-    const offer = () => place.replaceChildren(button("measure", measure, "do"), note("Reads every key here once."));
+    const about = "Shows the room of these keys and of their earlier values. It reads every key here once.";
+    const offer = () => place.replaceChildren(button("measure", measure), note(about));
     const measure = () => {
       const stopping = new AbortController();
       const signal = AbortSignal.any([this.signal, stopping.signal]);
@@ -105,7 +143,7 @@ export class Details {
       const work = async (progress) => {
         const room = await ask("room", { id: this.id }, signal, progress);
         const shape = Math.max(section.clientWidth / MAP_HEIGHT_PX, 1);
-        place.replaceChildren(...roomParts(room, !this.id, shape, this.open));
+        place.replaceChildren(...roomParts(room, !this.id, shape, this.open), button("measure again", measure));
       };
       place.replaceChildren();
       return working(place, "measuring", signal, work, () => [stopping.abort(), offer()]);
@@ -119,26 +157,30 @@ export class Details {
    * @param {HTMLElement} shown
    * @param {{versions: Version[], next: number | null, isCompacted: boolean}} page
    * @param {boolean} beginsNow whether the first is the present one
+   * @returns {(() => Promise<void>)[]} what shows each
    */
   #listVersions(list, shown, page, beginsNow) {
-    for (const [index, version] of page.versions.entries()) {
+    const shows = page.versions.map((version, index) => {
       const isPresent = beginsNow && !index;
       const words = isPresent ? "now" : version.version === 1 ? "created" : "";
-      const choose = button(`revision ${version.revision}`, () => {
+      const show = () => {
         for (const other of list.querySelectorAll("[aria-current]")) other.removeAttribute("aria-current");
         choose.setAttribute("aria-current", "true");
         shown.replaceChildren(html("div")); // a late answer for another version fills one that is gone
-        this.#showVersion(/** @type {HTMLElement} */ (shown.firstChild), version, isPresent);
-      });
+        return this.#showVersion(/** @type {HTMLElement} */ (shown.firstChild), version, isPresent);
+      };
+      const choose = button(`revision ${version.revision}`, show);
       choose.append(html("small", {}, words));
       list.append(html("li", {}, choose));
-    }
+      return show;
+    });
     const end = list.appendChild(html("li"));
     if (page.isCompacted) end.append(note("Earlier ones are compacted."));
-    if (page.next === null) return;
-    const more = async () =>
+    const more = async () => {
       this.#listVersions(list, shown, await ask("versions", { id: this.id, revision: page.next }, this.signal), false);
-    end.append(once("older", () => working(end, "reading", this.signal, more), "more"));
+    };
+    if (page.next !== null) end.append(once("older", () => working(end, "reading", this.signal, more), "more"));
+    return shows;
   }
 
   /**
@@ -191,10 +233,16 @@ export class Details {
    * @param {boolean} isBackup
    */
   #change({ revision, puts, deletions, keys, revert, isOfFolder }, isBackup) {
-    const what = [puts && `${puts} put`, deletions && `${deletions} deleted`].filter(Boolean).join(", ");
+    const counts = [puts && `${puts} put`, deletions && `${deletions} deleted`].filter(Boolean).join(", ");
+    const what = counts.replace(/^1 (?=\w+$)/, "");
     const names = keys.map((key) => {
       const name = link(key, (id) => this.open(id, false, { revision: key.isDeleted ? revision - 1 : 0 }));
-      return html(key.isDeleted ? "del" : "span", {}, name);
+      return html(
+        key.isDeleted ? "del" : "span",
+        {},
+        name,
+        key.value && html("span", { class: "summary" }, ` = ${key.value}`),
+      );
     });
     const others = puts + deletions - keys.length;
     const of = isOfFolder ? "in this folder" : "of this key";

@@ -1,6 +1,7 @@
 // The keys as a tree, read one level and one page at a time, and the search in their names.
 
 import { html } from "./dom.js";
+import { exchange } from "./keys-live.js";
 import { ask, counted, note, once, working } from "./keys-parts.js";
 
 /** @import { Named, Open } from "./keys-parts.js" */
@@ -13,6 +14,8 @@ export class Tree {
   #isOpen = new Map();
   #reading = new AbortController();
   #chosen = "";
+  #clicks = 0;
+  #isPlain = false; // neither a search nor further pages, which reading again would lose
 
   /**
    * @param {HTMLElement} place
@@ -21,6 +24,9 @@ export class Tree {
   constructor(place, open) {
     this.place = place;
     this.open = open;
+    place.addEventListener("click", () => {
+      this.#clicks += 1;
+    });
   }
 
   /**
@@ -32,9 +38,23 @@ export class Tree {
     this.#reading = new AbortController();
     const list = html("ul");
     this.place.replaceChildren(list);
+    this.#isPlain = !text;
     if (!text) return this.#list(list, "", "");
     const id = Array.from(new TextEncoder().encode(text), (byte) => byte.toString(16).padStart(2, "0")).join("");
     return this.#search(list, { id, start: "", isAnywhere: false }, { read: 0, total: 0 });
+  }
+
+  /**
+   * Reads the open folders again, and shows them if they differ.
+   * @returns {Promise<void>}
+   */
+  async renew() {
+    if (!this.#isPlain) return;
+    const [list, reading, clicks] = [html("ul"), this.#reading, this.#clicks];
+    await this.#list(list, "", "");
+    const isCurrent = () => reading === this.#reading && clicks === this.#clicks;
+    await exchange(this.place, list, () => isCurrent() && list.outerHTML !== this.place.innerHTML);
+    if (!isCurrent()) await this.renew();
   }
 
   /**
@@ -55,22 +75,30 @@ export class Tree {
    * @param {HTMLElement} list
    * @param {string} id
    * @param {string} first
+   * @returns {Promise<void>} once its open folders are listed too
    */
   #list(list, id, first) {
     const { signal } = this.#reading;
     const end = list.appendChild(html("li"));
     return working(end, "reading", signal, async () => {
       let start = first;
+      /** @type {(() => Promise<void> | undefined)[]} */
+      const inner = [];
       for (let count = 0; start !== null && count < PAGE_KEYS; ) {
         /** @type {{entries: (Named & {isFolder: boolean})[], next: string}} */
         const { entries, next } = await ask("folder", { id, start }, signal);
         const isAll = !start && next === null;
         const leadsOn = isAll && entries.length <= FEW_ENTRIES && entries.filter((one) => one.isFolder).length === 1;
-        end.before(...entries.map((entry) => this.#item(entry, entry.isFolder, leadsOn)));
+        end.before(...entries.map((entry) => this.#item(entry, entry.isFolder, leadsOn, inner)));
         if (isAll && !entries.length) end.append(note("There are no keys."));
         [start, count] = [next, count + entries.length];
       }
-      if (start !== null) end.append(once("more", () => this.#list(list, id, start)));
+      const more = () => {
+        this.#isPlain = false;
+        this.#list(list, id, start);
+      };
+      if (start !== null) end.append(once("more", more));
+      for (const listInner of inner) await listInner(); // in turn, as the viewer takes few requests at once
     });
   }
 
@@ -90,7 +118,7 @@ export class Tree {
         if (request.isAnywhere) names.total ||= (await ask("about", { id: "" }, reading.signal)).keys;
         /** @type {{entries: Named[], read: number, next: string | null}} */
         const { entries, read, next } = await ask("search", request, reading.signal);
-        end.before(...entries.map((entry) => this.#item(entry, false, false)));
+        end.before(...entries.map((entry) => this.#item(entry, false, false, [])));
         count += entries.length;
         if (request.isAnywhere) names.read += read;
         progress((100 * names.read) / (names.total || 1));
@@ -110,8 +138,9 @@ export class Tree {
    * @param {Named} entry
    * @param {boolean} isFolder
    * @param {boolean} opensItself
+   * @param {(() => Promise<void> | undefined)[]} inner takes what lists the folder, if it is open
    */
-  #item({ id, name }, isFolder, opensItself) {
+  #item({ id, name }, isFolder, opensItself, inner) {
     const row = html("button", { type: "button", class: "row", disabled: id === null }, name);
     const item = html("li", {}, row);
     if (id === null) return item;
@@ -119,11 +148,15 @@ export class Tree {
     const expand = (isOpen) => {
       row.setAttribute("aria-expanded", String(isOpen));
       row.nextSibling?.remove();
-      if (isOpen) this.#list(item.appendChild(html("ul")), id, "");
+      return isOpen ? this.#list(item.appendChild(html("ul")), id, "") : undefined;
     };
     row.dataset.id = `${id}${isFolder ? "/" : ""}`;
     this.#markRow(row);
-    if (isFolder) expand(this.#isOpen.get(id) ?? opensItself);
+    if (isFolder) {
+      if (opensItself && !this.#isOpen.has(id)) this.#isOpen.set(id, true);
+      row.setAttribute("aria-expanded", "false");
+      inner.push(() => (this.#isOpen.get(id) && !row.nextSibling ? expand(true) : undefined));
+    }
     row.onclick = () => {
       if (isFolder) {
         const isOpen = row.getAttribute("aria-expanded") !== "true";

@@ -1,30 +1,72 @@
 // The view "Keys": the switch to it, its layout, and doctor's findings. It asks for nothing until it is shown.
 
-import { html } from "./dom.js";
+import { html, setText } from "./dom.js";
 import { Details } from "./keys-details.js";
-import { ask, button, command, counted, note, working } from "./keys-parts.js";
+import { followChanges, isCheap } from "./keys-live.js";
+import { ask, button, command, counted, note, size, working } from "./keys-parts.js";
 import { Tree } from "./keys-tree.js";
 
+/** @import { State } from "./keys-live.js" */
 /** @import { Open } from "./keys-parts.js" */
 
 /** @typedef {{needs_action: boolean, sentence: string, evidence: string[], advice: string, commands: string[]}} Finding */
 
 const search = html("input", { type: "search", placeholder: "Search key names", "aria-label": "Search key names" });
 const doctor = html("section", { id: "doctor", "aria-label": "Doctor's findings" });
+const access = html("div", { id: "key-access", role: "status" });
+const freshness = html("p", { id: "key-freshness", class: "note" });
 const details = html("section", { id: "key-details", "aria-label": "The chosen folder or key" });
 const tree = new Tree(html("div", { id: "key-tree" }), (...choice) => open(...choice));
 let choosing = new AbortController();
 let examining = new AbortController();
+let following = new AbortController();
+let readsUnasked = false;
+/** @type {Details | null} */
+let chosen = null;
 
 /** @type {Open} */
 function open(id, isFolder, { measures = false, revision = 0 } = {}) {
   choosing.abort();
   choosing = new AbortController();
   tree.mark(id, isFolder);
-  const chosen = new Details(details, id, choosing.signal, open);
-  const shown = isFolder ? chosen.showFolder(measures) : chosen.showKey(revision);
+  chosen = new Details(details, id, choosing.signal, open);
+  const { heading } = chosen;
+  const shown = isFolder ? chosen.showFolder(measures, readsUnasked) : chosen.showKey(revision);
   // In one column the details are below the tree, where a folder is opened to go on choosing.
-  if (!isFolder || measures) shown.then(() => chosen.heading.scrollIntoView({ block: "nearest" }));
+  if (!isFolder || measures) shown.then(() => heading.scrollIntoView({ block: "nearest" }));
+}
+
+/**
+ * Shows the cluster's present state, as far as that is cheap.
+ * @param {State} state
+ */
+async function renew(state) {
+  const { signal } = following;
+  const wasCheap = readsUnasked;
+  if (state.applied) readsUnasked = isCheap(state);
+  setText(freshness, freshnessWords(state));
+  if (!chosen) {
+    tree.show(search.value);
+    open("", true);
+  } else if (isCheap(state)) {
+    const lacksParts = chosen.isFolder && (!wasCheap || details.querySelector(":scope > .failure"));
+    await Promise.all([tree.renew(), lacksParts ? open(chosen.id, true) : chosen.renew()]);
+  }
+  const found = state.isLocal ? await ask("access", {}, signal).catch(() => null) : { words: "" };
+  if (found && found.words !== (access.firstChild?.textContent ?? "")) {
+    access.replaceChildren(...(found.words ? [html("p", {}, found.words), html("code", {}, found.line)] : []));
+    const showsValues = found.words && details.querySelector(".summary");
+    if (showsValues && chosen) open(chosen.id, chosen.isFolder);
+  }
+}
+
+/** @param {State} state */
+function freshnessWords(state) {
+  if (isCheap(state)) return "● Live: changes appear by themselves.";
+  const why = state.applied
+    ? `The database has ${size(state.bytes)}. Above ${size(state.cheapBytes)},`
+    : "No member tells its status, so";
+  return `Not live. ${why} this view reads only what you ask for.`;
 }
 
 function examine() {
@@ -75,9 +117,11 @@ function follow() {
     if ((link.getAttribute("href") === "#keys") === isShown) link.setAttribute("aria-current", "page");
     else link.removeAttribute("aria-current");
   }
+  following.abort();
   if (!isShown) return;
-  tree.show(search.value);
-  open("", true);
+  following = new AbortController();
+  chosen = null;
+  followChanges(following.signal, renew);
   examine();
 }
 
@@ -93,9 +137,10 @@ export function offer() {
     "div",
     { id: "key-browser" },
     html("form", { role: "search", onsubmit }, search, again),
+    freshness,
     tree.place,
   );
-  document.body.append(html("div", { id: "keys" }, doctor, browser, details));
+  document.body.append(html("div", { id: "keys" }, access, doctor, browser, details));
   document.getElementById("views")?.removeAttribute("hidden");
   addEventListener("hashchange", follow);
   follow();

@@ -2,15 +2,21 @@
 
 Keys and prefixes are hexadecimal. `keys/reader.py` has the answers; each has `ok`, and if false a `message`.
 
+/keys/state     {}                       whether anything has changed, and is cheap to read; asks no member
+/keys/access    {}                       what to tell the user of a local cluster about authentication
 /keys/folder    {id, start}              one level of the tree
 /keys/search    {id, start, isAnywhere}  `id` is the text to find
 /keys/about     {id}                     of a folder
+/keys/table     {id}                     a folder's first keys; only of a database up to CHEAP_BYTES
 /keys/versions  {id, revision}           of a key, without values
-/keys/value     {id, revision}           the only one with a value
+/keys/value     {id, revision}           a value
 /keys/changes   {id, isFolder, withPuts, revision}
 /keys/room      {id}
 /keys/doctor    {}
 /keys/stop      {}                       gives up the work of a ticket
+
+No other has a value, except that `table` and `changes` have the beginnings of values on the page of
+`miniraft cluster`, while its database is that small and authentication is off.
 
 Each also has a `ticket`, a number that the page chooses. Work that takes long is answered with `percent`, and
 the page repeats the request until it has the result. Work that nobody asks for any more is given up.
@@ -45,12 +51,22 @@ if TYPE_CHECKING:
 
     Work = Callable[[OnProgress], Fields]
 
-_NAMES = ("folder", "search", "about", "versions", "value", "changes", "room", "doctor", "stop")
+_NAMES = (
+    *("state", "access", "folder", "search", "about", "table"),
+    *("versions", "value", "changes", "room", "doctor", "stop"),
+)
 PATHS = tuple(f"/keys/{name}" for name in _NAMES)
+CHEAP_BYTES = 10_000_000  # up to this size of a member's file, the page reads unasked, and after each change
 MAX_JOBS = 16  # of all pages
 POLL_SECONDS = 0.7
 ABANDONED_SECONDS = 20.0
 TIMEOUT_SECONDS = 30.0  # of each request to the cluster
+_AS_ROOT = (
+    "Authentication is on. This page looks as root, with the cluster's client certificate, so whoever opens "
+    "it can read every key. Values show when you choose a key. To do without Keys, stop the cluster and "
+    "start it with:"
+)
+_NO_USER = "Authentication is on, and without TLS this page has no user. For a page that looks as root, type:"
 
 
 class _Abandoned(Exception):
@@ -101,6 +117,8 @@ class KeyRoutes:
         """Returns the answer to a request, or how far it is. Raises BadRequest, ClusterError."""
         jobs, name, request = self._jobs, path.removeprefix("/keys/"), read_object(body)
         ticket = _number(request, "ticket")
+        if name == "state":
+            return {"ok": True} | self._state()
         if name == "stop":
             if ticket in jobs:
                 jobs[ticket].asked_at = -math.inf
@@ -127,13 +145,40 @@ class KeyRoutes:
         if self._client:
             self._client[1].close()
 
+    def _state(self) -> Fields:
+        """The applied index changes with a compaction or a new user too, which the revision does not."""
+        answers = [member.answer for member in self._source.view().members if member.answer]
+        return {
+            "applied": max((answer.applied_index for answer in answers), default=0),
+            "bytes": max((answer.database_bytes for answer in answers), default=0),
+            "cheapBytes": CHEAP_BYTES,
+            "isLocal": self._source.offer.kind == "cluster",
+        }
+
+    def _access(self, reader: Reader, urls: list[str]) -> Fields:
+        """Without TLS, a local cluster's viewer has no certificate, and so no user."""
+        offer = self._source.offer
+        if offer.kind != "cluster" or not reader.has_authentication():
+            return {"words": ""}
+        if any(self._source.caller.access.tls.files):
+            return {"words": _AS_ROOT, "line": f"miniraft cluster --no-keys{offer.facts['arguments']}"}
+        return {"words": _NO_USER, "line": f"ETCDCTL_ENDPOINTS={','.join(urls)} miniraft view --user root"}
+
     def _work(self, name: str, request: dict[str, Any]) -> Work:
         source = self._source
         urls = [target.url for target in source.tracker.targets.values() if not target.member_id]
         if not urls:
             raise ClusterError("the cluster is not running; try again when it is")
         options = options_of(source.caller.access, urls)
-        reader = Reader(self._connect(urls), Lines(options, source.container, is_backup=self._is_backup()))
+        state, lines = self._state(), Lines(options, source.container, is_backup=self._is_backup())
+        is_cheap = 0 < state["bytes"] <= CHEAP_BYTES
+        reader = Reader(self._connect(urls), lines, lists_values=is_cheap and state["isLocal"])
+        if name == "access":
+            return lambda _: self._access(reader, urls)
+        if name == "table" and not is_cheap:
+            return lambda _: _failed(
+                f"the table is shown only up to a database of {CHEAP_BYTES:,} bytes; use the tree"
+            )
         if name == "doctor":
             return lambda _: reader.findings(urls, options)
         key = _bytes(request, "id")
@@ -141,12 +186,13 @@ class KeyRoutes:
         is_folder = name == "changes" and read_flag(request, "isFolder")
         with_puts = name == "changes" and read_flag(request, "withPuts")
         is_anywhere = name == "search" and read_flag(request, "isAnywhere")
-        if not key and not is_folder and name not in ("folder", "about", "room"):
+        if not key and not is_folder and name not in ("folder", "about", "table", "room"):
             raise BadRequest('"id" is empty; send a key in hexadecimal')
         works: dict[str, Work] = {
             "folder": lambda progress: reader.folder(key, start, progress),
             "search": lambda progress: reader.search(key, start, progress, is_anywhere=is_anywhere),
             "about": lambda _: reader.about(key),
+            "table": lambda _: reader.table(key),
             "versions": lambda _: reader.versions(key, revision),
             "value": lambda _: reader.value(key, revision),
             "changes": lambda progress: reader.changes(
