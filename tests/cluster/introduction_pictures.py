@@ -23,19 +23,14 @@ SHEET_WIDTH = 2000
 
 
 @contextlib.contextmanager
-def new_cluster(is_playground):
+def new_cluster():
     """Yields the URL of its page."""
-    with tempfile.TemporaryDirectory() as folder:
-        if is_playground:
-            build(Path(folder))
-            with serving(Path(folder)) as url:
-                yield url
-            return
-        with running(Path(folder), "--nodes", "3", "--base-port", str(free_ports(9)[0] + 1)) as cluster:
-            url = cluster.wait_for("^web url=").partition("=")[2]
-            cluster.wait_for("^ready ")
-            yield url
-            cluster.stop()
+    words = ("--nodes", "3", "--base-port", str(free_ports(9)[0] + 1))
+    with tempfile.TemporaryDirectory() as folder, running(Path(folder), *words) as cluster:
+        url = cluster.wait_for("^web url=").partition("=")[2]
+        cluster.wait_for("^ready ")
+        yield url
+        cluster.stop()
 
 
 def take(page, url, prefix):
@@ -79,14 +74,17 @@ def main():
     parser.add_argument("--playground", action="store_true", help="instead of a local cluster")
     options = parser.parse_intermixed_args()
     options.folder.mkdir(parents=True, exist_ok=True)
-    with running_browser() as browser:
+    with running_browser() as browser, tempfile.TemporaryDirectory() as site:
+        if options.playground:
+            build(Path(site))
         for size in options.sizes:
             width, height = map(int, size.split("x"))
             name = f"{'playground' if options.playground else 'cluster'}-{size}"
             page = browser.new_page(
                 viewport={"width": width, "height": height}, reduced_motion="no-preference"
             )
-            with new_cluster(options.playground) as url, contextlib.closing(page):
+            source = serving(Path(site)) if options.playground else new_cluster()
+            with source as url, contextlib.closing(page):
                 files = take(page, url, options.folder / name)
             make_sheets(browser, files, options.folder / f"sheet-{name}", width)
 

@@ -61,7 +61,7 @@ export function answerTag({ action, answer }, places, width) {
   const [words, half] = answer.ok ? ["✓ OK", 27] : ["✗ refused", 43];
   const outwards = place.x < width / 2 - 1 ? -1 : 1;
   const x = inside(place.x + outwards * (place.size * 0.6 + half), half, width);
-  const y = place.y - place.size * 0.6 - 7;
+  const y = place.y - place.size * 0.6 - 13;
   return svg(
     "g",
     { class: answer.ok ? "answer" : "answer refused", "data-answer": action.member },

@@ -237,7 +237,7 @@ export const SCREENS = [
     begins: { down: 0 },
     marks: ["follows", "tally", "seats"],
     sizes: [3, 4, 5],
-    label: () => "Go back to three members",
+    label: () => "Go back to three",
     run: (now) => (now.total === 4 ? [{ command: "remove", member: now.members[3].name }] : []),
     seen: (now) =>
       now.total !== 4 && "The rules that you have seen are called Raft. The scenarios that follow go further.",
