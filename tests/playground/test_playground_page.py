@@ -163,6 +163,7 @@ def test_etcdctl_is_typed_on_the_page(page):
     assert type_line(page, "etcdctl put greeting bye") == "$ etcdctl put greeting bye\nOK\n"
     assert ask(page, "get") == "✓ bye"
     assert type_line(page, "etcdctl endpoint status -w table").count("2379") == 3
+    assert "quorum 2" in type_line(page, "miniraft cluster status")
 
 
 def test_a_watch_runs_in_the_background_until_it_is_stopped(page):
