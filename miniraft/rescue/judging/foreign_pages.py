@@ -1,7 +1,8 @@
 """Finds a tree that looks whole, but has a page of another commit in it.
 
 Below the compacted revision, a missing number shows nothing. But if a page outside the tree has a put that
-the tree lacks, and the log shows that nothing has deleted its key since, then the tree has lost it.
+the tree lacks, and the log shows that nothing has deleted its key since, then the tree has lost it. A tree
+that ends before the compacted revision is judged without the log too.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from miniraft.past.writes import request_in, writes_in
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import DeleteRangeRequest
 from miniraft.raft.entry import EntryKind
-from miniraft.rescue.evidence import END, first_place, without
+from miniraft.rescue.evidence import END, first_place, revision_at, without
 from miniraft.rescue.judging.histories import index_of
 from miniraft.storage.keyspace.key_ranges import upper_bound
 
@@ -23,9 +24,10 @@ if TYPE_CHECKING:
 
 
 def widen_holes(database: Database, log: Log) -> None:
-    """Adds a hole to each state that provably lacks a record: for all compacted revisions, or at its end."""
+    """Adds a hole to each state that lacks a record: for all compacted revisions, or at its end."""
     for state in database.states if database.loose_revision else ():
-        lost, lacks_its_end = [], _lacks_its_end(state, database, log)
+        lost = []
+        lacks_its_end = _lacks_its_end(state, database, log) or _ends_too_early(state, database, log)
         # A tree with one foreign page may have more, and among compacted revisions no gap shows them.
         if state.compacted and (lacks_its_end or _lacks_a_put(state, database, log)):
             lost.append((0, first_place(state.compacted + 1)))
@@ -41,6 +43,26 @@ def _lacks_its_end(state: State, database: Database, log: Log) -> bool:
         return False
     later = database.loose([(first_place(state.revision + 1), END)])
     return any(0 < index_of(record, log) <= state.index for record in later)
+
+
+def _ends_too_early(state: State, database: Database, log: Log) -> bool:
+    """A tree may end before its compacted revision only if that was a deletion, which older etcds drop."""
+    compacted, end = first_place(state.compacted), first_place(state.compacted + 1)
+    if state.has_lost_end or not state.compacted:
+        return False
+    if any(record.place >= compacted for record in state.records(state.compacted)):
+        return False
+    last_changes = [*database.loose([(compacted, end)])]
+    if any(record.mark for record in last_changes):
+        return True
+    start = state.last_puts[-1].place + 1 if state.last_puts else 0
+    # What has outlived this compaction in another commit must be in this one too.
+    for other in database.states:
+        records = other.records(revision_at(start)) if other.finished >= state.compacted else ()
+        if any(record.mark and start <= record.place < end for record in records):
+            return True
+    is_unexplained = not last_changes and log.last_index < state.index
+    return is_unexplained and any(record.mark for record in database.loose([(start, end)]))
 
 
 def _lacks_a_put(state: State, database: Database, log: Log) -> bool:
