@@ -107,7 +107,7 @@ def check_introduction(page):
     _check_refusals(before, after)
 
     stages = watched.evaluate("({ election }) => [...election]")
-    assert [stage for stage in stages if stage != "1 asks"][:3] == ["1", "3 asks", "4"], "in slow motion"
+    assert [stage for stage in stages if stage != "3"] == ["1", "3 asks", "4"], "in slow motion"
     old, new = _named(before[3], "leader"), _named(after[3], "leader")
     assert re.search(f"{old} falls silent {new}'s timer runs out .* votes for {new}$", after[3]["below"])
     assert "✓" in after[3]["votes"]

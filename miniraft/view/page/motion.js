@@ -1,7 +1,7 @@
 // The layer above the picture for what moves: election timers and messages. It draws often only while something moves.
 
 import { setAttributes, svg, syncChildren } from "./dom.js";
-import { timerOf } from "./election.js";
+import { stands, timerOf } from "./election.js";
 import { flightOf, LEG_MS, Replay } from "./flights.js";
 import { draws } from "./lesson.js";
 import { along, between, pathThrough, RIM } from "./ring.js";
@@ -97,6 +97,7 @@ export class Motion {
     for (const member of moment.members) {
       const [place, timer] = [places.get(member.name), timerOf(member, history, time, slowed)];
       if (!place || !timer || !draws(lesson, "timer")) continue;
+      if (lesson && stands(member)) continue; // its new timer would hide that the old one has run out
       const id = `timer ${member.name}`;
       parts.set(id, this.#arc(id, member, place, timer.remainingMs / history.longestTimerMs, timer.runsDown));
       moves ||= timer.runsDown;

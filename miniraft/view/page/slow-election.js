@@ -1,5 +1,6 @@
 // An election takes milliseconds. This shows one in slow motion, from the records of the members.
 
+import { stands } from "./election.js";
 import { list, seconds } from "./words.js";
 
 /** @import { History } from "./history.js" */
@@ -13,6 +14,7 @@ const LONGEST_MS = 20_000; // without a winner; then the picture returns to the 
 export class SlowElection {
   /** @type {{time: number, at: number} | null} when the leader failed, and when the page began to show that */
   #begun = null;
+  #hasAnyStood = false;
   #candidateAt = Infinity;
   /** @type {Pick<Lesson, "stations"> | null} */
   #final = null;
@@ -44,6 +46,7 @@ export class SlowElection {
       return this.#final;
     }
     const time = Math.min(now, this.#begun.time + (performance.now() - this.#begun.at) / SLOWNESS);
+    this.#hasAnyStood ||= this.history.at(Math.min(time, stood ?? time)).members.some(stands);
     if (!winner || !stood || time < stood) return { time, stations: this.#stations(null, false) };
     this.#candidateAt = Math.min(this.#candidateAt, performance.now());
     const isOver = performance.now() - this.#candidateAt >= CANDIDATE_SHOWN_MS;
@@ -64,10 +67,11 @@ export class SlowElection {
     const voters = received?.votes.filter(({ granted, member }) => granted && member !== name) ?? [];
     const timer = `${name}'s timer runs out${silenceMs ? ` after ${seconds(silenceMs)}` : ""}`;
     const noticed = why === "disconnected" ? `${name} sees its connection close` : timer;
+    const hasStood = this.#hasAnyStood || Boolean(winner);
     return [
       [`${this.old} falls silent`, true],
-      [winner ? noticed : "a timer runs out", Boolean(winner)],
-      [`${name ?? "its member"} asks for votes`, Boolean(winner)],
+      [winner ? noticed : "a timer runs out", hasStood],
+      [`${name ?? "its member"} asks for votes`, hasStood],
       [hasWon ? `${list(voters.map(({ member }) => member))} votes for ${name}` : "it gets a vote", hasWon],
     ];
   }
