@@ -251,6 +251,9 @@ class ServerConfig:
     key_file: str = flag(TEXT, "", "Key of the client listener's certificate.")
     trusted_ca_file: str = flag(TEXT, "", "CA of client certificates; if set, clients must present one.")
     client_cert_auth: bool = flag(BOOLEAN, False, "Require client certificates.")
+    client_cert_optional: bool = flag(
+        BOOLEAN, False, "While authentication is on, also accept clients without a certificate. Not in etcd."
+    )
     client_cert_file: str = flag(
         TEXT, "", "Certificate for this member's own client calls.", ignored=_NO_CALLS
     )

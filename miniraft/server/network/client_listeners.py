@@ -82,6 +82,7 @@ class ClientListeners:
             )
             api.context.log_calls(is_on=log.is_enabled("debug"))
             api.context.is_ready, listener.is_holding = False, True
+            listener.asks_for_login = lambda: service.authorization.enabled
             listener.on_blocking_request = on_blocking_request
             await listener.start()
 

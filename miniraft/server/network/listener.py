@@ -25,7 +25,7 @@ from miniraft.server.network.connections import SocketConnection
 from miniraft.server.network.descriptors import HANDSHAKE_DESCRIPTORS
 from miniraft.server.network.sockets import ListenError, SocketOptions, bound_url, listen, share_a_socket
 from miniraft.server.tls.context import TlsError
-from miniraft.server.tls.handshake import describe_tls_error
+from miniraft.server.tls.handshake import HandshakeRefused, describe_tls_error
 from miniraft.server.tls.pacing import MAX_PER_TURN, HandshakePace
 from miniraft.server.tls.reloading import ReloadingContext
 from miniraft.urls import parse_url
@@ -33,7 +33,7 @@ from miniraft.urls import parse_url
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from miniraft.http.exchange import Exchange, RequestHead
+    from miniraft.http.exchange import Caller, Exchange, RequestHead
     from miniraft.http.http2 import Http2Connection, Http2Stream
     from miniraft.server.network.descriptors import ClientSlots, Slot
     from miniraft.server.tls.context import TlsOptions
@@ -108,6 +108,9 @@ class Listener:
         # Until `release`, only viewers are answered. Other clients take any answer for a sign that the member
         # works, and would send it requests that another member could serve.
         self.is_holding = False
+        # With an optional certificate, whether a client without one has to log in
+        self.asks_for_login: Callable[[], bool] = lambda: False
+        self._needs_certificate = tls is not None and tls.require_client_certificate
         self._sockets: list[tuple[Url, socket.socket]] = []
         self._connections: dict[AcceptedConnection, None] = {}  # oldest first
         self._arrivals: dict[asyncio.Task[None], None] = {}  # connections being set up, oldest first
@@ -308,6 +311,16 @@ class Listener:
         kind, reason = self.options.kind, describe_tls_error(error)
         _log.log(level, "rejected connection on %s endpoint: %s (from %s)", kind, reason, caller)
 
+    def admits(self, remote: Caller) -> bool:
+        """Whether a client may send requests: with neither a certificate nor a login, anybody could write."""
+        if remote.certificate or not (remote.is_secure and self._needs_certificate) or self.asks_for_login():
+            return True
+        reason = (
+            "no certificate was presented, and authentication is off: run `auth enable` with a certificate"
+        )
+        self._log_rejection(f"{remote.host}:{remote.port}", HandshakeRefused(reason))
+        return False
+
     def opened(self, connection: AcceptedConnection) -> None:
         """Called by a new connection."""
         self._connections[connection] = None
@@ -375,6 +388,9 @@ class AcceptedConnection(SocketConnection):
                 self._set_reading(False)
             return b""
         self._early = b""
+        if not self._listener.admits(self.remote):
+            self.transport.abort()
+            return b""
         application, options = self._listener.application, self._listener.options
         if application is None:
             raise RuntimeError("the listener was started without an application")

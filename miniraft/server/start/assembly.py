@@ -147,6 +147,7 @@ def client_tls(config: ServerConfig) -> TlsOptions:
         key_file=config.key_file,
         trusted_ca_file=config.trusted_ca_file,
         require_client_certificate=config.client_certificates_required,
+        is_certificate_optional=config.client_cert_optional,
         crl_file=config.client_crl_file,
         allowed_hostnames=config.client_cert_allowed_hostname,
         allowed_common_names=config.client_cert_allowed_cn,

@@ -66,6 +66,7 @@ class TlsOptions:
     key_file: str = ""
     trusted_ca_file: str = ""  # empty, for outgoing connections: the system's CAs
     require_client_certificate: bool = False
+    is_certificate_optional: bool = False  # the handshake passes without one, and the listener decides
     crl_file: str = ""  # revoked client certificates
     allowed_hostnames: tuple[str, ...] = ()  # the other end's certificate must contain one of them
     allowed_common_names: tuple[str, ...] = ()
@@ -99,7 +100,7 @@ def server_context(tls: TlsOptions) -> ServerContext:
     context.num_tickets = 1  # as in Go; OpenSSL's second one only costs time
     _trust_ca_file(context, tls)
     if tls.require_client_certificate:
-        context.verify_mode = ssl.CERT_REQUIRED
+        context.verify_mode = ssl.CERT_OPTIONAL if tls.is_certificate_optional else ssl.CERT_REQUIRED
         context.examine_chains()
         issue_no_tickets(context)
     enforce_rules(context, replace(tls.name_rules, crl_file=tls.crl_file))
