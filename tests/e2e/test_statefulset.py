@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from miniraft.member.healing.decisions import FORCE_FILE
+from tests.support.patience import PATIENCE_SECONDS
 from tests.support.statefulset import StatefulSet, Writer
 
 # A client may leave a socket to the collector when its pod is killed while it connects.
@@ -32,7 +33,19 @@ def test_members_follow_the_pods(pods):
     with Writer(pods) as writer:
         pods.api.rotate_token()
         pods.stop(0)  # a restart is no removal
+        # A rollout stops the last pod, although the first is down.
+        pods.api.set_pod("db-0", waiting="CrashLoopBackOff")
+        pods.api.set_pod("db-2")
+        pods.api.set_size(3, 3, revision="second")
+        pods.pods[2].terminate()
+        pods.wait_for_line(2, "deleted the outdated pod db-0")
+        assert set(pods.api.deleted) == {"uid of db-0"}
+        writer.check()
+        pods.api.others.clear()
+        pods.api.set_size(3, 3)  # a rollback
         pods.start(0)
+        assert pods.pods.pop(2).wait(PATIENCE_SECONDS) == 0
+        pods.start(2)
         assert pods.settle() == first
         pods.scale(5)
         five = pods.settle()
@@ -93,7 +106,10 @@ def test_a_backup_founds_a_cluster_once(pods):
     pods.start(0)
     pods.wait_for_line(0, "the size of the StatefulSet is not known")
     assert pods.probe(0, "/livez") == 200
+    pods.api.others["data-db-2"] = {"spec": {"volumeName": "kept"}}
     pods.scale(1)
+    pods.wait_for_line(0, "there may be data in data-db-2")
+    pods.api.others.clear()
     pods.settle()
     pods.enable_users()
     with pods.client(0) as client:

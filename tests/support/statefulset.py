@@ -1,4 +1,4 @@
-"""A StatefulSet of processes with TLS, and an API server on loopback that knows only its size."""
+"""A StatefulSet of processes with TLS, and an API server on loopback that knows a few objects."""
 
 import json
 import shutil
@@ -21,7 +21,7 @@ PATH = "/apis/apps/v1/namespaces/shop/statefulsets/db"
 
 
 class ApiServer:
-    """Answers `status` with `body`, to the token in the folder `account`."""
+    """Answers `status` with `body`, to the token in the folder `account`. `others`: objects by name."""
 
     def __init__(self, folder):
         authority, self.account = Authority(folder / "kubernetes"), folder / "account"
@@ -29,17 +29,26 @@ class ApiServer:
         shutil.copy(authority.cert_file, self.account / "ca.crt")
         (self.account / "namespace").write_text("shop")
         self.status, self.body, self._tokens = 200, b"", []
+        self.others, self.deleted = {}, []
         self.rotate_token()
         api = self
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self):
                 is_known = self.headers["Authorization"].removeprefix("Bearer ") == api._tokens[-1]
-                body = api.body
-                self.send_response(401 if not is_known else api.status if self.path == PATH else 403)
+                status, body = api.status, api.body
+                if self.path != PATH:
+                    other = api.others.get(self.path.rpartition("/")[2])
+                    status, body = 200 if other else 404, json.dumps(other).encode()
+                self.send_response(status if is_known else 401)
                 self.send_header("Content-Length", str(len(body)))
                 self.end_headers()
                 self.wfile.write(body)
+
+            def do_DELETE(self):
+                options = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+                api.deleted.append(options["preconditions"]["uid"])
+                self.do_GET()
 
             def log_message(self, *_):
                 pass
@@ -60,8 +69,23 @@ class ApiServer:
         self._tokens.append(f"token-{len(self._tokens)}")
         (self.account / "token").write_text(self._tokens[-1])
 
-    def set_size(self, replicas, running=0, **metadata):
-        found = {"metadata": metadata, "spec": {"replicas": replicas}, "status": {"replicas": running}}
+    def set_pod(self, name, *, waiting=None):
+        """Adds a pod of the first revision. `waiting`: why its container does not run."""
+        metadata = {"uid": f"uid of {name}", "creationTimestamp": "2026-01-01T00:00:00Z"}
+        container = {"image": "miniraft:1", "state": {"waiting": {"reason": waiting}} if waiting else {}}
+        ready = {"type": "Ready", "status": str(not waiting)}
+        self.others[name] = {
+            "metadata": metadata | {"labels": {"controller-revision-hash": "first"}},
+            "status": {"conditions": [ready], "containerStatuses": [container]},
+        }
+
+    def set_size(self, replicas, running=0, revision="first", **metadata):
+        spec = {"replicas": replicas, "volumeClaimTemplates": [{"metadata": {"name": "data"}}]}
+        found = {
+            "metadata": metadata,
+            "spec": spec,
+            "status": {"replicas": running, "updateRevision": revision},
+        }
         self.status, self.body = 200, json.dumps(found).encode()
 
     def close(self):
@@ -124,7 +148,8 @@ class StatefulSet:
                 "log-format": "console",
             }
             command = [sys.executable, "-m", "tests.support.pod", *(f"--{k}={v}" for k, v in flags.items())]
-            self.pods[ordinal] = launch(command, self.folder / f"db-{ordinal}.log", **self.api.variables)
+            variables = self.api.variables | {"MINIRAFT_POD_REVISION": "first"}
+            self.pods[ordinal] = launch(command, self.folder / f"db-{ordinal}.log", **variables)
 
     def stop(self, *ordinals):
         """Signals all at once, as with `podManagementPolicy: Parallel`."""

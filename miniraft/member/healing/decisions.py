@@ -212,6 +212,21 @@ def place_for_empty(name: str, wanted: Wanted, sightings: Sightings, *, may_foun
     return Place(Start.WAIT, reason=reason, fix=fix)
 
 
+def place_for_founder(wanted: Wanted, kept_claims: Sequence[str] | None) -> Place:
+    """Decides for a pod that would found a cluster. `kept_claims`: of the pods that do not run, if known."""
+    if kept_claims is None:
+        return Place(Start.WAIT, reason="it is not known whether other volumes have data")
+    if not kept_claims:
+        return Place(Start.FOUND)
+    size = 1 + max(int(claim.rpartition("-")[2]) for claim in kept_claims)
+    return Place(
+        Start.WAIT,
+        reason=f"a new cluster needs all volumes empty, but there may be data in {', '.join(kept_claims)}",
+        fix=f"to go on with that data: kubectl scale statefulset/{wanted.statefulset} --replicas={size}; "
+        f"to delete it and start empty: kubectl delete pvc {' '.join(kept_claims)}",
+    )
+
+
 def place_for_held(name: str, wanted: Wanted, sightings: Sightings, held: Holding) -> Place:
     """Decides for a member whose directory may be of no use: turned away, just restored, or never filled."""
     if (cluster := next((seen for seen in sightings.values() if is_disowned(held, seen)), None)) is not None:

@@ -9,7 +9,7 @@ from miniraft.member.healing import decisions
 from miniraft.member.healing.decisions import Change, Holding, Place, Sighting, Situation, Start, Wanted
 from miniraft.member.identity.ids import format_id, healed_member_id
 from miniraft.pb.log_pb2 import ConfigChange
-from miniraft.tasks import gather
+from miniraft.tasks import Future, gather
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Container, Mapping, Sequence
@@ -57,6 +57,12 @@ class Surroundings(Protocol):
 
     def look_at(self, name: str, urls: Sequence[str]) -> Awaitable[Sighting | None]:
         """Returns what the member of this name says at one of these URLs; None if it does not answer soon."""
+
+    def read_kept_claims(self) -> Awaitable[Sequence[str] | None]:
+        """Returns the claims of pods beyond the StatefulSet's size; None, after logging why, if unknown."""
+        none: Future[Sequence[str] | None] = Future()
+        none.resolve(())
+        return none
 
 
 class Healer:
@@ -128,7 +134,9 @@ class Healer:
         if held is not None:
             return decisions.place_for_held(self._name, wanted, sightings, held)
         place = decisions.place_for_empty(self._name, wanted, sightings, may_found=self._may_found)
-        if place.start is Start.FOUND and has_former_data and not wanted.statefulset:
+        if place.start is Start.FOUND and wanted.statefulset:
+            return decisions.place_for_founder(wanted, await self._around.read_kept_claims())
+        if place.start is Start.FOUND and has_former_data:
             reason = "this member has belonged to a cluster, and no member of that answers"
             fix = "start them; to found a new cluster, remove member.removed-* from the data directory"
             return Place(Start.WAIT, reason=reason, fix=fix)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import math
+import os
 import time
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from random import SystemRandom
@@ -23,9 +25,11 @@ from miniraft.server.node import StopCause
 from miniraft.server.peers import introductions
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.reporting import log
+from miniraft.server.start.kubernetes import Kubernetes, KubernetesError
 from miniraft.server.start.placement import DisownedError, Found, Join, Placement
 from miniraft.server.start.readiness import wait_for_promotion
-from miniraft.server.start.statefulset import UnknownSizeError, read_size
+from miniraft.server.start.rollout import REVISION_VARIABLE, RolloutGuard
+from miniraft.server.start.statefulset import read_kept_claims, read_pod, read_size
 from miniraft.tasks import Future
 
 if TYPE_CHECKING:
@@ -33,6 +37,7 @@ if TYPE_CHECKING:
 
     from miniraft.member.identity.ids import DirectoryIdentity
     from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.member.service import Service
     from miniraft.server.config.settings import ServerConfig
     from miniraft.server.node import Node
     from miniraft.server.tls.context import TlsOptions
@@ -71,6 +76,10 @@ class SelfHeal(Placement, Surroundings):
         )
         self._work = Background()
         self._failures: dict[str, tuple[float, float]] = {}  # by subject: the last one, and when to warn
+        self._api = Kubernetes(Path(config.service_account_dir))
+        revision = config.statefulset and os.environ.get(REVISION_VARIABLE)
+        self._guard = RolloutGuard(config, revision, self._api, self._look_at) if revision else None
+        self._guarding: asyncio.Future[None] | None = None
 
     # Placement --------------------------------------------------------------------------------
     @property
@@ -83,6 +92,8 @@ class SelfHeal(Placement, Surroundings):
     def begin_run(self, config: ServerConfig, tls: TlsOptions) -> ServerConfig:
         """See `Placement`. Uses up the file that asks for --force-new-cluster."""
         self._config, self._tls = config, tls
+        if self._guard is not None and self._guarding is None:
+            self._guarding = asyncio.ensure_future(self._guard.watch())
         is_forced = _remove(Path(config.data_directory, FORCE_FILE))  # first, so that a refusal does not last
         self._config = replace(
             config,
@@ -137,6 +148,7 @@ class SelfHeal(Placement, Surroundings):
 
     async def watch_over(self, node: Node) -> None:
         keeping_room = asyncio.ensure_future(self._keep_room(node))
+        self._tell_guard(node.service)
         try:
             reason = await run(self._healer.run(node.service))
         except Exception as bug:  # noqa: BLE001 (a member that no longer heals must not look well)
@@ -145,6 +157,11 @@ class SelfHeal(Placement, Surroundings):
             node.fail(reason, StopCause.DISOWNED)
         finally:
             keeping_room.cancel()
+            self._tell_guard(None)
+
+    def _tell_guard(self, service: Service | None) -> None:
+        if self._guard is not None:
+            self._guard.service = service
 
     async def wait_before_serving(self, node: Node) -> None:
         await wait_for_promotion(node)
@@ -159,6 +176,8 @@ class SelfHeal(Placement, Surroundings):
         return True
 
     async def leave(self) -> None:
+        if self._guard is not None:
+            await self._guard.wait_until_spare()
         await run(self._healer.leave())
 
     # Room to heal -----------------------------------------------------------------------------
@@ -193,14 +212,27 @@ class SelfHeal(Placement, Surroundings):
     def look_at(self, name: str, urls: Sequence[str]) -> Future[Sighting | None]:
         return self._work.run(self._look_at(name, urls))
 
+    def read_kept_claims(self) -> Future[Sequence[str] | None]:
+        return self._work.run(self._read_kept_claims())
+
+    async def _read_kept_claims(self) -> Sequence[str] | None:
+        try:
+            return await asyncio.to_thread(read_kept_claims, self._api, self._config.statefulset)
+        except KubernetesError as error:
+            if self._is_time_to_warn("claims", 0):
+                log.event("warn", "self-heal: cannot look for volume claims", error=str(error))
+            return None
+
     async def _read_wanted(self) -> Wanted | None:
         config = self._config
         if not config.statefulset:
             return Wanted(config.initial_members)
         try:
-            size = await asyncio.to_thread(read_size, config.statefulset, Path(config.service_account_dir))
-        except UnknownSizeError as error:
-            self._warn(f"cannot read the size of StatefulSet {config.statefulset}", str(error), 0)
+            size = await asyncio.to_thread(read_size, self._api, config.statefulset)
+        except KubernetesError as error:
+            if self._is_time_to_warn("size", 0):
+                message = f"self-heal: cannot read the size of StatefulSet {config.statefulset}"
+                log.event("warn", message, error=str(error))
             return None
         return self._pods(*size)
 
@@ -234,15 +266,27 @@ class SelfHeal(Placement, Surroundings):
                 applied_index=answer.applied_index,
                 members=introductions.members_in(answer),
             )
-        self._warn(f"no answer from {name}", problem, _PATIENCE_SECONDS)
+        if self._is_time_to_warn(f"no answer from {name}", _PATIENCE_SECONDS):
+            log.event(
+                "warn", f"self-heal: no answer from {name}", error=await self._why_down(name) or problem
+            )
         return None
 
-    def _warn(self, subject: str, error: str, patience_seconds: float) -> None:
+    async def _why_down(self, name: str) -> str:
+        """Returns why a pod does not run, if Kubernetes says so."""
+        if ordinal_of(name, self._config.statefulset) is not None:
+            with suppress(KubernetesError):
+                pod = await asyncio.to_thread(read_pod, self._api, name)
+                if pod is not None and pod.trouble:
+                    return f"its pod does not run ({pod.trouble}): see kubectl describe pod {name}"
+        return ""
+
+    def _is_time_to_warn(self, subject: str, patience_seconds: float) -> bool:
+        """Notes a failure."""
         now = time.monotonic()
         failed_at, warn_at = self._failures.get(subject, (-math.inf, 0.0))
         if now - failed_at > _PATIENCE_SECONDS:  # it has worked in between
             warn_at = now + patience_seconds
-        if now >= warn_at:
-            warn_at = now + _REPEAT_SECONDS
-            log.event("warn", f"self-heal: {subject}", error=error)
-        self._failures[subject] = (now, warn_at)
+        is_time = now >= warn_at
+        self._failures[subject] = (now, now + _REPEAT_SECONDS if is_time else warn_at)
+        return is_time

@@ -1,21 +1,21 @@
-"""Reads the size of a StatefulSet from Kubernetes' API server, as a pod does: with its service account."""
+"""Reads a StatefulSet, its pods and its volume claims. The functions block, and raise KubernetesError."""
 
 from __future__ import annotations
 
 import json
-import os
-import ssl
-from http import HTTPStatus
-from typing import TYPE_CHECKING, NamedTuple
-from urllib.parse import quote
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.fetch import Request
+from miniraft.member.healing.rollout import Pod, Rollout
+from miniraft.server.start.kubernetes import KubernetesError, NotAllowedError
 
 if TYPE_CHECKING:
-    from pathlib import Path
+    from collections.abc import Iterator
+
+    from miniraft.server.start.kubernetes import Kubernetes
 
 MAX_REPLICAS = 32
-_TIMEOUT_SECONDS = 2.0
+_MAX_TROUBLE_LENGTH = 300
 
 
 class Size(NamedTuple):
@@ -25,58 +25,94 @@ class Size(NamedTuple):
     running: int = 0  # with those that are still stopping
 
 
-class UnknownSizeError(Exception):
-    """The size cannot be read. The message says why, and what to do."""
-
-
-def read_size(name: str, account: Path) -> Size:
-    """Blocks. Reads the files of the service account each time, because its token is rotated.
-
-    Raises UnknownSizeError.
-    """
-    host, port = os.environ.get("KUBERNETES_SERVICE_HOST"), os.environ.get("KUBERNETES_SERVICE_PORT", "443")
-    if not host:
-        raise UnknownSizeError("KUBERNETES_SERVICE_HOST is not set: --statefulset works only in a pod")
+@contextmanager
+def _reading(kind: str) -> Iterator[None]:
     try:
-        token, namespace = ((account / file).read_text().strip() for file in ("token", "namespace"))
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.load_verify_locations(account / "ca.crt")
-    except (OSError, ValueError) as error:
-        raise UnknownSizeError(
-            f"cannot read token, namespace and ca.crt in {account} ({error}): give the pod a service account "
-            "and automountServiceAccountToken, or correct --service-account-dir"
-        ) from error
-    if not (token.isascii() and token.isprintable()):  # the error of http.client would show it
-        raise UnknownSizeError(f"{account / 'token'} holds no token: correct --service-account-dir")
-    path = f"/apis/apps/v1/namespaces/{quote(namespace, safe='')}/statefulsets/{quote(name, safe='')}"
-    request = Request(path, headers={"Authorization": f"Bearer {token}"})
-    try:
-        status, body = request.send(host, int(port), context, _TIMEOUT_SECONDS)
-    except (OSError, ValueError) as error:
-        raise UnknownSizeError(
-            f"cannot ask the API server at {host}:{port} ({error}): check that the pod may reach it"
-        ) from error
-    if status == HTTPStatus.NOT_FOUND:
-        return Size(0)
-    if status != HTTPStatus.OK:
-        problem = f"the API server answers GET {path} with {status}"
-        if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
-            problem += ": the pod's service account needs a Role that allows get on this StatefulSet"
-        raise UnknownSizeError(problem)
-    return size_in(body)
+        yield
+    except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
+        raise KubernetesError(f"the API server's answer is no {kind}: {error!r}") from error
+
+
+def read_size(api: Kubernetes, name: str) -> Size:
+    """Returns the size of a StatefulSet."""
+    body = api.get("statefulsets", name)
+    return Size(0) if body is None else size_in(body)
 
 
 def size_in(body: str | bytes) -> Size:
-    """Returns the size of a StatefulSet in JSON. Raises UnknownSizeError."""
-    try:
+    """Returns the size of a StatefulSet in JSON."""
+    with _reading("StatefulSet"):
         found = json.loads(body)
         replicas, running = found["spec"]["replicas"], found.get("status", {}).get("replicas", 0)
         first_ordinal = found["spec"].get("ordinals", {}).get("start", 0)
         is_deleted = bool(found["metadata"].get("deletionTimestamp"))
-    except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
-        raise UnknownSizeError(f"the API server's answer is no StatefulSet: {error!r}") from error
     if first_ordinal:
-        raise UnknownSizeError("its pods must be numbered from 0: remove spec.ordinals")
+        raise KubernetesError("its pods must be numbered from 0: remove spec.ordinals")
     if type(replicas) is not int or type(running) is not int or not 0 <= replicas <= MAX_REPLICAS:
-        raise UnknownSizeError(f"it must have 0 to {MAX_REPLICAS} replicas: scale it to 1, 3, 5 or 7")
+        raise KubernetesError(f"it must have 0 to {MAX_REPLICAS} replicas: scale it to 1, 3, 5 or 7")
     return Size(0) if is_deleted else Size(replicas, min(running, MAX_REPLICAS))
+
+
+def read_rollout(api: Kubernetes, name: str) -> Rollout:
+    """Returns which pods a StatefulSet wants, and at which revision."""
+    body = api.get("statefulsets", name)
+    if body is None:
+        return Rollout(name, 0)
+    replicas = size_in(body).replicas
+    with _reading("StatefulSet"):
+        found = json.loads(body)
+        status, strategy = found.get("status", {}), found["spec"].get("updateStrategy", {})
+        # The controller deletes the first pod before it writes the status.
+        is_current = status.get("observedGeneration") == found["metadata"].get("generation")
+        partition = int(strategy.get("rollingUpdate", {}).get("partition", 0))
+        first_replaced = replicas if strategy.get("type") == "OnDelete" else partition
+        return Rollout(name, replicas, status.get("updateRevision", "") if is_current else "", first_replaced)
+
+
+def read_pod(api: Kubernetes, name: str) -> Pod | None:
+    """Returns None if there is no such pod."""
+    body = api.get("pods", name)
+    if body is None:
+        return None
+    with _reading("pod"):
+        found = json.loads(body)
+        metadata, status = found["metadata"], found.get("status", {})
+        conditions = {one["type"]: one for one in status.get("conditions", ())}
+        ready, created_at = conditions.get("Ready", {}), metadata["creationTimestamp"]
+        return Pod(
+            metadata["uid"],
+            metadata.get("labels", {}).get("controller-revision-hash", ""),
+            created_at,
+            "" if ready.get("status") == "True" else ready.get("lastTransitionTime") or created_at,
+            is_stopping=bool(metadata.get("deletionTimestamp")),
+            trouble=_trouble(status, conditions.get("PodScheduled", {}))[:_MAX_TROUBLE_LENGTH],
+        )
+
+
+def _trouble(status: dict[str, Any], scheduled: dict[str, Any]) -> str:
+    if scheduled.get("status") == "False":
+        return f"it has no node: {scheduled.get('message', '')}"
+    for container in status.get("containerStatuses", ()):
+        if (waiting := container["state"].get("waiting")) is not None:
+            last_end = container.get("lastState", {}).get("terminated", {}).get("reason")
+            details = f"after {last_end}" if last_end else f"with the image {container['image']}"
+            return f"{waiting.get('reason', 'waiting')} {details}"
+    return ""
+
+
+def read_kept_claims(api: Kubernetes, name: str) -> list[str]:
+    """Returns the claims with a volume that belong to pods beyond the size, as far as it may look."""
+    body = api.get("statefulsets", name)
+    if body is None:
+        return []
+    kept = []
+    with _reading("StatefulSet or claim"), suppress(NotAllowedError):
+        templates = [
+            one["metadata"]["name"] for one in json.loads(body)["spec"].get("volumeClaimTemplates", ())
+        ]
+        for ordinal in range(size_in(body).replicas, MAX_REPLICAS):
+            for claim in (f"{template}-{name}-{ordinal}" for template in templates):
+                found = api.get("persistentvolumeclaims", claim)
+                if found is not None and json.loads(found)["spec"].get("volumeName"):
+                    kept.append(claim)
+    return kept

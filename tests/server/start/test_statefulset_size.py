@@ -7,14 +7,15 @@ import pytest
 
 from miniraft.server.config.checks import ConfigError, Warnings, check
 from miniraft.server.config.settings import ServerConfig
-from miniraft.server.start.statefulset import Size, UnknownSizeError, read_size
+from miniraft.server.start.kubernetes import Kubernetes, KubernetesError
+from miniraft.server.start.statefulset import Size, read_size
 from tests.support.certificates import Authority
 from tests.support.statefulset import ApiServer
 
 
 @pytest.fixture
 def api(tmp_path, monkeypatch):
-    monkeypatch.setattr("miniraft.server.start.statefulset._TIMEOUT_SECONDS", 60)
+    monkeypatch.setattr("miniraft.server.start.kubernetes._TIMEOUT_SECONDS", 60)
     with closing(ApiServer(tmp_path)) as server:
         for name, value in server.variables.items():
             monkeypatch.setenv(name, value)
@@ -23,12 +24,12 @@ def api(tmp_path, monkeypatch):
 
 def test_the_size_is_read_with_the_current_token(api):
     api.set_size(3, 5)
-    assert read_size("db", api.account) == Size(3, 5)
+    assert read_size(Kubernetes(api.account), "db") == Size(3, 5)
     api.rotate_token()
     api.set_size(3, 3, deletionTimestamp="2026-01-01T00:00:00Z")
-    assert read_size("db", api.account) == Size(0)
+    assert read_size(Kubernetes(api.account), "db") == Size(0)
     api.status = 404
-    assert read_size("db", api.account) == Size(0)
+    assert read_size(Kubernetes(api.account), "db") == Size(0)
 
 
 @pytest.mark.parametrize(
@@ -44,21 +45,21 @@ def test_the_size_is_read_with_the_current_token(api):
 )
 def test_any_other_answer_is_no_size(api, status, body, words):
     api.status, api.body = status, body
-    with pytest.raises(UnknownSizeError, match=words):
-        read_size("db", api.account)
+    with pytest.raises(KubernetesError, match=words):
+        read_size(Kubernetes(api.account), "db")
 
 
 def test_what_a_pod_lacks_is_named(api, tmp_path, monkeypatch):
     api.set_size(3)
     shutil.copy(Authority(tmp_path / "other").cert_file, api.account / "ca.crt")
-    with pytest.raises(UnknownSizeError, match="certificate verify failed"):
-        read_size("db", api.account)
+    with pytest.raises(KubernetesError, match="certificate verify failed"):
+        read_size(Kubernetes(api.account), "db")
     (api.account / "token").unlink()
-    with pytest.raises(UnknownSizeError, match="give the pod a service account"):
-        read_size("db", api.account)
+    with pytest.raises(KubernetesError, match="give the pod a service account"):
+        read_size(Kubernetes(api.account), "db")
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST")
-    with pytest.raises(UnknownSizeError, match="works only in a pod"):
-        read_size("db", api.account)
+    with pytest.raises(KubernetesError, match="works only in a pod"):
+        read_size(Kubernetes(api.account), "db")
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,91 @@
+"""The decisions of a member while its StatefulSet replaces pods; `server/start/rollout.py` acts on them.
+
+With `podManagementPolicy: Parallel`, Kubernetes replaces the pods from the last to the first, and looks only
+at those that it has replaced already. So it stops a member while an earlier one is down, which may take away
+the majority. And it waits without end for a new pod that needs the earlier ones, if those cannot start.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.member.healing.decisions import ordinal_of
+from miniraft.raft.quorum import majority
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping
+
+_FEWEST_WITH_A_SPARE = 3  # members
+
+
+class Pod(NamedTuple):
+    """What Kubernetes says about a member's pod. Times are in RFC 3339 and UTC, so they compare as text."""
+
+    uid: str = ""
+    revision: str = ""
+    created_at: str = ""
+    unready_since: str = ""  # empty: it is ready
+    is_stopping: bool = False
+    trouble: str = ""  # why its container does not run
+
+
+class Rollout(NamedTuple):
+    """What a StatefulSet wants of its pods."""
+
+    name: str
+    replicas: int  # 0 also if it is deleted
+    revision: str = ""  # empty: Kubernetes has not worked it out yet
+    first_replaced: int = 0  # pods with lower numbers keep their revision
+
+    @property
+    def names(self) -> list[str]:
+        """The names of the wanted pods."""
+        return [f"{self.name}-{ordinal}" for ordinal in range(self.replicas)]
+
+
+def awaited(
+    name: str,
+    rollout: Rollout,
+    voters: Collection[str],
+    following: Collection[str],
+    pods: Mapping[str, Pod],
+    *,
+    has_waited: bool,
+) -> list[str]:
+    """Returns the members that this one has to wait for; none if it may stop.
+
+    `following`: the members that have just answered, and have a leader. `pods` lacks those that are unknown.
+    `has_waited`: for so long that a member which was stopping and still answers must be waiting too.
+    """
+    names = rollout.names
+    surplus = {one for one in voters if ordinal_of(one, rollout.name) is not None and one not in names}
+    if name not in voters or name not in names or (len(names) < _FEWEST_WITH_A_SPARE and not surplus):
+        return []
+
+    def stays(other: str) -> bool:
+        pod = pods.get(other, Pod())
+        if pod.is_stopping:  # of two that wait for each other, the later one goes first
+            return has_waited and other in names[: names.index(name)]
+        return not pod.unready_since
+
+    staying = {one for one in voters if one in following and one not in surplus and stays(one)} - {name}
+    if len(staying) >= majority(len(voters)):
+        return []
+    return sorted({*names, *voters} - staying - {name})
+
+
+def stuck(name: str, rollout: Rollout, pods: Mapping[str, Pod]) -> list[str]:
+    """Returns the outdated pods that serve nobody, and that Kubernetes does not replace before this one.
+
+    A pod that runs and was ready in this one's lifetime is spared: it may only lack a majority for a moment,
+    and the new revision may be broken.
+    """
+    if not rollout.revision or name not in pods:
+        return []
+    return [
+        other
+        for other in rollout.names[rollout.first_replaced :]
+        if other != name and (pod := pods.get(other)) is not None
+        if pod.revision != rollout.revision and pod.unready_since and not pod.is_stopping
+        if pod.trouble or pod.unready_since <= pods[name].created_at
+    ]
