@@ -2,7 +2,7 @@
 #
 #   docker compose -f docker-compose.yml -f docker-compose.five.yml up -d --wait
 #
-# All other commands are the same as with three: `docker compose kill n1`, `docker compose down`.
+# All commands but `up` and `run` are the same as with three: `docker compose kill n1`, `docker compose down`.
 # `docker compose up -d --wait` returns to the three members and their data. This file does not grow a running
 # cluster; use `etcdctl-py member add` for that.
 x-five: &five

@@ -17,7 +17,7 @@
 #   docker compose exec view miniraft view heal
 #   docker compose down
 #
-# Five members, with separate data; all other commands stay the same:
+# Five members, with separate data; only `up` and `run` need the two files:
 #
 #   docker compose -f docker-compose.yml -f docker-compose.five.yml up -d --wait
 #
