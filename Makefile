@@ -6,6 +6,7 @@
 # make test-all    also the slow tests, and those that need other programs, such as etcd, Docker or a browser
 # make test-drills run every drill with each of its causes
 # make test-chart  test the Helm chart: see docs/how-it-is-tested.md
+# make test-chart-situations  upgrade and repair releases that are in trouble, on a real kubelet
 # make test-lowest run the quick start with the lowest declared versions of the dependencies
 # make docs        build the documentation as a searchable site, in build/site
 # make playground  serve a whole cluster that runs in a browser tab, on http://127.0.0.1:2377/
@@ -13,7 +14,7 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 
-.PHONY: install cluster check test test-all test-drills test-chart test-lowest lint lint-python proto docs playground bench image clean
+.PHONY: install cluster check test test-all test-drills test-chart test-chart-situations test-lowest lint lint-python proto docs playground bench image clean
 
 # More workers than processors, because most tests wait for other processes.
 WORKERS ?= 6
@@ -78,6 +79,9 @@ test-drills: $(VENV)/installed-dev
 
 test-chart: $(VENV)/installed-dev
 	$(BIN)/pytest -m '$(LONG)' tests/chart
+
+test-chart-situations: $(VENV)/installed-dev
+	$(BIN)/pytest tests/chart/situations.py
 
 # These tests do not wait for other processes.
 check: WORKERS = auto

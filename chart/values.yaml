@@ -4,11 +4,12 @@ replicas: 3
 # No image is published: build one, and load or push it as docs/helm.md says.
 image:
   repository: miniraft
-  tag: ""  # empty: the chart's appVersion
+  tag: ""  # in quotes; empty: the chart's appVersion
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# The name of the StatefulSet and of the Service for clients. Empty: the release's name.
+# The name of the StatefulSet and of the Service for clients. Empty: the release's name, or RELEASE-miniraft in a
+# dependency. No upgrade can change it.
 fullnameOverride: ""
 clusterDomain: cluster.local
 
@@ -17,13 +18,28 @@ persistence:
   size: 8Gi
   storageClass: ""  # empty: the default class
 
-# How much history is kept, such as 30m or 24h; "0" keeps all of it.
+# How much history is kept, such as 30m or 24h; a number means hours, and 0 keeps all of it.
 autoCompactionRetention: 1h
 # Further flags of the members, such as --quota-backend-bytes=4294967296.
 extraArgs: []
+# Further variables of the members, each with a name and a value or valueFrom.
+extraEnv: []
 
-# Without any of these, the chart generates an authority and certificates, and keeps them.
+# The Service for clients
+service:
+  type: ClusterIP  # or NodePort, LoadBalancer
+  port: 2379
+  nodePort: 0  # 0: any
+  loadBalancerSourceRanges: []
+  annotations: {}
+
+# Lets only members reach the peer port, and only `clients` the client port. Needs a network plugin that enforces it.
+networkPolicy:
+  enabled: false
+  clients: []  # as in a policy's `from`, such as [{podSelector: {matchLabels: {app: shop}}}]; empty: this namespace
+
 tls:
+  # Without Secrets or an issuer, the chart generates an authority and certificates, and keeps them.
   # Your own Secrets, each with tls.crt, tls.key and ca.crt; docs/helm.md lists the names that they must have.
   memberSecret: ""
   clientSecret: ""
@@ -31,6 +47,10 @@ tls:
   issuerRef: {}
   # Further host names in the members' certificate, for clients outside the cluster.
   extraHosts: []
+  # Lets clients log in with a password and no certificate. Needs auth.rootPasswordSecret.
+  optionalClientCertificate: false
+  # Also serves clients without TLS, on the same port. Their passwords and values are not encrypted.
+  plaintextClients: false
 
 auth:
   # A Secret with the key `password`: creates the user root with it, and turns authentication on.
@@ -49,6 +69,9 @@ backup:
 restore:
   claim: ""  # an existing PersistentVolumeClaim
   file: ""  # the snapshot's path on it
+  s3:  # instead of a claim
+    url: ""  # s3://bucket/folder/file
+    secret: ""  # as for backups
 
 # Needs the Prometheus operator.
 serviceMonitor:
@@ -64,6 +87,7 @@ resources:
   requests:
     cpu: 100m
     memory: 256Mi
+podLabels: {}
 podAnnotations: {}
 priorityClassName: ""
 affinity: {}  # empty: members prefer different nodes

@@ -1,11 +1,11 @@
-{{- $backup := .Values.backup }}
-{{- if or $backup.claim $backup.s3.url -}}
+{{- $backup := .Values.backup | default dict }}
+{{- if or $backup.claim ($backup.s3).url -}}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
   {{- include "miniraft.metadata" (list . "-backup" "backup") | nindent 2 }}
 spec:
-  schedule: {{ quote $backup.schedule }}
+  schedule: {{ $backup.schedule | default "0 * * * *" | quote }}
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
@@ -23,9 +23,15 @@ spec:
             - name: backup
               {{- include "miniraft.container" . | nindent 14 }}
               {{- include "miniraft.smallResources" . | nindent 14 }}
-              command: [etcdctl-py, backup, {{ $backup.s3.url | default "/backups" | quote }}, "--keep={{ $backup.keep }}"]
-              env: {{- include "miniraft.clientEnv" (include "miniraft.host" .) | nindent 16 }}
-              {{- with $backup.s3.secret }}
+              command:
+                - etcdctl-py
+                - backup
+                - {{ ($backup.s3).url | default "/backups" | quote }}
+                {{- with $backup.keep }}
+                - --keep={{ include "miniraft.text" . }}
+                {{- end }}
+              env: {{- include "miniraft.clientEnv" (include "miniraft.address" .) | nindent 16 }}
+              {{- with ($backup.s3).secret }}
               envFrom:
                 - secretRef: {name: {{ quote . }}}
               {{- end }}

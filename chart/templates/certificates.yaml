@@ -1,5 +1,6 @@
 {{- $name := include "miniraft.name" . }}
 {{- $namespace := .Release.Namespace }}
+{{- $tls := .Values.tls | default dict }}
 {{- $domain := include "miniraft.domain" . }}
 {{- $hosts := list (print "*." $domain) }}
 {{- /*
@@ -11,10 +12,10 @@ reverse lookup, which may yield the pod's name in any Service that selects it. N
 {{- end }}
 {{- $hosts = concat $hosts (list (include "miniraft.host" .) (print $name "." $namespace ".svc") (print $name "." $namespace) $name "localhost") }}
 {{- /* With authentication, a common name is the name of a user. */}}
-{{- $member := dict "commonName" "miniraft member" "hosts" (concat $hosts .Values.tls.extraHosts) }}
+{{- $member := dict "commonName" "miniraft member" "hosts" (concat $hosts ($tls.extraHosts | default list)) }}
 {{- $wanted := dict "member" $member "client" (dict "commonName" "root" "hosts" list) }}
 
-{{- if .Values.tls.issuerRef }}
+{{- if $tls.issuerRef }}
 {{- range $kind, $one := $wanted }}
 ---
 apiVersion: cert-manager.io/v1
@@ -23,7 +24,7 @@ metadata:
   {{- include "miniraft.metadata" (list $ (print "-" $kind) $kind) | nindent 2 }}
 spec:
   secretName: {{ $name }}-{{ $kind }}
-  issuerRef: {{- toYaml $.Values.tls.issuerRef | nindent 4 }}
+  issuerRef: {{- toYaml $tls.issuerRef | nindent 4 }}
   commonName: {{ $one.commonName }}
   {{- with $one.hosts }}
   dnsNames: {{- toYaml . | nindent 4 }}
@@ -32,12 +33,15 @@ spec:
   usages: [digital signature, key encipherment, client auth{{ if $one.hosts }}, server auth{{ end }}]
 {{- end }}
 
-{{- else if not .Values.tls.memberSecret }}
+{{- else if not $tls.memberSecret }}
 {{- $days := 3650 }}
 {{- $ca := dict }}
 {{- with lookup "v1" "Secret" $namespace (print $name "-ca") }}
   {{- $ca = buildCustomCert (index .data "tls.crt") (index .data "tls.key") }}
 {{- else }}
+  {{- if not (include "miniraft.seesCluster" .) }}
+    {{- fail "helm template, and so Argo CD, cannot see the chart's certificates, and would replace them each time: set tls.issuerRef.name, or tls.memberSecret and tls.clientSecret, as in docs/helm.md; or use helm install, with --dry-run=server to only look" }}
+  {{- end }}
   {{- $ca = genCA (print $name " CA") $days }}
 {{- end }}
 ---

@@ -1,6 +1,8 @@
 {{- /* What values.schema.json cannot say, or not with a remedy. This file yields no object. */}}
 {{- $name := include "miniraft.name" . }}
-{{- $tls := .Values.tls }}
+{{- $tls := .Values.tls | default dict }}
+{{- $restore := .Values.restore | default dict }}
+{{- $image := .Values.image }}
 {{- if not (regexMatch "^[a-z]([a-z0-9-]{0,43}[a-z0-9])?$" $name) }}
   {{- fail (printf "%q cannot name a Service and a CronJob: choose a release name or a fullnameOverride that begins with a letter, and has at most 45 small letters, digits and hyphens" $name) }}
 {{- end }}
@@ -13,9 +15,33 @@
 {{- if and $tls.issuerRef (not $tls.issuerRef.name) }}
   {{- fail "tls.issuerRef names no issuer: set tls.issuerRef.name" }}
 {{- end }}
-{{- if and .Values.backup.claim .Values.backup.s3.url }}
+{{- if and (.Values.backup).claim ((.Values.backup).s3).url }}
   {{- fail "backups go to one place: set backup.claim or backup.s3.url, not both" }}
 {{- end }}
-{{- if ne (empty .Values.restore.claim) (empty .Values.restore.file) }}
+{{- if ne (empty $restore.claim) (empty $restore.file) }}
   {{- fail "set both restore.claim and restore.file, or neither" }}
+{{- end }}
+{{- if and $restore.claim ($restore.s3).url }}
+  {{- fail "a restore reads from one place: set restore.claim or restore.s3.url, not both" }}
+{{- end }}
+{{- if and $tls.optionalClientCertificate (not (.Values.auth).rootPasswordSecret) }}
+  {{- fail "clients without a certificate need a password: with tls.optionalClientCertificate, set auth.rootPasswordSecret" }}
+{{- end }}
+{{- if regexMatch "^[^@]*:[^/@]*$" $image.repository }}
+  {{- fail (printf "image.repository has a tag: put the end of %s in image.tag" $image.repository) }}
+{{- end }}
+{{- if and (kindIs "float64" $image.tag) (contains "." (toJson $image.tag)) }}
+  {{- fail (printf "image.tag is the number %v, and YAML reads 1.10 as 1.1: put it in quotes" $image.tag) }}
+{{- end }}
+{{- range keys (include "miniraft.selector" (list . "member") | fromYaml) }}
+  {{- if hasKey ($.Values.podLabels | default dict) . }}
+    {{- fail (printf "the chart finds its pods by the label %s: remove it from podLabels" .) }}
+  {{- end }}
+{{- end }}
+{{- $service := .Values.service | default dict }}
+{{- if and $service.nodePort (not (has $service.type (list "NodePort" "LoadBalancer"))) }}
+  {{- fail "service.nodePort needs service.type=NodePort or LoadBalancer" }}
+{{- end }}
+{{- if and $service.loadBalancerSourceRanges (ne (toString $service.type) "LoadBalancer") }}
+  {{- fail "service.loadBalancerSourceRanges needs service.type=LoadBalancer" }}
 {{- end }}

@@ -1,6 +1,5 @@
 {{- $name := include "miniraft.name" . }}
 {{- $metadata := include "miniraft.metadata" (list . "" "member") -}}
-# Members read the size of their StatefulSet, to tell a restart from a removal.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {{- $metadata | nindent 2 }}
@@ -9,9 +8,24 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {{- $metadata | nindent 2 }}
 rules:
+  # To tell a restart from a removal
   - apiGroups: [apps]
     resources: [statefulsets]
     resourceNames: [{{ quote $name }}]
+    verbs: [get]
+  # To replace the outdated pods that hold up a rollout
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames: {{- range until 9 }}
+      - {{ $name }}-{{ . }}
+      {{- end }}
+    verbs: [get, delete]
+  # To found no cluster beside the volumes of pods that were scaled away
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    resourceNames: {{- range until 9 }}
+      - data-{{ $name }}-{{ . }}
+      {{- end }}
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

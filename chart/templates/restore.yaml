@@ -5,26 +5,30 @@ the others were down would start a second cluster with old data.
 */}}
 {{- $name := include "miniraft.name" . }}
 {{- $namespace := .Release.Namespace }}
-{{- $restore := .Values.restore }}
-{{- $running := and $restore.file (lookup "apps/v1" "StatefulSet" $namespace $name) }}
+{{- $restore := .Values.restore | default dict }}
+{{- $source := include "miniraft.restoredFrom" . }}
+{{- $url := ($restore.s3).url }}
+{{- $running := and $source (lookup "apps/v1" "StatefulSet" $namespace $name) }}
 
 {{- if $running }}
-{{- if ne $restore.file (dig "metadata" "annotations" "miniraft/restored-from" "" $running) }}
+{{- if ne $source (dig "metadata" "annotations" "miniraft/restored-from" "" $running) }}
   {{- fail (printf "%s exists, and a restore never replaces data: install under another name, or first uninstall it and delete its volume claims" $name) }}
 {{- end }}
 
-{{- else if and $restore.file $restore.claim }}
-{{- /* This also stops tools that render without asking the cluster, and would run the hooks again and again. */}}
-{{- if not (lookup "v1" "PersistentVolumeClaim" $namespace $restore.claim) }}
-  {{- fail (printf "restore.claim: found no PersistentVolumeClaim %s in the namespace %s: create it, and use helm install, because helm template cannot look for it" $restore.claim $namespace) }}
+{{- else if and $source (empty $restore.claim | eq (empty $restore.file)) (not (and $url $restore.claim)) }}
+{{- if not (include "miniraft.seesCluster" .) }}
+  {{- fail "helm template, and so Argo CD, cannot see whether the restore has happened, and would repeat it: use helm install to restore, and leave out the values of restore here" }}
+{{- end }}
+{{- if and $restore.claim (not (lookup "v1" "PersistentVolumeClaim" $namespace $restore.claim)) }}
+  {{- fail (printf "restore.claim: found no PersistentVolumeClaim %s in the namespace %s: create it, or correct the name" $restore.claim $namespace) }}
 {{- end }}
 {{- range (lookup "v1" "PersistentVolumeClaim" $namespace "").items }}
   {{- if regexMatch (printf "^data-%s-[1-9][0-9]*$" $name) .metadata.name }}
-    {{- fail (printf "the volume claim %s is left from an earlier %s, and a restore never replaces data: to go on with that data, leave out restore.claim and restore.file; to restore, install under another name, or delete all claims data-%s-*" .metadata.name $name $name) }}
+    {{- fail (printf "the volume claim %s is left from an earlier %s, and a restore never replaces data: to go on with that data, leave out the values of restore; to restore, install under another name, or delete all claims data-%s-*" .metadata.name $name $name) }}
   {{- end }}
 {{- end }}
 {{- $claim := printf "data-%s-0" $name }}
-{{- $url := printf "https://%s-0.%s:2380" $name (include "miniraft.domain" .) }}
+{{- $peerUrl := printf "https://%s-0.%s:2380" $name (include "miniraft.domain" .) }}
 {{- /* Helm would delete a hook's claim that exists. After an install that failed, the next attempt may be an upgrade. */}}
 {{- if not (lookup "v1" "PersistentVolumeClaim" $namespace $claim) }}
 apiVersion: v1
@@ -60,21 +64,44 @@ spec:
         - name: restore
           {{- include "miniraft.container" . | nindent 10 }}
           {{- include "miniraft.smallResources" . | nindent 10 }}
-          command: [etcdutl-py, snapshot, restore, {{ print "/backups/" $restore.file | quote }}]
+          {{- $file := print "/backups/" ($restore.file | default "downloaded.db") }}
+          {{- if $url }}
+          env:
+            - {name: BACKUP_URL, value: {{ quote $url }}}
+            - {name: BACKUP_FILE, value: {{ $file }}}
+          {{- with $restore.s3.secret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
+          {{- end }}
+          command:
+            {{- if $url }}
+            - python
+            - -c
+            - | {{- .Files.Get "files/download_backup.py" | trim | nindent 14 }}
+            {{- end }}
+            - etcdutl-py
           args:
+            - snapshot
+            - restore
+            - {{ quote $file }}
             - --data-dir=/var/lib/miniraft/data
             - --name={{ $name }}-0
-            - --initial-cluster={{ $name }}-0={{ $url }}
-            - --initial-advertise-peer-urls={{ $url }}
+            - --initial-cluster={{ $name }}-0={{ $peerUrl }}
+            - --initial-advertise-peer-urls={{ $peerUrl }}
             # Watchers of the earlier cluster must not see revisions decrease.
             - --bump-revision=1000000000
             - --mark-compacted
           volumeMounts:
             - {name: data, mountPath: /var/lib/miniraft}
-            - {name: backups, mountPath: /backups, readOnly: true}
+            - {name: backups, mountPath: /backups, readOnly: {{ empty $url }}}
       volumes:
         - name: data
           persistentVolumeClaim: {claimName: {{ $claim }}}
         - name: backups
+          {{- if $url }}
+          emptyDir: {}
+          {{- else }}
           persistentVolumeClaim: {claimName: {{ quote $restore.claim }}}
+          {{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
-{{- if and .Values.auth.rootPasswordSecret .Values.replicas -}}
+{{- if and (.Values.auth).rootPasswordSecret .Values.replicas -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -28,7 +28,7 @@ spec:
             - name: ROOT_PASSWORD
               valueFrom:
                 secretKeyRef: {name: {{ quote .Values.auth.rootPasswordSecret }}, key: password}
-            {{- include "miniraft.clientEnv" (include "miniraft.host" .) | nindent 12 }}
+            {{- include "miniraft.clientEnv" (include "miniraft.address" .) | nindent 12 }}
           volumeMounts: {{- include "miniraft.clientMounts" . | nindent 12 }}
       volumes: {{- include "miniraft.clientVolumes" . | nindent 8 }}
 {{- end }}

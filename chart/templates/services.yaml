@@ -1,13 +1,26 @@
-{{- $selector := include "miniraft.selector" (list . "member") -}}
+{{- $selector := include "miniraft.selector" (list . "member") }}
+{{- $service := .Values.service | default dict -}}
 # For clients: leads to the members that are ready.
 apiVersion: v1
 kind: Service
 metadata:
   {{- include "miniraft.metadata" (list . "" "client") | nindent 2 }}
+  {{- with $service.annotations }}
+  annotations: {{- include "miniraft.texts" . | nindent 4 }}
+  {{- end }}
 spec:
+  type: {{ $service.type | default "ClusterIP" }}
+  {{- with $service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
+  {{- end }}
   selector: {{- $selector | nindent 4 }}
   ports:
-    - {name: client, port: 2379, targetPort: client}
+    - name: client
+      port: {{ include "miniraft.port" . }}
+      targetPort: client
+      {{- with $service.nodePort }}
+      nodePort: {{ . }}
+      {{- end }}
 ---
 # Gives each pod its host name, also before it is ready: members get ready by reaching each other.
 apiVersion: v1
@@ -22,12 +35,12 @@ spec:
     - {name: client, port: 2379, targetPort: client}
     - {name: peer, port: 2380, targetPort: peer}
     - {name: metrics, port: 2381, targetPort: metrics}
-{{- if .Values.serviceMonitor.enabled }}
+{{- if (.Values.serviceMonitor).enabled }}
 ---
 {{- $metadata := include "miniraft.metadata" (list . "" "member") | fromYaml }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
-metadata: {{- merge $metadata (dict "labels" .Values.serviceMonitor.labels) | toYaml | nindent 2 }}
+metadata: {{- merge $metadata (dict "labels" (include "miniraft.texts" .Values.serviceMonitor.labels | fromYaml)) | toYaml | nindent 2 }}
 spec:
   selector:
     matchLabels: {{- $selector | nindent 6 }}

@@ -5,7 +5,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "miniraft.metadata" (list . "" "member") | nindent 2 }}
-  {{- with .Values.restore.file }}
+  {{- with include "miniraft.restoredFrom" . }}
   annotations:
     miniraft/restored-from: {{ quote . }}
   {{- end }}
@@ -19,15 +19,15 @@ spec:
   # Nothing in here depends on the number of replicas, so scaling restarts no pod.
   template:
     metadata:
-      labels: {{- $selector | nindent 8 }}
+      labels: {{- merge (fromYaml $selector) (.Values.podLabels | default dict) | include "miniraft.texts" | nindent 8 }}
       {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
+      annotations: {{- include "miniraft.texts" . | nindent 8 }}
       {{- end }}
     spec:
       {{- include "miniraft.pod" . | nindent 6 }}
       serviceAccountName: {{ quote $name }}
-      # A member that is scaled away has itself removed before it exits.
-      terminationGracePeriodSeconds: 60
+      # A week. A member stops within seconds, unless a rollout stops it while the others lack a majority without it.
+      terminationGracePeriodSeconds: 604800
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
@@ -53,12 +53,15 @@ spec:
             - --statefulset={{ $name }}
             - --name=$(POD_NAME)
             - --data-dir=/var/lib/miniraft/data
-            - --listen-client-urls=https://0.0.0.0:2379
+            - --listen-client-urls=https://0.0.0.0:2379{{ if (.Values.tls).plaintextClients }},http://0.0.0.0:2379{{ end }}
             - --listen-peer-urls=https://0.0.0.0:2380
             - --listen-metrics-urls=http://0.0.0.0:2381
             - --advertise-client-urls=https://$(POD_NAME).{{ $domain }}:2379
             - --initial-advertise-peer-urls=https://$(POD_NAME).{{ $domain }}:2380
             - --client-cert-auth
+            {{- if (.Values.tls).optionalClientCertificate }}
+            - --client-cert-optional
+            {{- end }}
             - --cert-file=/certs/member/tls.crt
             - --key-file=/certs/member/tls.key
             - --trusted-ca-file=/certs/member/ca.crt
@@ -68,7 +71,7 @@ spec:
             - --peer-trusted-ca-file=/certs/member/ca.crt
             # Clients have the same authority, but not this name.
             - --peer-cert-allowed-hostname={{ $name }}-0.{{ $domain }}
-            - --auto-compaction-retention={{ .Values.autoCompactionRetention }}
+            - --auto-compaction-retention={{ .Values.autoCompactionRetention | default 0 }}
             - --auto-defragment
             {{- range .Values.extraArgs }}
             - {{ quote . }}
@@ -77,7 +80,13 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            {{- include "miniraft.clientEnv" "localhost" | nindent 12 }}
+            - name: MINIRAFT_POD_REVISION
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['controller-revision-hash']"}
+            {{- include "miniraft.clientEnv" "localhost:2379" | nindent 12 }}
+            {{- with .Values.extraEnv }}
+            {{- include "miniraft.withTextValues" . | nindent 12 }}
+            {{- end }}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
@@ -88,17 +97,19 @@ spec:
             periodSeconds: 1
             timeoutSeconds: 5
             failureThreshold: 1800
+            terminationGracePeriodSeconds: 60
           livenessProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 10
             timeoutSeconds: 10
             failureThreshold: 6
+            terminationGracePeriodSeconds: 60
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 3
-          resources: {{- toYaml .Values.resources | nindent 12 }}
+          resources: {{- .Values.resources | default dict | toYaml | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/miniraft}
             - {name: member, mountPath: /certs/member, readOnly: true}

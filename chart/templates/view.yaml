@@ -1,4 +1,4 @@
-{{- if .Values.view.enabled }}
+{{- if (.Values.view).enabled }}
 {{- $selector := include "miniraft.selector" (list . "view") -}}
 apiVersion: apps/v1
 kind: Deployment
@@ -19,7 +19,7 @@ spec:
           {{- include "miniraft.smallResources" . | nindent 10 }}
           # The page has no login, so no other pod may reach it. The viewer's lines would put keys in the log.
           command: [sh, -c, "exec miniraft view --plain --listen=127.0.0.1:2378 >/dev/null"]
-          env: {{- include "miniraft.clientEnv" (include "miniraft.host" .) | nindent 12 }}
+          env: {{- include "miniraft.clientEnv" (include "miniraft.address" .) | nindent 12 }}
           volumeMounts: {{- include "miniraft.clientMounts" . | nindent 12 }}
       volumes: {{- include "miniraft.clientVolumes" . | nindent 8 }}
 {{- end }}

@@ -6,6 +6,7 @@ MINIRAFT_TEST_IMAGE        this checkout's image, as REPOSITORY:TAG, which the n
 
 import os
 import secrets
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,14 @@ from tests.support.requirements import require, require_program
 
 @pytest.fixture(scope="module")
 def namespace(other_programs, tmp_path_factory):
-    """A new namespace for the tests of one file. It is deleted afterwards, with its volume claims."""
+    """A new namespace for the tests of one file."""
+    with new_namespace(tmp_path_factory.mktemp("home")) as namespace:
+        yield namespace
+
+
+@contextmanager
+def new_namespace(home):
+    """Yields a namespace, and deletes it afterwards with its volume claims."""
     kubeconfig, image = (os.environ.get(f"MINIRAFT_TEST_{name}", "") for name in ("KUBECONFIG", "IMAGE"))
     require(
         bool(kubeconfig and image),
@@ -28,7 +36,7 @@ def namespace(other_programs, tmp_path_factory):
     # Given a missing file, kubectl would try localhost:8080.
     assert Path(kubeconfig).is_file(), f"MINIRAFT_TEST_KUBECONFIG: there is no file {kubeconfig}"
     name = f"miniraft-test-{secrets.token_hex(4)}"
-    namespace = Namespace(name, Path(kubeconfig).absolute(), image, tmp_path_factory.mktemp("home"))
+    namespace = Namespace(name, Path(kubeconfig).absolute(), image, home)
     namespace.kubectl("create", "namespace", name)
     yield namespace
     namespace.kubectl("delete", "namespace", name, "--wait=false")

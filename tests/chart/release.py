@@ -1,11 +1,19 @@
 """A release of the chart with a client that keeps writing to it, and what must hold after each change."""
 
 import json
+import secrets
 from pathlib import Path
 
 from tests.chart.namespace import CHART, POD_PATIENCE_SECONDS
 
 _WRITER = Path(__file__).with_name("writer.py")
+_SIGNAL = """
+import os, pathlib, signal, sys
+for file in pathlib.Path("/proc").glob("[0-9]*/cmdline"):
+    if any(word.startswith(b"--statefulset=") for word in file.read_bytes().split(bytes(1))):
+        os.kill(int(file.parent.name), signal.Signals[sys.argv[1]])
+"""
+_JSON_CLIENT = Path(__file__).with_name("json_client.py")
 
 
 class Release:
@@ -14,6 +22,7 @@ class Release:
     def __init__(self, namespace, name, **values):
         self.namespace = namespace
         self.name = name
+        self.chart = CHART
         repository, _, tag = namespace.image.rpartition(":")
         self.values = {
             "replicas": 3,
@@ -21,21 +30,23 @@ class Release:
             "persistence": {"size": "1Gi"},
         } | values
         self.ids = {}  # of the members, by name, when they last settled
-        self._writer = f"writer-of-{name}"
+        self._writer = None
         self._inherited = set()
 
     def command(self, verb, *flags):
         """Returns Helm's arguments, which expect the values on standard input."""
-        return verb, self.name, CHART, "--values=-", f"--timeout={POD_PATIENCE_SECONDS}s", *flags
+        return verb, self.name, self.chart, "--values=-", f"--timeout={POD_PATIENCE_SECONDS}s", *flags
 
     def helm(self, verb, *flags, **changes):
         """Installs or upgrades, and returns Helm's output."""
         self.values |= changes
         return self.namespace.helm(*self.command(verb, *flags), stdin=json.dumps(self.values))
 
-    def refusal(self, verb, **changes):
+    def refusal(self, verb, *flags, **changes):
         """Returns the error of an install or upgrade that must fail."""
-        done = self.namespace.run("helm", *self.command(verb), stdin=json.dumps(self.values | changes))
+        done = self.namespace.run(
+            "helm", *self.command(verb, *flags), stdin=json.dumps(self.values | changes)
+        )
         assert done.returncode != 0, done.stdout
         return done.stderr
 
@@ -44,11 +55,42 @@ class Release:
         selector = f"app.kubernetes.io/instance={self.name},app.kubernetes.io/component=member"
         return {pod["metadata"]["name"]: pod for pod in self.namespace.get("pods", "-l", selector)["items"]}
 
-    def containers(self):
-        """Returns, by pod, an id that changes with each restart."""
+    def containers(self, *names):
+        """Returns, for these pods or all, an id that changes with each restart; None if it does not run."""
+        pods = self.pods()
+        statuses = {name: pods[name]["status"]["containerStatuses"][0] for name in names or pods}
         return {
-            name: pod["status"]["containerStatuses"][0]["containerID"] for name, pod in self.pods().items()
+            name: one["containerID"] if "running" in one["state"] else None for name, one in statuses.items()
         }
+
+    def are_updated(self, *names):
+        """Whether these pods are ready, and from the latest template."""
+        statefulset = self.namespace.get("statefulset", self.name)
+        status, pods = statefulset["status"], self.pods()
+        return status.get("observedGeneration") == statefulset["metadata"]["generation"] and all(
+            name in pods and _is_ready(pods[name], status["updateRevision"]) for name in names
+        )
+
+    def wait_for_state(self, pod, reason):
+        """Waits until Kubernetes gives this reason for a container that does not run."""
+        self.namespace.until(lambda: f"'{reason}'" in str(self.pods().get(pod)), f"{pod} to be in {reason}")
+
+    def wait_for_line(self, pod, words, or_in=None):
+        """Returns the first line with these words in the log of a pod."""
+
+        def line():
+            logs = [self.namespace.run("kubectl", "logs", one).stdout for one in filter(None, (pod, or_in))]
+            return next((one for one in "".join(logs).splitlines() if words in one), None)
+
+        return self.namespace.until(line, f"{pod} to log {words!r}")
+
+    def signal(self, pod, name):
+        """Sends a signal to the member in a pod."""
+        self.exec(pod, "python", "-c", _SIGNAL, f"SIG{name}")
+
+    def log_in(self, url, user, password):
+        """Runs json_client.py in the first pod, and returns the finished process."""
+        return self.exec(f"{self.name}-0", "python", "-c", _JSON_CLIENT.read_text(), url, user, password)
 
     def exec(self, pod, *command):
         """Runs a command in a member's pod, and returns the finished process."""
@@ -65,11 +107,11 @@ class Release:
 
     def start_writer(self, inherited=()):
         """Starts the client, at the Service. `inherited` are keys that the cluster must have already."""
-        self._inherited = set(inherited)
+        self._inherited, self._writer = set(inherited), f"writer-{secrets.token_hex(3)}"
         template = self.namespace.get("statefulset", self.name)["spec"]["template"]["spec"]
         files = {"CACERT": "ca.crt", "CERT": "tls.crt", "KEY": "tls.key"}
         variables = {name: f"/certs/{file}" for name, file in files.items()}
-        variables["ENDPOINTS"] = f"https://{self.name}:2379"
+        variables["ENDPOINTS"] = f"https://{self.name}:{self.values.get('service', {}).get('port', 2379)}"
         container = {
             "name": "writer",
             "image": self.namespace.image,
@@ -95,12 +137,18 @@ class Release:
         )
 
     def stop_writer(self):
+        self._inherited = self.acknowledged()
         self.namespace.kubectl("delete", "pod", self._writer, "--wait=false")
+        self._writer = None
 
     def acknowledged(self):
         """Returns the keys that the cluster must have."""
-        lines = self.namespace.kubectl("logs", self._writer).splitlines()
+        lines = self.namespace.kubectl("logs", self._writer).splitlines() if self._writer else ()
         return self._inherited | {line for line in lines if line.startswith("written/")}
+
+    def wait_for_write(self):
+        earlier = self.acknowledged()
+        self.namespace.until(lambda: self.acknowledged() > earlier, "a write")
 
     def settle(self, replicas):
         """Waits until the members are the pods and take writes; each must have all acknowledged ones.
@@ -108,24 +156,14 @@ class Release:
         Returns the members' ids by name.
         """
         until, names = self.namespace.until, [f"{self.name}-{number}" for number in range(replicas)]
-        until(lambda: self._are_ready(names), f"{names} to be ready, and the only pods")
+        until(lambda: sorted(self.pods()) == names and self.are_updated(*names), f"only {names}, and ready")
         self.ids = until(lambda: self._voters_if(names), f"{names} to be voters, and the only members")
-        earlier = self.acknowledged()
-        until(lambda: self.acknowledged() > earlier, "a write")
+        self.wait_for_write()
         acknowledged = self.acknowledged()
         for name in names:
             stored = self.ask(name, "get", "written/", "--prefix", "--keys-only").split()
             assert acknowledged - set(stored) == set(), f"lost in {name}\n{self.namespace.describe()}"
         return self.ids
-
-    def _are_ready(self, names):
-        statefulset = self.namespace.get("statefulset", self.name)
-        status, pods = statefulset["status"], self.pods()
-        return (
-            status.get("observedGeneration") == statefulset["metadata"]["generation"]
-            and sorted(pods) == names
-            and all(_is_ready(pod, status["updateRevision"]) for pod in pods.values())
-        )
 
     def _voters_if(self, names):
         members = json.loads(self.ask(names[0], "member", "list", "--write-out=json"))["members"]

@@ -11,7 +11,7 @@ import time
 
 import pytest
 
-from tests.chart.namespace import POD_PATIENCE_SECONDS
+from tests.chart.namespace import CHART, POD_PATIENCE_SECONDS
 from tests.chart.release import Release
 
 PASSWORD = "two words: $HOME"
@@ -35,10 +35,10 @@ def test_the_life_of_a_release(namespace):
     release = Release(namespace, "etcd", auth={"rootPasswordSecret": "root"})
     for step in (
         install,
-        restart_in_turn,
         scale,
         kill_all_pods,
         upgrade_the_values,
+        log_in_as_an_application,
         renew_the_certificate,
         install_on_the_kept_volumes,
         restore_from_a_backup,
@@ -57,13 +57,6 @@ def install(release):
     release.start_writer()
     release.settle(3)
     _check_authentication(release)
-
-
-def restart_in_turn(release):
-    ids, containers = release.ids, release.containers()
-    release.namespace.kubectl("rollout", "restart", "statefulset/etcd")
-    assert release.settle(3) == ids
-    assert not containers.items() & release.containers().items()
 
 
 def scale(release):
@@ -89,18 +82,28 @@ def kill_all_pods(release):
 
 
 def upgrade_the_values(release):
+    """The first member is frozen, so the last must not stop."""
     namespace, ids, secrets = release.namespace, release.ids, _secrets(release)
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     namespace.apply(
         {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"}, "spec": spec}
     )
+    containers = release.containers()
+    release.signal("etcd-0", "STOP")
     release.helm(
         "upgrade",
+        "--no-hooks",
+        tls={"optionalClientCertificate": True},
         extraArgs=["--quota-backend-bytes=500000000"],
         backup={"claim": "backups", "schedule": "0 0 29 2 *"},
         view={"enabled": True},
     )
+    release.wait_for_line("etcd-2", "it waits for etcd-0")
+    release.wait_for_write()
+    assert release.containers("etcd-1", "etcd-2").items() < containers.items()
+    release.signal("etcd-0", "CONT")
     assert release.settle(3) == ids
+    assert not containers.items() & release.containers().items()
     assert _secrets(release) == secrets
     assert '"dbSizeQuota":500000000' in release.ask("etcd-0", "endpoint", "status", "--write-out=json")
     page = namespace.until(
@@ -110,6 +113,16 @@ def upgrade_the_values(release):
         "the page",
     )
     assert "<title>miniraft" in page
+
+
+def log_in_as_an_application(release):
+    manual = (CHART.parent / "docs" / "helm.md").read_text()
+    for command in re.findall(
+        r"^kubectl exec store-0 -- (etcdctl-py (?:user|role) .*)", manual, re.MULTILINE
+    ):
+        assert release.exec("etcd-0", *shlex.split(command)).returncode == 0
+    done = release.log_in("https://etcd:2379", "shop", "PASSWORD")
+    assert done.stdout == "200 403 400\n", done.stderr
 
 
 def renew_the_certificate(release):

@@ -2,6 +2,8 @@
 
 import json
 import os
+import re
+import shutil
 import subprocess
 
 import pytest
@@ -20,17 +22,19 @@ EVERYTHING = {
     "imagePullSecrets": [{"name": "registry"}],
     "nodeSelector": {"disk": "ssd"},
     "tolerations": [{"operator": "Exists"}],
+    "networkPolicy": {"enabled": True},
 }
+OWN_SECRETS = "--set=tls.memberSecret=a,tls.clientSecret=b"
 
 
 @pytest.fixture
 def helm(other_programs):
     require_program("helm")
 
-    def run(*arguments, **values):
+    def run(*arguments, chart=CHART, text="", **values):
         return subprocess.run(
-            ["helm", *arguments, CHART, "--values=-"],
-            input=json.dumps(values),
+            ["helm", *arguments, chart, "--values=-"],
+            input=text or json.dumps(values),
             env=os.environ | {"KUBECONFIG": os.devnull},
             capture_output=True,
             text=True,
@@ -40,9 +44,9 @@ def helm(other_programs):
     return run
 
 
-def render(helm, **values):
+def render(helm, *flags, **values):
     """Returns the objects by KIND/NAME."""
-    done = helm("template", "store", "--namespace=apps", **values)
+    done = helm("template", "store", "--namespace=apps", *flags, **values)
     assert done.returncode == 0, done.stderr
     return {f"{one['kind']}/{one['metadata']['name']}": one for one in yaml.safe_load_all(done.stdout) if one}
 
@@ -104,6 +108,84 @@ def test_all_pods_go_to_the_chosen_nodes(helm):
         assert [pod[key] for pod in found] == 4 * [EVERYTHING[key]]
 
 
+def test_what_renders_without_a_cluster_is_the_same_each_time(helm):
+    assert render(helm, **EVERYTHING) == render(helm, **EVERYTHING)
+
+
+TYPED = """
+image: {repository: "host:5000/miniraft", tag: 20260101}
+imagePullSecrets: [registry]
+autoCompactionRetention: 24
+extraEnv: [{name: A, value: 2000000}, {name: B, value: false}]
+podLabels: {tier: 1}
+podAnnotations: {scrape: true}
+nodeSelector: {ssd: true}
+tolerations: [{key: a, value: 1}]
+service: {type: NodePort, port: 443, nodePort: 30379, annotations: {idle: 3600}}
+backup: {claim: backups, keep: 1000000}
+"""
+SET = (
+    "image.repository=host:5000/miniraft,image.tag=20260101,imagePullSecrets={registry}",
+    "autoCompactionRetention=24,podLabels.tier=1,podAnnotations.scrape=true,nodeSelector.ssd=true",
+    "extraEnv[0].name=A,extraEnv[0].value=2000000,extraEnv[1].name=B,extraEnv[1].value=false",
+    "tolerations[0].key=a,tolerations[0].value=1,backup.claim=backups,backup.keep=1000000",
+    "service.type=NodePort,service.port=443,service.nodePort=30379,service.annotations.idle=3600",
+)
+
+
+def test_values_mean_what_was_typed(helm):
+    objects = render(helm, OWN_SECRETS, text=TYPED)
+    assert objects == render(helm, OWN_SECRETS, *(f"--set={one}" for one in SET))
+    template, service = objects["StatefulSet/store"]["spec"]["template"], objects["Service/store"]
+    pod, member = template["spec"], template["spec"]["containers"][0]
+    assert member["image"] == "host:5000/miniraft:20260101"
+    assert "--auto-compaction-retention=24" in member["args"]
+    assert member["env"][-2:] == [{"name": "A", "value": "2000000"}, {"name": "B", "value": "false"}]
+    assert template["metadata"]["labels"]["tier"] == "1"
+    assert template["metadata"]["annotations"] == {"scrape": "true"}
+    assert (pod["nodeSelector"], pod["tolerations"]) == ({"ssd": "true"}, [{"key": "a", "value": "1"}])
+    assert pod["imagePullSecrets"] == [{"name": "registry"}]
+    assert service["metadata"]["annotations"] == {"idle": "3600"}
+    assert service["spec"]["ports"] == [
+        {"name": "client", "port": 443, "targetPort": "client", "nodePort": 30379}
+    ]
+    (backup,) = pods({"": objects["CronJob/store-backup"]})[0]["containers"]
+    assert backup["command"][-1] == "--keep=1000000"
+    assert backup["env"][0]["value"] == "https://store.apps.svc.cluster.local:443"
+
+
+def test_values_may_be_missing_as_after_null_or_reuse_values(helm):
+    optional = yaml.safe_load((CHART / "values.yaml").read_text()).keys() - {"tls"}
+    optional -= set(json.loads((CHART / "values.schema.json").read_text())["required"])
+    objects = render(helm, OWN_SECRETS, **dict.fromkeys(optional))
+    assert objects.keys() == render(helm, OWN_SECRETS).keys()
+    assert not re.search("<nil>|<no value>|null", json.dumps(objects))
+
+
+def test_a_dependency_shares_no_name_with_its_parent(helm, tmp_path):
+    parent = tmp_path / "parent"
+    shutil.copytree(CHART, parent / "charts" / "miniraft")
+    (parent / "Chart.yaml").write_text("{apiVersion: v2, name: parent, version: 1.0.0}")
+    refusal = helm("template", "store", chart=parent, miniraft=EVERYTHING).stderr
+    assert "set miniraft.fullnameOverride, to store-miniraft for a new release" in refusal
+    objects = render(helm, chart=parent, miniraft=EVERYTHING | {"fullnameOverride": "store-miniraft"})
+    assert {name.partition("/")[2][:14] for name in objects} == {"store-miniraft"}
+
+
+def test_the_network_policy_lets_in_the_clients_and_the_charts_own_pods(helm):
+    shop = {"namespaceSelector": {"matchLabels": {"team": "shop"}}}
+    objects = render(helm, **EVERYTHING | {"networkPolicy": {"enabled": True, "clients": [shop]}})
+    rules = {
+        rule["ports"][0]["port"]: rule.get("from")
+        for rule in objects["NetworkPolicy/store"]["spec"]["ingress"]
+    }
+    members = objects["StatefulSet/store"]["spec"]["selector"]
+    own, clients = rules[2379]
+    assert (clients, rules[2380], rules[2381]) == (shop, [{"podSelector": members}], None)
+    job = objects["Job/store-root-password"]["spec"]["template"]["metadata"]["labels"]
+    assert own["podSelector"]["matchLabels"].items() == job.items() & members["matchLabels"].items()
+
+
 @pytest.mark.parametrize(
     ("values", "error"),
     [
@@ -116,7 +198,16 @@ def test_all_pods_go_to_the_chosen_nodes(helm):
         ({"tls": {"issuerRef": {"kind": "Issuer"}}}, "set tls.issuerRef.name"),
         ({"backup": {"claim": "a", "s3": {"url": "s3://b"}}}, "not both"),
         ({"restore": {"file": "a.db"}}, "set both restore.claim and restore.file"),
-        ({"restore": {"claim": "a", "file": "a.db"}}, "use helm install"),
+        ({"restore": {"claim": "a", "file": "a.db"}}, "use helm install to restore"),
+        ({"restore": {"s3": {"url": "s3://b/a.db"}}}, "use helm install to restore"),
+        ({"restore": {"claim": "a", "file": "a.db", "s3": {"url": "s3://b/a.db"}}}, "not both"),
+        ({}, "would replace them each time: set tls.issuerRef.name"),
+        ({"tls": {"optionalClientCertificate": True}}, "set auth.rootPasswordSecret"),
+        ({"image": {"repository": "host:5000/miniraft:1"}}, "in image.tag"),
+        ({"image": {"tag": 1.10}}, "put it in quotes"),
+        ({"podLabels": {"app.kubernetes.io/name": "a"}}, "remove it from podLabels"),
+        ({"service": {"nodePort": 30000}}, "needs service.type"),
+        ({"networkPolicy": {"clients": [{"app": "shop"}]}}, "podSelector"),
     ],
 )
 def test_wrong_values_are_refused(helm, values, error):

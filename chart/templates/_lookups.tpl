@@ -1,0 +1,51 @@
+{{/* What the chart asks the cluster. Under `helm template`, every lookup finds nothing. */}}
+
+{{/* Not empty if lookups work. Even an empty list is an object, and Helm may always list Secrets. */}}
+{{- define "miniraft.seesCluster" -}}
+{{ if lookup "v1" "Secret" .Release.Namespace "" }}true{{ end }}
+{{- end }}
+
+{{/* The name of the StatefulSet that this chart has made in this release, if there is one */}}
+{{- define "miniraft.installedName" -}}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+  {{- $isOfRelease := eq $.Release.Name (dig "annotations" "meta.helm.sh/release-name" "" .metadata) }}
+  {{- $isOfChart := regexMatch (printf "^%s-[0-9]+\\." $.Chart.Name) (dig "labels" "helm.sh/chart" "" .metadata) }}
+  {{- if and $isOfRelease $isOfChart }}{{ .metadata.name }}{{ end }}
+{{- end }}
+{{- end }}
+
+{{/*
+The name of a dependency without a fullnameOverride. Its parent's objects may have the release's name, which charts up
+to 0.5.0 took all the same: members that have their volumes under that name keep it.
+*/}}
+{{- define "miniraft.dependencyName" -}}
+{{- $own := printf "%s-%s" .Release.Name (kebabcase .Chart.Name) }}
+{{- if not (include "miniraft.seesCluster" .) }}
+  {{- fail (printf "helm template cannot see under which name this dependency has its volumes: set %s.fullnameOverride, to %s for a new release, or to the name of the StatefulSet if it exists" .Chart.Name $own) }}
+{{- end }}
+{{- $claim := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" .Release.Name) }}
+{{- $hasVolume := eq "miniraft" (dig "metadata" "labels" "app.kubernetes.io/name" "" $claim) }}
+{{- $isFree := not (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name) }}
+{{- include "miniraft.installedName" . | default (and $hasVolume $isFree | ternary .Release.Name $own) }}
+{{- end }}
+
+{{/* The members' pods of today in YAML: `down`, and `unguarded` for the ready ones that stop whenever they are told to */}}
+{{- define "miniraft.pods" -}}
+{{- $name := include "miniraft.name" . }}
+{{- $down := list }}
+{{- $unguarded := list }}
+{{- range until (int (dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace $name))) }}
+  {{- $podName := printf "%s-%d" $name . }}
+  {{- $pod := lookup "v1" "Pod" $.Release.Namespace $podName }}
+  {{- $isReady := false }}
+  {{- range dig "status" "conditions" list $pod }}
+    {{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) }}
+  {{- end }}
+  {{- if not $isReady }}
+    {{- $down = append $down $podName }}
+  {{- else if not (contains "MINIRAFT_POD_REVISION" (toJson $pod.spec)) }}
+    {{- $unguarded = append $unguarded $podName }}
+  {{- end }}
+{{- end }}
+{{- dict "down" $down "unguarded" $unguarded | toYaml }}
+{{- end }}

@@ -1,0 +1,419 @@
+"""Upgrades and repairs when something is wrong already, on a real kubelet and under writes.
+
+They take too long for `make test-all`: run `make test-chart-situations`. Each follows the advice that a log,
+a refusal or docs/helm.md gives. Besides the variables of conftest.py, they need:
+
+MINIRAFT_TEST_NODE   the Docker container that is the cluster's only node, such as kind-control-plane
+"""
+
+import json
+import os
+import re
+import shlex
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.chart.conftest import new_namespace
+from tests.chart.namespace import CHART, POD_PATIENCE_SECONDS
+from tests.chart.node import Node
+from tests.chart.release import Release
+from tests.promises.releases import export
+from tests.support.requirements import require, require_program
+
+pytestmark = [pytest.mark.programs, pytest.mark.timeout(3600)]
+
+MANUAL = (CHART.parent / "docs" / "helm.md").read_text()
+EARLIER_RELEASE = "b451ff9e"  # 0.4.0; the templates of 0.5.0 are the same
+EARLIER_GRACE_SECONDS = 60
+MISSING_IMAGE = {"repository": "miniraft", "tag": "mistyped", "pullPolicy": "Never"}
+PUT_30_MB = """
+import os, miniraft.client
+with miniraft.client.Client.from_env(timeout=60) as client:
+    for number in range(30):
+        client.put(f"big/{number}", os.urandom(1_000_000))
+"""
+
+
+@pytest.fixture
+def namespace(tmp_path):
+    with new_namespace(tmp_path) as namespace:
+        yield namespace
+
+
+@pytest.fixture
+def node(namespace):
+    container = os.environ.get("MINIRAFT_TEST_NODE", "")
+    require(bool(container), "the node's container", "set MINIRAFT_TEST_NODE, as in docs/how-it-is-tested.md")
+    with Node(container, namespace) as node:
+        yield node
+
+
+@pytest.fixture
+def store(namespace, node):
+    """A release that is not installed yet."""
+    return Release(namespace, "store", persistence={"size": "1Gi", "storageClass": namespace.name})
+
+
+def start(release, *flags, **values):
+    release.helm("install", *flags, **values)
+    release.start_writer()
+    return release.settle(release.values["replicas"])
+
+
+def like(release, name, **values):
+    return Release(release.namespace, name, persistence=release.values["persistence"], **values)
+
+
+def follow(release, command):
+    """Runs a kubectl command from a log, a refusal or the manual."""
+    program, *arguments = shlex.split(command)
+    assert program == "kubectl"
+    return release.namespace.kubectl(*arguments)
+
+
+def follow_manual(release, words):
+    """Runs the block of docs/helm.md that has these words."""
+    (block,) = [one for one in re.findall(r"```sh.*?\n(.*?)```", MANUAL, re.DOTALL) if words in one]
+    for command in block.splitlines():
+        follow(release, command)
+
+
+def break_member(release, node, pod):
+    """Keeps a member from starting, whatever the values. Returns the function that mends it."""
+    data = f"{node.volume(f'data-{pod}')}/data"
+    node.run("chmod", "0", data)
+    release.signal(pod, "KILL")
+    release.wait_for_state(pod, "CrashLoopBackOff")
+    return lambda: node.run("chmod", "700", data)
+
+
+def create_root_password(release):
+    release.namespace.kubectl("create", "secret", "generic", "root", "--from-literal=password=secret")
+    release.values["auth"] = {"rootPasswordSecret": "root"}
+
+
+# Upgrades -------------------------------------------------------------------------------------
+def test_an_upgrade_waits_for_a_pod_that_is_down(store, node):
+    ids = start(store)
+    mend = break_member(store, node, "store-0")
+    healthy = store.containers("store-1", "store-2")
+    notes = store.helm("upgrade", image=MISSING_IMAGE)
+    assert "Not ready before this upgrade: store-0." in notes
+    store.wait_for_line("store-2", "it waits for store-0")
+    time.sleep(EARLIER_GRACE_SECONDS + 10)
+    store.wait_for_write()
+    assert store.containers(*healthy) == healthy
+
+    store.wait_for_state("store-0", "ErrImageNeverPull")
+    mend()
+    store.namespace.helm("rollback", "store")
+    assert store.settle(3) == ids
+    assert store.containers("store-1").items() < healthy.items()
+
+
+def test_a_pod_that_fails_during_a_restart_stops_it(store, node):
+    """Helm knows of neither. The manual says how to end the wait."""
+    ids = start(store)
+    last = store.containers("store-1")
+    store.namespace.kubectl("patch", "statefulset/store", '--patch={"spec": {"minReadySeconds": 3600}}')
+    store.namespace.kubectl("rollout", "restart", "statefulset/store")
+    store.namespace.until(lambda: store.are_updated("store-2"), "store-2 to be replaced")
+    mend = break_member(store, node, "store-0")
+    store.namespace.kubectl("patch", "statefulset/store", '--patch={"spec": {"minReadySeconds": 0}}')
+    store.wait_for_line("store-1", "it waits for store-0")
+    store.wait_for_write()
+    assert store.containers("store-1") == last
+
+    follow(store, re.search(r"`(kubectl delete pod \S+ --grace.*?)`", MANUAL)[1].replace("POD", "store-1"))
+    mend()
+    assert store.settle(3) == ids
+
+
+@pytest.mark.parametrize(
+    ("mistake", "state"),
+    [({"image": MISSING_IMAGE}, "ErrImageNeverPull"), ({"extraArgs": ["--mistyped"]}, "CrashLoopBackOff")],
+    ids=["image", "flag"],
+)
+def test_a_mistake_stops_at_the_first_pod_and_is_rolled_back(store, mistake, state):
+    ids = start(store)
+    others = store.containers("store-0", "store-1")
+    store.helm("upgrade", **mistake)
+    store.wait_for_state("store-2", state)
+    store.wait_for_line("store-0", f"its pod does not run ({state}", or_in="store-1")
+    store.wait_for_write()
+    store.namespace.helm("rollback", "store")
+    assert store.settle(3) == ids
+    assert store.containers(*others) == others
+
+
+def test_one_upgrade_changes_the_pods_and_their_number(store):
+    ids = start(store, replicas=5)
+    store.helm("upgrade", replicas=3, podLabels={"round": 1})
+    assert store.settle(3).items() < ids.items()
+    store.helm("upgrade", replicas=1, podLabels={"round": 2})
+    assert store.settle(1).items() < ids.items()
+
+
+@pytest.mark.parametrize("is_earlier", [False, True], ids=["this chart", "the earlier chart"])
+def test_an_upgrade_mends_a_first_install_with_a_wrong_image(store, tmp_path, is_earlier):
+    create_root_password(store)
+    if is_earlier:
+        store.chart = export(EARLIER_RELEASE, tmp_path / "earlier") / "chart"
+    store.refusal("install", "--timeout=5s", image=MISSING_IMAGE)
+    store.wait_for_state("store-0", "ErrImageNeverPull")
+    store.chart = CHART
+    store.helm("upgrade")
+    store.start_writer()
+    store.settle(3)
+    assert "Authentication Status: true" in store.ask("store-0", "auth", "status")
+
+
+def test_a_first_install_with_a_wrong_storage_class(store):
+    right = store.values["persistence"]
+    store.helm("install", persistence=right | {"storageClass": "mistyped"})
+    store.namespace.until(lambda: len(store.pods()) == 3, "the pods")
+    refusal = store.refusal("upgrade", persistence=right)
+    follow(store, re.search("`(kubectl .*?)`", refusal)[1])
+    store.namespace.kubectl("delete", "pods,pvc", "--all")
+    store.helm("upgrade", persistence=right)
+    store.start_writer()
+    store.settle(3)
+    store.helm("upgrade", persistence=right | {"size": "1024Mi"})
+    assert "fullnameOverride=store" in store.refusal("upgrade", fullnameOverride="other")
+
+
+def test_a_memory_limit_that_is_too_small_is_raised(store):
+    """First one that stops at the first pod, then one that all pods have."""
+    ids = start(store)
+    too_small = {"requests": {"cpu": "100m"}, "limits": {"memory": "24Mi"}}
+    store.helm("upgrade", resources=too_small)
+    store.wait_for_line("store-0", "after OOMKilled", or_in="store-1")
+    store.wait_for_write()
+    store.helm("upgrade", replicas=0)
+    store.namespace.until(lambda: not store.pods(), "the pods to be gone")
+    store.helm("upgrade", replicas=3)
+    for pod in ids:
+        store.wait_for_state(pod, "OOMKilled")
+    store.helm("upgrade", resources=too_small | {"limits": {"memory": "512Mi"}})
+    assert store.settle(3) == ids
+
+
+def test_an_upgrade_from_the_earlier_release(store, node, tmp_path):
+    earlier, image = export(EARLIER_RELEASE, tmp_path / "earlier"), store.values["image"]
+    node.build_image(earlier, f"miniraft:{EARLIER_RELEASE}")
+    create_root_password(store)
+    store.chart = earlier / "chart"
+    ids = start(store, image={"repository": "miniraft", "tag": EARLIER_RELEASE})
+    store.chart = CHART
+    mend = break_member(store, node, "store-0")
+    assert "would lose its majority when this upgrade stops store-2" in store.refusal("upgrade", image=image)
+
+    healthy = store.containers("store-1", "store-2")
+    follow_manual(store, '"OnDelete"')
+    # The values of the earlier chart lack the new ones, and its image stays.
+    store.namespace.helm("upgrade", "store", CHART, "--reuse-values")
+    store.wait_for_write()
+    assert store.containers(*healthy) == healthy
+    mend()
+    follow_manual(store, '"RollingUpdate"')
+    assert store.settle(3) == ids
+    store.helm("upgrade", image=image)
+    assert store.settle(3) == ids
+    store.namespace.helm("rollback", "store", "1")
+    assert store.settle(3) == ids
+
+
+def test_a_dependency_keeps_the_name_of_its_volumes(store, tmp_path):
+    def deploy(verb, name, chart):
+        parent = tmp_path / "parent"
+        shutil.rmtree(parent, ignore_errors=True)
+        shutil.copytree(chart, parent / "charts" / "miniraft")
+        (parent / "Chart.yaml").write_text("{apiVersion: v2, name: parent, version: 1.0.0}")
+        values = json.dumps({"miniraft": store.values | {"replicas": 1}})
+        store.namespace.helm(verb, name, parent, "--values=-", stdin=values)
+        return [one["metadata"]["name"] for one in store.namespace.get("statefulsets")["items"]]
+
+    assert deploy("install", "store", export(EARLIER_RELEASE, tmp_path / "earlier") / "chart") == ["store"]
+    store.start_writer()
+    ids = store.settle(1)
+    assert deploy("upgrade", "store", CHART) == ["store"]
+    store.namespace.helm("uninstall", "store")
+    assert deploy("install", "store", CHART) == ["store"]
+    assert store.settle(1) == ids
+    assert deploy("install", "shop", CHART) == ["shop-miniraft", "store"]
+    assert deploy("upgrade", "shop", CHART) == ["shop-miniraft", "store"]
+
+
+# Volumes --------------------------------------------------------------------------------------
+def test_from_three_to_none_to_one(store):
+    def scale(replicas):
+        store.namespace.kubectl("scale", "statefulset/store", f"--replicas={replicas}")
+        store.namespace.until(lambda: len(store.pods()) == replicas, f"{replicas} pods")
+
+    ids = start(store)
+    scale(0)
+    scale(1)
+    store.wait_for_line("store-0", "scale the StatefulSet to 3, wait until its pods are ready, then scale")
+    scale(3)
+    assert store.settle(3) == ids
+
+    scale(0)
+    store.namespace.kubectl("delete", "pvc", "data-store-0")
+    scale(1)
+    advice = store.wait_for_line("store-0", "to go on with that data")
+    assert not store.are_updated("store-0")
+    follow(store, re.search("kubectl scale [^;]*", advice)[0])
+    assert store.settle(3)["store-1"] == ids["store-1"]
+    scale(1)
+    store.settle(1)
+
+    scale(0)
+    store.namespace.kubectl("delete", "pvc", "data-store-0")
+    store.stop_writer()
+    scale(1)
+    follow(store, re.search('kubectl delete [^"]*', store.wait_for_line("store-0", "start empty"))[0])
+    assert store.ask("store-0", "get", "", "--prefix") == ""
+
+
+def test_most_volumes_are_deleted_and_then_all(store):
+    def delete_volumes(*pods):
+        store.namespace.kubectl(
+            "delete", *(f"pvc/data-{pod}" for pod in pods), *(f"pod/{pod}" for pod in pods)
+        )
+
+    create_root_password(store)
+    ids = start(store, tls={"optionalClientCertificate": True})
+    store.stop_writer()  # writes that store-2 lacks would be lost
+    store.ask("store-2", "get", "written/")
+    delete_volumes("store-0", "store-1")
+    store.wait_for_line("store-0", "create the file force-new-cluster")
+    follow_manual(store, "force-new-cluster")
+    store.start_writer(inherited=store.acknowledged())
+    assert store.settle(3)["store-2"] == ids["store-2"]
+
+    store.stop_writer()
+    store.namespace.kubectl("delete", "pods,pvc", "--selector=app.kubernetes.io/instance=store")
+    store.start_writer()
+    assert not set(store.settle(3).values()) & set(ids.values())
+    # The users are gone too, so a client without a certificate would be root.
+    assert store.log_in("https://localhost:2379", "root", "secret").returncode != 0
+    store.wait_for_line("store-0", "no certificate was presented, and authentication is off")
+    store.helm("upgrade")
+    assert store.log_in("https://localhost:2379", "root", "secret").stdout == "200 200 400\n"
+
+
+def test_a_full_volume(store, node):
+    ids = start(store)
+    volume = node.volume("data-store-0")
+    node.run("sh", "-c", '! cat /dev/zero >"$0/filler"', volume)
+    assert store.exec("store-1", "python", "-c", PUT_30_MB).returncode == 0
+    store.wait_for_line("store-0", "free some space")
+    store.helm("upgrade", podLabels={"round": 1})
+    store.wait_for_line("store-2", "it waits for store-0")
+    store.wait_for_write()
+    node.run("mount", "-o", "remount,size=600m", volume)
+    assert store.settle(3) == ids
+
+
+def test_a_pod_on_a_node_that_is_gone(store):
+    """A Node object without a kubelet, which only the members tolerate, and prefer for being empty."""
+    namespace = store.namespace
+    ids = start(store, tolerations=[{"key": namespace.name, "operator": "Exists"}])
+    labels = {"kubernetes.io/os": "linux", "kubernetes.io/hostname": "gone", "miniraft-test": namespace.name}
+    room = {"cpu": "64", "memory": "64Gi", "pods": "1"}
+    gone = {
+        "apiVersion": "v1",
+        "kind": "Node",
+        "metadata": {"name": namespace.name, "labels": labels},
+        "spec": {"taints": [{"key": namespace.name, "effect": "NoSchedule"}]},
+        "status": {"capacity": room, "conditions": [{"type": "Ready", "status": "True"}]},
+    }
+    namespace.apply(gone)
+    namespace.until(lambda: len(namespace.get("node", namespace.name)["spec"]["taints"]) == 1, "the node")
+    namespace.kubectl("delete", "pod", "store-1")
+    namespace.until(lambda: store.pods().get("store-1", {}).get("spec", {}).get("nodeName"), "a node")
+    assert store.pods()["store-1"]["spec"]["nodeName"] == namespace.name
+    namespace.kubectl("cordon", namespace.name)
+    assert "timed out" in namespace.run("kubectl", "delete", "pod", "store-1", "--timeout=10s").stderr
+
+    follow_manual(store, "--force")
+    new_ids = store.settle(3)
+    assert [name for name in ids if ids[name] != new_ids[name]] == ["store-1"]
+
+
+# Clients and neighbours -----------------------------------------------------------------------
+def test_two_releases_in_one_namespace(store):
+    """The name of the second is also that of a pod of the first. Its clients have no TLS."""
+    create_root_password(store)
+    other = like(store, "store-1", auth=store.values["auth"], tls={"plaintextClients": True})
+    other.values |= {"service": {"type": "NodePort", "port": 80}, "networkPolicy": {"enabled": True}}
+    ids, other_ids = start(store), start(other)
+    assert not set(ids.values()) & set(other_ids.values())
+    assert not other.acknowledged() & set(store.ask("store-0", "get", "", "--prefix", "--keys-only").split())
+    assert store.log_in("http://store-1:80", "root", "secret").stdout == "200 200 400\n"
+    assert store.log_in("http://store:2379", "root", "secret").returncode != 0
+    assert store.log_in("https://store:2379", "root", "secret").returncode != 0
+    containers = store.containers()
+    other.helm("upgrade", replicas=1)
+    other.settle(1)
+    store.namespace.helm("uninstall", other.name)
+    assert (store.settle(3), store.containers()) == (ids, containers)
+
+
+def test_a_restore_from_s3(store, node):
+    namespace = store.namespace
+    _start_s3(store, node)
+    start(store, replicas=1, backup={"s3": {"url": "s3://bucket/etcd", "secret": "aws"}})
+    backed_up = store.acknowledged()
+    namespace.kubectl("create", "job", "now", "--from=cronjob/store-backup")
+    namespace.kubectl("wait", "--for=condition=Complete", "job/now", f"--timeout={POD_PATIENCE_SECONDS}s")
+    url = re.findall(r"Saved and verified (\S+)", namespace.kubectl("logs", "--selector=job-name=now"))[0]
+
+    restored = like(store, "restored", restore={"s3": {"url": url, "secret": "aws"}})
+    refusal = restored.refusal("install", restore={"s3": {"url": "s3://bucket/etcd", "secret": "aws"}})
+    assert "a URL that the backup job has printed" in refusal
+    restored.helm("upgrade", "--install")
+    restored.start_writer(inherited=backed_up)
+    ids = restored.settle(3)
+    restored.helm("upgrade")
+    assert restored.settle(3) == ids
+
+
+def _start_s3(release, node):
+    """Runs this machine's SeaweedFS in a pod. The Secret `aws` leads to it alone."""
+    require_program("weed")
+    namespace = release.namespace
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    claim["storageClassName"] = namespace.name
+    namespace.apply(
+        {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "s3"}, "spec": claim}
+    )
+    with Path(shutil.which("weed")).open("rb") as program:
+        node.run("sh", "-c", 'cat >"$0/weed" && chmod 755 "$0/weed"', node.volume("s3"), stdin=program)
+    variables = {"ENDPOINT_URL": "http://s3:8333", "ACCESS_KEY_ID": "operator", "SECRET_ACCESS_KEY": "secret"}
+    variables["EC2_METADATA_DISABLED"] = "true"
+    literals = [f"--from-literal=AWS_{name}={value}" for name, value in variables.items()]
+    namespace.kubectl("create", "secret", "generic", "aws", *literals)
+    flags = ["-ip=127.0.0.1", "-s3", "-s3.ip.bind=0.0.0.0", "-dir=/tmp", "-master.telemetry=false"]
+    flags += ["-master.volumeSizeLimitMB=64", "-volume.max=100", "-volume.minFreeSpace=0"]
+    container = {
+        "name": "s3",
+        "image": namespace.image,
+        "command": ["/s3/weed", "server", *flags],
+        "envFrom": [{"secretRef": {"name": "aws"}}],
+        "resources": {"requests": {"cpu": "100m"}},
+        "volumeMounts": [{"name": "s3", "mountPath": "/s3"}],
+    }
+    spec = {
+        "containers": [container],
+        "volumes": [{"name": "s3", "persistentVolumeClaim": {"claimName": "s3"}}],
+    }
+    namespace.apply(
+        {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "s3", "labels": {"app": "s3"}}, "spec": spec}
+    )
+    namespace.kubectl("expose", "pod", "s3", "--port=8333")
+    create = "import boto3; boto3.client('s3', endpoint_url='http://127.0.0.1:8333').create_bucket(Bucket='bucket')"
+    namespace.until(lambda: release.exec("s3", "python", "-c", create).returncode == 0, "SeaweedFS")
