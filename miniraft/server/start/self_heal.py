@@ -48,6 +48,7 @@ _DESCRIBE_TIMEOUT_MS = 2_000
 _LOOK_SECONDS = 3.0  # with the lookup of the name, which goes on and is kept if it takes longer
 _REPEAT_SECONDS = 300.0  # between two equal warnings
 _PATIENCE_SECONDS = 10.0  # until an address that does not answer is a warning
+_TROUBLE_SECONDS = 5.0  # between two questions about a pod that does not answer
 _ROOM_TO_START_BYTES = 1 << 20  # for an empty data directory
 _ROOM_CHECK_SECONDS = 0.1
 
@@ -76,6 +77,7 @@ class SelfHeal(Placement, Surroundings):
         )
         self._work = Background()
         self._failures: dict[str, tuple[float, float]] = {}  # by subject: the last one, and when to warn
+        self._troubles: dict[str, tuple[float, str]] = {}  # by pod: when it was asked for, and its trouble
         self._api = Kubernetes(Path(config.service_account_dir))
         revision = config.statefulset and os.environ.get(REVISION_VARIABLE)
         self._guard = RolloutGuard(config, revision, self._api, self._look_at) if revision else None
@@ -266,20 +268,24 @@ class SelfHeal(Placement, Surroundings):
                 applied_index=answer.applied_index,
                 members=introductions.members_in(answer),
             )
-        if self._is_time_to_warn(f"no answer from {name}", _PATIENCE_SECONDS):
-            log.event(
-                "warn", f"self-heal: no answer from {name}", error=await self._why_down(name) or problem
-            )
+        trouble = await self._why_down(name)
+        if self._is_time_to_warn(f"{name} {trouble}", _PATIENCE_SECONDS):
+            if trouble:
+                problem = f"its pod does not run ({trouble}): see kubectl describe pod {name}"
+            log.event("warn", f"self-heal: no answer from {name}", error=problem)
         return None
 
     async def _why_down(self, name: str) -> str:
-        """Returns why a pod does not run, if Kubernetes says so."""
-        if ordinal_of(name, self._config.statefulset) is not None:
+        """Returns why a pod does not run, if Kubernetes has said so lately."""
+        if ordinal_of(name, self._config.statefulset) is None:
+            return ""
+        asked_at, trouble = self._troubles.get(name, (-math.inf, ""))
+        if time.monotonic() >= asked_at + _TROUBLE_SECONDS:
             with suppress(KubernetesError):
                 pod = await asyncio.to_thread(read_pod, self._api, name)
-                if pod is not None and pod.trouble:
-                    return f"its pod does not run ({pod.trouble}): see kubectl describe pod {name}"
-        return ""
+                trouble = "" if pod is None else pod.trouble
+            self._troubles[name] = (time.monotonic(), trouble)
+        return trouble
 
     def _is_time_to_warn(self, subject: str, patience_seconds: float) -> bool:
         """Notes a failure."""

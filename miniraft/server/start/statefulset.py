@@ -93,6 +93,9 @@ def _trouble(status: dict[str, Any], scheduled: dict[str, Any]) -> str:
     if scheduled.get("status") == "False":
         return f"it has no node: {scheduled.get('message', '')}"
     for container in status.get("containerStatuses", ()):
+        # Between two attempts, the kubelet may also report the end of the last one.
+        if (ended := container["state"].get("terminated")) is not None and container.get("restartCount"):
+            return f"CrashLoopBackOff after {ended.get('reason', 'an error')}"
         if (waiting := container["state"].get("waiting")) is not None:
             last_end = container.get("lastState", {}).get("terminated", {}).get("reason")
             details = f"after {last_end}" if last_end else f"with the image {container['image']}"
