@@ -7,6 +7,7 @@ the majority. And it waits without end for a new pod that needs the earlier ones
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.member.healing.decisions import ordinal_of
@@ -27,6 +28,7 @@ class Pod(NamedTuple):
     unready_since: str = ""  # empty: it is ready
     is_stopping: bool = False
     trouble: str = ""  # why its container does not run
+    grace_seconds: float = math.inf  # how long it has to stop, once it is deleted
 
 
 class Rollout(NamedTuple):

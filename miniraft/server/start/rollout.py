@@ -68,9 +68,17 @@ class RolloutGuard:
         # A rollback does not end the wait: nothing calls off the deletion of a pod.
         while (service := self.service) is not None and not _has_lost_majority(service):
             pods: dict[str, Pod] = {}
-            with suppress(KubernetesError):
+            try:
                 rollout = await self._read_rollout()
+            except NotAllowedError:  # uninstalled, or deleted by force: a new pod may wait for the volume
+                return
+            except KubernetesError:
+                pass
+            with suppress(KubernetesError):
                 pods = await self._read_pods(rollout)
+            # A second deletion can shorten the grace period, and a kubelet may keep to the first.
+            if self._name in pods and time.monotonic() > began + pods[self._name].grace_seconds:
+                return
             voters = {
                 one.name: one.peer_urls for one in service.member.cluster.members() if not one.is_learner
             }

@@ -86,6 +86,7 @@ def read_pod(api: Kubernetes, name: str) -> Pod | None:
             "" if ready.get("status") == "True" else ready.get("lastTransitionTime") or created_at,
             is_stopping=bool(metadata.get("deletionTimestamp")),
             trouble=_trouble(status, conditions.get("PodScheduled", {}))[:_MAX_TROUBLE_LENGTH],
+            grace_seconds=float(metadata.get("deletionGracePeriodSeconds", "inf")),
         )
 
 
