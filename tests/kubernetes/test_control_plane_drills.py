@@ -101,6 +101,8 @@ class TestOneNode:
         }[cause]
         pattern = rf"{program}-cp1 +0/1 +{shown}" if shown else rf"(?s)\ANAME(?!.*{program})"
         eventually_shows(learner, "kubectl get pods -n kube-system", pattern)
+        has_container = shown in ("RunContainerError", "CrashLoopBackOff")
+        assert (program in learner.shell("crictl ps -a")) == has_container
         listed = json.loads(learner.shell("kubectl get pods -o json"))["items"]
         assert sum("nodeName" in pod["spec"] for pod in listed) == learner.site.facts["replicas"] - 2
 

@@ -87,7 +87,8 @@ def start(name: str, data_dir: str | None, base_port: int | None, cause: str | N
     _show_task(site)
     folder = shlex.quote(as_typed(site.folder))
     where = "" if site.folder == sites.find_folder(None) else f" --data-dir {folder}"
-    click.echo(f'\nTo begin:  eval "$({_program()} drill env{where})"; cd {folder}')
+    go_there = "" if folder == "." else f"; cd {folder}"
+    click.echo(f'\nTo begin:  eval "$({_program()} drill env{where})"{go_there}')
     click.echo("To judge:  miniraft drill check")
     click.echo("Its other commands are hint, status, logs, restart, solution, task and stop.")
 
@@ -241,7 +242,7 @@ def stop(data_dir: str | None) -> None:
     control.stop_kubelet(folder)
     click.echo("the drill has ended" if was_running else f"no drill runs in {folder}")
     if str(folder / sites.PRIVATE / sites.STAND_INS) in os.get_exec_path():
-        click.echo("This terminal keeps the drill's sudo, ssh and paths; open another for other work.")
+        click.echo("This terminal keeps the drill's sudo, ssh and paths: use it only for drills.")
 
 
 def _opened(site: Site) -> AbstractContextManager[Drill]:

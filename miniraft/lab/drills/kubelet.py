@@ -45,6 +45,7 @@ RESTART = RestartPolicy(1.0, 8.0)  # the real kubelet waits up to five minutes
 # For a component to stop. An API server that waits for etcd, or has watchers, takes until it is killed.
 GRACE_SECONDS = 1.0
 MAX_MANIFESTS = 20  # in one folder
+_START_ERROR_CODE = 128  # the exit code that containerd reports for a program that does not exist
 Files = dict[str, bytes | str]  # for each name, the content or why it is unreadable
 
 
@@ -253,6 +254,9 @@ class StaticPod(Container):
                 raise ManifestError(f"the hostPath {mount.host} of the volume {mount.name} {problem}")
         if self.pod.obstacle:
             self._reason, message = self.pod.obstacle
+            if self._reason == "RunContainerError":  # the container exists, with an empty log
+                self._logs.begin_run()
+                self.last_run = (_START_ERROR_CODE, time.time(), time.time())
             raise ManifestError(message)
         for link, target in self.pod.links.items():
             if not any(above in self.pod.links for above in link.parents):

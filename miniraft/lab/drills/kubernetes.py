@@ -169,7 +169,8 @@ class DrillKubernetes:
     def _expect_answer(self, node: EtcdNode, program: str) -> None:
         if not self._answers(node, program):
             name = node.container(program)
-            raise NotYet(f"{name} is not ready", f"if that stays so, see `miniraft drill logs {name}`")
+            logs = f"`crictl logs` or `miniraft drill logs {name}`"
+            raise NotYet(f"{name} is not ready", f"if that stays so, see {logs}")
 
     def members_of(self, pod: Pod) -> dict[str, EtcdNode | None]:
         """Returns the node behind each URL of an API server's --etcd-servers."""
