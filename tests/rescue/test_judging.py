@@ -4,13 +4,19 @@ from dataclasses import replace
 
 import pytest
 
+from miniraft.member.commands import RequestKind
+from miniraft.member.proposals import encode_proposal
 from miniraft.pb.kv_pb2 import KeyValue
+from miniraft.pb.log_pb2 import ProposalHeader
+from miniraft.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, TxnRequest
+from miniraft.raft.entry import Entry, EntryKind
 from miniraft.rescue.building import rescue
 from miniraft.rescue.evidence import (
     END,
     Database,
     Evidence,
     Log,
+    Logged,
     MemberLog,
     Remains,
     State,
@@ -20,6 +26,7 @@ from miniraft.rescue.evidence import (
     span_with,
 )
 from miniraft.rescue.judging.foreign_pages import widen_holes
+from miniraft.rescue.judging.histories import sort_out
 from miniraft.rescue.reading.buckets import record_of
 from miniraft.storage.keyspace.encoding import revision_key
 from miniraft.storage.store import Bucket
@@ -110,6 +117,46 @@ def test_a_tree_that_ends_before_its_compaction(unreached, kept_by_other_commit,
     log = Log(lambda _: iter(()), runs=[(15, LAST_INDEX + 1)] * has_log)
     widen_holes(database_of(states, unreached), log)
     assert states[0].holes == [(0, END)] * is_damaged
+
+
+def update(key, mod_revision, **write):
+    compare = {"key": key, "target": "MOD", "mod_revision": mod_revision}
+    return TxnRequest(compare=[compare], success=[write or {"request_put": {"key": key}}])
+
+
+@pytest.mark.parametrize(
+    ("request_", "user", "is_lacking"),
+    [
+        (PutRequest(key=b"new"), ("root", 7), True),
+        (PutRequest(key=b"new"), ("root", 6), False),
+        (PutRequest(key=b"new"), ("other", 7), False),
+        (PutRequest(key=b"new", lease=1), None, False),
+        (update(b"old", 2), None, True),
+        (update(b"old", 3), None, False),
+        (update(b"new", 0), None, True),
+        (update(b"gone", 0), None, False),  # it may have come before the deletion
+        (update(b"old", 2, request_delete_range={"key": b"old"}), None, True),
+        (DeleteRangeRequest(key=b"old"), None, True),
+        (DeleteRangeRequest(key=b"gone"), None, False),
+        (DeleteRangeRequest(key=b"never"), None, False),
+    ],
+)
+def test_a_state_that_lacks_its_last_write_is_left_out(request_, user, is_lacking):
+    """After a lost commit, a tree can be whole and older than its index says."""
+    last = put(4, b"last")
+    state = state_of("db", [put(2, b"old"), put(3, b"gone"), last, deletion(5, b"gone")])
+    state.last_puts, header = [last], b""
+    if user:
+        state.buckets[Bucket.AUTH] = {b"authEnabled": b"\1", b"authRevision": (7).to_bytes(8, "big")}
+        header = ProposalHeader(username=user[0], auth_revision=user[1]).SerializeToString()
+    kinds = {PutRequest: RequestKind.PUT, DeleteRangeRequest: RequestKind.DELETE_RANGE}
+    data = encode_proposal(
+        0, kinds.get(type(request_), RequestKind.TXN), request_.SerializeToString(), header
+    )
+    logged = Logged(Entry(2, LAST_INDEX, EntryKind.NORMAL, data), is_committed=True, is_etcds=True)
+    log = Log(lambda _: iter([logged]), runs=[(15, LAST_INDEX + 1)], puts={last.mark: LAST_INDEX - 2})
+    log.writes.append(LAST_INDEX)
+    assert [*sort_out(Evidence([member_with(state)], [], log)).left_out] == [state] * is_lacking
 
 
 def test_overlapping_spans():

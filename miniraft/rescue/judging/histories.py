@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.rescue import RescueError
 from miniraft.rescue.evidence import count_between, first_place, revision_at, span_with, without
+from miniraft.rescue.judging.last_writes import lacks_a_last_write
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -150,7 +151,7 @@ def _misfit(state: State, log: Log, fewest_puts: int = _UNLIKELY_FAILURES) -> st
     if put_count and abs(log.puts.get(last.mark, 0)) > index:
         return f"it claims to end with entry {index}, but has a later write"
     made_at = index_of(last, log)
-    if made_at and log.has(made_at, index) and _has_sure_put(state, log, made_at):
+    if made_at and log.has(made_at, index) and lacks_a_last_write(state, log, made_at):
         return f"it claims to end with entry {index}, but lacks writes before that"
     recent = state.last_puts[-1:] if state.has_checksums else state.last_puts  # the last may be damaged
     is_expected = put_count >= fewest_puts or _has_sure_put(state, log, run[0] - 1)
