@@ -29,6 +29,8 @@ A store is only ever open under the keyspace's own name, so what it writes is wh
 
 from __future__ import annotations
 
+import errno
+import threading
 from contextlib import ExitStack, closing, contextmanager, suppress
 from random import SystemRandom
 from shutil import rmtree
@@ -111,6 +113,7 @@ class DataDirectory:
         self._certificates = root / "fixtures"
         self._outgoing_count = 0
         self._is_kept = self._is_discarded = False
+        self._creation = threading.Lock()
         try:
             self._lock = FolderLock(root)
         except BlockingIOError as error:
@@ -149,10 +152,19 @@ class DataDirectory:
 
     def release(self) -> None:
         """Releases the lock. Without a log, first removes everything that this start created."""
-        if self._lock.is_held and not self._is_kept:
-            with suppress(OSError):
-                self._remove_unused()
-        self._lock.release()
+        with self._creation:
+            if self._lock.is_held and not self._is_kept:
+                with suppress(OSError):
+                    self._remove_unused()
+            self._lock.release()
+
+    @contextmanager
+    def _creating(self) -> Iterator[None]:
+        """Wraps a step of a first start. Its thread goes on after a signal, and `release` waits for it."""
+        with self._creation:
+            if not self._lock.is_held:
+                raise OSError(errno.EBADF, "the data directory was released", str(self.root))
+            yield
 
     def _remove_unused(self) -> None:
         """Removes the log first: without a log the next start begins from scratch, whatever else remains."""
@@ -210,9 +222,10 @@ class DataDirectory:
 
         Without an `identity`, the directory continues the data of an established member that had none.
         """
-        self.remove_received()  # of a log that was deleted: it could seem to fit this one
-        self.set_identity(identity or new_identity(SystemRandom(), is_established=True))
-        return create_log(self._log_disk(), metadata, snapshot)
+        with self._creating():
+            self.remove_received()  # of a log that was deleted: it could seem to fit this one
+            self.set_identity(identity or new_identity(SystemRandom(), is_established=True))
+            return create_log(self._log_disk(), metadata, snapshot)
 
     def _log_disk(self) -> RealDisk:
         return RealDisk(self.wal, unsafe_no_fsync=self._unsafe_no_fsync)
@@ -225,7 +238,8 @@ class DataDirectory:
         log.
         """
         if recovered is None:
-            return self._open()
+            with self._creating():
+                return self._open()
         try:
             store = self._open_reaching(recovered)
         except StoreDamaged:

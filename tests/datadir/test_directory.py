@@ -1,10 +1,13 @@
 """The data directory is checked before anything in it is changed."""
 
 import struct
+import threading
 
 import pytest
 
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
+from miniraft.datadir.keyspace import lmdb_store
+from miniraft.datadir.keyspace.open_file import OpenFile
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 
 
@@ -23,6 +26,24 @@ def test_the_log_may_live_elsewhere(tmp_path):
     assert folder.wal == tmp_path / "log"
     assert folder.wal.is_dir()
     folder.release()
+
+
+def test_a_signal_while_a_thread_creates_the_keyspace_leaves_none(tmp_path, monkeypatch):
+    """Opened after its removal, it would come back without tables, and the next start would fail."""
+    folder = DataDirectory(tmp_path)
+    releasing = threading.Thread(target=folder.release)
+
+    def open_after_signal(*arguments, **options):
+        releasing.start()
+        releasing.join(0.1)  # it must wait
+        return OpenFile(*arguments, **options)
+
+    monkeypatch.setattr(lmdb_store, "OpenFile", open_after_signal)
+    folder.open_keyspace().close()
+    releasing.join()
+    with pytest.raises(OSError, match="was released"):
+        folder.open_keyspace()
+    assert not (tmp_path / "member").exists()
 
 
 def test_an_aborted_start_removes_only_what_it_created(tmp_path):
