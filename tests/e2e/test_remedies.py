@@ -246,9 +246,10 @@ def test_a_copy_from_when_the_first_member_was_alone_does_not_stay_a_second_clus
     first.start(initial_cluster(first))
     stop_and_back_up(operator, first)
     operator.start(first)
+    operator.write(first)
     for member in added:
-        operator.write(first)
         operator.add(member, first)
+        operator.write(member)  # it serves only once it counts as started, which the next add needs
     operator.check_health()
     operator.stop(first)
     roll_back(first)
@@ -334,9 +335,10 @@ def test_a_member_that_is_removed_while_it_runs_exits_with_0_at_every_start(runn
 def test_the_wiped_first_member_does_not_become_a_second_cluster(operator):
     first, *added = operator.members
     first.start(initial_cluster(first))
+    operator.write(first)
     for member in added:
-        operator.write(first)
         operator.add(member, first)
+        operator.write(member)  # it serves only once it counts as started, which the next add needs
     operator.check_health()
     first.kill()
     shutil.rmtree(first.data)
