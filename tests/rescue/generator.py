@@ -37,6 +37,7 @@ from tests.support.real_etcd import real_binary
 
 SEEDS_OF_A_CLUSTER = 20
 _GIVE_UP_SECONDS = 20  # only for --compare: an etcd that neither serves nor exits
+_SHOWN_CHARACTERS = 4000  # of a report
 _SUMS = ("seeds", "right values", "true values")
 
 
@@ -220,6 +221,8 @@ def run_cluster(system, seeds, *, compare):
                 line, counts = run_seed(aged, spare, folder, seed, compare=compare)
             except Exception:  # noqa: BLE001 (the other seeds go on)
                 print(f"seed {seed} FAILED; its files are in {folder}\n{traceback.format_exc()}", flush=True)
+                for report in folder.glob("report.json"):  # the files of a CI run are gone afterwards
+                    print(report.read_text()[:_SHOWN_CHARACTERS], flush=True)
                 totals["failed"] += 1
                 continue
             shutil.rmtree(folder)

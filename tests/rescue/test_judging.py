@@ -1,11 +1,13 @@
 """Damage that the generator draws about once in 500 seeds, written down as evidence."""
 
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
 
 from miniraft.member.commands import RequestKind
 from miniraft.member.proposals import encode_proposal
+from miniraft.migrate.bolt.writer import packed, write_database
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.log_pb2 import ProposalHeader
 from miniraft.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, TxnRequest
@@ -28,7 +30,10 @@ from miniraft.rescue.evidence import (
 from miniraft.rescue.judging.foreign_pages import widen_holes
 from miniraft.rescue.judging.histories import sort_out
 from miniraft.rescue.reading.buckets import record_of
+from miniraft.rescue.reading.databases import read_database
+from miniraft.rescue.reading.files import File
 from miniraft.storage.keyspace.encoding import revision_key
+from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY
 from miniraft.storage.store import Bucket
 
 LAST_INDEX = 20
@@ -119,6 +124,43 @@ def test_a_tree_that_ends_before_its_compaction(unreached, kept_by_other_commit,
     assert states[0].holes == [(0, END)] * is_damaged
 
 
+@pytest.mark.parametrize(
+    ("records", "unreached", "other_commit", "is_damaged"),
+    [
+        ([put(3, b"a"), put(8, b"last")], [put(2, b"a"), put(4, b"gone")], [], False),
+        ([put(2, b"a"), put(3, b"a"), put(8, b"last")], [], [], True),  # from before the compaction
+        ([put(2, b"a"), put(8, b"last")], [put(3, b"a")], [], True),
+        ([put(2, b"a"), put(8, b"last")], [deletion(3, b"a")], [], True),
+        ([put(8, b"last")], [], [put(2, b"a"), put(8, b"last")], True),  # its root is the last leaf
+        ([put(8, b"last")], [], [put(2, b"a"), deletion(3, b"a"), put(8, b"last")], False),
+        ([put(8, b"last")], [], [put(2, b"a")], False),  # which cannot know what was deleted later
+    ],
+)
+def test_a_tree_that_a_compaction_cannot_have_left(records, unreached, other_commit, is_damaged):
+    states = [state_of("db", records, compacted=8), state_of("db", other_commit or records)]
+    widen_holes(database_of(states, [*unreached, records[-1]]), Log(lambda _: iter(())))
+    assert states[0].holes == [(0, first_place(9))] * is_damaged
+
+
+@pytest.mark.parametrize(
+    ("revisions", "holes"),
+    [
+        ([3, 7, 9, 10], []),
+        ([11, 12], [(0, first_place(11))]),
+        ([3, 11], [(first_place(3) + 1, first_place(11))]),
+    ],
+)
+def test_a_gap_after_the_compaction_may_begin_before_it(tmp_path, revisions, holes):
+    """After a lost commit, the page of the root can hold an older last leaf."""
+    records = [put(revision, b"%d" % revision) for revision in revisions]
+    keys = packed(([one.stored_key for one in records], [one.pair for one in records]))
+    meta = packed(([FINISHED_COMPACTION_KEY], [revision_key(8)]))
+    with (tmp_path / "db").open("wb") as file:
+        write_database(file.write, [(b"key", [keys]), (b"meta", [meta])], page_count=8)
+    with closing(File(tmp_path / "db", "db")) as file:
+        assert read_database(file, lambda *_: None).states[0].holes == holes
+
+
 def update(key, mod_revision, **write):
     compare = {"key": key, "target": "MOD", "mod_revision": mod_revision}
     return TxnRequest(compare=[compare], success=[write or {"request_put": {"key": key}}])
@@ -141,10 +183,14 @@ def update(key, mod_revision, **write):
         (DeleteRangeRequest(key=b"never"), None, False),
     ],
 )
-def test_a_state_that_lacks_its_last_write_is_left_out(request_, user, is_lacking):
+@pytest.mark.parametrize("has_hole", [False, True])
+def test_a_state_that_lacks_its_last_write_is_left_out(request_, user, is_lacking, has_hole):
     """After a lost commit, a tree can be whole and older than its index says."""
     last = put(4, b"last")
     state = state_of("db", [put(2, b"old"), put(3, b"gone"), last, deletion(5, b"gone")])
+    if has_hole:  # it hides no later change of `old`, but may have held `new`
+        state.holes, state.finished = [(first_place(2) + 1, first_place(3))], 3
+        is_lacking &= request_ != update(b"new", 0)
     state.last_puts, header = [last], b""
     if user:
         state.buckets[Bucket.AUTH] = {b"authEnabled": b"\1", b"authRevision": (7).to_bytes(8, "big")}

@@ -1,12 +1,12 @@
 """Finds a tree that looks whole, but has a page of another commit in it.
 
-Below the compacted revision, a missing number shows nothing. But if a page outside the tree has a put that
-the tree lacks, and the log shows that nothing has deleted its key since, then the tree has lost it. A tree
-that ends before the compacted revision is judged without the log too.
+Below the compacted revision, a missing number shows nothing. But a compaction keeps exactly the last put of
+each key that exists, so other commits, pages outside the tree and the log can show what a tree must have.
 """
 
 from __future__ import annotations
 
+from itertools import islice, takewhile
 from typing import TYPE_CHECKING
 
 from sortedcontainers import SortedDict
@@ -20,6 +20,8 @@ from miniraft.rescue.judging.histories import index_of
 from miniraft.storage.keyspace.key_ranges import upper_bound
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from miniraft.rescue.evidence import Database, Log, Record, State
 
 
@@ -29,7 +31,11 @@ def widen_holes(database: Database, log: Log) -> None:
         lost = []
         lacks_its_end = _lacks_its_end(state, database, log) or _ends_too_early(state, database, log)
         # A tree with one foreign page may have more, and among compacted revisions no gap shows them.
-        if state.compacted and (lacks_its_end or _lacks_a_put(state, database, log)):
+        if state.compacted and (
+            lacks_its_end
+            or _lacks_its_beginning(state, database)
+            or _is_not_as_compacted(state, database, log)
+        ):
             lost.append((0, first_place(state.compacted + 1)))
         if lacks_its_end:
             lost.append((first_place(state.revision + 1), END))
@@ -65,17 +71,51 @@ def _ends_too_early(state: State, database: Database, log: Log) -> bool:
     return is_unexplained and any(record.mark for record in database.loose([(start, end)]))
 
 
-def _lacks_a_put(state: State, database: Database, log: Log) -> bool:
-    first = state.holes[-1][1] if state.holes else 0  # a hole may hide what has replaced an earlier put
+def _lacks_its_beginning(state: State, database: Database) -> bool:
+    """Whether another commit has a key that exists at the compacted revision, before this one's first."""
     end = first_place(state.compacted + 1)
-    if first >= end:
-        return False
+    first = min(
+        [end, *(start for start, _ in state.holes), *(one.place for one in islice(state.records(0), 1))]
+    )
+    for other in database.states:
+        if other.holes and other.holes[0][0] < end:
+            continue
+        existing, revision = set[bytes](), 0
+        for record in _records_before(end, other):
+            if record.place >= first and not existing:
+                break
+            existing.discard(record.key)
+            if record.mark and record.place < first:
+                existing.add(record.key)
+            revision = revision_at(record.place)
+        if existing and revision == state.compacted:
+            return True
+    return False
+
+
+def _is_not_as_compacted(state: State, database: Database, log: Log) -> bool:
+    """Whether it has a record that the compaction has dropped, or lacks one that it has kept."""
+    end = first_place(state.compacted + 1)
+    kept: dict[int, int] = {}  # the last place of each key, by its hash
+    for record in _records_before(end, state):
+        if hash(record.key) in kept and revision_at(record.place) < state.finished:
+            return True
+        kept[hash(record.key)] = record.place
+    # A hole may hide what has replaced an earlier put.
+    first = max((after for start, after in state.holes if start < end), default=0)
     suspects: SortedDict[bytes, Record] = SortedDict()
-    kept = {hash(record.key) for record in state.records(0) if record.place < end}
-    for record in database.loose([(first, end)]):
-        index = index_of(record, log) if hash(record.key) not in kept else 0
+    for record in database.loose(without([(0, end)], state.holes)):
+        place = kept.get(hash(record.key))
+        if place is not None and place < record.place and record.key:  # the older one is dropped first
+            return True
+        index = index_of(record, log) if place is None and record.place >= first else 0
         if index and log.has(index, state.index) and not KeyValue.FromString(record.pair).lease:
             suspects[record.key] = record
+    return _has_one_survived(suspects, state, log)
+
+
+def _has_one_survived(suspects: SortedDict[bytes, Record], state: State, log: Log) -> bool:
+    """Whether the log shows of one of these puts that nothing has deleted its key, up to the state."""
     for entry, _, _ in log.entries(0) if suspects else ():
         if entry.index > state.index:
             break
@@ -88,3 +128,7 @@ def _lacks_a_put(state: State, database: Database, log: Log) -> bool:
             for key in (key for key in keys if index_of(suspects[key], log) <= entry.index):
                 del suspects[key]
     return bool(suspects)
+
+
+def _records_before(place: int, state: State) -> Iterator[Record]:
+    return takewhile(lambda record: record.place < place, state.records(0))

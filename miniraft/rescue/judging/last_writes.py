@@ -44,9 +44,9 @@ class _Write(NamedTuple):
     def has_succeeded(self, pairs: dict[bytes, KeyValue]) -> bool:
         for condition in self.conditions:
             field = _FIELDS[condition.target]
-            if getattr(pairs.get(condition.key, KeyValue()), field) != getattr(condition, field):
+            if getattr(pairs[condition.key], field) != getattr(condition, field):
                 return False
-        return not self.deleted_key or self.deleted_key in pairs
+        return not self.deleted_key or pairs[self.deleted_key].version > 0
 
 
 def lacks_a_last_write(state: State, log: Log, last_put_index: int) -> bool:
@@ -54,13 +54,12 @@ def lacks_a_last_write(state: State, log: Log, last_put_index: int) -> bool:
     writes = [*filter(None, map(_as_write, _allowed_requests(state, log, last_put_index)))]
     if any(not write.keys for write in writes):
         return True
-    if not writes or state.holes:
+    if not writes:
         return False
     last = state.last_puts[-1].place
     deleted = {record.key for record in state.records(revision_at(last)) if record.place > last}
-    writes = [write for write in writes if deleted.isdisjoint(write.keys)]
-    pairs = _pairs_of({key for write in writes for key in write.keys}, state)
-    return any(write.has_succeeded(pairs) for write in writes)
+    pairs = _known_pairs({key for write in writes for key in write.keys} - deleted, state)
+    return any(write.keys <= pairs.keys() and write.has_succeeded(pairs) for write in writes)
 
 
 def _allowed_requests(state: State, log: Log, after: int) -> Iterator[Request | None]:
@@ -102,7 +101,10 @@ def _is_simple(condition: Compare) -> bool:
     return is_of_one_key and condition.result == Compare.EQUAL and condition.target in _FIELDS
 
 
-def _pairs_of(keys: set[bytes], state: State) -> dict[bytes, KeyValue]:
-    """Returns those that exist."""
+def _known_pairs(keys: set[bytes], state: State) -> dict[bytes, KeyValue]:
+    """Returns the pairs that no hole can have changed, and an empty one for a key that does not exist."""
     last = {record.key: record for record in (state.records(0) if keys else ()) if record.key in keys}
-    return {key: KeyValue.FromString(record.pair) for key, record in last.items() if record.mark}
+    # Where a compaction is complete, a hole cannot hide a later change of a key that has a record.
+    sure_from = max((end for _, end in state.holes if revision_at(end - 1) >= state.finished), default=0)
+    known = {key: KeyValue.FromString(one.pair) for key, one in last.items() if one.place >= sure_from}
+    return known if state.holes else dict.fromkeys(keys, KeyValue()) | known

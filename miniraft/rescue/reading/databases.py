@@ -71,8 +71,10 @@ class _Sequence:
         if record is None or record.place <= self._last or self._is_stray(record):
             self._lost_from = min(self._lost_from, max(self._last + 1, low))
             return False
-        if record.place not in (self._last + 1, first_place(self.revision + 1)):
-            self._lost_from = min(self._lost_from, max(self._last + 1, self._uncompacted))
+        is_next = record.place in (self._last + 1, first_place(self.revision + 1))
+        # What has swallowed an uncompacted revision may have swallowed compacted ones before it.
+        if not is_next and min(self._lost_from, record.place) > self._uncompacted:
+            self._lost_from = self._last + 1
         if self._lost_from < record.place:
             self._holes.append((self._lost_from, record.place))
         self._last, self._lost_from, self.revision = record.place, END, revision_at(record.place)
@@ -126,7 +128,7 @@ class _Reader:
             if states[0].has_checksums:
                 return Database(file.name, states[:1], [], self._loose, 0)
             damage.append("does not match the hash at its end")
-        is_mixed = len(states) < len(roots) or any(state.holes for state in states)
+        is_mixed = len(states) < len(roots) or any(state.holes for state in states) or _disagree(states)
         if damage or is_mixed or self._ends_early:
             states += self._unreached_states(states)
         if file.bad_blocks:
@@ -298,6 +300,8 @@ class _Reader:
         state.holes, state.last_puts, state.records = sequence.holes(), [*sequence.last_puts], records
         state.revision = max(1, state.compacted, sequence.revision)
         self._ends_early |= sequence.revision < state.compacted
+        if state.has_lost_end and sequence.revision < state.compacted:  # it may be a tree from before
+            state.finished = 0
 
     # Pages that no tree reaches ---------------------------------------------------------------
     def _unreached_states(self, reached: list[State]) -> list[State]:
@@ -348,6 +352,12 @@ class _Reader:
                 if record and span_with(spans, record.place):
                     heapq.heappush(waiting, record)
         yield from sorted(waiting)
+
+
+def _disagree(states: list[State]) -> bool:
+    """Whether a root may be that of another tree: commits begin alike but for a compaction, and only grow."""
+    beginnings = {next(state.records(0), None) for state in states}
+    return len(beginnings) > 1 or any(later.revision < one.revision for later, one in pairwise(states))
 
 
 def _no_part(_bucket: bytes, _key: bytes) -> bytes:
