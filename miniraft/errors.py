@@ -149,6 +149,10 @@ class NoSpace(KnownError):
     message = "etcdserver: mvcc: database space exceeded"
 
 
+# The beginning of a message that etcd does not have. The request has had no effect.
+OUT_OF_SPACE = "etcdserver: this member is out of space: "
+
+
 # Leases -------------------------------------------------------------------------------------------
 class LeaseNotFound(KnownError):
     code = Code.NOT_FOUND

@@ -20,6 +20,7 @@ from google.protobuf.message import DecodeError
 from miniraft.api.callers import common_name, token_of
 from miniraft.api.responses.memory import Holder, NoRoomError
 from miniraft.errors import (
+    OUT_OF_SPACE,
     Code,
     EtcdError,
     InvalidClientApiVersion,
@@ -147,8 +148,7 @@ class Call(Holder):
         cost_bytes = cost(request)
         if cost_bytes and not service.has_space_for(cost_bytes):
             if service.member.is_full:  # no alarm: the other members may have room
-                text = f"etcdserver: this member is out of space: {service.member.shortage}"
-                raise EtcdError(Code.RESOURCE_EXHAUSTED, text)
+                raise EtcdError(Code.RESOURCE_EXHAUSTED, OUT_OF_SPACE + service.member.shortage)
             if not service.member.alarms.is_raised(service.member.member_id, NOSPACE):
                 await self._raise_alarm()
             raise NoSpace

@@ -17,7 +17,7 @@ such as the failure at each member.
     │   └── RequestTooLargeError    the request exceeds a limit of the server
     ├── RefusedError                the state of the cluster does not allow the request
     │   ├── OtherHistoryError       the source of a revert does not have this cluster's past
-    │   └── NoSpaceError            the quota is used up: compact, defragment, then disarm the alarm
+    │   └── NoSpaceError            the quota is used up, or the disk is full
     ├── CorruptError                members have different data; writes are disabled
     ├── UnsupportedError            the server does not implement the request
     └── ClosedError                 the client was closed
@@ -106,7 +106,10 @@ class OtherHistoryError(RefusedError):
 
 
 class NoSpaceError(RefusedError):
-    """The space quota is used up: compact, defragment every member, then disarm the alarm."""
+    """The space quota is used up: compact, defragment every member, then disarm the alarm.
+
+    Or the disk of each member that was reached is full, and the message says so: free some space there.
+    """
 
 
 class CorruptError(EtcdError):
@@ -181,4 +184,6 @@ def inherited(what: str) -> ClosedError:
 
 def from_status(code: Code, message: str) -> EtcdError:
     """Returns the error for a server's status, in the class that matches it."""
+    if message.startswith(server.OUT_OF_SPACE):
+        return NoSpaceError(code, message)
     return _BY_MESSAGE.get(message, _BY_CODE.get(code, EtcdError))(code, message)

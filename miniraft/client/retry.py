@@ -4,6 +4,7 @@
 |---|---|---|
 | no connection: the request was not sent | next member | next member |
 | refused without any effect: no leader, too many requests, a learner | next member | next member |
+| the member's disk is full | each other member, once | each other member, once |
 | the token is missing, unknown or outdated | new token | new token |
 | no response in time, connection lost, member stopped, leader changed | next member | outcome unknown |
 | anything else | reported | reported |
@@ -64,7 +65,7 @@ def judge(failure: RpcFailure, *, repeatable: bool, has_password: bool) -> Verdi
         # A user authenticated by certificate has no token to renew.
         old = failure.message == errors.AuthRevisionOld.message
         return Verdict.REPEAT if old else Verdict.REPORT
-    if not failure.sent or failure.message in _REFUSED:
+    if not failure.sent or failure.message in _REFUSED or failure.message.startswith(errors.OUT_OF_SPACE):
         return Verdict.REPEAT
     if failure.message == errors.UnhealthyCluster.message:  # refused, although its code is UNAVAILABLE
         return Verdict.REPORT
@@ -103,6 +104,7 @@ class Retry:
         self._logins = 0
         self._problems: dict[str, str] = {}
         self._unreached: dict[str, int] = {}  # failures to connect to each endpoint, see _CONCLUSIVE
+        self._full: set[str] = set()  # endpoints whose disk is full
         self._permanent: set[str] = set()  # endpoints that fail until a certificate or an address is changed
 
     def attempt_timeout(self, now: float) -> float:
@@ -121,7 +123,7 @@ class Retry:
         """
         verdict = judge(failure, repeatable=self._repeatable, has_password=self._has_password)
         self._logins += verdict is Verdict.LOG_IN
-        if verdict is Verdict.REPORT or self._logins > _LOGIN_LIMIT:
+        if verdict is Verdict.REPORT or self._logins > _LOGIN_LIMIT or self._are_all_full(failure, endpoint):
             raise from_status(failure.code, failure.message) from None
         if verdict is Verdict.LOG_IN:
             return verdict, 0.0
@@ -143,6 +145,14 @@ class Retry:
             text = f"{self} (gave up after {round(self._timeout, 3):g} s)"
             raise explain(UnavailableError(failure.code, failure.message), text) from None
         return verdict, min(self._delay(), left / 2)
+
+    def _are_all_full(self, failure: RpcFailure, endpoint: str) -> bool:
+        """Returns whether every member has been tried since the first that has no space."""
+        if not failure.message.startswith(errors.OUT_OF_SPACE):
+            return False
+        is_again = endpoint in self._full
+        self._full.add(endpoint)
+        return is_again or len(self._full) == len(self._endpoints)
 
     def _is_permanent(self, failure: RpcFailure, endpoint: str) -> bool:
         """Returns whether every endpoint fails until somebody changes a certificate or an address."""

@@ -9,6 +9,7 @@ from miniraft import errors
 from miniraft.client import (
     ClosedError,
     EtcdError,
+    NoSpaceError,
     OutcomeUnknownError,
     PermissionDeniedError,
     UnauthenticatedError,
@@ -93,6 +94,18 @@ def test_the_last_error_names_every_member_and_its_failure():
     with pytest.raises(UnavailableError) as error:
         attempts.failed(unavailable("Socket closed"), "b", 0.99)
     assert str(error.value) == "a: Connection refused; b: Socket closed (gave up after 1 s)"
+
+
+@pytest.mark.parametrize(("full", "tried"), [("abc", "abc"), ("ac", "abca"), ("b", "abcab")])
+def test_a_write_goes_past_members_whose_disk_is_full(full, tried):
+    """The others are down."""
+    no_room = RpcFailure(Code.RESOURCE_EXHAUSTED, f"{errors.OUT_OF_SPACE}wal: No space left on device")
+    endpoints, attempts = retry(repeatable=False)
+    for name in tried[:-1]:
+        assert endpoints.current == name
+        assert attempts.failed(no_room if name in full else unavailable(sent=False), name, 0.0)[0] is REPEAT
+    with pytest.raises(NoSpaceError, match="No space left on device"):
+        attempts.failed(no_room, endpoints.current, 0.0)
 
 
 def test_concurrent_failures_switch_the_endpoint_only_once():

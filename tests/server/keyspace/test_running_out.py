@@ -10,6 +10,7 @@ from contextlib import aclosing, closing
 import grpc
 import pytest
 
+from miniraft.client import Client, NoSpaceError
 from miniraft.pb import kv_pb2
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.server.keyspace import snapshot_stream
@@ -77,6 +78,8 @@ def test_on_a_full_disk_a_member_can_be_backed_up_and_recovers_by_itself(tmp_pat
     keys, refusal = write_until_refused(member, 70)
     assert "out of space" in refusal
     assert str(disk) in refusal
+    with Client(f"http://{member.client}") as client, pytest.raises(NoSpaceError, match="out of space"):
+        client.put("refused", "")
     member.call("KV/DeleteRange", rpc.DeleteRangeRequest(key=b"dropped"), rpc.DeleteRangeResponse)
     revision += len(keys) + 1
     keys.add(b"before")
