@@ -188,7 +188,7 @@ def test_a_first_install_with_a_wrong_storage_class(store):
 def test_a_memory_limit_that_is_too_small_is_raised(store):
     """First one that stops at the first pod, then one that all pods have."""
     ids = start(store)
-    too_small = {"requests": {"cpu": "100m"}, "limits": {"memory": "24Mi"}}
+    too_small = {"requests": {"memory": "24Mi"}, "limits": {"memory": "24Mi"}}
     store.helm("upgrade", resources=too_small)
     store.wait_for_line("store-0", "after OOMKilled", or_in="store-1")
     store.wait_for_write()
@@ -310,6 +310,11 @@ def test_a_full_volume(store, node):
     volume = node.volume("data-store-0")
     node.run("sh", "-c", '! cat /dev/zero >"$0/filler"', volume)
     assert store.exec("store-1", "python", "-c", PUT_30_MB).returncode == 0
+    store.wait_for_line("store-0", "make room; the member then recovers by itself")
+    assert "big/29" in store.ask("store-0", "get", "big/", "--prefix", "--keys-only")
+    for _ in range(2):  # more than its log has reserved
+        assert store.exec("store-1", "python", "-c", PUT_30_MB).returncode == 0
+    store.wait_for_state("store-0", "CrashLoopBackOff")
     store.wait_for_line("store-0", "free some space")
     store.helm("upgrade", podLabels={"round": 1})
     store.wait_for_line("store-2", "it waits for store-0")
@@ -319,11 +324,16 @@ def test_a_full_volume(store, node):
 
 
 def test_a_pod_on_a_node_that_is_gone(store):
-    """A Node object without a kubelet, which only the members tolerate, and prefer for being empty."""
+    """A Node object without a kubelet, which only the members tolerate, and which they prefer."""
     namespace = store.namespace
-    ids = start(store, tolerations=[{"key": namespace.name, "operator": "Exists"}])
+    preference = {"matchExpressions": [{"key": "miniraft-test", "operator": "Exists"}]}
+    preferred = {
+        "preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "preference": preference}]
+    }
+    tolerations = [{"key": namespace.name, "operator": "Exists"}]
+    ids = start(store, tolerations=tolerations, affinity={"nodeAffinity": preferred})
     labels = {"kubernetes.io/os": "linux", "kubernetes.io/hostname": "gone", "miniraft-test": namespace.name}
-    room = {"cpu": "64", "memory": "64Gi", "pods": "1"}
+    room = {"cpu": "64", "memory": "64Gi", "pods": "10"}
     gone = {
         "apiVersion": "v1",
         "kind": "Node",
@@ -409,6 +419,7 @@ def _start_s3(release, node):
     }
     spec = {
         "containers": [container],
+        "enableServiceLinks": False,  # SeaweedFS would take S3_PORT for a flag
         "volumes": [{"name": "s3", "persistentVolumeClaim": {"claimName": "s3"}}],
     }
     namespace.apply(

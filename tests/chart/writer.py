@@ -5,7 +5,7 @@ import secrets
 import sys
 import time
 
-from miniraft.client import Client, OutcomeUnknownError, UnavailableError
+from miniraft.client import Client, NoSpaceError, OutcomeUnknownError, UnavailableError
 
 run = secrets.token_hex(3)
 with Client.from_env(timeout=3) as client:
@@ -13,7 +13,7 @@ with Client.from_env(timeout=3) as client:
         key = f"written/{run}/{number}"
         try:
             client.put(key, "")
-        except (OutcomeUnknownError, UnavailableError) as error:
+        except (NoSpaceError, OutcomeUnknownError, UnavailableError) as error:
             print("failed:", error, file=sys.stderr, flush=True)
         else:
             print(key, flush=True)
