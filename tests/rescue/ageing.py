@@ -51,8 +51,8 @@ class Aged:
 class Life(History):
     """A cluster with many keys, and the writes of Kubernetes."""
 
-    def __init__(self, processes, system, random, log):
-        self._log = log
+    def __init__(self, processes, system, random, log, steps):
+        self._log, self._steps = log, steps
         self._keys = [
             b"%s/%03d" % (random.choice([b"a", b"b"]), number) for number in range(random.randint(40, 400))
         ]
@@ -69,7 +69,7 @@ class Life(History):
         super()._start(member)
 
     def step(self):
-        (name,) = self.random.choices([*_STEPS], [*_STEPS.values()])
+        (name,) = self.random.choices([*self._steps], [*self._steps.values()])
         getattr(self, name)()
 
     def _put(self, key):
@@ -145,7 +145,8 @@ def age(processes, system, seed, log=None, steps=None):
     """The seed chooses the steps; the timing is the machine's."""
     random, folder = Random(seed), processes.folder
     log = log or random.choice(["young", "whole", "two files", "purged", "purged", "purged"])
-    life = Life(processes, system, random, log)
+    # Like Kubernetes, some compact so often that nearly all records are older than the compaction.
+    life = Life(processes, system, random, log, _STEPS | {"compact": 8} if seed % 3 == 1 else _STEPS)
     members, count = life.members, steps or random.randint(400, 1200)
     lagging = members[-1] if len(members) > 1 and random.random() < 0.3 else None
     stale, earlier = {}, defaultdict(list)

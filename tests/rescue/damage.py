@@ -2,14 +2,18 @@
 
 import os
 import shutil
+from contextlib import closing
 
+from miniraft.rescue.reading.buckets import place_of
+from miniraft.rescue.reading.files import File
+from miniraft.rescue.reading.pages import BoltPages
 from miniraft.storage.log.recovery import end_of_nonzero
 from tests.rescue.ageing import database_of
 
 PAGE = 4096
 _KINDS = {"zeros in db": 5, "noise in db": 5, "cut db": 2, "missing db": 2, "stale db": 2, "lost commit": 4}
 _KINDS |= {"unfinished commit": 1, "zeros in log": 3, "noise in log": 3, "cut log": 1.5}
-_KINDS |= {"missing log file": 1.5, "missing snap files": 1}  # weights
+_KINDS |= {"missing log file": 1.5, "missing snap files": 1, "foreign root": 2}  # weights
 
 
 def overwrite(path, offset, data):
@@ -40,11 +44,29 @@ def damage(data, aged, member, random):
         file.unlink()
     elif kind == "stale db":
         shutil.copy(aged.stale[member], file)
+    elif kind == "foreign root":
+        return kind if aged.system != "miniraft" and _replace_root(file, random) else None
     else:
         return (
             kind if _mix_commits(file, aged.earlier[member], database_of(member.data), kind, random) else None
         )
     return kind
+
+
+def _replace_root(path, random):
+    """A lost write leaves in the root's page what was there before: mostly a branch, or a last leaf."""
+    with closing(File(path, "db")) as file:
+        pages = BoltPages(file, PAGE, file.read(0, 2 * PAGE))
+        buckets = pages.node(random.choice(pages.heads).root) if pages.heads else None
+        nodes = {number: pages.node(number) for number in range(2, file.size_bytes // PAGE)}
+    root = next((pair for pair in buckets.pairs if pair and pair.key == b"key"), None) if buckets else None
+    nodes = {number: node for number, node in nodes.items() if node and node.pairs and node.pairs[-1]}
+    leaves = [number for number, node in nodes.items() if place_of(node.pairs[-1].key)]
+    newest = sorted(leaves, key=lambda number: nodes[number].pairs[-1].key)[-6:]
+    if root and newest:
+        branches = [number for number, node in nodes.items() if node.children]
+        overwrite(path, root.offset, random.choice(newest + branches).to_bytes(8, "little"))
+    return bool(root and newest)
 
 
 def _mix_commits(file, earlier, original, kind, random):

@@ -28,7 +28,7 @@ from miniraft.rescue.evidence import (
     span_with,
 )
 from miniraft.rescue.judging.foreign_pages import widen_holes
-from miniraft.rescue.judging.histories import sort_out
+from miniraft.rescue.judging.histories import revision_before_log, sort_out
 from miniraft.rescue.reading.buckets import record_of
 from miniraft.rescue.reading.databases import read_database
 from miniraft.rescue.reading.files import File
@@ -159,6 +159,27 @@ def test_a_gap_after_the_compaction_may_begin_before_it(tmp_path, revisions, hol
         write_database(file.write, [(b"key", [keys]), (b"meta", [meta])], page_count=8)
     with closing(File(tmp_path / "db", "db")) as file:
         assert read_database(file, lambda *_: None).states[0].holes == holes
+
+
+@pytest.mark.parametrize(("is_put_again", "is_damaged"), [(False, True), (True, False)])
+def test_the_log_shows_a_lost_put_from_before_a_hole(is_put_again, is_damaged):
+    lost, hole = put(2, b"lost"), (first_place(7) + 1, first_place(9))
+    state = state_of("db", [put(7, b"a"), put(9, b"last")], compacted=8, holes=[hole])
+    writes = [PutRequest(key=b"lost", value=value) for value in (b"v", b"again")[: 1 + is_put_again]]
+    proposals = [encode_proposal(0, RequestKind.PUT, one.SerializeToString()) for one in writes]
+    entries = [Entry(2, index, EntryKind.NORMAL, data) for index, data in enumerate(proposals, 15)]
+    logged = [Logged(entry, is_committed=True, is_etcds=True) for entry in entries]
+    log = Log(lambda _: iter(logged), runs=[(15, LAST_INDEX + 1)], puts={lost.mark: 15})
+    widen_holes(database_of([state], [lost]), log)
+    assert state.holes == [(0, first_place(9)) if is_damaged else hole]
+
+
+def test_failed_writes_do_not_make_older_records_part_of_the_log():
+    """Or a sound record would be doubted for differing from a failed put of its key."""
+    records = [put(5, b"before"), put(6, b"first"), put(7, b"last")]
+    log = Log(lambda _: iter(()), runs=[(15, LAST_INDEX + 1)], puts={records[1].mark: 15})
+    log.writes.extend(range(15, LAST_INDEX + 1))
+    assert revision_before_log(state_of("db", records), log) == 5
 
 
 def update(key, mod_revision, **write):

@@ -101,21 +101,19 @@ def _is_not_as_compacted(state: State, database: Database, log: Log) -> bool:
         if hash(record.key) in kept and revision_at(record.place) < state.finished:
             return True
         kept[hash(record.key)] = record.place
-    # A hole may hide what has replaced an earlier put.
-    first = max((after for start, after in state.holes if start < end), default=0)
     suspects: SortedDict[bytes, Record] = SortedDict()
     for record in database.loose(without([(0, end)], state.holes)):
         place = kept.get(hash(record.key))
         if place is not None and place < record.place and record.key:  # the older one is dropped first
             return True
-        index = index_of(record, log) if place is None and record.place >= first else 0
+        index = index_of(record, log) if place is None else 0
         if index and log.has(index, state.index) and not KeyValue.FromString(record.pair).lease:
             suspects[record.key] = record
     return _has_one_survived(suspects, state, log)
 
 
 def _has_one_survived(suspects: SortedDict[bytes, Record], state: State, log: Log) -> bool:
-    """Whether the log shows of one of these puts that nothing has deleted its key, up to the state."""
+    """Whether the log shows of one of these puts that nothing has written its key since, up to the state."""
     for entry, _, _ in log.entries(0) if suspects else ():
         if entry.index > state.index:
             break
@@ -123,8 +121,9 @@ def _has_one_survived(suspects: SortedDict[bytes, Record], state: State, log: Lo
         for write in writes_in(request_in(entry.data)) if is_request else ():
             if isinstance(write, DeleteRangeRequest):
                 keys = [*suspects.irange(write.key, upper_bound(write.key, write.range_end), (True, False))]
-            else:  # with a lease, it may have ended
-                keys = [write.key] if write.lease and write.key in suspects else []
+            else:  # a later put may be in a hole, or its lease may have ended
+                is_later = write.key in suspects and index_of(suspects[write.key], log) < entry.index
+                keys = [write.key] if is_later else []
             for key in (key for key in keys if index_of(suspects[key], log) <= entry.index):
                 del suspects[key]
     return bool(suspects)

@@ -132,9 +132,17 @@ def index_of(record: Record, log: Log) -> int:
 
 def revision_before_log(state: State, log: Log) -> int:
     """Returns a revision of a state up to which the log has made none. An entry makes one at most."""
-    gaps = without([(log.runs[0][0], state.index + 1)], log.runs) if log.runs else []
-    unknown_count = sum(end - start for start, end in gaps)
-    return state.revision - count_between(log.writes, 0, state.index) - unknown_count
+
+    def counted_back(revision: int, index: int) -> int:
+        gaps = without([(log.runs[0][0], index + 1)], log.runs) if log.runs else []
+        return revision - count_between(log.writes, 0, index) - sum(end - start for start, end in gaps)
+
+    # Each write that has failed makes the count too high, so it begins at the first put that is known.
+    from_end = counted_back(state.revision, state.index)
+    for record in state.records(from_end) if log.puts else ():
+        if 0 < (index := index_of(record, log)) <= state.index:
+            return max(from_end, counted_back(revision_at(record.place), index))
+    return from_end
 
 
 def _misfit(state: State, log: Log, fewest_puts: int = _UNLIKELY_FAILURES) -> str:
