@@ -44,6 +44,7 @@ async def cluster(folder, nodes=None, tls=False):
 
 async def settled(supervisor):
     await eventually(lambda: agrees(supervisor.source.view()), lambda: status_text(supervisor.source.view()))
+    supervisor.source.advance()  # the model takes the member list only then
 
 
 async def told(supervisor, kind, words):
