@@ -63,6 +63,7 @@ def status_of(supervisor: Supervisor) -> dict[str, Any]:
                 "leader": member.leader,
                 "learner": member.is_learner,
                 "listed": member.is_listed,
+                "refusal": member.refusal,
             }
             for member in view.members
         ],
@@ -88,7 +89,10 @@ def is_running(folder: Path) -> bool:
 
 
 def wait_until_ready(folder: Path) -> bool:
-    """Waits until all running members answer and there is a leader; returns whether that is so in time."""
+    """Waits until all running members answer and there is a leader; returns whether that is so in time.
+
+    A member that refuses the viewer serves clients, and no more can be known of it.
+    """
     until = time.monotonic() + READY_TIMEOUT_SECONDS
     while time.monotonic() < until:
         status = ask(folder, "status")["status"]
@@ -96,8 +100,9 @@ def wait_until_ready(folder: Path) -> bool:
         if len(running) < status["quorum"]:
             return False
         is_split = status.get("cut_links")  # then there may be no leader
-        if all(member["answer"] and (member["leader"] or is_split) for member in running) and (
-            status["leader"] or is_split
+        seen = [member for member in running if not member.get("refusal")]
+        if all(member["answer"] and (member["leader"] or is_split) for member in seen) and (
+            status["leader"] or is_split or len(seen) < len(running)
         ):
             return True
         time.sleep(0.1)

@@ -52,7 +52,7 @@ class Supervisor:
         files = client_certificate(layout.certificates) if layout.tls else (None, None, None)
         self.cluster = cluster
         self.extensions = extensions
-        self.source = LiveSource(Access(TlsFiles(files, make_context)), self._offer())
+        self.source = LiveSource(Access(TlsFiles(files, make_context)), self._offer(), _remedy(layout.folder))
         self.line: Callable[[str], None] = lambda _text: None
         self._model = self.source.model
         self._processes = cluster.processes
@@ -174,6 +174,7 @@ class Supervisor:
             return change.result()
 
     async def _change_members(self, command: str, text: str, report: Callable[[str], None]) -> str:
+        await self.source.check_admitted()
         if command == "add":
             name = next((one.name for one in self.cluster.layout.places() if str(one.number) == text), text)
         else:
@@ -217,8 +218,9 @@ class Supervisor:
         until = time.monotonic() + ELECTION_SECONDS
         while (leader := (view := self.source.view()).leader) is None:
             running = [member for member in view.members if member.is_voter and member.state == "running"]
-            if len(running) < view.quorum or time.monotonic() > until:
+            if not view.refusing and (len(running) < view.quorum or time.monotonic() > until):
                 raise ClusterError(f"there is no leader ({quorum_words(view)}); give the name of a member")
+            await self.source.check_admitted()
             await asyncio.sleep(POLL_SECONDS)
         return leader
 
@@ -262,6 +264,8 @@ class Supervisor:
         before, until = log.raft_lines, time.monotonic() + (START_SECONDS if had_data else ELECTION_SECONDS)
         while process.pid == pid and not (had_data and log.raft_lines > before) and time.monotonic() < until:
             if (state := self._model.state_of(name)) and state.leader:
+                break
+            if any(one.name == name for one in self.source.view().refusing):  # so it has the cluster's users
                 break
             await asyncio.sleep(START_POLL_SECONDS)
             self._read_logs()
@@ -354,6 +358,14 @@ async def for_each(groups: Iterable[Iterable[Awaitable[str]]]) -> str:
     if failures:
         raise ClusterError(text)
     return text
+
+
+def _remedy(folder: Path) -> str:
+    """`miniraft cluster` takes no password, so it cannot be told to log in."""
+    return (
+        f'authentication is on. After `eval "$(miniraft cluster env{_arguments(folder)})"`, watch with '
+        "`miniraft view --user root`, or turn it off with `etcdctl-py --user root auth disable`"
+    )
 
 
 def _arguments(folder: Path) -> str:

@@ -36,6 +36,7 @@ class ViewCutter:
 
     async def cut(self, links: Links, *, stays: bool = True) -> None:
         """See `Source.cut` and `Cutter.cut`."""
+        await self._source.check_admitted()
         async with self._changing:
             begun_ms = self._source.now_ms()
             members = [member for member in self._source.view().members if member.is_listed]

@@ -280,7 +280,8 @@ def test_work_that_is_stopped_ends_at_its_next_step():
             progress(1, 2)
             return {"finished": True}
 
-        routes = key_routes.KeyRoutes(LiveSource(Access(TlsFiles((None, None, None), make_context)), Offer()))
+        access = Access(TlsFiles((None, None, None), make_context))
+        routes = key_routes.KeyRoutes(LiveSource(access, Offer(), ""))
         routes._work = lambda *_: work
         assert await routes.post("/keys/room", b'{"ticket": 1}') == {"ok": True, "percent": 0}
         (job,) = routes._jobs.values()

@@ -81,7 +81,7 @@ class Model:
         if started_ms != track.started_ms:
             track.raft = RaftState()
         if state != "running" or started_ms != track.started_ms:
-            track.answers = track.is_silent = False
+            track.answers, track.is_silent, track.refusal = False, False, ""
         track.process, track.pid, track.started_ms = state, pid, started_ms
         track.changed_ms = max(track.changed_ms, changed_ms)
 
@@ -111,6 +111,11 @@ class Model:
         if name in self._tracks:
             self._tracks[name].fall_silent(now_ms)
 
+    def refused(self, name: str, refusal: str, now_ms: float) -> None:
+        """Notes that a member refuses the viewer. `refusal` says why, and what to do."""
+        if name in self._tracks:
+            self._tracks[name].refuse(printable(refusal), now_ms)
+
     def cut(self, links: Links, now_ms: float, *, is_network: bool = True) -> None:
         """Takes the links that the source has cut. Unless it is the network, members tell later changes."""
         self._is_told_links = is_network
@@ -137,9 +142,9 @@ class Model:
         """Returns the member list that a member goes by."""
         return roster.listed(state.members, self.names_by_peer_url)
 
-    def is_expected(self, url: str) -> bool:
-        """Returns whether the source runs the member at a URL."""
-        return any(track.number and track.url == url for track in self._tracks.values())
+    def expected_at(self, url: str) -> str:
+        """Returns the name of the member that the source runs at a URL, or empty."""
+        return next((track.name for track in self._tracks.values() if track.number and track.url == url), "")
 
     def state_of(self, name: str) -> State | None:
         """Returns what a member last told, if it still answers."""
@@ -234,6 +239,7 @@ class Model:
             is_listed=listed is not None or not self.members,
             has_started=listed is None or bool(listed.client_urls),
             is_heard=listed is not None and not (track.number or track.state) and self._is_heard(listed.id),
+            refusal=track.refusal,
         )
 
     def _is_heard(self, member_id: int) -> bool:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.local.partitions import between, link
 from miniraft.local.state import ClusterError
-from miniraft.view.model.state import Side
+from miniraft.view.model.state import Side, refusal_words
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -38,7 +38,7 @@ def with_link(view: ClusterView, ends: Link, *, cut: bool) -> Links:
 def _name(view: ClusterView, text: str) -> str:
     if text == "leader" and all(member.name != text for member in view.members):
         if view.leader is None:
-            raise ClusterError("there is no leader; give the name of a member")
+            raise ClusterError(refusal_words(view) or "there is no leader; give the name of a member")
         return view.leader.name
     member = view.member(text)
     if not member.is_listed:

@@ -7,7 +7,8 @@ Of one `member`:
 
 process     state, pid, started (ms), heard: its process. A source without processes says running or
             unreachable. `heard`: the viewer has never reached it, but another member hears from it.
-answer      answer, asked (ms): its status; null if it does not answer
+answer      answer, asked (ms), refusal: its status; null if it does not answer, or refuses the viewer.
+            Then `refusal` says why, and what to do.
 raft        role, term, leader, cast, received, and `why` it last stood, after `silenceMs`
 pulse       timer: {remainingMs, lengthMs} or null, silenceMs: {peer: ms}, match: {peer: index}
 log         commit, applied, last, entries: [{index, term, operation, key, origin}]: the end of its log
@@ -89,6 +90,7 @@ def answer_record(member: MemberView, now_ms: float) -> Record:
         "member": member.name,
         "asked": round(member.asked_at * 1000, 3),
         "answer": status,
+        "refusal": member.refusal,
     }
 
 

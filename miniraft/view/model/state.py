@@ -42,6 +42,7 @@ class MemberView(NamedTuple):
     is_listed: bool = True  # in the cluster's member list; a process may outlive its removal
     is_heard: bool = False  # the viewer has never reached it, but another member hears from it
     has_started: bool = True  # whether the member list has its client URLs, as it must before it serves
+    refusal: str = ""  # if it runs but refuses the viewer: why, and what to do
 
     @property
     def is_voter(self) -> bool:
@@ -50,8 +51,8 @@ class MemberView(NamedTuple):
 
     @property
     def is_alive(self) -> bool:
-        """Whether it answers the viewer or another member."""
-        return self.is_heard or (self.answer is not None and self.state == "running")
+        """Whether it answers the viewer or another member, if only with a refusal."""
+        return self.is_heard or bool(self.refusal) or (self.answer is not None and self.state == "running")
 
     @property
     def role(self) -> str:
@@ -61,7 +62,7 @@ class MemberView(NamedTuple):
         if self.state != "running":
             return "heard" if self.is_heard else "-"
         if self.answer is None:
-            return "no answer"
+            return "no access" if self.refusal else "no answer"
         if not self.answer.leader_id:
             return "no leader"
         if self.is_learner:
@@ -146,6 +147,11 @@ class ClusterView(NamedTuple):
         return self.member(max(claims)[1]) if claims else None
 
     @property
+    def refusing(self) -> list[MemberView]:
+        """The members that refuse the viewer. Leader, member list and cuts may then be unknown."""
+        return [member for member in self.members if member.is_listed and member.refusal]
+
+    @property
     def term(self) -> int:
         """The highest term of any member."""
         return max((member.answer.term for member in self.members if member.answer), default=0)
@@ -158,13 +164,22 @@ class ClusterView(NamedTuple):
 
 def quorum_words(view: ClusterView) -> str:
     """Describes how many voters are alive and how many more may fail."""
-    if view.can_lose >= 0:
+    if view.refusing:
+        lose = f"no access to {len(view.refusing)}"
+    elif view.can_lose >= 0:
         lose = f"can lose {view.can_lose}"
     elif view.leader and view.leader.is_heard:  # it would step down without a majority
         lose = "the others cannot be reached from here"
     else:
         lose = "quorum lost: no writes"
     return f"alive {view.alive}/{view.voters}, quorum {view.quorum}, {lose}"
+
+
+def refusal_words(view: ClusterView) -> str:
+    """Says which members refuse the viewer, why, and what to do; empty if none does."""
+    if not (refusing := view.refusing):
+        return ""
+    return f"the viewer is refused by {', '.join(one.name for one in refusing)}: {refusing[0].refusal}"
 
 
 def partition_words(view: ClusterView) -> str:

@@ -31,7 +31,8 @@ class Track:
         self.state: pb.State | None = None  # the last that it told, also if it no longer answers
         self.state_ms = 0.0  # when that was, or when it was found silent
         self.answers = False
-        self.is_silent = False  # found not to answer although its process runs
+        self.is_silent = False  # found not to tell its state although its process runs
+        self.refusal = ""  # see `MemberView`
         self.raft = RaftState()
         self._name_of = name_of
         self._sentences = Sentences(0, name_of)
@@ -79,7 +80,7 @@ class Track:
         if not self.number and (self.process != "running" or is_new):
             # A late viewer's history begins with the first event that it is told.
             self.process, self.changed_ms = "running", told[0].time_ms if is_new and told else self.state_ms
-        self.answers, self.is_silent = self.process == "running", False
+        self.answers, self.is_silent, self.refusal = self.process == "running", False, ""
         return told
 
     def _place(self, uptime_us: int) -> float:
@@ -109,9 +110,16 @@ class Track:
 
     def fall_silent(self, now_ms: float) -> None:
         """Notes that it does not answer."""
-        self.answers, self.is_silent, self.state_ms = False, True, now_ms
+        self.answers, self.is_silent, self.state_ms, self.refusal = False, True, now_ms, ""
         if not self.number and self.process == "running":
             self.process, self.changed_ms = "unreachable", now_ms
+
+    def refuse(self, refusal: str, now_ms: float) -> None:
+        """Notes that it refuses the viewer, which shows that it runs."""
+        if not self.number and self.process != "running":
+            self.process, self.changed_ms = "running", now_ms
+        if self.process == "running":
+            self.answers, self.is_silent, self.state_ms, self.refusal = False, True, now_ms, refusal
 
 
 def from_status(status: StatusResponse, members: MemberListResponse | None) -> pb.ObserveResponse:

@@ -88,9 +88,9 @@ function scene() {
 function drawHeader(moment) {
   const known = connected || !playback.live;
   setExplained(byId("leads"), known ? leaderWords(moment) : ENDED);
-  setClass(byId("leads"), known && moment.leader ? "" : "bad");
+  setClass(byId("leads"), known && moment.leader ? "" : known && moment.refusing.length ? "warn" : "bad");
   setExplained(byId("quorum-words"), known ? quorumWords(moment) : "");
-  setClass(byId("quorum"), moment.canLose > 0 ? "good" : moment.canLose === 0 ? "warn" : "bad");
+  setClass(byId("quorum"), moment.refusing.length ? "warn" : moment.canLose > 0 ? "good" : moment.canLose === 0 ? "warn" : "bad");
   const pips = Array.from({ length: known ? moment.total : 0 }, (_, place) => (place < moment.alive ? "●" : "○"));
   setText(byId("pips"), pips.join(""));
   const mode = !connected ? `✕ not connected: ${LOST}`

@@ -1,6 +1,6 @@
 // What the picture tells of an election: the timers before it, its votes, and why it was held.
 
-import { list, seconds } from "./words.js";
+import { list, refusalWords, seconds } from "./words.js";
 
 /** @import { History } from "./history.js" */
 /** @import { Member, Moment, Round, Vote } from "./types.js" */
@@ -97,7 +97,8 @@ function cause({ why, silenceMs }) {
  * Says why the leader leads, or why there is none.
  * @param {Moment} moment
  */
-export function whyWords({ leader, members, total, quorum, canLose, cuts }) {
+export function whyWords({ leader, members, total, quorum, canLose, cuts, refusing }) {
+  if (refusing.length) return refusalWords({ refusing });
   if (leader) {
     if (total === 1) return `${leader.name} is the only voter, and so a majority by itself.`;
     const { name, received, term } = leader;

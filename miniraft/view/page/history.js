@@ -51,6 +51,7 @@ class MemberTracks {
     const raft = ofProcess(this.raft[raftIndex], this.raft[raftIndex]?.time);
     const pulse = this.pulse[lastAt(this.pulse, time)];
     const alive = process.state === "running" || process.state === "paused";
+    const refusal = (process.state === "running" && answer?.refusal) || "";
     return {
       status: alive ? process.state : "down",
       state: process.state,
@@ -58,13 +59,14 @@ class MemberTracks {
       answers: process.state === "running" && Boolean(answer?.answer),
       report: this.#lastReport(answerIndex),
       heard: Boolean(process.heard),
-      pulse: ofProcess(pulse, pulse?.time),
+      refusal,
+      pulse: refusal ? undefined : ofProcess(pulse, pulse?.time),
       log: this.log[lastAt(this.log, time)],
       why: raft?.why,
       silenceMs: raft?.silenceMs,
       cast: raft?.cast,
       received: raft?.received,
-      ...part(raft, answer),
+      ...(refusal ? { role: "refuses", term: 0, leader: "" } : part(raft, answer)),
     };
   }
 
@@ -72,8 +74,8 @@ class MemberTracks {
   changeTimes() {
     const times = [...this.process, ...this.raft].map((record) => record.time);
     let before;
-    for (const { time, answer } of this.answer) {
-      const now = answer && `${answer.term} ${answer.leader} ${answer.learner}`;
+    for (const { time, answer, refusal } of this.answer) {
+      const now = answer ? `${answer.term} ${answer.leader} ${answer.learner}` : refusal;
       if (now !== before) times.push(time);
       before = now;
     }
@@ -193,7 +195,7 @@ export class History {
       return { ...member, votes: !(learner ?? member.role === "learner") };
     });
     const voters = members.filter((member) => member.votes);
-    const living = voters.filter((member) => member.answers || member.heard);
+    const living = voters.filter((member) => member.answers || member.heard || member.refusal);
     const alive = living.length;
     const quorum = Math.floor(voters.length / 2) + 1;
     const cuts = this.latest("cuts", time) ?? NO_CUTS;
@@ -203,7 +205,8 @@ export class History {
     const leader = leaders.sort((one, other) => other.term - one.term)[0] ?? null;
     const term = Math.max(0, ...members.map((member) => member.term));
     const total = voters.length;
-    return { time, members, alive, total, quorum, canLose: together - quorum, leader, term, cuts };
+    const refusing = members.filter((member) => member.refusal);
+    return { time, members, alive, total, quorum, canLose: together - quorum, leader, term, cuts, refusing };
   }
 
   // Returns a member's states over time: [{from, until, status, role, term}], the last until Infinity.

@@ -3,7 +3,7 @@
 import { byId, html } from "./dom.js";
 
 /** @import { Card } from "./copies.js" */
-/** @import { Action, Answer, Moment } from "./types.js" */
+/** @import { Action, Answer, Member, Moment } from "./types.js" */
 
 /** @typedef {{action: Action, answer?: Answer}} Write */
 
@@ -46,9 +46,11 @@ function fill(id, children) {
  */
 function seats({ members, quorum, total, canLose }) {
   const voters = members.filter(({ votes }) => votes);
+  /** @param {Member} member */
+  const isUp = ({ answers, refusal }) => answers || refusal;
   const all = [
-    ...voters.filter(({ answers }) => answers).map(({ name }) => html("b", {}, name)),
-    ...voters.filter(({ answers }) => !answers).map(({ name }) => html("b", { class: "failed" }, `✕ ${name}`)),
+    ...voters.filter(isUp).map(({ name }) => html("b", {}, name)),
+    ...voters.filter((voter) => !isUp(voter)).map(({ name }) => html("b", { class: "failed" }, `✕ ${name}`)),
   ];
   const needed = html("p", {}, ...all.slice(0, quorum));
   return html(

@@ -38,7 +38,7 @@ export class Logs {
   update(moment) {
     const rows = moment.members.map((member) => ({ ...member, log: member.log ?? fromStatus(member.report) }));
     const width = this.table.parentElement.clientWidth - NAME_WIDTH;
-    const state = JSON.stringify([width, moment.leader?.name, rows.map(({ name, log, answers }) => [name, log, answers])]);
+    const state = JSON.stringify([width, moment.leader?.name, rows.map(({ name, log, answers, refusal }) => [name, log, answers, refusal])]);
     if (state === this.#drawn) return;
     this.#drawn = state;
     const logs = rows.flatMap(({ log }) => log ?? []);
@@ -76,12 +76,12 @@ function drawLegend(table, hasNoWrite) {
   if (legend.innerHTML !== byId("logs-legend").innerHTML) byId("logs-legend").replaceChildren(...items);
 }
 
-function line({ name, log, answers }, columns, logs, leader) {
+function line({ name, log, answers, refusal }, columns, logs, leader) {
   const cells = columns.map((column) => {
     const cell = log && cellOf(log, column, logs, leader?.log);
     return cell ? drawCell(name, column, cell) : html("td", { class: "cell none" });
   });
-  const note = answers ? "" : log ? "last known state" : "no answer yet";
+  const note = answers ? "" : log ? "last known state" : refusal ? "no access" : "no answer yet";
   return html("tr", { class: answers ? "" : "old", "data-log": name },
     html("th", { scope: "row", title: `${name} ${note}`.trim() }, `${name}${name === leader?.name ? " ★" : ""}`), ...cells);
 }

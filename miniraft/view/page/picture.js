@@ -149,7 +149,7 @@ function node(member, place, moment, lesson) {
   const { status, role } = member;
   const what = status === "running" ? role || "starting" : status;
   const sign = SIGNS[status] ?? SIGNS[role];
-  const silent = status === "running" && role && !member.answers;
+  const silent = status === "running" && role && !member.answers && !member.refusal;
   const words = silent ? "no answer" : what === "pre-candidate" ? "seeks votes" : `${sign ? `${sign} ` : ""}${roleWords(member)}`;
   const glossary = { role: status === "running" && role, term: "Term" };
   const name = member.name.length > 16 ? `${member.name.slice(0, 7)}…${member.name.slice(-8)}` : member.name;

@@ -1,7 +1,7 @@
 // What a source can do, which scenarios that allows, and what brings the cluster to the start of one.
 
 import { HEAL } from "./network.js";
-import { list, quote } from "./words.js";
+import { list, quote, refusalWords } from "./words.js";
 
 /** @import { Action, Cluster, Member, Moment, Scenario } from "./types.js" */
 
@@ -52,6 +52,7 @@ export const repairs = ({ members, cuts }) => [...(cuts.links.length ? [HEAL] : 
  * @returns {{words: string, label: string, actions: Action[]} | null}
  */
 export function preparation({ needs, size }, moment, cluster) {
+  if (moment.refusing.length) return { words: refusalWords(moment), label: "", actions: [] };
   const { members, leader, cuts } = moment;
   const wanted = size ?? Math.max(needs, members.length);
   const more = wanted - members.length;

@@ -241,6 +241,7 @@ export class Timeline {
 function bandWords(band) {
   if (band.status === "down" || band.status === "unknown") return "";
   if (band.status === "paused") return `❚❚ paused`;
+  if (band.role === "refuses") return roleWords(band);
   const term = band.term ? `term ${band.term}` : "starting";
   return band.role === "leader" ? `★ ${term}` : term;
 }

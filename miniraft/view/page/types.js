@@ -60,6 +60,7 @@
  * @property {number | null} [pid]
  * @property {Report | null} [report]
  * @property {boolean} [heard] by another member, though the source cannot reach it
+ * @property {string} [refusal] why it refuses the viewer, and what to do; its role is then "refuses"
  * @property {string} [why] it last stood: "timeout", "disconnected", "transfer" or "first"
  * @property {number} [silenceMs] before it last stood
  * @property {Round} [cast]
@@ -79,6 +80,7 @@
  * @property {number} total
  * @property {number} quorum
  * @property {number} canLose
+ * @property {Member[]} refusing those that refuse the viewer
  * @property {Cuts} cuts
  */
 

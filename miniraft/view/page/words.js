@@ -19,22 +19,27 @@ export function size(bytes) {
   return `${(bytes / 1024 ** 2).toFixed(1)} MiB`;
 }
 
-export function quorumWords({ alive, total, quorum, canLose, cuts }) {
-  const lose = canLose >= 0 ? `can lose ${canLose}` : "quorum lost: no writes";
+export function quorumWords({ alive, total, quorum, canLose, cuts, refusing }) {
+  const lose = refusing.length ? `no access to ${refusing.length}` : canLose >= 0 ? `can lose ${canLose}` : "quorum lost: no writes";
   const sides = cuts.sides.map((side) => side.members.length).sort((one, other) => other - one);
   const split = sides.length > 1 ? [`split ${sides.join(" + ")}`] : [];
   // Non-breaking spaces keep each word together with its number.
   return [`alive ${alive}/${total}`, ...split, `quorum ${quorum}`, lose].map((part) => part.replaceAll(" ", "\u00a0")).join(", ");
 }
 
-export function leaderWords({ leader, term }) {
+export function leaderWords({ leader, term, refusing }) {
+  if (!leader && refusing.length) return "leader unknown";
   return leader ? `${leader.name} leads in term ${leader.term}` : `no leader${term ? `, term ${term}` : ""}`;
 }
+
+export const refusalWords = ({ refusing }) =>
+  `The viewer is refused by ${list(refusing.map(({ name }) => name))}: ${refusing[0].refusal}`;
 
 // Returns a member's state in one or two words.
 export function roleWords(member) {
   if (member.status === "running") {
     if (!member.role) return "starting";
+    if (member.role === "refuses") return "no access";
     return member.role === "follower" && !member.leader ? "no leader" : member.role;
   }
   return member.state || "unknown";

@@ -7,8 +7,10 @@ import time
 from typing import TYPE_CHECKING
 
 from miniraft.client.transport.interfaces import RpcFailure
+from miniraft.local.state import ClusterError
 from miniraft.view.model.model import Model
 from miniraft.view.model.requests import refused_answer
+from miniraft.view.model.state import refusal_words
 from miniraft.view.sources.caller import NEEDS_LOGIN, Caller
 from miniraft.view.sources.member_client import MemberClient
 from miniraft.view.sources.source import Source
@@ -21,15 +23,19 @@ if TYPE_CHECKING:
     from miniraft.view.sources.source import Offer
 
 ADVANCE_SECONDS = 0.05
+ADMIT_SECONDS = 1.0  # for the viewer to notice that authentication was just turned off
 
 
 class LiveSource(Source):
-    """Between `start` and `shut_down`, it follows the URLs given to `tracker`, and those they lead to."""
+    """Between `start` and `shut_down`, it follows the URLs given to `tracker`, and those they lead to.
 
-    def __init__(self, access: Access, offer: Offer) -> None:
+    For `remedy`, see `Tracker`.
+    """
+
+    def __init__(self, access: Access, offer: Offer, remedy: str) -> None:
         super().__init__(Model(), lambda: round(time.time() * 1000, 3), self._exchange, offer)
         self.caller = Caller(access)
-        self.tracker = Tracker(self, self.caller)
+        self.tracker = Tracker(self, self.caller, remedy)
         self.container = ""  # the command that runs a program in the viewer's container, if it is in one
         self._client = MemberClient(access.tls)
         self._advancing: asyncio.Task[None] | None = None
@@ -46,6 +52,14 @@ class LiveSource(Source):
         if self._advancing:
             self._advancing.cancel()
             await asyncio.wait({self._advancing})
+
+    async def check_admitted(self) -> None:
+        """Raises ClusterError if a member refuses the viewer."""
+        until = time.monotonic() + ADMIT_SECONDS
+        while refusal := refusal_words(self.view()):
+            if time.monotonic() > until:
+                raise ClusterError(refusal)
+            await asyncio.sleep(ADVANCE_SECONDS)
 
     async def _exchange(
         self, member: MemberView, request: KeyRequest, dial_timeout_seconds: float | None

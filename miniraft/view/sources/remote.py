@@ -25,7 +25,8 @@ class Remote(LiveSource):
     """`compose` is the start of a command of Docker Compose, if that runs the members, else empty."""
 
     def __init__(self, urls: Sequence[str], access: Access, compose: Sequence[str] = ()) -> None:
-        super().__init__(access, Offer())
+        self._remedy = _remedy(access)
+        super().__init__(access, Offer(), f"start the view again, and {self._remedy}")
         self._urls = urls
         self._compose = shlex.join(compose)
         view = "miniraft view"
@@ -67,7 +68,18 @@ class Remote(LiveSource):
         given = [targets[url] for url in self._urls]
         if any(target.name for target in given) or (may_wait and not all(one.is_refused for one in given)):
             return
-        why = (f"\n  {one.url}: {explained(one.failure) if one.failure else 'no answer'}" for one in given)
+        why = (
+            f"\n  {one.url}: {explained(one.failure, self._remedy) if one.failure else 'no answer'}"
+            for one in given
+        )
         raise ClusterError(
             f"no member can be viewed; check --endpoints, the certificates and the user{''.join(why)}"
         )
+
+
+def _remedy(access: Access) -> str:
+    if access.token:  # it would be sent instead of a user
+        return "give a valid --auth-jwt-token of root, or --user root instead"
+    if access.user:
+        return "give --user root with its current password"
+    return "give --user root, or root's certificate"

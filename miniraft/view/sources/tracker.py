@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from google.protobuf.message import DecodeError
 
+from miniraft import errors
 from miniraft.client import rpcs
 from miniraft.client.transport.endpoints import address, uses_tls
 from miniraft.client.transport.interfaces import ConnectionFailure, RpcFailure
@@ -46,6 +47,7 @@ class Target:
         self.member_id = member_id
         self.name = ""  # of the member that last answered there
         self.is_live = False
+        self.refuser = ""  # the name of the member there, while it refuses the viewer
         self.failure: RpcFailure | None = None  # of the last attempt
         self.failures = 0  # in a row
         self.task: asyncio.Task[None] | None = None
@@ -65,15 +67,19 @@ class Target:
 
 
 class Tracker:
-    """One task for each URL. It observes the member there, or else polls its status."""
+    """One task for each URL. It observes the member there, or else polls its status.
 
-    def __init__(self, source: Source, caller: Caller) -> None:
+    `remedy` tells the user what to do if members do not accept the viewer's credentials.
+    """
+
+    def __init__(self, source: Source, caller: Caller, remedy: str) -> None:
         self.targets: dict[str, Target] = {}
         # Gets each state with the member's name and URL, and returns whether it has changed the member since
         self.is_outdated: Callable[[str, str, observer_pb2.State], Awaitable[bool]] | None = None
         self._source = source
         self._model = source.model
         self._caller = caller
+        self._remedy = remedy
         self._said: set[tuple[str, str]] = set()
 
     def follow(self, url: str, member_id: int = 0) -> None:
@@ -124,7 +130,8 @@ class Tracker:
                 is_hopeless = target.is_refused or bool(target.member_id and not target.name)
             except _Elsewhere:
                 is_hopeless, target.is_live = True, False
-            pause_seconds = min(2 * pause_seconds, SLOW_RETRY_SECONDS) if is_hopeless else RETRY_SECONDS
+            longest_seconds = POLL_SECONDS if self._model.expected_at(target.url) else SLOW_RETRY_SECONDS
+            pause_seconds = min(2 * pause_seconds, longest_seconds) if is_hopeless else RETRY_SECONDS
             await asyncio.sleep(pause_seconds)
 
     async def _observe_or_poll(self, target: Target) -> None:
@@ -133,8 +140,8 @@ class Tracker:
         except RpcFailure as failure:
             if failure.code == Code.UNIMPLEMENTED or "not supported for learner" in failure.message:
                 await self._poll(target, "it is etcd, or an earlier miniraft")
-            elif failure.code in _DENIED or failure.message in NEEDS_LOGIN:
-                await self._poll(target, "only root may see more; give --user root, or root's certificate")
+            elif _is_denied(failure):
+                await self._poll(target, f"only root may see more; {self._remedy}")
             else:
                 raise
             return
@@ -147,6 +154,10 @@ class Tracker:
                     return  # what the stream holds is from before the change
                 self._take(target, response, is_first=is_first)
                 is_first, message = False, await self._receive(target, stream)
+        except RpcFailure as failure:
+            if not _is_denied(failure):
+                raise
+            return  # the next attempt logs in again, or polls; only that shows whether it is refused
         finally:
             stream.cancel()
         raise ConnectionFailure(Code.UNAVAILABLE, "it is stopping")
@@ -192,26 +203,40 @@ class Tracker:
     def _take(self, target: Target, response: observer_pb2.ObserveResponse, *, is_first: bool) -> None:
         is_back = target.name and target.failure
         target.name = self._model.observed(response, self._source.now_ms(), target.url, is_first=is_first)
-        target.is_live, target.failure, target.failures = True, None, 0
-        if is_back and not self._model.is_expected(target.url):
+        target.is_live, target.failure, target.failures, target.refuser = True, None, 0, ""
+        if is_back and not self._model.expected_at(target.url):
             self._source.say(target.name, "answers again")
 
     def _lose(self, target: Target, failure: RpcFailure) -> None:
         was_live, target.is_live, target.failure = target.is_live, False, failure
         target.failures += 1
-        if was_live:
-            self._model.silent(target.name, self._source.now_ms())
+        answered = target.name if was_live else target.refuser
+        target.refuser = self._refuser(target, failure)
+        why = explained(failure, self._remedy)
+        if target.refuser:
+            self._model.refused(target.refuser, why, self._source.now_ms())
+        elif answered:
+            self._model.silent(answered, self._source.now_ms())
         if target.is_refused:
-            self._say_once(target.name, f"{target.url} cannot be viewed: {explained(failure)}", "problem")
-        elif self._model.is_expected(target.url):
+            self._say_once(target.refuser or target.name, f"{target.url} cannot be viewed: {why}", "problem")
+        elif self._model.expected_at(target.url):
             pass  # the source knows what became of its process
-        elif was_live:
-            self._source.say(target.name, "does not answer", "problem")
+        elif answered:
+            self._source.say(answered, "does not answer", "problem")
         elif not target.name and target.is_settled:
             name = self._model.name_of(target.member_id)
             advice = "; if it has another address from here, add that to --endpoints" if name else ""
             text = f"cannot reach {target.url}: {failure.message}{advice}"
             self._say_once(name, text, "event", key=target.url)
+
+    def _refuser(self, target: Target, failure: RpcFailure) -> str:
+        """Returns the name of the member that has refused the viewer; empty if none is known to have."""
+        if not target.is_refused or failure.code == Code.INTERNAL:
+            return ""
+        name = target.name or self._model.expected_at(target.url)
+        if not name and _lacks_credentials(failure):  # else an advertised URL may lead to something else
+            name = self._model.name_of(target.member_id)
+        return "" if any(one.is_live and one.name == name for one in self.targets.values()) else name
 
     def _say_once(self, name: str, text: str, kind: str, key: str = "") -> None:
         if (name, key or text) not in self._said:
@@ -232,11 +257,17 @@ def in_background(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
     return task
 
 
-def explained(failure: RpcFailure) -> str:
-    """Returns the message of a failure, with a remedy if the viewer lacks a permission."""
-    if failure.code in _DENIED or failure.message in NEEDS_LOGIN:
-        return f"{failure.message}; give --user root, or root's certificate"
-    return failure.message
+def explained(failure: RpcFailure, remedy: str) -> str:
+    """Returns the message of a failure, with the remedy if the viewer's credentials are the cause."""
+    return f"{failure.message}; {remedy}" if _lacks_credentials(failure) else failure.message
+
+
+def _is_denied(failure: RpcFailure) -> bool:
+    return failure.code in _DENIED or failure.message in NEEDS_LOGIN
+
+
+def _lacks_credentials(failure: RpcFailure) -> bool:
+    return _is_denied(failure) or failure.message == errors.AuthFailed.message
 
 
 def _is_refusal(failure: RpcFailure) -> bool:

@@ -9,8 +9,8 @@
 
 `member` lines are for the members that `miniraft cluster` starts with. The `web` line has the URL of the page
 for the browser, or is `web off: REASON`. It is missing if no page was wanted. A `status` line is printed
-whenever one of its values changes, and `ready` once, when all voters answer and agree on a leader. An event
-of the whole cluster has `-` as its member.
+whenever one of its values changes, and `ready` once, when all voters answer and agree on a leader. If all
+of them refuse the viewer, it is `ready leader=- term=0`. An event of the whole cluster has `-` as its member.
 """
 
 from __future__ import annotations
@@ -87,9 +87,11 @@ class PlainOutput:
         if status != self._status and view.members:
             self._status = status
             self.line(status)
-        if not self._ready and view.leader and agrees(view):
+        if not self._ready and (
+            agrees(view) or 0 < view.voters == sum(one.is_voter for one in view.refusing)
+        ):
             self._ready = True
-            self.line(f"ready leader={_word(view.leader.name)} term={view.term}")
+            self.line(f"ready leader={_word(view.leader.name) if view.leader else '-'} term={view.term}")
 
     def line(self, text: str) -> None:
         """Writes a line."""

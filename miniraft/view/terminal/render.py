@@ -7,7 +7,7 @@ from math import inf
 from textwrap import wrap
 from typing import TYPE_CHECKING
 
-from miniraft.view.model.state import partition_words, printable, quorum_words
+from miniraft.view.model.state import partition_words, printable, quorum_words, refusal_words
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -60,12 +60,14 @@ def render(
     """
     paint = _paint if colour else _plain
     titles, *rows = _table(view, width)
+    revision = "" if view.refusing and not view.revision else f"; revision {view.revision}"
     head = [
         paint(_fit(_title(view), width), _BOLD),
         paint(
-            _fit(f"{_headline(view)}; revision {view.revision}", width),
-            _GREEN if view.can_lose >= 0 and view.leader else _RED,
+            _fit(_headline(view) + revision, width),
+            _YELLOW if view.refusing else _GREEN if view.can_lose >= 0 and view.leader else _RED,
         ),
+        *(paint(part, _YELLOW) for part in _wrapped(refusal_words(view), width) if part),
         *(paint(part, _YELLOW) for part in _wrapped(partition_words(view), width) if part),
         "",
         paint(titles, _DIM),
@@ -96,7 +98,8 @@ def _title(view: ClusterView) -> str:
 def _headline(view: ClusterView) -> str:
     if not view.members:
         return "no member has answered yet"
-    leader = f"{view.leader.name} leads in term {view.term}" if view.leader else "no leader"
+    none = "leader unknown" if view.refusing else "no leader"
+    leader = f"{view.leader.name} leads in term {view.term}" if view.leader else none
     return f"{leader}; {quorum_words(view)}"
 
 
@@ -119,7 +122,8 @@ def _member_cells(member: MemberView) -> list[str]:
 
 def status_text(view: ClusterView) -> str:
     """Returns a table of the members, and a line with the leader and the number of members that may fail."""
-    return "\n".join(filter(None, (*_table(view), printable(_headline(view)), partition_words(view))))
+    lines = (*_table(view), printable(_headline(view)), refusal_words(view), partition_words(view))
+    return "\n".join(filter(None, lines))
 
 
 def _member_line(member: MemberView, line: str, paint: _Paint) -> str:
