@@ -68,7 +68,7 @@ backup:
 # Starts a new release from a snapshot. This happens once, before its first pod starts.
 restore:
   claim: ""  # an existing PersistentVolumeClaim
-  file: ""  # the snapshot's path on it
+  file: ""  # the snapshot's path on it, or the one that the backup job has printed
   s3:  # instead of a claim
     url: ""  # s3://bucket/folder/file
     secret: ""  # as for backups

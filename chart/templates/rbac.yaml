@@ -20,6 +20,11 @@ rules:
       - {{ $name }}-{{ . }}
       {{- end }}
     verbs: [get, delete]
+  # To wait for no pod in a namespace that is being deleted
+  - apiGroups: [""]
+    resources: [namespaces]
+    resourceNames: [{{ quote .Release.Namespace }}]
+    verbs: [get]
   # To found no cluster beside the volumes of pods that were scaled away
   - apiGroups: [""]
     resources: [persistentvolumeclaims]

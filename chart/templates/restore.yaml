@@ -64,7 +64,7 @@ spec:
         - name: restore
           {{- include "miniraft.container" . | nindent 10 }}
           {{- include "miniraft.smallResources" . | nindent 10 }}
-          {{- $file := print "/backups/" ($restore.file | default "downloaded.db") }}
+          {{- $file := print "/backups/" ($restore.file | default "downloaded.db" | trimPrefix "/backups/") }}
           {{- if $url }}
           env:
             - {name: BACKUP_URL, value: {{ quote $url }}}

@@ -39,4 +39,4 @@ def new_namespace(home):
     namespace = Namespace(name, Path(kubeconfig).absolute(), image, home)
     namespace.kubectl("create", "namespace", name)
     yield namespace
-    namespace.kubectl("delete", "namespace", name, "--wait=false")
+    namespace.kubectl("delete", "namespace", name, "--wait=false", "--ignore-not-found")

@@ -149,6 +149,24 @@ def test_a_mistake_stops_at_the_first_pod_and_is_rolled_back(store, mistake, sta
     assert store.containers(*others) == others
 
 
+def test_a_rollback_replaces_the_job_for_the_password(store):
+    create_root_password(store)
+    ids = start(store)
+    assert "post-upgrade hooks failed" in store.refusal("upgrade", "--timeout=10s", image=MISSING_IMAGE)
+    store.wait_for_state("store-2", "ErrImageNeverPull")
+    store.namespace.helm("rollback", "store")
+    assert store.settle(3) == ids
+    assert store.namespace.get("jobs")["items"] == []
+
+
+def test_no_member_waits_in_a_namespace_that_is_deleted(store):
+    start(store)
+    store.helm("upgrade", image=MISSING_IMAGE)
+    store.wait_for_state("store-2", "ErrImageNeverPull")
+    store.namespace.kubectl("delete", "namespace", store.namespace.name, "--wait=false")
+    store.namespace.until(lambda: not store.pods(), "the pods to be gone")
+
+
 def test_one_upgrade_changes_the_pods_and_their_number(store):
     ids = start(store, replicas=5)
     store.helm("upgrade", replicas=3, podLabels={"round": 1})
@@ -303,6 +321,16 @@ def test_most_volumes_are_deleted_and_then_all(store):
     store.wait_for_line("store-0", "no certificate was presented, and authentication is off")
     store.helm("upgrade")
     assert store.log_in("https://localhost:2379", "root", "secret").stdout == "200 200 400\n"
+
+
+def test_a_damaged_volume(store, node):
+    ids = start(store)
+    spoil = 'cd "$0"/data/member/wal; echo spoilt | dd of="$(ls *.wal | head -1)" bs=1 seek=200 conv=notrunc'
+    node.run("sh", "-ec", spoil, node.volume("data-store-1"))
+    store.signal("store-1", "KILL")
+    follow(store, re.search("`(kubectl .*?)`", store.wait_for_line("store-1", "log refused"))[1])
+    new_ids = store.settle(3)
+    assert [name for name in ids if ids[name] != new_ids[name]] == ["store-1"]
 
 
 def test_a_full_volume(store, node):

@@ -162,7 +162,7 @@ def restore_from_a_backup(release):
     namespace.kubectl("create", "job", "now", "--from=cronjob/etcd-backup")
     namespace.kubectl("wait", "--for=condition=Complete", "job/now", f"--timeout={POD_PATIENCE_SECONDS}s")
     logs = namespace.kubectl("logs", "--selector=job-name=now")
-    restore = {"claim": "backups", "file": re.findall(r"Saved and verified /backups/(\S+)", logs)[0]}
+    restore = {"claim": "backups", "file": re.findall(r"Saved and verified (/backups/\S+)", logs)[0]}
     assert "a restore never replaces data" in release.refusal("upgrade", restore=restore)
     release.stop_writer()
     _uninstall(release)

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 _TIMEOUT_SECONDS = 2.0
-_GROUPS = {"statefulsets": "apis/apps/v1", "pods": "api/v1", "persistentvolumeclaims": "api/v1"}
+_GROUPS = {"statefulsets": "apis/apps/v1"}  # all others are in the core group
 
 
 class KubernetesError(Exception):
@@ -40,15 +40,18 @@ class Kubernetes:
         """Returns False if the object is gone, or another one has its name by now."""
         return self._ask("DELETE", resource, name, json.dumps({"preconditions": {"uid": uid}})) is not None
 
+    def get_namespace(self) -> str | None:
+        """Returns the namespace itself, in JSON."""
+        return self._ask("GET", "namespaces", self._read_account()[1])
+
     def _ask(self, method: str, resource: str, name: str, body: str | None = None) -> str | None:
         host = os.environ.get("KUBERNETES_SERVICE_HOST")
         port = os.environ.get("KUBERNETES_SERVICE_PORT", "443")
         if not host:
             raise KubernetesError("KUBERNETES_SERVICE_HOST is not set: --statefulset works only in a pod")
         token, namespace, context = self._read_account()
-        path = (
-            f"/{_GROUPS[resource]}/namespaces/{quote(namespace, safe='')}/{resource}/{quote(name, safe='')}"
-        )
+        path = f"/{_GROUPS.get(resource, 'api/v1')}/namespaces/{quote(namespace, safe='')}"
+        path += "" if resource == "namespaces" else f"/{resource}/{quote(name, safe='')}"
         headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
         try:
             status, text = Request(path, method, headers, body).send(

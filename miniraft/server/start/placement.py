@@ -55,6 +55,7 @@ class Placement(ABC):
     ignores_flags_at_restart = True  # the --initial-cluster flags
     waits_for_place = False  # without a time limit; it then notes callers, and /livez succeeds meanwhile
     wanted_members = ""  # what it tells a leader that asks: see `DescribeReply`
+    replacement = ""  # how to replace this member, if `member remove` and `member add` are not needed
 
     @property
     def is_empty(self) -> bool:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from miniraft.member.healing.rollout import awaited, stuck
 from miniraft.server.reporting import log
 from miniraft.server.start.kubernetes import KubernetesError, NotAllowedError
-from miniraft.server.start.statefulset import read_pod, read_rollout
+from miniraft.server.start.statefulset import is_namespace_deleted, read_pod, read_rollout
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -76,6 +76,8 @@ class RolloutGuard:
                 pass
             with suppress(KubernetesError):
                 pods = await self._read_pods(rollout)
+                if await asyncio.to_thread(is_namespace_deleted, self._api):
+                    return
             # A second deletion can shorten the grace period, and a kubelet may keep to the first.
             if self._name in pods and time.monotonic() > began + pods[self._name].grace_seconds:
                 return
@@ -95,7 +97,8 @@ class RolloutGuard:
                     "warn",
                     "rollout: this member keeps running, because the others lack a majority without it; "
                     f"it waits for {', '.join(missing)}",
-                    fix="see their logs and `kubectl describe pod`; once they are ready, the rollout goes on",
+                    fix="see their logs and `kubectl describe pod`; once they are ready, the rollout goes "
+                    f"on. To stop it despite the outage: `kubectl delete pod {self._name} --grace-period=1`",
                 )
             await self._replace_stuck(rollout, pods)
             await asyncio.sleep(_LOOK_SECONDS)

@@ -82,6 +82,12 @@ class SelfHeal(Placement, Surroundings):
         revision = config.statefulset and os.environ.get(REVISION_VARIABLE)
         self._guard = RolloutGuard(config, revision, self._api, self._look_at) if revision else None
         self._guarding: asyncio.Future[None] | None = None
+        self.replacement = "while the others have a majority, they replace this member once it is empty: " + (
+            f"delete its volume claim and its pod, such as `kubectl delete pvc/data-{config.name} "
+            f"pod/{config.name}`"
+            if config.statefulset
+            else "start it with an empty data directory"
+        )
 
     # Placement --------------------------------------------------------------------------------
     @property

@@ -69,6 +69,13 @@ def read_rollout(api: Kubernetes, name: str) -> Rollout:
         return Rollout(name, replicas, status.get("updateRevision", "") if is_current else "", first_replaced)
 
 
+def is_namespace_deleted(api: Kubernetes) -> bool:
+    """Kubernetes then deletes the pods first, and the StatefulSet only once they are gone."""
+    body = api.get_namespace()
+    with _reading("namespace"):
+        return body is not None and bool(json.loads(body)["metadata"].get("deletionTimestamp"))
+
+
 def read_pod(api: Kubernetes, name: str) -> Pod | None:
     """Returns None if there is no such pod."""
     body = api.get("pods", name)

@@ -8,7 +8,7 @@ import pytest
 from miniraft.server.config.checks import ConfigError, Warnings, check
 from miniraft.server.config.settings import ServerConfig
 from miniraft.server.start.kubernetes import Kubernetes, KubernetesError
-from miniraft.server.start.statefulset import Size, read_size
+from miniraft.server.start.statefulset import Size, is_namespace_deleted, read_size
 from tests.support.certificates import Authority
 from tests.support.statefulset import ApiServer
 
@@ -30,6 +30,12 @@ def test_the_size_is_read_with_the_current_token(api):
     assert read_size(Kubernetes(api.account), "db") == Size(0)
     api.status = 404
     assert read_size(Kubernetes(api.account), "db") == Size(0)
+
+
+@pytest.mark.parametrize("metadata", [{}, {"deletionTimestamp": "2026-01-01T00:00:00Z"}])
+def test_a_namespace_that_is_being_deleted(api, metadata):
+    api.others["shop"] = {"metadata": metadata}
+    assert is_namespace_deleted(Kubernetes(api.account)) == bool(metadata)
 
 
 @pytest.mark.parametrize(
