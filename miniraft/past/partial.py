@@ -43,15 +43,15 @@ class PartialHistory:
 
     def add(self, data: bytes, *, is_committed: bool) -> None:
         """Takes the data of the next entry. Raises DecodeError, ValueError."""
-        request = request_in(data)
+        request, is_sure = request_in(data), is_committed and not may_have_failed(data)
         if isinstance(request, LeaseRevokeRequest):
-            self._begin(is_sure=is_committed)
+            self._begin(is_sure=is_sure)
             for key in sorted(self._leased.pop(request.ID, ())):
                 self._delete(key)
             return
         likely = likely_writes(request)
         self._write([put for put in puts_in(request) if put not in likely], is_sure=False)  # the other branch
-        self._write(likely, is_sure=is_committed and not may_have_failed(data))
+        self._write(likely, is_sure=is_sure)
 
     def _begin(self, *, is_sure: bool) -> None:
         self._revision += 1

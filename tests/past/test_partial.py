@@ -9,6 +9,7 @@ from miniraft.past.partial import PartialHistory
 from miniraft.pb import etcd_files_pb2 as etcd
 from miniraft.pb import rpc_pb2 as pb
 from miniraft.pb.kv_pb2 import KeyValue
+from miniraft.pb.log_pb2 import ProposalHeader
 from miniraft.storage.keyspace.encoding import is_tombstone, main_of
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import Bucket
@@ -45,6 +46,14 @@ def test_each_kind_of_write_and_whether_it_is_sure():
     history.add(
         encode_proposal(1, RequestKind.PUT, put(b"c", b"last").SerializeToString()), is_committed=False
     )
+    history.add(
+        encode_proposal(1, RequestKind.PUT, put(b"d", b"1", lease=6).SerializeToString()), is_committed=True
+    )
+    revocation, user = pb.LeaseRevokeRequest(ID=6), ProposalHeader(username="may be denied")
+    data = encode_proposal(
+        1, RequestKind.LEASE_REVOKE, revocation.SerializeToString(), user.SerializeToString()
+    )
+    history.add(data, is_committed=True)
     changes = [
         (
             pair.key
@@ -53,7 +62,8 @@ def test_each_kind_of_write_and_whether_it_is_sure():
         ).decode()
         for place, pair in ((place, KeyValue.FromString(stored)) for place, stored in store.scan(Bucket.KEY))
     ]
-    assert changes == ["a=1", "b=else?", "b=then?", "a=1?", "a deleted", "b deleted", "c=last?"]
+    assert changes[:-2] == ["a=1", "b=else?", "b=then?", "a=1?", "a deleted", "b deleted", "c=last?"]
+    assert changes[-2:] == ["d=1?", "d deleted?"]
 
 
 def test_a_deleted_value_comes_back_from_a_purged_log(tmp_path):

@@ -10,7 +10,13 @@ from miniraft.member.proposals import encode_proposal
 from miniraft.migrate.bolt.writer import packed, write_database
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.log_pb2 import ProposalHeader
-from miniraft.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, TxnRequest
+from miniraft.pb.rpc_pb2 import (
+    DeleteRangeRequest,
+    LeaseGrantRequest,
+    LeaseRevokeRequest,
+    PutRequest,
+    TxnRequest,
+)
 from miniraft.raft.entry import Entry, EntryKind
 from miniraft.rescue.building import rescue
 from miniraft.rescue.evidence import (
@@ -224,6 +230,24 @@ def test_a_state_that_lacks_its_last_write_is_left_out(request_, user, is_lackin
     log = Log(lambda _: iter([logged]), runs=[(15, LAST_INDEX + 1)], puts={last.mark: LAST_INDEX - 2})
     log.writes.append(LAST_INDEX)
     assert [*sort_out(Evidence([member_with(state)], [], log)).left_out] == [state] * is_lacking
+
+
+@pytest.mark.parametrize(("user", "listed"), [("root", []), ("other", [b"leased"])])
+def test_after_a_gap_the_keys_of_a_revocation_that_may_have_been_denied_are_listed(tmp_path, user, listed):
+    header = ProposalHeader(username=user).SerializeToString()
+    requests = {
+        21: (RequestKind.LEASE_GRANT, LeaseGrantRequest(ID=1, TTL=60), b""),
+        22: (RequestKind.PUT, PutRequest(key=b"leased", lease=1), b""),
+        24: (RequestKind.LEASE_REVOKE, LeaseRevokeRequest(ID=1), header),
+    }
+    logged = [
+        Logged(Entry(2, index, EntryKind.NORMAL, data), is_committed=True, is_etcds=False)
+        for index, (kind, request, who) in requests.items()
+        for data in [encode_proposal(0, kind, request.SerializeToString(), who)]
+    ]
+    log = Log(lambda _: iter(logged), runs=[(21, 23), (24, 25)])
+    saved = rescue(Evidence([member_with(state_of("db", [put(2, b"kept")]))], [], log), tmp_path).saved
+    assert (saved.counts["keys"], [*saved.listed]) == (1, listed)
 
 
 def test_overlapping_spans():

@@ -28,7 +28,7 @@ from miniraft.past.writes import (
     writes_in,
 )
 from miniraft.pb.kv_pb2 import KeyValue
-from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest, TxnRequest
+from miniraft.pb.rpc_pb2 import LeaseRevokeRequest, PutRequest, RangeRequest, TxnRequest
 from miniraft.raft.entry import EntryKind
 from miniraft.rescue.evidence import END, Doubt, Kind, first_place, revision_at
 from miniraft.rescue.judging.lost_puts import lost_puts
@@ -155,6 +155,8 @@ class Replaying:
         request = request_in(entry.data)
         writes = likely_writes(request)
         if not writes:
+            if may_have_failed(entry.data):  # a revocation by a user
+                self._list_keys(request, _GUESSED)
             return entry
         guess, leases = TxnRequest(), self.replay.keyspace.leases
         for write in writes:
@@ -170,6 +172,11 @@ class Replaying:
         return entry._replace(data=encode_proposal(0, RequestKind.TXN, guess.SerializeToString()))
 
     def _list_keys(self, request: Request | None, reason: str) -> None:
+        if isinstance(request, LeaseRevokeRequest) and (
+            lease := self.replay.keyspace.leases.find(request.ID)
+        ):
+            for key in sorted(lease.keys):
+                self.listed.setdefault(key, reason)
         for write in writes_in(request):
             keys = [write.key]
             if not isinstance(write, PutRequest) and write.range_end:
