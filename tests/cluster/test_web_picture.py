@@ -6,9 +6,10 @@ import subprocess
 
 import pytest
 
+from miniraft.client import Client, prefix
 from tests.support.browser import open_panels, running_browser, wait_for_text
 from tests.support.free_ports import free_ports
-from tests.support.local_cluster import miniraft, running
+from tests.support.local_cluster import miniraft, running, status
 from tests.support.scenarios import prepare_scenario, press_step, run_step, titles
 
 pytestmark = pytest.mark.programs
@@ -290,18 +291,31 @@ def test_a_scenario_waits_for_a_command_that_has_to_be_typed(cluster, browser):
         wait_for_text(page, "#writer", "write once a second")
 
 
-def test_the_introduction_waits_for_a_command_that_has_to_be_typed(cluster, browser):
+def test_the_introduction_follows_what_is_typed_in_a_terminal(cluster, browser):
+    urls = {member["name"]: member["client_url"] for member in status(cluster.folder)["members"]}
     with opened(cluster, browser) as page:
+        put(page, "city", "Oslo")
         page.add_init_script(ONLY_COMMANDS.replace('"writer"', '"partition"'))
         page.reload()
         page.locator("#scenario").select_option("introduction")
         wait_for_text(page, "#introduction", "See in 9 short steps")  # none with a fourth member
-        for label in ("Start the introduction", "skip", "skip", "Kill the leader"):
+        page.get_by_role("button", name="Start the introduction").click()
+        for name in urls:
+            page.locator(f"[data-copy={name}]", has_text="city = Oslo").wait_for()
+        for label in ("skip", "skip", "Kill the leader"):
             page.locator("#introduction").get_by_role("button", name=label).click()
         name = wait_for_text(page, "#introduction .line", "kill it ").split()[-1]
         miniraft(cluster.folder, "kill", name)
         wait_for_text(page, "#introduction .result", "won the election")
         assert "sees its connection close" in page.locator("#told").inner_text(), "no timer ran out"
+
+        page.locator("#introduction").get_by_role("button", name="Next").click()
+        living = [other for other in urls if other != name]
+        with Client(urls[living[0]], timeout=PATIENCE_MS / 1000) as client:
+            client.delete(prefix("city"))
+        for other in living:
+            page.locator(f"[data-copy={other}]", has_text="no city").wait_for()
+        assert page.locator("[data-copy] .behind").all_text_contents() == ["city = Oslo"]
 
 
 def test_members_come_and_go_without_a_reload(page):

@@ -193,15 +193,15 @@ def test_answers_are_formatted_as_text():
 
     header = pb.ResponseHeader(revision=9)
     answer, _ = exchanged(PUT, pb.PutResponse(header=header))
-    assert answer == (True, "OK", "n1", 0, "written at revision 9", 0)
+    assert answer == (True, "OK", "n1", 0, "written at revision 9", 0, 0)
     answer, _ = exchanged(GET, pb.RangeResponse(header=header))
-    assert answer == (True, "(no such key)", "n1", 0, "read at revision 9", 0)
-    assert found(value=b"hi") == (True, "hi", "n1", 0, "written at revision 4, read at revision 9", 4)
+    assert answer == (True, "(no such key)", "n1", 0, "read at revision 9", 0, 9)
+    assert found(value=b"hi") == (True, "hi", "n1", 0, "written at revision 4, read at revision 9", 4, 9)
     assert found().text == ""
     assert found(value=b"\xff\xfe").text == "(bytes, in base64) //4="
     assert found(value=b"x" * 9000).text.endswith("x… (9000 characters)")
     error, _ = exchanged(PUT, RpcFailure(Code.UNAVAILABLE, "etcdserver: no leader"))
-    assert error == (False, "etcdserver: no leader", "n1", 0, "", 0)
+    assert error == (False, "etcdserver: no leader", "n1", 0, "", 0, 0)
 
 
 @pytest.mark.parametrize(

@@ -52,6 +52,7 @@ class KeyAnswer(NamedTuple):
     took_ms: int  # 0 until set by the sender
     detail: str = ""
     mod_revision: int = 0  # of the key that a get has found
+    revision: int = 0  # at which a get has read
 
 
 class WriterSwitch(NamedTuple):
@@ -185,10 +186,10 @@ def put_answer(member: str, revision: int) -> KeyAnswer:
 def get_answer(member: str, revision: int, found: KeyValue | None) -> KeyAnswer:
     """Returns the result of a successful get."""
     if found is None:
-        return KeyAnswer(True, "(no such key)", member, 0, f"read at revision {revision}")
+        return KeyAnswer(True, "(no such key)", member, 0, f"read at revision {revision}", revision=revision)
     detail = f"written at revision {found.mod_revision}, read at revision {revision}"
     text = "(a Secret, hidden)" if values.is_secret(found.key, found.value) else _readable(found.value)
-    return KeyAnswer(True, text, member, 0, detail, found.mod_revision)
+    return KeyAnswer(True, text, member, 0, detail, found.mod_revision, revision)
 
 
 def _readable(value: bytes) -> str:

@@ -5,7 +5,12 @@ import { post } from "./connection.js";
 /** @import { History } from "./history.js" */
 /** @import { Member, Moment } from "./types.js" */
 
-/** @typedef {{value: string, revision: number}} Copy of one key; revision 0: the member does not have it */
+/**
+ * @typedef {object} Copy of one key
+ * @property {string} value
+ * @property {number} revision of its last write; 0: the member does not have it
+ * @property {number} readAt the member's revision, which tells the newer of two copies also after a deletion
+ */
 /** @typedef {{words: string, state: "same" | "unset" | "changed" | "behind"}} Row */
 /** @typedef {{name: string, answers: boolean, rows: Row[]}} Card */
 
@@ -57,7 +62,7 @@ export class Copies {
     let isRead = true;
     for (const key of keys) {
       const answer = await post("/copy", { member, key });
-      if (answer.ok) copies.set(key, { value: answer.text, revision: answer.mod_revision });
+      if (answer.ok) copies.set(key, { value: answer.text, revision: answer.mod_revision, readAt: answer.revision });
       isRead &&= answer.ok;
     }
     if (this.#asked.has(member)) this.#read.set(member, copies);
@@ -98,7 +103,7 @@ export class Copies {
   /** @type {(key: string) => Copy | undefined} */
   newest(key) {
     const all = [...this.#shown.values()].flatMap((copies) => copies.get(key) ?? []);
-    return all.sort((one, other) => other.revision - one.revision)[0];
+    return all.sort((one, other) => other.readAt - one.readAt)[0];
   }
 
   /** @type {(keys: string[], now: Moment, marks: string[]) => Card[]} */
@@ -114,8 +119,8 @@ export class Copies {
   #row({ name, log }, key, marks) {
     const copy = this.of(name, key);
     if (!copy) return { words: `${key}: ?`, state: "unset" };
-    const isBehind = marks.includes("behind") && copy.revision < (this.newest(key)?.revision ?? 0);
-    if (!copy.revision) return { words: `no ${key} yet`, state: isBehind ? "behind" : "unset" };
+    const isBehind = marks.includes("behind") && copy.revision !== this.newest(key)?.revision;
+    if (!copy.revision) return { words: `no ${key}`, state: isBehind ? "behind" : "unset" };
     const before = marks.includes("changed") && this.#before;
     const isChanged = before && before.get(name)?.get(key)?.revision !== copy.revision;
     const entry =
