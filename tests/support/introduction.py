@@ -118,7 +118,9 @@ def check_introduction(page):
         (before[11], "3 of 4"),
         (after[11], "2 of 3"),
     ):
-        assert re.fullmatch(rf"majority: {majority}( n\d)+ spare: 1 n\d", shown["seats"])
+        assert re.fullmatch(rf"majority: {majority}( n\d)+ spare: 1 of 1 n\d", shown["seats"])
+    for step in (4, 5, 10):
+        assert re.search(r"spare: 0 of 1 ✕ n\d$", after[step]["seats"])
     return said
 
 

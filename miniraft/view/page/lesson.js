@@ -47,7 +47,7 @@ function fill(id, children) {
 function seats({ members, quorum, total, canLose }) {
   const voters = members.filter(({ votes }) => votes);
   /** @param {Member} member */
-  const isUp = ({ answers, refusal }) => answers || refusal;
+  const isUp = ({ answers, heard, refusal }) => answers || heard || refusal;
   const all = [
     ...voters.filter(isUp).map(({ name }) => html("b", {}, name)),
     ...voters.filter((voter) => !isUp(voter)).map(({ name }) => html("b", { class: "failed" }, `✕ ${name}`)),
@@ -57,7 +57,7 @@ function seats({ members, quorum, total, canLose }) {
     "section",
     { class: "seats" },
     html("div", { class: canLose < 0 ? "needed lacks" : "needed" }, `majority: ${quorum} of ${total}`, needed),
-    html("div", {}, `spare: ${total - quorum}`, html("p", {}, ...all.slice(quorum))),
+    html("div", {}, `spare: ${Math.max(0, canLose)} of ${total - quorum}`, html("p", {}, ...all.slice(quorum))),
   );
 }
 
