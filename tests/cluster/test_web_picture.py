@@ -317,6 +317,14 @@ def test_the_introduction_follows_what_is_typed_in_a_terminal(cluster, browser):
             page.locator(f"[data-copy={other}]", has_text="no city").wait_for()
         assert page.locator("[data-copy] .behind").all_text_contents() == ["city = Oslo"]
 
+        page.reload()
+        open_panels(page)
+        assert page.locator("#introduction h3:visible").all_text_contents() == ["A majority is enough"]
+        page.locator("#scenario").select_option("0")  # the first scenario
+        page.reload()
+        open_panels(page)
+        assert page.locator("#introduction").is_hidden(), "it was left"
+
 
 def test_members_come_and_go_without_a_reload(page):
     page.evaluate("() => { window.notReloaded = true; }")

@@ -52,13 +52,13 @@ export class Guide {
     this.ofModules = ofModules;
     const fitting = [...ofModules, ...scenarios, ...majorities, ...ofSource].filter((scenario) => isPossible(scenario, cluster));
     chooser.closest("section").hidden = !fitting.length;
-    const { isPossible: hasIntroduction, isNew, place } = this.introduction;
+    const { isPossible: hasIntroduction, isNew, isUnderWay, place } = this.introduction;
     chooser.replaceChildren(...(hasIntroduction ? [html("option", { value: INTRODUCTION }, "Introduction from zero")] : []),
       ...fitting.map((scenario, index) => html("option", { value: index }, scenario.title)));
     // A run that has gone back keeps its later actions only as long as the page makes no new one.
     chooser.onchange = ({ detail }) => this.#choose(fitting[chooser.value], now(), detail === "gone back");
     if ((this.known || this.since) && fitting.includes(this.scenario)) chooser.value = fitting.indexOf(this.scenario);
-    else if (hasIntroduction && (!place.hidden || (isNew && !this.hasModules))) {
+    else if (hasIntroduction && (!place.hidden || isUnderWay || (isNew && !this.hasModules))) {
       if (place.hidden) this.#choose(undefined, 0);
     } else if (fitting.length) {
       chooser.value = 0;

@@ -58,6 +58,7 @@ export class Introduction {
     this.place = place;
     this.cluster = cluster;
     this.host = host;
+    this.#index = this.#keptIndex;
     this.copies = new Copies(host.changed);
     this.progress = html("div", { class: "dots", role: "img" });
     this.title = html("h3");
@@ -89,6 +90,27 @@ export class Introduction {
     return !recall("introduction");
   }
 
+  /** Whether this tab is in the middle of it, also if it has been reloaded since. */
+  get isUnderWay() {
+    return this.#keptIndex !== OFFER;
+  }
+
+  get #keptIndex() {
+    const kept = recall(this.#keptName, "sessionStorage");
+    return this.#screens.findIndex(({ title }) => title === kept);
+  }
+
+  // Another cluster may be served at the same address later.
+  get #keptName() {
+    return `step ${this.cluster.source} ${this.cluster.arguments}`;
+  }
+
+  /** @param {Screen} [screen] */
+  #keep(screen) {
+    // The playground's cluster does not outlive a reload.
+    if (this.cluster.source !== "playground") remember(this.#keptName, screen?.title ?? "", "sessionStorage");
+  }
+
   get #screens() {
     return SCREENS.filter(({ uses = [] }) => uses.every((command) => offers(this.cluster, command)));
   }
@@ -101,6 +123,7 @@ export class Introduction {
 
   close() {
     if (!this.place.hidden) remember("introduction", "seen");
+    this.#keep();
     this.place.hidden = true;
     this.#visit = { state: "to do" };
     this.lesson = null;
@@ -115,10 +138,11 @@ export class Introduction {
     this.#index = index < screens.length ? index : OFFER;
     if (index >= screens.length) return this.host.leave();
     const screen = screens[index];
+    this.#keep(screen);
     setText(this.title, screen?.title ?? "New to etcd?");
     const offer =
       `See in ${screens.length} short steps how it keeps data safe when machines fail. ` +
-      "The circles are running right now, and you get to break them.";
+      "The circles show a live cluster, and you get to break it.";
     setExplained(this.idea, screen?.idea ?? offer);
     this.table.replaceChildren(...(screen?.sizes ? comparison(screen.sizes) : []));
     this.progress.hidden = !screen;

@@ -1,18 +1,20 @@
 // The panels that open when they are wanted, and what the browser remembers between visits.
 
-/** @type {(name: string) => string | null} */
-export function recall(name) {
+/** @typedef {"localStorage" | "sessionStorage"} Store */
+
+/** @type {(name: string, store?: Store) => string | null} */
+export function recall(name, store = "localStorage") {
   try {
-    return localStorage.getItem(`miniraft ${name}`);
+    return window[store].getItem(`miniraft ${name}`);
   } catch {
     return null; // the user has forbidden storage
   }
 }
 
-/** @type {(name: string, value: string) => void} */
-export function remember(name, value) {
+/** @type {(name: string, value: string, store?: Store) => void} */
+export function remember(name, value, store = "localStorage") {
   try {
-    localStorage.setItem(`miniraft ${name}`, value);
+    window[store].setItem(`miniraft ${name}`, value);
   } catch {
     // The page works without.
   }
