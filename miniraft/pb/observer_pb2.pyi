@@ -176,18 +176,20 @@ class Timer(_message.Message):
     def __init__(self, remaining_ms: _Optional[int] = ..., length_ms: _Optional[int] = ...) -> None: ...
 
 class Entry(_message.Message):
-    __slots__ = ("index", "term", "operation", "key", "origin")
+    __slots__ = ("index", "term", "operation", "key", "origin", "is_range")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     OPERATION_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
+    IS_RANGE_FIELD_NUMBER: _ClassVar[int]
     index: int
     term: int
     operation: str
     key: bytes
     origin: int
-    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., operation: _Optional[str] = ..., key: _Optional[bytes] = ..., origin: _Optional[int] = ...) -> None: ...
+    is_range: bool
+    def __init__(self, index: _Optional[int] = ..., term: _Optional[int] = ..., operation: _Optional[str] = ..., key: _Optional[bytes] = ..., origin: _Optional[int] = ..., is_range: _Optional[bool] = ...) -> None: ...
 
 class Member(_message.Message):
     __slots__ = ("id", "name", "peer_urls", "client_urls", "is_learner", "is_cut", "silence_ms", "match_index")

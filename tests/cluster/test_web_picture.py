@@ -316,6 +316,9 @@ def test_the_introduction_follows_what_is_typed_in_a_terminal(cluster, browser):
         for other in living:
             page.locator(f"[data-copy={other}]", has_text="no city").wait_for()
         assert page.locator("[data-copy] .behind").all_text_contents() == ["city = Oslo"]
+        open_panels(page)
+        cell = page.locator(f"[data-log={living[0]}] .write", has_text=re.compile("^del"))
+        assert cell.text_content() == "del range city"
 
         page.reload()
         open_panels(page)

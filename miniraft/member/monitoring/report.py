@@ -49,7 +49,7 @@ _OPERATIONS: dict[int, str] = {
     kind: name.lower().replace("_", " ") for name, kind in vars(RequestKind).items() if isinstance(kind, Kind)
 } | {RequestKind.DELETE_RANGE: "delete"}
 # Field numbers in rpc.proto
-_KEY = 1
+_KEY, _RANGE_END = 1, 2
 _COMPARE, _SUCCESS, _FAILURE = 1, 2, 3
 _COMPARED_KEY = 3
 _PUT, _DELETE = 2, 3
@@ -150,7 +150,7 @@ def _uint32(duration_ms: int) -> int:
 
 # The log --------------------------------------------------------------------------------------
 def _entry(entry: Entry, members: list[pb.Member]) -> pb.Entry:
-    request_id, operation, key = 0, "new leader", b""
+    request_id, operation, key, is_range = 0, "new leader", b"", False
     try:
         if entry.kind == EntryKind.CONFIG_CHANGE:
             change = ConfigChange.FromString(entry.data)
@@ -158,12 +158,15 @@ def _entry(entry: Entry, members: list[pb.Member]) -> pb.Entry:
         elif entry.data:
             request_id, kind, request = peek_proposal(entry.data)
             operation, key = _OPERATIONS[kind], bytes(_first_key(kind, request)[:MAX_KEY_BYTES])
+            is_range = kind == RequestKind.DELETE_RANGE and any(_fields(request, _RANGE_END))
     except (DecodeError, KeyError, struct.error):
         operation = "unknown"  # from a later release, or damaged: applying it reports that
     # A request id begins with the last 16 bits of the member id.
     origins = [known.id for known in members if request_id and known.id & 0xFFFF == request_id >> 48]
     origin = origins[0] if len(origins) == 1 else 0
-    return pb.Entry(index=entry.index, term=entry.term, operation=operation, key=key, origin=origin)
+    return pb.Entry(
+        index=entry.index, term=entry.term, operation=operation, key=key, origin=origin, is_range=is_range
+    )
 
 
 def _first_key(kind: int, request: memoryview) -> memoryview | bytes:

@@ -37,7 +37,7 @@ from miniraft.view.model.state import printable
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from miniraft.pb.observer_pb2 import State
+    from miniraft.pb.observer_pb2 import Entry, State
     from miniraft.view.model.elections import RaftState, Round
     from miniraft.view.model.requests import KeyAnswer, KeyRequest
     from miniraft.view.model.roster import Listed
@@ -162,13 +162,18 @@ def log_record(member: str, time_ms: float, state: State, name_of: Callable[[int
             {
                 "index": entry.index,
                 "term": entry.term,
-                "operation": entry.operation,
+                "operation": operation_text(entry),
                 "key": key_text(entry.key),
                 "origin": name_of(entry.origin),
             }
             for entry in state.log
         ],
     }
+
+
+def operation_text(entry: Entry) -> str:
+    """Returns what an entry does. Its key alone would make a range look like one key."""
+    return f"{entry.operation} range" if entry.is_range else entry.operation
 
 
 def key_text(key: bytes) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.view.model.records import key_text
+from miniraft.view.model.records import key_text, operation_text
 
 if TYPE_CHECKING:
     from miniraft.pb.observer_pb2 import Entry, State
@@ -46,6 +46,6 @@ class Writes:
         if last is None:
             noun = "writes" if count > 1 else "write"
             return self._time_ms, 0, f"{count} {noun}, now at revision {self._revision}"
-        what = f'{last.operation} "{key_text(last.key)}"' if last.key else last.operation
+        what = f'{operation_text(last)} "{key_text(last.key)}"' if last.key else last.operation
         many = f"{count} writes, the last: " if count > 1 else ""
         return self._time_ms, last.origin, f"{many}{what} (entry {last.index}, term {last.term})"

@@ -35,7 +35,7 @@ export function labelOf({ operation, key }) {
   const isLongPath = key.length > MOST_KEY_LETTERS && /\/./.test(key);
   const end = [...(isLongPath ? `…${key.slice(key.lastIndexOf("/", key.length - 2))}` : key)];
   const short = end.length > MOST_KEY_LETTERS ? [...end.slice(0, MOST_KEY_LETTERS - 1), "…"] : end;
-  return [operation === "delete" ? "del" : operation, short.join("")];
+  return [operation.replace(/^delete/, "del"), short.join("")];
 }
 
 /**

@@ -147,17 +147,19 @@ def _put(key):
     ("path", "request_", "operation", "key"),
     [
         ("KV/Put", rpc.PutRequest(key=b"k" * 300, value=b"secret" * 999), "put", b"k" * 128),
+        ("KV/DeleteRange", rpc.DeleteRangeRequest(key=b"a"), "delete", b"a"),
         ("KV/DeleteRange", rpc.DeleteRangeRequest(key=b"a", range_end=b"b"), "delete", b"a"),
         ("KV/Txn", rpc.TxnRequest(compare=[rpc.Compare(key=b"if")], failure=[_put(b"else")]), "txn", b"else"),
         ("Lease/LeaseGrant", rpc.LeaseGrantRequest(TTL=60), "lease grant", b""),
         ("Auth/UserAdd", rpc.AuthUserAddRequest(name="secret", password="secret"), "user add", b""),
     ],
-    ids=["put", "delete", "txn", "lease", "user"],
+    ids=["put", "delete", "delete range", "txn", "lease", "user"],
 )
 def test_entries_show_operation_and_key_but_no_value(cluster, path, request_, operation, key):
     assert isinstance(cluster.ask(path, request_), bytes)
     state = Viewer(cluster.followers[0]).state
     assert (state.log[-1].operation, state.log[-1].key) == (operation, key)
+    assert state.log[-1].is_range == bool(getattr(request_, "range_end", b""))
     assert b"secret" not in state.SerializeToString()
 
 
