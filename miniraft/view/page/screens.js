@@ -126,8 +126,8 @@ export const SCREENS = [
     seen: ({ leader }, before) =>
       leader &&
       leader.term > before.term &&
-      `${leader.name} won the election, without any person's help. Each election begins a new term, which has ` +
-        `its own colour here. This is term ${leader.term}.`,
+      `${leader.name} won the election, without any person's help. Each election begins a new term, shown here ` +
+        `by a change of colour. This is term ${leader.term}.`,
   },
   {
     title: "A majority is enough",
