@@ -275,8 +275,10 @@ export class Introduction {
     const visit = { state: "running", before };
     this.#visit = visit;
     if (screen) {
-      visit.since = Math.max(clock(), (history.latest("written")?.time ?? 0) + 1);
-      if (screen.marks.includes("vote")) visit.election = new SlowElection(before, history);
+      const isElection = screen.marks.includes("vote");
+      // The page's clock may be ahead of the source's, and would then hide the screen's own write.
+      visit.since = isElection ? clock() : (history.latest("written")?.time ?? 0) + 1;
+      if (isElection) visit.election = new SlowElection(before, history);
       this.copies.noteChanges();
     }
     byId("stage")?.scrollIntoView({ block: "nearest" });
