@@ -45,8 +45,10 @@ from miniraft.storage.store import Bucket
 LAST_INDEX = 20
 
 
-def put(revision, key):
-    pair = KeyValue(key=key, value=b"v", create_revision=revision, mod_revision=revision, version=1)
+def put(revision, key, lease=0):
+    pair = KeyValue(
+        key=key, value=b"v", create_revision=revision, mod_revision=revision, version=1, lease=lease
+    )
     return record_of(revision_key(revision), pair.SerializeToString(), 0)
 
 
@@ -248,6 +250,12 @@ def test_after_a_gap_the_keys_of_a_revocation_that_may_have_been_denied_are_list
     log = Log(lambda _: iter(logged), runs=[(21, 23), (24, 25)])
     saved = rescue(Evidence([member_with(state_of("db", [put(2, b"kept")]))], [], log), tmp_path).saved
     assert (saved.counts["keys"], [*saved.listed]) == (1, listed)
+
+
+def test_a_lease_that_is_granted_again_is_in_doubt(tmp_path):
+    member = member_with(state_of("db", [put(2, b"leased", lease=1)]))
+    saved = rescue(Evidence([member], [], Log(lambda _: iter(()))), tmp_path).saved
+    assert (saved.counts["leases"], [doubt.kind for doubt in saved.doubts]) == (1, ["leases"])
 
 
 def test_overlapping_spans():

@@ -76,6 +76,8 @@ class Replaying:
         self._first_revision = self.replay.keyspace.revision
         for key in merge.leaseless:
             self.listed.setdefault(key, _NO_LEASE)
+        if merge.leaseless:  # the replay may take their keys away, and then nothing would show them
+            self.doubts.append(Doubt(Kind.LEASES, "Leases that were granted again may have ended."))
         self._is_base_sure = not (self.doubts or self.listed)
 
     @property
