@@ -71,7 +71,7 @@ class Supervisor:
 
     def _offer(self) -> Offer:
         folder = self.cluster.layout.folder
-        arguments = _arguments(folder)
+        arguments = _quoted_arguments(folder)
         words = dict.fromkeys((*COMMANDS, *CHANGES), " {name}") | {"partition": " {groups}", "heal": ""}
         offer = Offer(
             kind="cluster",
@@ -363,12 +363,12 @@ async def for_each(groups: Iterable[Iterable[Awaitable[str]]]) -> str:
 def _remedy(folder: Path) -> str:
     """`miniraft cluster` takes no password, so it cannot be told to log in."""
     return (
-        f'authentication is on. After `eval "$(miniraft cluster env{_arguments(folder)})"`, watch with '
-        "`miniraft view --user root`, or turn it off with `etcdctl-py --user root auth disable`"
+        f'authentication is on. After `eval "$(miniraft cluster env{_quoted_arguments(folder)})"`, watch '
+        "with `miniraft view --user root`, or turn it off with `etcdctl-py --user root auth disable`"
     )
 
 
-def _arguments(folder: Path) -> str:
+def _quoted_arguments(folder: Path) -> str:
     """Returns the --data-dir option that commands such as `miniraft cluster kill n1` need, if any."""
     is_default = folder == Path(DEFAULT_FOLDER).absolute()
     return "" if is_default else f" --data-dir {shlex.quote(str(folder))}"
