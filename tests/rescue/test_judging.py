@@ -258,6 +258,21 @@ def test_a_lease_that_is_granted_again_is_in_doubt(tmp_path):
     assert (saved.counts["leases"], [doubt.kind for doubt in saved.doubts]) == (1, ["leases"])
 
 
+@pytest.mark.parametrize(
+    "runs", [[], [(LAST_INDEX + 5, LAST_INDEX + 6)]], ids=["no log", "a log after a gap"]
+)
+def test_of_two_members_that_lost_their_end_the_one_with_more_is_taken(tmp_path, runs):
+    records = [put(revision, b"key %d" % revision) for revision in range(2, 10)]
+    little = state_of("little", records[:1], holes=[(first_place(3), END)])
+    holes = [(first_place(2), first_place(3)), (first_place(10), END)]
+    members = [member_with(little), member_with(state_of("much", records[1:], holes=holes))]
+    saved = rescue(Evidence(members, [], Log(lambda _: iter(()), runs)), tmp_path).saved
+    assert (saved.plan.base.file, saved.counts["keys"]) == (
+        "much",
+        8,
+    )  # the other member fills its first hole
+
+
 def test_overlapping_spans():
     spans = [(2, 4), (6, 7)]
     for start in range(9):

@@ -75,10 +75,7 @@ def plans_for(evidence: Evidence, found: Sorted) -> list[Plan]:
 
     def loss(plan: Plan) -> tuple[object, ...]:
         lost_end = bool(plan.holes) and plan.holes[-1][1] == END
-        lost_revisions = sum(
-            revision_at(end) - revision_at(start) + 1 for start, end in plan.holes if end < END
-        )
-        return lost_end, lost_revisions, len(plan.doubts), *trust(plan), -plan.base.index
+        return lost_end, _lost_revisions(plan, states), len(plan.doubts), *trust(plan), -plan.base.index
 
     reaching = [*filter(reaches_end, plans)]
     whole = sorted(
@@ -92,6 +89,12 @@ def plans_for(evidence: Evidence, found: Sorted) -> list[Plan]:
     return _worth_trying(whole) + last_resort
 
 
+def _lost_revisions(plan: Plan, states: list[State]) -> int:
+    """A hole without an end counts up to the newest revision that any state has."""
+    newest = max((state.revision for state in states), default=0)
+    return sum(max(0, min(revision_at(end), newest) - revision_at(start) + 1) for start, end in plan.holes)
+
+
 def _worth_trying(ranked: list[Plan]) -> list[Plan]:
     """Returns the best few, and the best of each other file: that may be the only sound one."""
     chosen = ranked[:_WHOLE_PLANS]
@@ -103,7 +106,9 @@ def _worth_trying(ranked: list[Plan]) -> list[Plan]:
 
 def _after_a_gap(plans: list[Plan], evidence: Evidence, found: Sorted) -> list[Plan]:
     """No state meets the log's last piece. Returns the plan with the newest records, if there are any."""
-    newest = max(plans, key=lambda plan: (plan.base.index, -len(plan.holes)), default=None)
+    newest = max(
+        plans, key=lambda plan: (plan.base.index, -_lost_revisions(plan, found.states)), default=None
+    )
     revision = max((state.revision for state in found.states), default=0)
     databases = [database for member in evidence.members for database in member.databases]
     misfits = [state for database in databases for state in database.states if state in found.left_out]
