@@ -267,10 +267,8 @@ def test_of_two_members_that_lost_their_end_the_one_with_more_is_taken(tmp_path,
     holes = [(first_place(2), first_place(3)), (first_place(10), END)]
     members = [member_with(little), member_with(state_of("much", records[1:], holes=holes))]
     saved = rescue(Evidence(members, [], Log(lambda _: iter(()), runs)), tmp_path).saved
-    assert (saved.plan.base.file, saved.counts["keys"]) == (
-        "much",
-        8,
-    )  # the other member fills its first hole
+    assert saved.plan.base.file == "much"
+    assert saved.counts["keys"] == 8  # the other member fills its first hole
 
 
 def test_overlapping_spans():
