@@ -121,10 +121,11 @@ async def _cut(source: Remote, groups: Sequence[str]) -> str:
                 "the members tell only their status, so none can be healed; view miniraft as root"
             )
         await cutter.cut(links, stays=False)
-        lines = [partition_words(source.view()) or "healed: no link is cut"]
         if not links and cutter.cutter.behind:
             names = ", ".join(sorted(cutter.cutter.behind))
-            lines = [
+            if refusing := source.view().refusing:
+                return f"healed, except at {names}: {refusing[0].refusal}. A restart heals a member too"
+            return (
                 f"healed, except at {names}: no answer. A restart heals a member too; else heal again later"
-            ]
-        return "\n".join(lines)
+            )
+        return partition_words(source.view()) or "healed: no link is cut"

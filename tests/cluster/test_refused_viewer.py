@@ -1,5 +1,7 @@
 """Members that refuse the viewer are not dead: what the page, the terminal and the commands say then."""
 
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -8,10 +10,12 @@ from miniraft.client import Client
 from miniraft.testing import EtcdCluster
 from tests.support.browser import running_browser, wait_for_text
 from tests.support.free_ports import free_ports
-from tests.support.local_cluster import miniraft, running
+from tests.support.local_cluster import ENVIRONMENT, miniraft, running
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.real_etcd import real_binary
 
 REFUSED = r"^status alive=3/3 .*members=n1:no-access,n2:no-access,n3:no-access"
+NO_LEADER = "it has no leader, which a login needs"
 REMEDY = "`etcdctl-py --user root auth disable`"
 
 
@@ -72,3 +76,36 @@ def test_the_password_of_a_running_view_is_changed(tmp_path):
             cluster.kill("n1")
             viewer.wait_for("^status alive=0/1 .*n1:unreachable")
             viewer.wait_for("n1 +does not answer")
+
+
+@pytest.mark.parametrize(
+    "program",
+    [pytest.param(None, marks=pytest.mark.slow), pytest.param("etcd", marks=pytest.mark.programs)],
+)
+def test_a_password_is_given_while_the_majority_is_lost(tmp_path, program):
+    with EtcdCluster(2, program=program and real_binary(program)) as cluster:
+        enable_authentication(cluster.client)
+        cluster.kill("n2")
+        words = (f"--endpoints={cluster.endpoint('n1')}", "--no-web", "--user=root:secret")
+        with running(tmp_path, *words, command="view") as viewer:
+            viewer.wait_for(f"{cluster.url('n1')} cannot be viewed: {NO_LEADER}")
+            cluster.restart("n2")
+            viewer.wait_for(r"^status alive=2/2 .*leader=n\d")
+
+
+@pytest.mark.slow
+def test_a_member_that_is_cut_off_has_not_heard_of_the_login(tmp_path):
+    with EtcdCluster(3) as cluster:
+        enable_authentication(cluster.client)
+        words = (f"--endpoints={','.join(cluster.endpoints)}", "--user=root:secret")
+        view = [sys.executable, "-m", "miniraft", "view", *words]
+        options = {"text": True, "env": ENVIRONMENT, "timeout": PATIENCE_SECONDS}
+        subprocess.check_output([*view, "partition", "n1"], **options)
+        with running(tmp_path, *words, "--no-web", command="view") as viewer:
+            viewer.wait_for(f"n1 .* cannot be viewed: {NO_LEADER}")
+            viewer.wait_for("^status alive=3/3 .*members=n1:no-access")
+            healed = subprocess.check_output([*view, "heal"], **options)
+            assert healed.startswith(f"healed, except at n1: {NO_LEADER}")
+            seen = len(viewer.lines)
+            cluster.restart("n1")
+            viewer.wait_for("^status alive=3/3 .*members=n1:(follower|leader)", seen)

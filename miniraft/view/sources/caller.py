@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 from miniraft import errors
 from miniraft.client import rpcs
 from miniraft.client.transport.async_sockets import AsyncSocketGrpc
-from miniraft.client.transport.interfaces import RpcFailure
+from miniraft.client.transport.interfaces import ConnectionFailure, RpcFailure
+from miniraft.errors import Code
 from miniraft.pb import observer_pb2, rpc_pb2
 
 if TYPE_CHECKING:
@@ -27,7 +28,14 @@ Result = TypeVar("Result")
 OBSERVE = rpcs.Rpc("/miniraft.observer.Observer/Observe", lambda: observer_pb2.ObserveResponse)
 CUT = rpcs.Rpc("/miniraft.observer.Observer/Cut", lambda: observer_pb2.CutResponse)
 CALL_SECONDS = 5.0  # as etcdctl's --command-timeout
+_PROBE_SECONDS = 0.5
 NEEDS_LOGIN = (errors.UserNameEmpty.message, errors.InvalidAuthToken.message, errors.AuthRevisionOld.message)
+_REQUIRE_LEADER = (("hasleader", "true"),)  # or the login would wait, and hold up those at other members
+_NO_LEADER = "it has no leader, which a login needs; bring back its majority, or use root's certificate"
+
+
+class LoginDelayed(RpcFailure):
+    """A member runs and asks for a login, but cannot carry one out for now."""
 
 
 class Access(NamedTuple):
@@ -88,10 +96,12 @@ class Caller:
             login = rpc_pb2.AuthenticateRequest(name=self.access.user, password=self.access.password)
             try:
                 answer = await self._transport.call(
-                    url, rpcs.AUTHENTICATE.path, login.SerializeToString(), (), CALL_SECONDS
+                    url, rpcs.AUTHENTICATE.path, login.SerializeToString(), _REQUIRE_LEADER, CALL_SECONDS
                 )
                 self._token = rpc_pb2.AuthenticateResponse.FromString(answer).token
             except RpcFailure as failure:
+                if why := _why_delayed(failure):
+                    raise LoginDelayed(Code.UNAVAILABLE, why) from None
                 if failure.message != errors.AuthNotEnabled.message:
                     raise
                 self._token = ""
@@ -102,13 +112,35 @@ class Caller:
         metadata = self.metadata
         try:
             return await attempt()
+        except TimeoutError:
+            await self._explain_silence(url)
+            raise
         except RpcFailure as failure:
+            if failure.code == Code.DEADLINE_EXCEEDED:
+                await self._explain_silence(url)
             is_denied = self._needs_login and failure.message == errors.PermissionDenied.message
             if not self.access.user or not (is_denied or failure.message in NEEDS_LOGIN):
                 raise
         await self.log_in(url, metadata)
         return await attempt()
 
+    async def _explain_silence(self, url: str) -> None:
+        """Raises LoginDelayed if the member has no leader: it then waits to learn of the token."""
+        if self._token:
+            try:
+                await self._transport.call(url, rpcs.STATUS.path, b"", _REQUIRE_LEADER, _PROBE_SECONDS)
+            except RpcFailure as failure:
+                if failure.message == errors.NoLeader.message:
+                    raise LoginDelayed(Code.UNAVAILABLE, _NO_LEADER) from None
+
     async def close(self) -> None:
         """Ends every call and stream."""
         await self._transport.close()
+
+
+def _why_delayed(failure: RpcFailure) -> str:
+    """Returns why a login has failed, if it may succeed later and the member is not known to be gone."""
+    if failure.message == errors.NoLeader.message:
+        return _NO_LEADER
+    is_busy = failure.code == Code.UNAVAILABLE and not isinstance(failure, ConnectionFailure)
+    return f"its login failed: {failure.message}" if is_busy or failure.code == Code.DEADLINE_EXCEEDED else ""

@@ -54,9 +54,9 @@ class LiveSource(Source):
             await asyncio.wait({self._advancing})
 
     async def check_admitted(self) -> None:
-        """Raises ClusterError if a member refuses the viewer."""
-        until = time.monotonic() + ADMIT_SECONDS
-        while refusal := refusal_words(self.view()):
+        """Raises ClusterError if a member refuses the viewer, unless it only lacks a leader for the login."""
+        until, targets = time.monotonic() + ADMIT_SECONDS, self.tracker.targets.values()
+        while any(one.is_refused for one in targets) and (refusal := refusal_words(self.view())):
             if time.monotonic() > until:
                 raise ClusterError(refusal)
             await asyncio.sleep(ADVANCE_SECONDS)

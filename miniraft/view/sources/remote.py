@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from miniraft.view.sources.caller import Access
 
 LOOK_SECONDS = 30.0  # for each member to answer or fail, even on a busy machine
+ELECTION_SECONDS = 5.0  # for a leader to be elected, without which no login succeeds
 _COMPOSE_WORDS = {"kill": "kill", "stop": "stop", "pause": "pause", "resume": "unpause", "restart": "start"}
 
 
@@ -58,11 +59,12 @@ class Remote(LiveSource):
 
         Raises ClusterError if none has answered, unless `may_wait` and that may pass by itself.
         """
-        until, targets = time.monotonic() + LOOK_SECONDS, self.tracker.targets
-        while time.monotonic() < until:
+        began, targets = time.monotonic(), self.tracker.targets
+        while (waited_seconds := time.monotonic() - began) < LOOK_SECONDS:
             self.advance()
             self.tracker.discover()
-            if all(target.is_settled for target in targets.values()):
+            may_elect = waited_seconds < ELECTION_SECONDS and any(one.is_delayed for one in targets.values())
+            if not may_elect and all(target.is_settled for target in targets.values()):
                 break
             await asyncio.sleep(0.02)
         given = [targets[url] for url in self._urls]

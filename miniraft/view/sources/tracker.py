@@ -15,12 +15,13 @@ from miniraft.client.transport.interfaces import ConnectionFailure, RpcFailure
 from miniraft.errors import Code
 from miniraft.pb import observer_pb2, rpc_pb2
 from miniraft.view.model.track import from_status
-from miniraft.view.sources.caller import NEEDS_LOGIN
+from miniraft.view.sources.caller import NEEDS_LOGIN, LoginDelayed
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine
+    from collections.abc import Awaitable, Callable, Coroutine, Iterator
 
     from miniraft.client.transport.interfaces import Stream
+    from miniraft.view.model.roster import Listed
     from miniraft.view.sources.caller import Caller
     from miniraft.view.sources.source import Source
 
@@ -55,7 +56,13 @@ class Target:
     @property
     def is_settled(self) -> bool:
         """Whether it is known what is there. One failure says little, on a busy machine."""
-        return (bool(self.name) and self.failure is None) or self.is_refused or self.failures >= _ATTEMPTS
+        has_answered = (bool(self.name) and self.failure is None) or self.is_refused or self.is_delayed
+        return has_answered or self.failures >= _ATTEMPTS
+
+    @property
+    def is_delayed(self) -> bool:
+        """Whether the member runs, but could not carry out the viewer's login."""
+        return isinstance(self.failure, LoginDelayed)
 
     @property
     def is_refused(self) -> bool:
@@ -96,15 +103,16 @@ class Tracker:
     def discover(self) -> None:
         """Follows the advertised URLs of the members that no URL of the user has led to."""
         given = [target for target in self.targets.values() if not target.member_id]
+        for target in given:
+            if target.failure and target.is_delayed and not target.refuser:  # the member list may be new
+                self._note_refusal(target, target.failure)
         reached = {target.name for target in given}
         is_secure = all(uses_tls(target.url) for target in given)  # then no password is sent in the clear
         wanted = {}
         for member in self._model.members:
-            for written in () if member.name in reached else member.client_urls:
-                with contextlib.suppress(ValueError):
-                    url = address(written, tls=False)
-                    if not url.startswith("unix") and (uses_tls(url) or not is_secure):
-                        wanted[url] = member.id
+            for url in () if member.name in reached else _urls_of(member):
+                if not url.startswith("unix") and (uses_tls(url) or not is_secure):
+                    wanted[url] = member.id
         for url, target in list(self.targets.items()):
             if target.member_id and wanted.get(url) != target.member_id:
                 self.unfollow(url)
@@ -211,13 +219,11 @@ class Tracker:
         was_live, target.is_live, target.failure = target.is_live, False, failure
         target.failures += 1
         answered = target.name if was_live else target.refuser
-        target.refuser = self._refuser(target, failure)
-        why = explained(failure, self._remedy)
-        if target.refuser:
-            self._model.refused(target.refuser, why, self._source.now_ms())
-        elif answered:
+        self._note_refusal(target, failure)
+        if answered and not target.refuser:
             self._model.silent(answered, self._source.now_ms())
-        if target.is_refused:
+        if target.is_refused or target.is_delayed:
+            why = explained(failure, self._remedy)
             self._say_once(target.refuser or target.name, f"{target.url} cannot be viewed: {why}", "problem")
         elif self._model.expected_at(target.url):
             pass  # the source knows what became of its process
@@ -229,14 +235,25 @@ class Tracker:
             text = f"cannot reach {target.url}: {failure.message}{advice}"
             self._say_once(name, text, "event", key=target.url)
 
+    def _note_refusal(self, target: Target, failure: RpcFailure) -> None:
+        target.refuser = self._refuser(target, failure)
+        if target.refuser:
+            self._model.refused(target.refuser, explained(failure, self._remedy), self._source.now_ms())
+
     def _refuser(self, target: Target, failure: RpcFailure) -> str:
         """Returns the name of the member that has refused the viewer; empty if none is known to have."""
-        if not target.is_refused or failure.code == Code.INTERNAL:
+        if not (target.is_refused or target.is_delayed) or failure.code == Code.INTERNAL:
             return ""
         name = target.name or self._model.expected_at(target.url)
-        if not name and _lacks_credentials(failure):  # else an advertised URL may lead to something else
-            name = self._model.name_of(target.member_id)
+        if not name and (target.is_delayed or _lacks_credentials(failure)):
+            # After other failures, an advertised URL may lead to something else.
+            name = self._model.name_of(target.member_id or self._advertiser(target.url))
         return "" if any(one.is_live and one.name == name for one in self.targets.values()) else name
+
+    def _advertiser(self, url: str) -> int:
+        """Returns the id of the only member that advertises a URL, or 0."""
+        ids = [member.id for member in self._model.members if url in _urls_of(member)]
+        return ids[0] if len(ids) == 1 else 0
 
     def _say_once(self, name: str, text: str, kind: str, key: str = "") -> None:
         if (name, key or text) not in self._said:
@@ -260,6 +277,13 @@ def in_background(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
 def explained(failure: RpcFailure, remedy: str) -> str:
     """Returns the message of a failure, with the remedy if the viewer's credentials are the cause."""
     return f"{failure.message}; {remedy}" if _lacks_credentials(failure) else failure.message
+
+
+def _urls_of(member: Listed) -> Iterator[str]:
+    """Yields the client URLs that can be parsed, in the form of a target's."""
+    for written in member.client_urls:
+        with contextlib.suppress(ValueError):
+            yield address(written, tls=False)
 
 
 def _is_denied(failure: RpcFailure) -> bool:
