@@ -320,7 +320,12 @@ def test_in_a_browser_on_a_local_cluster_and_on_its_backup(tmp_path):
             tab.get_by_role("button", name="measure").click()
             wait_for_text(tab, "#keys .tile", "/odd/")
             wait_for_text(tab, "#key-tree", "<img src=x>")
-            wait_for_text(tab, "#doctor summary", "Doctor: ")
+            wait_for_text(tab, "#doctor summary", "Doctor: nothing needs action")
+            member_id = client.call(rpcs.STATUS, pb.StatusRequest()).header.member_id
+            client.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", alarm="NOSPACE", memberID=member_id))
+            wait_for_text(tab, "#doctor summary", "Doctor: 1 problem")
+            run("etcdctl-py alarm disarm", **variables)
+            wait_for_text(tab, "#doctor summary", "Doctor: nothing needs action")
             assert not [one for one in asked if one.endswith("/keys/value")]
 
             tab.get_by_label("Search key names").fill("img")

@@ -7,6 +7,7 @@ import { ask, once } from "./keys-parts.js";
  * What the viewer knows without asking the cluster.
  * @typedef {object} State
  * @property {number} applied changes whenever anything that the view shows may have; 0 if no member answers
+ * @property {number} health changes when a member comes or goes, gains or loses its leader, or has other alarms
  * @property {number} bytes of the largest member's database
  * @property {number} cheapBytes the most at which the view reads unasked
  * @property {boolean} isLocal whether `miniraft cluster` serves the page

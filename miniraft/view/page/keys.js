@@ -21,6 +21,7 @@ let choosing = new AbortController();
 let examining = new AbortController();
 let following = new AbortController();
 let readsUnasked = false;
+let health = 0;
 /** @type {Details | null} */
 let chosen = null;
 
@@ -45,6 +46,8 @@ async function renew(state) {
   const wasCheap = readsUnasked;
   if (state.applied) readsUnasked = isCheap(state);
   setText(freshness, freshnessWords(state));
+  if (chosen && readsUnasked && state.health !== health) examine();
+  health = state.health;
   if (!chosen) {
     tree.show(search.value);
     open("", true);

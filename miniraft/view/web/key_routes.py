@@ -29,6 +29,7 @@ import contextlib
 import math
 import threading
 import time
+import zlib
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any
 
@@ -147,8 +148,11 @@ class KeyRoutes:
 
     def _state(self) -> Fields:
         """The applied index changes with a compaction or a new user too, which the revision does not."""
-        answers = [member.answer for member in self._source.view().members if member.answer]
+        members = self._source.view().members
+        answers = [member.answer for member in members if member.answer]
+        health = [(one.name, bool(one.leader), one.answer and one.answer.errors) for one in members]
         return {
+            "health": zlib.crc32(repr(health).encode()),
             "applied": max((answer.applied_index for answer in answers), default=0),
             "bytes": max((answer.database_bytes for answer in answers), default=0),
             "cheapBytes": CHEAP_BYTES,
