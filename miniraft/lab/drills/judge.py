@@ -92,7 +92,8 @@ class Judge:
                 if is_due and told.summary not in shown:
                     shown.add(told.summary)
                     text = str(told).rstrip(".") if self.is_advising else told.summary
-                    self._progress(f"{text}; waiting up to {seconds - waited:.0f} s")
+                    verdict = "no verdict yet: " if self.is_advising else ""
+                    self._progress(f"{verdict}{text}; waiting up to {seconds - waited:.0f} s")
                 time.sleep(_PAUSE_SECONDS)
             else:
                 return
