@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.rescue import RescueError
 from miniraft.rescue.evidence import count_between, first_place, revision_at, span_with, without
-from miniraft.rescue.judging.last_writes import lacks_a_last_write
+from miniraft.rescue.judging.last_writes import has_sure_put, lacks_a_last_write
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -162,19 +162,10 @@ def _misfit(state: State, log: Log, fewest_puts: int = _UNLIKELY_FAILURES) -> st
     if made_at and log.has(made_at, index) and lacks_a_last_write(state, log, made_at):
         return f"it claims to end with entry {index}, but lacks writes before that"
     recent = state.last_puts[-1:] if state.has_checksums else state.last_puts  # the last may be damaged
-    is_expected = put_count >= fewest_puts or _has_sure_put(state, log, run[0] - 1)
+    is_expected = put_count >= fewest_puts or has_sure_put(state, log, run[0] - 1)
     if is_expected and not any(record.mark in log.puts for record in recent):
         return "its last writes are not those of the log"
     return ""
-
-
-def _has_sure_put(state: State, log: Log, after: int) -> bool:
-    """Whether the log has a put after that entry, up to the state's, that cannot have failed."""
-    auth, alarms = state.buckets.get(Bucket.AUTH), state.buckets.get(Bucket.ALARM)
-    if auth is None or auth.get(b"authEnabled") == b"\1" or alarms != {}:
-        return False
-    has_changed = count_between(log.rule_changes, after, state.index)
-    return not has_changed and count_between(log.sure_puts, after, state.index) > 0
 
 
 def _out_of_order(states: list[State], log: Log) -> dict[State, str]:

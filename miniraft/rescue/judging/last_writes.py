@@ -62,14 +62,24 @@ def lacks_a_last_write(state: State, log: Log, last_put_index: int) -> bool:
     return any(write.keys <= pairs.keys() and write.has_succeeded(pairs) for write in writes)
 
 
+def has_sure_put(state: State, log: Log, after: int) -> bool:
+    """Whether the log has a put after that entry, up to the state's, that cannot have failed."""
+    auth = _steady_auth(state, log, after)
+    is_open = auth is not None and auth.get(b"authEnabled") != b"\1"
+    return is_open and count_between(log.sure_puts, after, state.index) > 0
+
+
+def _steady_auth(state: State, log: Log, after: int) -> dict[bytes, bytes] | None:
+    """Returns the state's bucket AUTH, if it has held since that entry, and no alarm was raised."""
+    if state.buckets.get(Bucket.ALARM) != {} or count_between(log.rule_changes, after, state.index):
+        return None
+    return state.buckets.get(Bucket.AUTH)
+
+
 def _allowed_requests(state: State, log: Log, after: int) -> Iterator[Request | None]:
     """Yields the requests up to the state's index that no alarm and no permission can have stopped."""
-    auth = state.buckets.get(Bucket.AUTH)
-    if auth is None or state.buckets.get(Bucket.ALARM) != {}:
-        return
-    if count_between(log.rule_changes, after, state.index) or not count_between(
-        log.writes, after, state.index
-    ):
+    auth = _steady_auth(state, log, after)
+    if auth is None or not count_between(log.writes, after, state.index):
         return
     root = ("root", int.from_bytes(auth.get(b"authRevision", b""), "big"))
     for entry, _, _ in log.entries(after):
