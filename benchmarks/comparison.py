@@ -39,20 +39,24 @@ class Comparison:
 
     def run(self, loads: Sequence[Load], costs: Sequence[str], rounds: int) -> None:
         """Measures all rows in each round, so that a noisy minute affects only one round of a few rows."""
+        for number in range(1, rounds + 1):
+            print_progress(f"round {number} of {rounds}")
+            self._run_round(loads, costs)
+
+    def _run_round(self, loads: Sequence[Load], costs: Sequence[str]) -> None:
+        """Starts new clusters, because two starts of the same code can differ by several percent."""
         with ExitStack() as running:
             for system, make in self._make.items():
                 self._clusters[system] = cluster = running.enter_context(make())
-                print_progress(f"{system}: started in {cluster.start():.1f} s")
+                print_progress(f"  {system}: started in {cluster.start():.1f} s")
                 cluster.put(cluster.leader(), KEY, VALUE)
             for system, cluster in self._clusters.items():
                 wait_until_quiet(self._members())
                 self._idle[system] = idle_share(cluster.process_ids(), min(IDLE_SECONDS, self._seconds))
-            for number in range(1, rounds + 1):
-                print_progress(f"round {number} of {rounds}")
-                for load in loads:
-                    self._measure_load(load)
-                for name in costs:
-                    self._measure_cost(name)
+            for load in loads:
+                self._measure_load(load)
+            for name in costs:
+                self._measure_cost(name)
 
     def _members(self) -> list[int]:
         return [process for cluster in self._clusters.values() for process in cluster.process_ids()]
