@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import TYPE_CHECKING
 
 from miniraft.member.identity.ids import DirectoryIdentity
@@ -21,7 +22,7 @@ _MIN_RESPONSE_BYTES = 256 * 1024 * 1024  # allowed by default, however small the
 _MAX_MESSAGE_BYTES = 2**31 - 1  # of protobuf, and the most that etcd sends
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Limits:
     """Limits on client requests. The defaults are etcd's."""
 
@@ -33,12 +34,12 @@ class Limits:
     quota_backend_bytes: int = 0  # 0: 2 GiB; negative: no quota
     quota_uncompressed_bytes: int = 0  # 0: a multiple of that quota; negative: none
 
-    @property
+    @cached_property
     def effective_quota_bytes(self) -> int:
         """The quota in force, as reported in Status.dbSizeQuota; negative: none."""
         return self.quota_backend_bytes or 2147483648
 
-    @property
+    @cached_property
     def effective_uncompressed_quota_bytes(self) -> int:
         """The quota in force on the data as clients read it, and as backups hold it; negative: none."""
         return self.quota_uncompressed_bytes or max(-1, _UNCOMPRESSED_PER_QUOTA * self.effective_quota_bytes)
@@ -55,7 +56,7 @@ class Limits:
             return True
         return 0 <= self.effective_uncompressed_quota_bytes <= store.uncompressed_bytes() + cost_bytes
 
-    @property
+    @cached_property
     def max_cost_bytes(self) -> int:
         """An upper bound on what a single request counts against the quota."""
         return _MAX_COST_PER_REQUEST_BYTE * self.max_request_bytes

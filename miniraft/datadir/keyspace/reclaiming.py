@@ -90,6 +90,7 @@ class Reclaimer:
         self._awaits_places = False  # the compaction has more
         self._awaits_count = False  # the compaction ends with a count
         self._tables: list[_Table] = []
+        self.has_work = False  # a commit would make progress; stored, because every write asks
 
     def use(self, tables: Tables, transaction: Any) -> None:
         """Begins with a file that was opened, or has replaced the previous one."""
@@ -100,24 +101,25 @@ class Reclaimer:
         for table in self._tables:
             if transaction.stat(table.handle)["leaf_pages"] > _FEW_LEAVES:
                 table.count = self._new_count()
+        self._look_for_work()
 
     def add(self, places: list[bytes], *, is_last: bool) -> None:
         """See `Store.drop`."""
         self._places += places
         self._awaits_places = not is_last
         self._awaits_count |= bool(places)
+        self._look_for_work()
 
     @property
     def pending_drops(self) -> int:
         """See `Store.pending_drops`."""
         return len(self._places) or int(self._awaits_count)
 
-    @property
-    def has_work(self) -> bool:
-        """Whether a commit would make progress."""
+    def _look_for_work(self) -> None:
         if self._places or self._awaits_places:
-            return bool(self._places)
-        return self._awaits_count or any(table.count or table.refill_end for table in self._tables)
+            self.has_work = bool(self._places)
+        else:
+            self.has_work = self._awaits_count or any(one.count or one.refill_end for one in self._tables)
 
     def gap_bytes(self, transaction: Any) -> int:
         """Returns the room in the leaves that writing the file anew would free, as far as it is known."""
@@ -147,6 +149,7 @@ class Reclaimer:
         for table in self._tables:
             while table.count:
                 deque(self._count(transaction, table, used_bytes), maxlen=0)
+        self._look_for_work()
 
     def committed(self) -> None:
         """Called when the commit with the last `work` is on disk."""
@@ -154,12 +157,14 @@ class Reclaimer:
         self._dropped = 0
         if not self._awaits_places and not any(table.count for table in self._tables):
             self._awaits_count = bool(self._places)
+        self._look_for_work()
 
     def failed(self) -> None:
         """Called when that commit has found no room. A refill can wait for the next compaction."""
         self._dropped = 0
         for table in self._tables:
             table.refill_end = None
+        self._look_for_work()
 
     def _new_count(self) -> _Count:
         return _Count(LeafCount(self._page_bytes))
