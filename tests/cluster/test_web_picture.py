@@ -308,6 +308,7 @@ def test_the_introduction_follows_what_is_typed_in_a_terminal(cluster, browser):
         miniraft(cluster.folder, "kill", name)
         wait_for_text(page, "#introduction .result", "won the election")
         assert "sees its connection close" in page.locator("#told").inner_text(), "no timer ran out"
+        wait_for_text(page, "#introduction .result", "did not even wait for its timer")
 
         page.locator("#introduction").get_by_role("button", name="Next").click()
         living = [other for other in urls if other != name]

@@ -80,6 +80,7 @@ const putWithOnly = (count) => (now, _before, copies) =>
  * @param {Cluster} cluster
  */
 const silencing = ({ can }) => (can.includes("pause") ? "pause" : "kill");
+const NO_TIMER = "It did not even wait for its timer: a killed process closes its connections, which it saw at once. ";
 
 /** @type {Screen[]} */
 export const SCREENS = [
@@ -126,8 +127,9 @@ export const SCREENS = [
     seen: ({ leader }, before) =>
       leader &&
       leader.term > before.term &&
-      `${leader.name} won the election, without any person's help. Each election begins a new term, shown here ` +
-        `by a change of colour. This is term ${leader.term}.`,
+      `${leader.name} won the election, without any person's help. ` +
+        (leader.why === "disconnected" ? NO_TIMER : "") +
+        `Each election begins a new term, shown here by a change of colour. This is term ${leader.term}.`,
   },
   {
     title: "A majority is enough",
