@@ -144,6 +144,20 @@ def test_a_forked_child_uses_what_it_inherits_and_releases_none_of_it(member):
     assert (result.stderr, result.stdout.splitlines()) == ("", [inherited, "2 1 2", "()"])
 
 
+def test_connections_stay_out_of_the_registry_that_python_reads_at_exit(member):
+    """A background thread that changed it then would abort all finalizers of the program."""
+    program = """if True:
+        import sys, weakref
+        from miniraft.client import Client
+
+        client = Client(sys.argv[1], timeout=60)
+        before = len(weakref.finalize._registry)
+        with client.watch("a"):
+            print(len(weakref.finalize._registry) - before)
+    """
+    assert subprocess.check_output([sys.executable, "-c", program, member.url], text=True) == "0\n"
+
+
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_which_members_can_be_asked_for_progress(program, tmp_path):
     """Also by a user who may do nothing else."""

@@ -17,7 +17,7 @@ import threading
 from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, TypeVar
-from weakref import WeakValueDictionary, finalize
+from weakref import WeakValueDictionary, ref
 
 from miniraft.client.runtime.threads import ThreadEvent, clock
 from miniraft.client.transport.certificates import secure
@@ -414,7 +414,7 @@ class _Link:
         self._socket.setblocking(False)
         keep_from_children(self._socket)
         # A stream that is cancelled or interrupted just as it gets its connection drops it.
-        finalize(self, self._socket.close).atexit = False
+        _close_when_dropped(self, self._socket)
         self._unwritten = b""
         self._received = self._is_waiting = self.is_closed = False
         self._users = 0
@@ -540,3 +540,17 @@ def _shut_down(connection: Any) -> None:
 
 def _to_bytes(value: str | bytes) -> bytes:
     return value.encode() if isinstance(value, str) else value
+
+
+_owners: set[ref[object]] = set()
+
+
+def _close_when_dropped(owner: object, connection: socket.socket) -> None:
+    """Not by `weakref.finalize`: at exit it walks a registry, which our threads would change meanwhile."""
+    owners = _owners  # the module's names may be gone by then
+
+    def close(reference: ref[object]) -> None:
+        owners.discard(reference)
+        connection.close()
+
+    owners.add(ref(owner, close))
