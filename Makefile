@@ -5,7 +5,7 @@
 # make test        the same, and all quick tests that need only Python: six minutes
 # make test-all    also the slow tests, and those that need other programs, such as etcd, Docker or a browser
 # make test-drills run every drill with each of its causes
-# make test-chart  test the Helm chart: see docs/how-it-is-tested.md
+# make test-chart  test the Helm chart: see docs/internals/how-it-is-tested.md
 # make test-chart-situations  upgrade and repair releases that are in trouble, on a real kubelet
 # make test-lowest run the quick start with the lowest declared versions of the dependencies
 # make docs        build the documentation as a searchable site, in build/site

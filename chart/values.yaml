@@ -1,7 +1,7 @@
 # The number of members. Three survive the loss of one, five the loss of two.
 replicas: 3
 
-# No image is published: build one, and load or push it as docs/helm.md says.
+# No image is published: build one, and load or push it as docs/operating/helm.md says.
 image:
   repository: miniraft
   tag: ""  # in quotes; empty: the chart's appVersion
@@ -40,7 +40,7 @@ networkPolicy:
 
 tls:
   # Without Secrets or an issuer, the chart generates an authority and certificates, and keeps them.
-  # Your own Secrets, each with tls.crt, tls.key and ca.crt; docs/helm.md lists the names that they must have.
+  # Your own Secrets, each with tls.crt, tls.key and ca.crt; docs/operating/helm.md lists the names that they must have.
   memberSecret: ""
   clientSecret: ""
   # Or an issuer of cert-manager that fills in ca.crt, such as {name: my-ca, kind: ClusterIssuer}.

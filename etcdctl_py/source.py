@@ -38,7 +38,7 @@ def where_to_look(call: Invocation) -> tuple[str, ...]:
         "  1. Now, make a COPY of the folder member/wal in one member's data directory. It can keep running.",
         "  2. Serve the past: miniraft open BACKUP --log COPY",
         "  3. Run this command again, with --from 127.0.0.1:2389",
-        'More, also on what to do without a backup, is in "I deleted something" (docs/undo.md).',
+        'More, also on what to do without a backup, is in "I deleted something" (docs/operating/undo.md).',
     )
 
 

@@ -1,4 +1,4 @@
-"""A real, networked etcd in Python. docs/architecture.md describes the packages."""
+"""A real, networked etcd in Python. docs/internals/architecture.md describes the packages."""
 
 import os
 import sys

@@ -1,4 +1,4 @@
-"""Enforces docs/architecture.md: imports go in one direction, and packages that make decisions do no I/O."""
+"""Enforces architecture.md: imports go in one direction, and packages that make decisions do no I/O."""
 
 import ast
 import collections
@@ -27,7 +27,7 @@ IO_BUILTINS = {"open", "input", "print"}
 
 def read_packages():
     """Returns ({package: packages it may import}, the packages without I/O, the modules shared by all)."""
-    text = (ROOT / "docs" / "architecture.md").read_text()
+    text = (ROOT / "docs" / "internals" / "architecture.md").read_text()
     rows = re.findall(r"^\| `miniraft/(\w+)/` \|[^|]*\|([^|]*)\|([^|]*)\|$", text, re.MULTILINE)
     allowed = {package: set(re.findall(r"`(\w+)`", imports)) for package, imports, _ in rows}
     without_io = [package for package, _, io in rows if io.strip() == "none"]

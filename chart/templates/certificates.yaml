@@ -40,7 +40,7 @@ spec:
   {{- $ca = buildCustomCert (index .data "tls.crt") (index .data "tls.key") }}
 {{- else }}
   {{- if not (include "miniraft.seesCluster" .) }}
-    {{- fail "helm template, and so Argo CD, cannot see the chart's certificates, and would replace them each time: set tls.issuerRef.name, or tls.memberSecret and tls.clientSecret, as in docs/helm.md; or use helm install, with --dry-run=server to only look" }}
+    {{- fail "helm template, and so Argo CD, cannot see the chart's certificates, and would replace them each time: set tls.issuerRef.name, or tls.memberSecret and tls.clientSecret, as in docs/operating/helm.md; or use helm install, with --dry-run=server to only look" }}
   {{- end }}
   {{- $ca = genCA (print $name " CA") $days }}
 {{- end }}

@@ -1,4 +1,4 @@
-"""The service of embed_wsgi.py with asyncio. A framework takes `lifespan` as it is. See docs/embed.md."""
+"""The service of embed_wsgi.py with asyncio. A framework takes `lifespan` as it is."""
 
 import asyncio
 import logging

@@ -1,4 +1,4 @@
-"""A web service in three instances, of which one writes a report every second. See docs/embed.md."""
+"""Three instances of a web service, of which one writes a report every second: docs/programming/embed.md."""
 
 import logging
 import os

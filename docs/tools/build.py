@@ -26,14 +26,14 @@ GENERATED = {
     "miniraft/playground/build.py": "playground/index.html",
     "miniraft/client/client.py": "reference/client.md",
 }
-_OUTSIDE = re.compile(r"\[([^\]]+)\]\((?:\.\./|benchmarks/)[^)]+\)")
 
 
-def with_links_inside(text: str) -> str:
+def with_links_inside(text: str, depth: int) -> str:
     """Points links that leave `docs/` to pages of the site; links without such a page become plain text."""
+    up = "../" * depth
     for source, page in (ELSEWHERE | GENERATED).items():
-        text = text.replace(f"](../{source}", f"]({page}")
-    return _OUTSIDE.sub(r"\1", text)
+        text = text.replace(f"]({up}../{source}", f"]({up}{page}")
+    return re.sub(rf"\[([^\]]+)\]\((?:{re.escape(up)}\.\./|benchmarks/)[^)]+\)", r"\1", text)
 
 
 def prepare() -> None:
@@ -42,10 +42,10 @@ def prepare() -> None:
     shutil.copytree(ROOT / "docs", PREPARED, ignore=shutil.ignore_patterns("tools"))
     for source, page in ELSEWHERE.items():
         (PREPARED / page).write_text((ROOT / source).read_text().replace("](docs/", "]("))
-    for file in PREPARED.glob("*.md"):
-        file.write_text(with_links_inside(file.read_text()))
+    for file in PREPARED.rglob("*.md"):
+        depth = len(file.relative_to(PREPARED).parts) - 1
+        file.write_text(with_links_inside(file.read_text(), depth))
     build_playground(PREPARED / "playground")
-    (PREPARED / "reference").mkdir()
     for page, lines in (PAGES | {"reference/client.md": client_reference.page}).items():
         (PREPARED / page).write_text("\n".join(lines()))
 

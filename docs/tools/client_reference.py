@@ -38,7 +38,8 @@ _ASSIGNED = re.compile(r"^        self\.([a-z]\w*): (.+?) = .*?(?:  # (.*))?$", 
 def page() -> Iterator[str]:
     """All names of `miniraft.client`. Raises Undescribed."""
     yield "# Reference of the client\n"
-    yield "All of these are imported from `miniraft.client`. [The Python client](../client.md) has recipes.\n"
+    yield "All of these are imported from `miniraft.client`."
+    yield "[The Python client](../programming/client.md) has recipes.\n"
     yield "With an `AsyncClient`, methods marked *waits* are awaited, and `with` and `for` take `async`."
     yield "`Mode` is `Sync` or `Async`, and `Text` is `bytes | str`.\n"
     sections: dict[str, list[str]] = {title: [] for title in _SECTIONS.values()}

@@ -27,46 +27,46 @@ nav:
   - Start: index.md
   - Install and connect: install.md
   - Learn:
-      - Your first cluster: first-cluster.md
-      - The playground: playground.md
+      - Your first cluster: learning/first-cluster.md
+      - The playground: learning/playground.md
       - Open the playground: playground/index.html
-      - Why a majority: majority.md
-      - Everyday commands: guide.md
-      - A Kubernetes control plane in HA: kubernetes.md
-      - Drills for the CKA exam: drills.md
-      - Read the code: read-the-code.md
+      - Why a majority: learning/majority.md
+      - Everyday commands: learning/guide.md
+      - A Kubernetes control plane in HA: learning/kubernetes.md
+      - Drills for the CKA exam: learning/drills.md
+      - Read the code: internals/read-the-code.md
   - Tasks on any etcd:
-      - I deleted something: undo.md
-      - etcd does not start: does-not-start.md
-      - What is wrong: doctor.md
-      - What fills the database: du.md
-      - Backups: backups.md
-      - Opening a backup: open.md
-      - Watch any cluster: view.md
-      - The Python client: client.md
-      - An etcd in your tests: testing.md
+      - I deleted something: operating/undo.md
+      - etcd does not start: operating/does-not-start.md
+      - What is wrong: operating/doctor.md
+      - What fills the database: operating/du.md
+      - Backups: operating/backups.md
+      - Opening a backup: operating/open.md
+      - Watch any cluster: operating/view.md
+      - The Python client: programming/client.md
+      - An etcd in your tests: programming/testing.md
   - Running miniraft:
-      - Inside your program: embed.md
-      - Docker: docker.md
-      - On Kubernetes, with Helm: helm.md
-      - Members by hand: members.md
-      - In etcd's place: in-etcds-place.md
-      - Moving from etcd, and back: from-etcd.md
-      - Certificates: certificates.md
-      - Monitoring: monitoring.md
-      - Who does it: top.md
-      - Automatic defragmentation: defragment.md
-      - Upgrade: upgrade.md
+      - Inside your program: programming/embed.md
+      - Docker: operating/docker.md
+      - On Kubernetes, with Helm: operating/helm.md
+      - Members by hand: operating/members.md
+      - In etcd's place: operating/in-etcds-place.md
+      - Moving from etcd, and back: operating/from-etcd.md
+      - Certificates: operating/certificates.md
+      - Monitoring: operating/monitoring.md
+      - Who does it: operating/top.md
+      - Automatic defragmentation: operating/defragment.md
+      - Upgrade: operating/upgrade.md
   - Reference:
-      - Glossary: glossary.md
-      - Error messages: errors.md
-      - The JSON API: json-api.md
-      - Limits: limits.md
-      - What differs from etcd: differences.md
-      - Failures and guarantees: reliability.md
-      - What the client guarantees: client-guarantees.md
-      - Measurements: measurements.md
-      - What was run: what-was-run.md
+      - Glossary: reference/glossary.md
+      - Error messages: reference/errors.md
+      - The JSON API: reference/json-api.md
+      - Limits: reference/limits.md
+      - What differs from etcd: reference/differences.md
+      - Failures and guarantees: reference/reliability.md
+      - What the client guarantees: programming/client-guarantees.md
+      - Measurements: reference/measurements.md
+      - What was run: reference/what-was-run.md
       - Reference of the client: reference/client.md
       - Flags of miniraft: reference/flags.md
       - etcdctl-py: reference/etcdctl-py.md
@@ -75,6 +75,6 @@ nav:
       - Metrics: reference/metrics.md
       - Environment variables: reference/environment.md
   - The project:
-      - How miniraft is built: architecture.md
-      - How it is tested: how-it-is-tested.md
+      - How miniraft is built: internals/architecture.md
+      - How it is tested: internals/how-it-is-tested.md
       - Working on miniraft: contributing.md

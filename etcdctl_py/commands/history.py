@@ -288,7 +288,7 @@ class _Findings:
         selection = self._selection
         if self._accident.first > compact_revision:
             if compact_revision:
-                yield 'If you need those, follow "I deleted something" (docs/undo.md) without delay.'
+                yield 'If you need those, follow "I deleted something" (docs/operating/undo.md) at once.'
             if not selection.namespace:
                 yield from self._earlier_deletions(call, compact_revision)
             yield from self._way_back(call)

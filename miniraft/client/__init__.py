@@ -1,4 +1,4 @@
-"""A client for etcd, blocking or asyncio: see docs/client.md.
+"""A client for etcd, blocking or asyncio: see docs/programming/client.md.
 
     from miniraft.client import Client, key, prefix, put
 

@@ -1,4 +1,4 @@
-"""An etcd inside a Python program: see docs/embed.md.
+"""An etcd inside a Python program: see docs/programming/embed.md.
 
     members = {"a": "10.0.0.1:2380", "b": "10.0.0.2:2380", "c": "10.0.0.3:2380"}
     with EmbeddedEtcd("data", name="a", members=members, secret=SECRET) as etcd:

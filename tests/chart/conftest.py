@@ -29,7 +29,7 @@ def new_namespace(home):
     require(
         bool(kubeconfig and image),
         "a Kubernetes cluster for tests",
-        "set MINIRAFT_TEST_KUBECONFIG and MINIRAFT_TEST_IMAGE, as in docs/how-it-is-tested.md",
+        "set MINIRAFT_TEST_KUBECONFIG and MINIRAFT_TEST_IMAGE, as in docs/internals/how-it-is-tested.md",
     )
     require_program("kubectl")
     require_program("helm")

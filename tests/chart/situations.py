@@ -1,7 +1,7 @@
 """Upgrades and repairs when something is wrong already, on a real kubelet and under writes.
 
 They take too long for `make test-all`: run `make test-chart-situations`. Each follows the advice that a log,
-a refusal or docs/helm.md gives. Besides the variables of conftest.py, they need:
+a refusal or docs/operating/helm.md gives. Besides the variables of conftest.py, they need:
 
 MINIRAFT_TEST_NODE   the Docker container that is the cluster's only node, such as kind-control-plane
 """
@@ -25,7 +25,7 @@ from tests.support.requirements import require, require_program
 
 pytestmark = [pytest.mark.programs, pytest.mark.timeout(3600)]
 
-MANUAL = (CHART.parent / "docs" / "helm.md").read_text()
+MANUAL = (CHART.parent / "docs" / "operating" / "helm.md").read_text()
 EARLIER_RELEASE = "b451ff9e"  # 0.4.0; the templates of 0.5.0 are the same
 EARLIER_GRACE_SECONDS = 60
 MISSING_IMAGE = {"repository": "miniraft", "tag": "mistyped", "pullPolicy": "Never"}
@@ -46,7 +46,11 @@ def namespace(tmp_path):
 @pytest.fixture
 def node(namespace):
     container = os.environ.get("MINIRAFT_TEST_NODE", "")
-    require(bool(container), "the node's container", "set MINIRAFT_TEST_NODE, as in docs/how-it-is-tested.md")
+    require(
+        bool(container),
+        "the node's container",
+        "set MINIRAFT_TEST_NODE, as in docs/internals/how-it-is-tested.md",
+    )
     with Node(container, namespace) as node:
         yield node
 
@@ -75,7 +79,7 @@ def follow(release, command):
 
 
 def follow_manual(release, words):
-    """Runs the block of docs/helm.md that has these words."""
+    """Runs the block of docs/operating/helm.md that has these words."""
     (block,) = [one for one in re.findall(r"```sh.*?\n(.*?)```", MANUAL, re.DOTALL) if words in one]
     for command in block.splitlines():
         follow(release, command)

@@ -116,7 +116,7 @@ def upgrade_the_values(release):
 
 
 def log_in_as_an_application(release):
-    manual = (CHART.parent / "docs" / "helm.md").read_text()
+    manual = (CHART.parent / "docs" / "operating" / "helm.md").read_text()
     for command in re.findall(
         r"^kubectl exec store-0 -- (etcdctl-py (?:user|role) .*)", manual, re.MULTILINE
     ):

@@ -1,4 +1,4 @@
-"""The recipes of docs/client.md, run verbatim while the cluster's leader is killed."""
+"""The recipes of docs/programming/client.md, run verbatim while the cluster's leader is killed."""
 
 import re
 import select
@@ -22,14 +22,14 @@ from tests.client.clusters import on_one_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
-PAGE = (Path(__file__).parents[2] / "docs" / "client.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs" / "programming" / "client.md").read_text()
 
 
 def recipe(title):
     """Returns the functions defined by the code under a heading."""
     (code,) = re.findall(rf"^### {title}\n\n```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
     functions = {}
-    exec(compile(code, f"docs/client.md: {title}", "exec"), functions)
+    exec(compile(code, f"docs/programming/client.md: {title}", "exec"), functions)
     return functions
 
 

@@ -1,4 +1,4 @@
-"""Makes docs/cluster-page.png: five real members, of which the leader has been cut off with a minority.
+"""Makes docs/images/cluster-page.png: five real members, with the leader cut off in a minority.
 
 python -m tests.cluster.page_picture
 """
@@ -11,7 +11,7 @@ from tests.support.free_ports import free_ports
 from tests.support.local_cluster import ROOT, running
 from tests.support.scenarios import prepare_scenario, run_step
 
-FILE = ROOT / "docs" / "cluster-page.png"
+FILE = ROOT / "docs" / "images" / "cluster-page.png"
 
 
 def take(page, url):

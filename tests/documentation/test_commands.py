@@ -20,7 +20,7 @@ from tests.documentation.pages import blocks, commands
 from tests.support.real_etcd import real_binary
 from tests.support.requirements import require, require_program
 
-PAGES = ["README.md", *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "docs").glob("*.md"))]
+PAGES = ["README.md", *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "docs").rglob("*.md"))]
 pytestmark = pytest.mark.timeout(1800)
 # All child processes are killed with the first one, whatever happens to the test.
 _IN_NAMESPACE = ("unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -67,7 +67,7 @@ def clone(tmp_path_factory, other_programs):
 def run_page(clone, *arguments, shell=""):
     """Runs a page or section in a network namespace of its own."""
     environment = ENVIRONMENT
-    if {"docs/from-etcd.md", "Backup and restore"} & set(arguments):
+    if {"docs/operating/from-etcd.md", "Backup and restore"} & set(arguments):
         environment = environment | {"PATH": f"{real_binary('etcd').parent}:{environment['PATH']}"}
     wrapper = (*_IN_NAMESPACE, sys.executable, "-c", _WITH_LOOPBACK)
     type_in(clone, environment, *arguments, wrapper=wrapper, shell=shell)
@@ -89,16 +89,16 @@ def test_the_readme(clone, shell):
 @pytest.mark.parametrize(
     "page",
     [
-        "docs/first-cluster.md",
-        "docs/guide.md",
-        "docs/json-api.md",
-        "docs/limits.md",
-        "docs/monitoring.md",
-        "docs/from-etcd.md",
-        "docs/backups.md",
-        "docs/doctor.md",
-        "docs/du.md",
-        "docs/drills.md",
+        "docs/learning/first-cluster.md",
+        "docs/learning/guide.md",
+        "docs/reference/json-api.md",
+        "docs/reference/limits.md",
+        "docs/operating/monitoring.md",
+        "docs/operating/from-etcd.md",
+        "docs/operating/backups.md",
+        "docs/operating/doctor.md",
+        "docs/operating/du.md",
+        "docs/learning/drills.md",
     ],
 )
 def test_a_whole_page(clone, page):
@@ -108,10 +108,10 @@ def test_a_whole_page(clone, page):
 @pytest.mark.parametrize(
     ("page", "section"),
     [
-        *sections("docs/client.md"),
-        *sections("docs/members.md"),
-        *sections("docs/certificates.md"),
-        *sections("docs/view.md"),
+        *sections("docs/programming/client.md"),
+        *sections("docs/operating/members.md"),
+        *sections("docs/operating/certificates.md"),
+        *sections("docs/operating/view.md"),
     ],
 )
 def test_an_independent_section(clone, page, section):
@@ -120,7 +120,7 @@ def test_an_independent_section(clone, page, section):
 
 def test_backup_and_restore_with_the_real_tools(clone, tmp_path):
     page = tmp_path / "guide.md"
-    page.write_text(re.sub(r"(etcd[cu]tl)-py", r"\1", (ROOT / "docs" / "guide.md").read_text()))
+    page.write_text(re.sub(r"(etcd[cu]tl)-py", r"\1", (ROOT / "docs" / "learning" / "guide.md").read_text()))
     run_page(clone, page, "Backup and restore")
 
 

@@ -24,7 +24,7 @@ from tests.support.processes import launch
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
 
-BLOCKS = {block.kind: block.text for block in blocks((ROOT / "docs/in-etcds-place.md").read_text())}
+BLOCKS = {block.kind: block.text for block in blocks((ROOT / "docs/operating/in-etcds-place.md").read_text())}
 PROGRAMS = Path(sys.executable).parent
 
 
@@ -156,5 +156,5 @@ def test_the_pod_answers_its_probes_and_serves(machines):
 
 
 def test_the_manual_names_the_version_that_members_report():
-    differences = (ROOT / "docs/differences.md").read_text()
+    differences = (ROOT / "docs/reference/differences.md").read_text()
     assert f"version {SERVER_VERSION}" in differences

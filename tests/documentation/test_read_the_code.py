@@ -13,7 +13,7 @@ from tests.support.etcdctl import run_ours
 from tests.support.servers import TestCluster
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "read-the-code.md").read_text()
+PAGE = (ROOT / "docs" / "internals" / "read-the-code.md").read_text()
 EXAMPLE = (ROOT / "docs" / "examples" / "three_members.py").read_text()
 
 
@@ -57,11 +57,11 @@ def test_an_election_and_a_put_call_the_functions_that_the_page_names(tmp_path):
     finally:
         sys.setprofile(None)
         threading.setprofile(None)
-    rows = re.findall(r"\| (`[`\w, ]+`) \| \[[^]]+\]\(\.\./([^)]+)\)", PAGE)
+    rows = re.findall(r"\| (`[`\w, ]+`) \| \[[^]]+\]\(\.\./\.\./([^)]+)\)", PAGE)
     named = {(str(ROOT / file), name) for names, file in rows for name in re.findall(r"\w+", names)}
     assert (len(rows), named - called) == (22, set())
     assert (str(ROOT / "miniraft" / "api" / "services" / "kv.py"), "put") not in called
 
 
 def test_the_files_that_the_page_links_to_exist():
-    assert [link for link in re.findall(r"\]\(\.\./([^)]+)\)", PAGE) if not (ROOT / link).exists()] == []
+    assert [link for link in re.findall(r"\]\(\.\./\.\./([^)]+)\)", PAGE) if not (ROOT / link).exists()] == []

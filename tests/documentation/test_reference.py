@@ -13,7 +13,7 @@ SOURCES = [file for package in ("miniraft", "etcdctl_py") for file in (ROOT / pa
 
 def rows(page):
     """Returns the texts in backticks of the first two cells of each row."""
-    found = re.findall(r"^\| (`.*?) \| (.*)$", (DOCS / page).read_text(), re.MULTILINE)
+    found = re.findall(r"^\| (`.*?) \| (.*)$", (DOCS / "reference" / page).read_text(), re.MULTILINE)
     return [[re.findall("`(.*?)`", cell) for cell in row] for row in found]
 
 
@@ -41,12 +41,14 @@ def test_the_pages_and_sections_that_the_programs_name_exist():
     named = {
         found
         for file in SOURCES
-        for found in re.findall(r"docs/([\w-]+\.md)(?:#([\w-]+)|, ([A-Z][\w ]+)\))?", file.read_text())
+        for found in re.findall(r"docs/([\w/-]+\.md)(?:#([\w-]+)|, ([A-Z][\w ]+)\))?", file.read_text())
     }
     # Released programs print these.
     named |= {
         ("undo.md", "", "I deleted something"),
         ("members.md", "", ""),
+        ("helm.md", "", ""),
+        ("certificates.md", "", "Rotate the authority"),
         ("guide.md", "", "Backup and restore"),
     }
     for page, anchor, heading in named:
@@ -55,6 +57,6 @@ def test_the_pages_and_sections_that_the_programs_name_exist():
 
 
 def test_the_index_and_the_navigation_have_every_page():
-    pages = {page.name for page in DOCS.glob("*.md")} - {"index.md"}
+    pages = {"install.md", *(str(page.relative_to(DOCS)) for page in DOCS.glob("*/*.md"))}
     for file in ("index.md", "tools/mkdocs.yml"):
-        assert pages - set(re.findall(r"[\w-]+\.md", (DOCS / file).read_text())) == set(), file
+        assert pages - set(re.findall(r"[\w/-]+\.md", (DOCS / file).read_text())) == set(), file

@@ -11,7 +11,7 @@ import pytest
 from tests.documentation.clones import ROOT
 from tests.documentation.pages import blocks
 
-PAGES = sorted(path for pattern in ("*.md", "docs/*.md", "*/README.md") for path in ROOT.glob(pattern))
+PAGES = sorted(path for pattern in ("*.md", "docs/**/*.md", "*/README.md") for path in ROOT.glob(pattern))
 _QUOTED = re.compile(r"""\\.|'[^']*'|"(?:\$\([^)]*\)|\\.|[^"])*\"""", re.DOTALL)
 _HAZARDS = {
     r"(^|\s)#": "at zsh's prompt, # begins no comment",

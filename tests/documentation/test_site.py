@@ -24,15 +24,16 @@ def test_it_builds_without_a_warning(tmp_path, monkeypatch, capfd):
     monkeypatch.setattr(build, "PREPARED", tmp_path / "docs")
     assert build.main() == 0, capfd.readouterr()
     pages = {str(path.relative_to(tmp_path / "site")) for path in (tmp_path / "site").rglob("*.html")}
-    assert {"index.html", "guide.html", "reference/flags.html", "reference/metrics.html"} <= pages
+    assert {"index.html", "learning/guide.html", "reference/flags.html", "reference/metrics.html"} <= pages
     flags = (tmp_path / "site" / "reference" / "flags.html").read_text()
     assert "--election-timeout" in flags
     assert "etcd_server_has_leader" in (tmp_path / "site" / "reference" / "metrics.html").read_text()
     client = (tmp_path / "site" / "reference" / "client.html").read_text()
     assert set(re.findall(r'href="#([^"]+)"', client)) <= set(re.findall(r'id="([^"]+)"', client))
-    assert 'href="reference/client.html">the reference' in (tmp_path / "site" / "client.html").read_text()
+    recipes = (tmp_path / "site" / "programming" / "client.html").read_text()
+    assert 'href="../reference/client.html">the reference' in recipes
 
-    (tmp_path / "docs" / "majority.md").write_text("# Why\n\n[nowhere](nothing.md)\n")
+    (tmp_path / "docs" / "learning" / "majority.md").write_text("# Why\n\n[nowhere](nothing.md)\n")
     done = subprocess.run(
         [sys.executable, "-m", "zensical", "build", "--strict", "--config-file", tmp_path / "mkdocs.yml"],
         capture_output=True,
@@ -61,7 +62,7 @@ def test_the_reference_of_the_client_has_signatures_docstrings_and_attributes():
 
 
 @pytest.mark.parametrize(
-    "page", OUTSIDE_DOCS + [f"docs/{path.name}" for path in (ROOT / "docs").glob("*.md")]
+    "page", OUTSIDE_DOCS + sorted(str(path.relative_to(ROOT)) for path in (ROOT / "docs").rglob("*.md"))
 )
 def test_links_work_on_code_hosts(page):
     text = (ROOT / page).read_text()

@@ -21,7 +21,7 @@ lock: Lock = AsyncClient().lock("a")
 
 @pytest.mark.slow
 def test_every_example_passes_and_mistakes_are_found(tmp_path):
-    for page in (ROOT / "README.md", *(ROOT / "docs").glob("*.md")):
+    for page in (ROOT / "README.md", *(ROOT / "docs").rglob("*.md")):
         for block in blocks(page.read_text()):
             if block.kind == "python":
                 assert "type: ignore" not in block.text, page

@@ -225,7 +225,7 @@ def run_page(page, folder, environment, section=""):
     """Runs a whole page or one section."""
     typist = Typist(folder, environment)
     try:
-        if f"]({_INSTALL.name}#a-local-cluster)" in page.read_text():
+        if f"{_INSTALL.name}#a-local-cluster)" in page.read_text():
             for block in blocks(_INSTALL.read_text()):
                 if block.section == "A local cluster":
                     typist.run_block(block)

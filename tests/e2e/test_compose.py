@@ -1,7 +1,7 @@
-"""The cluster of docker-compose.yml: the commands of docs/docker.md, its page, and members that fail.
+"""The cluster of docker-compose.yml: the commands of docker.md, its page, and members that fail.
 
 All in one file, so that the image is built only once. Containers are slow to start, so all tests except that
-of docs/docker.md share five members.
+of docs/operating/docker.md share five members.
 """
 
 import json
@@ -86,7 +86,7 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
         (quick_start,) = (one for one in blocks((clone / "README.md").read_text()) if "Docker" in one.title)
         (clone / "quick-start.md").write_text(f"```console\n{quick_start.text}```\n")
         type_in(clone, environment, clone / "quick-start.md")
-        type_in(clone, environment, "docs/docker.md")
+        type_in(clone, environment, "docs/operating/docker.md")
     finally:
         compose("down", "--volumes", "--timeout", "2")
 
@@ -299,7 +299,7 @@ def test_five_members_tolerate_two_failures_and_report_no_leader_after_three(hea
 
 
 def test_backup_and_restore_with_the_real_tools(healthy):
-    """As in docs/docker.md, with etcdctl on the host and etcdutl mounted into the containers."""
+    """As in docs/operating/docker.md, with etcdctl on the host and etcdutl mounted into the containers."""
     folder = healthy.folder
     healthy.put("n1", "restored", "yes")
     tls = ("--cacert=ca.crt", "--cert=client.crt", "--key=client.key")

@@ -50,7 +50,11 @@ def test_the_job_moves_on_when_its_instance_is_killed_and_nothing_is_left(tmp_pa
     shutil.copytree(ROOT / "docs" / "examples", work)
     secret = subprocess.check_output(["miniraft", "embed", "secret"], env=environment, cwd=work, text=True)
     members = ",".join(f"{name}={address}" for name, address in addresses("abc").items())
-    commands = dict(re.findall(r"^NAME=(\w) (.*)$", (ROOT / "docs" / "embed.md").read_text(), re.MULTILINE))
+    commands = dict(
+        re.findall(
+            r"^NAME=(\w) (.*)$", (ROOT / "docs" / "programming" / "embed.md").read_text(), re.MULTILINE
+        )
+    )
     assert [command.split()[0] for command in commands.values()] == ["gunicorn", "gunicorn", "uvicorn"]
     ports, servers = dict(zip(commands, free_ports(3), strict=True)), {}
     environment |= {"MEMBERS": members, "SECRET": secret, "HOME": str(tmp_path)}

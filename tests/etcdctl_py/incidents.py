@@ -467,7 +467,7 @@ def test_an_authority_that_expires_is_renewed_with_its_key(secured):
 
 
 def test_a_new_authority_is_trusted_only_after_a_restart_etcd_11555(secured, tmp_path):
-    """The steps are those of "Rotate the authority" in docs/certificates.md."""
+    """The steps are those of "Rotate the authority" in docs/operating/certificates.md."""
     patient, folder = secured
     new = tmp_path / "new"
     make_certificates(f"--out={new}", "--member=n1", "--member=n2", "--member=n3")
@@ -504,7 +504,7 @@ def test_a_backup_is_restored_as_the_page_says(start, kind):
     revision = patient.client.put("kept", "1").revision
     assert patient.run("backup", "backups").code == 0
     (backup,) = Path("backups").iterdir()
-    page = (Path(__file__).parents[2] / "docs/backups.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/operating/backups.md").read_text()
     (line,) = re.findall(r"^etcdutl snapshot restore(?:.*\\\n)*.*", page, re.MULTILINE)
     if kind == "etcd":
         line = line.replace("etcdutl", str(real_binary("etcdutl")), 1)

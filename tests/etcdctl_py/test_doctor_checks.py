@@ -223,7 +223,7 @@ def test_every_findings_advice_is_followed_on_the_real_etcd():
     tests = [one for module in (test_doctor, incidents) for one in vars(module).values()]
     followed = {name for one in tests if inspect.isfunction(one) for name in getattr(one, "follows", ())}
     assert names == followed, "write a test with @follows that runs on etcd"
-    page = (Path(__file__).parents[2] / "docs/doctor.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/operating/doctor.md").read_text()
     assert {name for name in names if f"`{name}`" not in page} == set()
 
 

@@ -162,7 +162,7 @@ def test_a_restore_reaches_the_running_api_servers(lab):
 def test_the_commands_of_the_documentation(lab):
     """All but the first two, which the fixture has done on other ports."""
     printed, skipped = "", []
-    for block in blocks((ROOT / "docs/kubernetes.md").read_text()):
+    for block in blocks((ROOT / "docs/learning/kubernetes.md").read_text()):
         assert block.kind != "text" or matches(block.text, printed), printed
         for command in block.commands if block.kind == "sh" else ():
             if command.text.startswith(("make ", "eval ")):

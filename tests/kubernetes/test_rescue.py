@@ -1,4 +1,4 @@
-"""The only etcd of a real control plane is killed and damaged, and comes back by docs/does-not-start.md."""
+"""The only etcd of a real control plane is killed and damaged, and comes back as the manual says."""
 
 import contextlib
 import os
@@ -66,7 +66,7 @@ def test_kubectl_shows_the_same_objects(tmp_path):
         start_etcd(member, "3.5", initial_cluster(member))
         assert member.process.wait(PATIENCE_SECONDS)
 
-        page = (ROOT / "docs" / "does-not-start.md").read_text()
+        page = (ROOT / "docs" / "operating" / "does-not-start.md").read_text()
         assert (
             re.search("freepages: failed to get all reachable pages|but self identifies as", member.log())[0]
             in page

@@ -1,4 +1,4 @@
-"""A deleted namespace comes back under a real control plane, by docs/undo.md."""
+"""A deleted namespace comes back under a real control plane, by docs/operating/undo.md."""
 
 import base64
 import contextlib

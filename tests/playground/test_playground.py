@@ -183,7 +183,7 @@ def test_the_prompt_takes_the_commands_of_miniraft_cluster(tab):
 
 
 def test_the_prompt_runs_or_explains_each_command_of_the_first_pages(tab):
-    pages = (Path(__file__).parents[2] / name for name in ("README.md", "docs/first-cluster.md"))
+    pages = (Path(__file__).parents[2] / name for name in ("README.md", "docs/learning/first-cluster.md"))
     blocks = re.findall(
         r"```(sh|console).*?\n(.*?)```", "".join(page.read_text() for page in pages), re.DOTALL
     )

@@ -17,7 +17,7 @@ ROOT = Path(__file__).parents[2]
 
 def test_the_package_has_the_version_and_it_is_higher_than_those_in_the_upgrade_table():
     assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == RELEASE
-    page = (ROOT / "docs" / "upgrade.md").read_text()
+    page = (ROOT / "docs" / "operating" / "upgrade.md").read_text()
     assert f"This one is {RELEASE}." in page
     earlier = re.findall(r"^\| (\d+)\.(\d+)\.(\d+) ", page, re.MULTILINE)
     assert max(tuple(map(int, one)) for one in earlier) < tuple(map(int, RELEASE.split(".")))

@@ -1,4 +1,4 @@
-"""Follows docs/undo.md, "I deleted something", on a cluster of the test."""
+"""Follows docs/operating/undo.md, "I deleted something", on a cluster of the test."""
 
 import contextlib
 import re
@@ -62,7 +62,7 @@ class Reader:
 
     def follow(self, section):
         """Returns the output of the section whose heading begins so."""
-        page = blocks((ROOT / "docs" / "undo.md").read_text())
+        page = blocks((ROOT / "docs" / "operating" / "undo.md").read_text())
         found = [block for block in page if block.kind == "shell" and block.section.startswith(section)]
         assert found, section
         return "".join(self.type(command.text) for block in found for command in commands(block.text))

@@ -1,4 +1,4 @@
-"""Runs the code examples of docs/testing.md verbatim."""
+"""Runs the code examples of docs/programming/testing.md verbatim."""
 
 import re
 import subprocess
@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.real_etcd import real_binary
 
-PAGE = (Path(__file__).parents[2] / "docs" / "testing.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs" / "programming" / "testing.md").read_text()
 EXAMPLES = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
 
 

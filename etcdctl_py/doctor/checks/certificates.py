@@ -18,7 +18,8 @@ _OUR_AUTHORITIES = ("CN=miniraft authority", "CN=miniraft peer authority")
 _RELOADED = "Members read new certificate files without a restart."
 _NEW_AUTHORITY = (
     "Renew the authority with its old key, so that its certificates stay valid. A new key must be trusted"
-    ' everywhere before any certificate of it is used: see "Rotate the authority" (docs/certificates.md).'
+    ' everywhere before any certificate of it is used: see "Rotate the authority"'
+    " (docs/operating/certificates.md)."
 )
 
 

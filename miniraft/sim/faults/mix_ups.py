@@ -124,7 +124,7 @@ class MixUps:
             observer.rolled_back(server)
 
     def _may_roll_back(self, server: SimServer) -> bool:
-        """Whether nothing may be lost: see the limits in docs/reliability.md."""
+        """Whether nothing may be lost: see the limits in docs/reference/reliability.md."""
         backup, servers = self._backups.get(server), self._world.servers
         if backup is None or self._running or len(servers) == 1 or not all(map(_is_intact, servers)):
             return False

@@ -1,4 +1,4 @@
-"""Simulated clusters for testing users' programs with the real client: see docs/testing.md."""
+"""Simulated clusters for testing users' programs with the real client: see docs/programming/testing.md."""
 
 from __future__ import annotations
 

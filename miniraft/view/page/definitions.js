@@ -1,4 +1,4 @@
-// The glossary. docs/glossary.md has the same definitions, which tests/documentation/test_glossary.py checks.
+// The glossary. docs/reference/glossary.md has the same definitions, which tests/documentation/test_glossary.py checks.
 // `forms` is a regular expression for the words on the page that get the definition, or "" for none.
 
 export const DEFINITIONS = [

@@ -17,7 +17,7 @@ from miniraft.storage.store import Bucket, StoreDamaged
 from tests.storage.keyspace.helpers import compact, decoded, delete, put, read
 
 FILE_BYTES = 4 << 20
-ALLOWED_GROWTH_BYTES = 1 << 20  # docs/limits.md
+ALLOWED_GROWTH_BYTES = 1 << 20  # docs/reference/limits.md
 
 
 @pytest.fixture
