@@ -1,9 +1,10 @@
 # make cluster     start three members with TLS on this machine, with a live view; needs only Python 3.11+
 #                  NODES=5 starts five; ARGS=--help lists all options
 # make install     only install miniraft into .venv, which the other targets do when they need it
-# make check       check formatting and types, test the packages that do no I/O: half a minute
-# make test        the same, and all quick tests that need only Python: six minutes
+# make check       check formatting and types, test the packages that do no I/O
+# make test        the same, and all quick tests that need only Python
 # make test-all    also the slow tests, and those that need other programs, such as etcd, Docker or a browser
+#                  ARGS=--help lists its stages; ARGS=--resume leaves out those that have passed
 # make test-drills run every drill with each of its causes
 # make test-chart  test the Helm chart: see docs/internals/how-it-is-tested.md
 # make test-chart-situations  upgrade and repair releases that are in trouble, on a real kubelet
@@ -16,30 +17,31 @@ BIN := $(VENV)/bin
 
 .PHONY: install cluster check test test-all test-drills test-chart test-chart-situations test-lowest lint lint-python proto docs playground bench image clean
 
-# More workers than processors, because most tests wait for other processes.
-WORKERS ?= 6
+# Tests call make too, and these are not meant for that.
+unexport ARGS
 # With cached bytecode, members start three times as fast.
 unexport PYTHONDONTWRITEBYTECODE
 # Nothing is written outside the checkout and the temporary folder.
 export PIP_NO_CACHE_DIR = 1
 # The markers of the tests that only `make test-all` runs
 LONG := slow or programs
-# Chromium drops its requests whenever a container's network comes or goes, so these run apart from Docker's tests.
-WITH_BROWSER := tests/cluster tests/playground tests/view/test_keys.py
 # Tests of the packages that do no I/O
 WITHOUT_IO := tests/test_architecture.py tests/raft tests/storage tests/member tests/http
 
-# An empty file that records the last install; a newer pyproject.toml triggers the next one.
-$(VENV)/installed: pyproject.toml
+define install_editable
 	@$(PYTHON) -c 'import sys; sys.exit("Python 3.11 or newer is needed, this is %s; try: make PYTHON=python3.13" % sys.version.split()[0] if sys.version_info < (3, 11) else 0)'
 	$(PYTHON) -m venv $(VENV)
 	@echo 'Installing miniraft and its dependencies into $(VENV). This takes a minute, the first time only.'
-	$(BIN)/pip install --quiet --disable-pip-version-check --editable .
-	touch $@
+	$(BIN)/pip install --quiet --disable-pip-version-check --editable $(1)
+	touch $(sort $(VENV)/installed $@)
+endef
 
-$(VENV)/installed-dev: $(VENV)/installed
-	$(BIN)/pip install --quiet --disable-pip-version-check --editable '.[dev]'
-	touch $@
+# An empty file that records the last install; a newer pyproject.toml triggers the next one.
+$(VENV)/installed: pyproject.toml
+	$(call install_editable,.)
+
+$(VENV)/installed-dev: pyproject.toml
+	$(call install_editable,'.[dev]')
 
 $(VENV)/installed-playground: $(VENV)/installed
 	$(BIN)/pip install --quiet --disable-pip-version-check --editable '.[playground]'
@@ -60,18 +62,13 @@ define pytest_and_lint
 	wait $$!; lint=$$?; cat build/lint.txt; exit $$((tests + lint))
 endef
 
-# Fewer of these tests wait, and each worker takes several seconds to start.
+# More workers than processors, because many tests wait for other processes.
 test: WORKERS = 4
 test: $(VENV)/installed-dev
 	$(call pytest_and_lint,lint-python)
 
-# A control plane needs the processors for itself, so its tests run by themselves, one at a time.
-test-all: test test-chart
-	$(BIN)/python -m tests.check_javascript
-	$(PYTEST) -m '$(LONG)' $(addprefix --ignore ,tests/kubernetes tests/chart $(WITH_BROWSER))
-	$(PYTEST) -m '$(LONG)' $(WITH_BROWSER)
-	$(BIN)/pytest -m '$(LONG)' tests/kubernetes
-	$(MAKE) --no-print-directory test-lowest
+test-all: $(VENV)/installed-dev
+	$(BIN)/python -m tests.gate $(ARGS)
 
 # Every drill with each of its causes, typed into zsh. test-all has a part of it.
 test-drills: $(VENV)/installed-dev

@@ -33,6 +33,9 @@ gc.set_threshold(50_000)
 # A shell starts background jobs with SIGINT ignored, and child processes would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+# So does `nohup` with SIGHUP. A handler protects this process as well, and programs do not inherit it.
+if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+    signal.signal(signal.SIGHUP, lambda *_: None)
 
 # How long an example takes says more about the machine than about the code.
 settings.register_profile("miniraft", deadline=None, suppress_health_check=[HealthCheck.too_slow])

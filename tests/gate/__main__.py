@@ -1,0 +1,50 @@
+"""The gate: all that a change must pass, in stages. `make test-all ARGS='...'` runs it.
+
+First it says which programs are missing. Their tests are skipped; with MINIRAFT_REQUIRE_ALL=1 it stops there.
+"""
+
+import argparse
+import os
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from tests.gate.running import check_needs, run_stages, say, table
+from tests.gate.stages import Stage, all_stages
+
+
+def main(words: Sequence[str], stages: Sequence[Stage]) -> int:
+    names = [stage.name for stage in stages]
+    parser = argparse.ArgumentParser(
+        "python -m tests.gate",
+        description=__doc__,
+        epilog="stages:\n" + "\n".join(f"  {stage.name:<12}{stage.summary}" for stage in stages),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("names", nargs="*", metavar="STAGE", help="the stages to run (default: all)")
+    parser.add_argument("--resume", action="store_true", help="leave out those that passed with these files")
+    parser.add_argument("--check", action="store_true", help="only say what is missing")
+    options = parser.parse_args(words)
+    if unknown := [name for name in options.names if name not in names]:
+        parser.error(f"there is no stage {unknown[0]}; choose from: {', '.join(names)}")
+    chosen = [stage for stage in stages if stage.name in (options.names or names)]
+
+    lacking = check_needs(chosen)
+    if any(lacking.values()) and (options.check or os.environ.get("MINIRAFT_REQUIRE_ALL") == "1"):
+        say("No stage was run. Get what is missing, or name the stages that can do without it.")
+        return 1
+    if options.check:
+        say("Nothing is missing.")
+        return 0
+    results = run_stages(chosen, lacking, resume=options.resume)
+    say(f"\n{table(results)}")
+    if all(result.has_passed for result in results):
+        return 0
+    say("With --resume, the stages that have passed are left out until a file changes.")
+    return 1
+
+
+if __name__ == "__main__":
+    os.chdir(Path(__file__).parents[2])
+    # More workers than processors, because most of these tests wait for other processes.
+    sys.exit(main(sys.argv[1:], all_stages(int(os.environ.get("WORKERS") or 6))))

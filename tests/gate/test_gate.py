@@ -1,0 +1,120 @@
+"""The gate's command, with small stages in a checkout of its own."""
+
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.gate import needs
+from tests.gate.__main__ import main
+from tests.gate.stages import Stage
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import require_program
+from tests.support.waiting import until
+
+ROOT = Path(__file__).parents[2]
+pytestmark = pytest.mark.programs
+
+
+@pytest.fixture(autouse=True)
+def checkout(tmp_path, monkeypatch):
+    require_program("git")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("MINIRAFT_REQUIRE_ALL", raising=False)
+    subprocess.run(["git", "init", "--quiet"], check=True)
+    Path(".gitignore").write_text("build/\n")
+    Path("build").mkdir()
+
+
+def stage(name, then="true", lacks=()):
+    return Stage(name, "", ("sh", "-c", f"echo {name} >>build/ran; {then}"), needs.programs(*lacks))
+
+
+def run(stages, *words):
+    """Returns the exit code and the stages that ran."""
+    Path("build/ran").write_text("")
+    return main(words, stages), Path("build/ran").read_text().split()
+
+
+def outcomes(output):
+    rows = output.partition("min:s  result\n")[2].splitlines()
+    return {row[:12].strip(): row[21:] for row in rows if not row.startswith("With --resume")}
+
+
+def test_a_failure_does_not_hide_the_later_stages(capsys):
+    stages = [stage("a"), stage("b", "exit 3"), Stage("c", "", ("./missing",)), stage("d")]
+    assert run(stages) == (1, ["a", "b", "d"])
+    expected = {"a": "passed", "b": "FAILED", "c": "FAILED", "d": "passed", "together": "FAILED"}
+    assert outcomes(capsys.readouterr().out) == expected
+
+
+def test_stages_are_chosen_by_name(capsys):
+    assert run([stage("a"), stage("b", "false"), stage("c")], "c", "a") == (0, ["a", "c"])
+    with pytest.raises(SystemExit):
+        run([stage("a"), stage("b")], "x")
+    assert "there is no stage x; choose from: a, b" in capsys.readouterr().err
+
+
+def test_resume_runs_only_what_has_not_passed():
+    stages = [stage("a"), stage("b", "test -e build/mended")]
+    assert run(stages, "--resume") == (1, ["a", "b"])
+    Path("build/mended").touch()
+    assert run(stages, "--resume") == (0, ["b"])
+    assert run(stages, "--resume") == (0, [])
+    Path("build/mended").unlink()
+    assert run(stages) == (1, ["a", "b"])
+    assert run(stages, "--resume") == (1, ["b"]), "a failure cancels an earlier pass"
+
+
+@pytest.mark.parametrize("change", ["echo >>old", "touch new", "rm old", "mv old new", "chmod +x old"])
+def test_a_pass_counts_only_for_the_same_files(change):
+    Path("old").touch()
+    run([stage("a")])
+    subprocess.run(["sh", "-c", change], check=True)
+    assert run([stage("a")], "--resume") == (0, ["a"])
+
+
+def test_a_pass_does_not_count_if_a_file_changed_meanwhile():
+    run([stage("a", "touch new")])
+    Path("new").unlink()
+    assert run([stage("a")], "--resume") == (0, ["a"])
+
+
+def test_a_pass_with_skipped_tests_does_not_count_once_they_can_run(capsys):
+    assert run([stage("a", lacks=["no-such-program"])]) == (0, ["a"])
+    assert outcomes(capsys.readouterr().out)["a"] == "passed, with tests skipped"
+    assert run([stage("a")], "--resume") == (0, ["a"])
+
+
+def test_what_the_last_stage_lacks_stops_the_first(monkeypatch, capsys):
+    monkeypatch.setenv("MINIRAFT_REQUIRE_ALL", "1")
+    assert run([stage("a"), stage("b", lacks=["no-such-program"])]) == (1, [])
+    assert "b: no-such-program is not available" in capsys.readouterr().out
+
+
+def test_under_nohup_a_hangup_ends_nothing_and_sigterm_ends_all():
+    program = """
+import signal, sys
+from tests.gate.__main__ import Stage, main
+signal.signal(signal.SIGHUP, signal.SIG_IGN)
+waits = "touch build/{0}; until test -e build/{0}-ends; do sleep 0.05; done"
+heeds = "import os, signal, sys; signal.signal(1, signal.SIG_DFL); os.execvp('sh', ['sh', '-c', sys.argv[1]])"
+sys.exit(main([], [Stage(name, "", (sys.executable, "-c", heeds, waits.format(name))) for name in "abc"]))
+"""
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    with subprocess.Popen(
+        [sys.executable, "-c", program], env=environment, stdout=subprocess.PIPE, start_new_session=True
+    ) as gate:
+        try:
+            until(Path("build/a").exists, "the first stage")
+            os.killpg(gate.pid, signal.SIGHUP)
+            Path("build/a-ends").touch()
+            until(Path("build/b").exists, "the second stage")
+        finally:
+            gate.terminate()
+        output = gate.communicate(timeout=PATIENCE_SECONDS)[0].decode()
+    assert gate.returncode == 1
+    assert outcomes(output) == {"a": "passed", "b": "INTERRUPTED", "c": "not run", "together": "FAILED"}
