@@ -61,7 +61,7 @@ def _run(words: list[str]) -> int:
 
         return view_main(words[1:])
     if words[:1] == ["open"]:
-        from miniraft.past.command import main as open_main
+        from miniraft.open.command import main as open_main
 
         return open_main(words[1:])
     if words[:1] == ["rescue"]:

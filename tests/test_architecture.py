@@ -119,11 +119,34 @@ def test_every_folder_is_in_the_table():
     assert folders == set(ALLOWED)
 
 
-@pytest.mark.parametrize("package", ["member", "api", "server", "client", "sim"])
+@pytest.mark.parametrize("package", ["member", "api", "server", "client", "sim", "etcd_files"])
 def test_a_large_package_lists_its_folders(package):
     contents = ast.get_docstring(ast.parse((MINIRAFT / package / "__init__.py").read_text()))
     folders = {path.parent.name for path in (MINIRAFT / package).glob("*/*.py")}
     assert set(re.findall(r"^    (\w+)/ ", contents, re.MULTILINE)) == folders
+
+
+def test_the_folders_of_the_server_import_only_those_below_them():
+    listed = re.findall(r"^    (\w+)/ ", (MINIRAFT / "server" / "__init__.py").read_text(), re.MULTILINE)
+    top, *below = listed
+    order = ["gateway", "server", "signals", top, "node", "timers", *below, "bridge", "process"]
+    found = [
+        f"{path.relative_to(ROOT)}:{line} imports {module}"
+        for path in sources("server")
+        for module, line, *_ in read(path).imports
+        if module.startswith("miniraft.server.")
+        and order.index(module.split(".")[2]) < order.index(module_of(path).split(".")[2])
+    ]
+    assert found == []
+
+
+def test_only_etcd_files_knows_the_names_in_etcds_files():
+    names = re.compile(r'b"storageVersion"|\.snap(\.db)?"')
+    found = {path for path in all_sources() if names.search(path.read_text())}
+    assert {str(path.relative_to(MINIRAFT)) for path in found} == {
+        "etcd_files/directory.py",
+        "etcd_files/versions.py",
+    }
 
 
 def test_no_folder_has_more_than_20_modules_side_by_side():
@@ -206,7 +229,7 @@ def test_there_are_no_import_cycles():
         visit(name)
 
 
-@pytest.mark.parametrize("package", [*WITHOUT_IO, "rescue/judging"])
+@pytest.mark.parametrize("package", [*WITHOUT_IO, "rescue/judging", "etcd_files/log"])
 def test_packages_without_io_import_nothing_that_does_io(package):
     found = []
     for path in sources(package):

@@ -21,7 +21,7 @@ from miniraft.embed.command import command as embed_command
 from miniraft.lab.drills.command import command as drill_command
 from miniraft.lab.extension import Kubernetes
 from miniraft.migrate.etcdutl.commands import ROOT as ETCDUTL
-from miniraft.past.command import command as open_command
+from miniraft.open.command import command as open_command
 from miniraft.playground.command import command as playground_command
 from miniraft.rescue.command import command as rescue_command
 from miniraft.server.config.settings import FLAGS, SECTIONS

@@ -1,1 +1,1 @@
-"""Migration between etcd and miniraft: etcd's database file, snapshot import and export, `etcdutl-py`."""
+"""Makes data directories from etcd's data: a restore, the takeover of a directory, and `etcdutl-py`."""

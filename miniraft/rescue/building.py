@@ -28,9 +28,9 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+    from miniraft.etcd_files.bolt.pages import Run
+    from miniraft.etcd_files.versions import Release
     from miniraft.member.membership.member_list import MemberInfo
-    from miniraft.migrate.bolt.pages import Run
-    from miniraft.past.etcd_rules import Release
     from miniraft.progress import OnProgress
     from miniraft.rescue.evidence import Evidence, Remains, State
     from miniraft.rescue.judging.diagnosis import Finding

@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING
 
 import click
 
-from miniraft.past import PastError
-from miniraft.past.command import explain, printable, release_of, scratch_option
+from miniraft.etcd_files import FilesError
 from miniraft.program import run_command
+from miniraft.replay.command_line import explain, printable, release_of, scratch_option
 from miniraft.rescue import RescueError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from miniraft.past.etcd_rules import Release
+    from miniraft.etcd_files.versions import Release
     from miniraft.rescue.building import Outcome
 
 _EXIT_CODES = {"complete": 0, "incomplete": 3, "nothing": 1}
@@ -72,7 +72,7 @@ def command(
     Exit code: 0 if the result is complete, 3 if it may be incomplete, 1 if nothing was saved.
     """
     from etcdctl_py.selection import to_json
-    from miniraft.migrate.packed import scratch_folder
+    from miniraft.etcd_files.packed import scratch_folder
     from miniraft.rescue import advice, report
 
     new_cluster = _members(initial_cluster)
@@ -99,8 +99,8 @@ def run(
     release: Release | None,
 ) -> Outcome:
     """Reads, judges, and writes the snapshot. Blocks. Raises RescueError, OSError."""
-    from miniraft.migrate.snapshot.contents import SnapshotError, StoreContents
-    from miniraft.migrate.snapshot.export import write_snapshot
+    from miniraft.etcd_files.snapshot.contents import SnapshotError, StoreContents
+    from miniraft.etcd_files.snapshot.export import write_snapshot
     from miniraft.progress import Progress
     from miniraft.rescue.building import rescue
     from miniraft.rescue.reading.gathering import gathered
@@ -111,7 +111,7 @@ def run(
                 outcome = rescue(evidence, Path(scratch), release)
         except SnapshotError as error:
             raise RescueError(". ".join(filter(None, (error.message, error.remedy)))) from error
-        except PastError as error:
+        except FilesError as error:
             raise RescueError(str(error)) from error
         if outcome.saved and output:
             with (
@@ -144,10 +144,10 @@ def _members(text: str) -> Mapping[str, Sequence[str]]:
 
 def _check_places(paths: Sequence[Path], output: Path | None, scratch_dir: Path) -> None:
     """Refuses before the long work. A write to a damaged directory could overwrite what is left in it."""
-    from miniraft.migrate.packed import is_member_folder
+    from miniraft.etcd_files.directory import is_data_directory
 
     for path in paths:
-        is_data = is_member_folder(path) or is_member_folder(path / "member")
+        is_data = is_data_directory(path)
         for flag, place in (("--output", output), ("--scratch-dir", scratch_dir)):
             if is_data and place and place.resolve().is_relative_to(path.resolve()):
                 raise RescueError(f"{place} is inside {path}, which is never changed: name another {flag}")

@@ -1,13 +1,14 @@
 """Runs a member as a process, on asyncio, with a real clock and real sockets. Its files are in `datadir/`.
 
-`server.py` starts and stops the member. `node.py` passes events to it and carries out its effects.
+`server.py` starts and stops the member. `node.py` passes events to it and carries out its effects. A folder
+imports only those below it in this list:
 
-    config/     flags, environment variables and the YAML file
     start/      how a member comes to belong to a cluster, and when it is ready
+    keyspace/   work on the whole keyspace: defragmentation, hashes and snapshots
     discovery/  finds the first members through DNS or a discovery service
+    peers/      the connections between members
+    config/     flags, environment variables and the YAML file, and the settings of each part
     network/    listeners, connections and name lookups
     tls/        certificates and handshakes
-    peers/      the connections between members
-    keyspace/   work on the whole keyspace: defragmentation, hashes, snapshots and repair
-    reporting/  the log of the process, and its warnings
+    reporting/  the log of the process
 """

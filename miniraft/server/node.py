@@ -27,13 +27,13 @@ from miniraft.member.maintenance.defragmentation import Defragmenter
 from miniraft.member.service import Service
 from miniraft.raft.message import InstallSnapshot
 from miniraft.server.bridge import Background, resolve_with, run
+from miniraft.server.config import assembly
 from miniraft.server.keyspace.maintenance import ClientSnapshot, Maintenance
 from miniraft.server.keyspace.shortage import ShortageWatch
 from miniraft.server.keyspace.snapshot_exchange import SnapshotExchange
 from miniraft.server.peers.transport import PeerEvents
 from miniraft.server.reporting import log, narration
 from miniraft.server.reporting.delays import Delays
-from miniraft.server.start import assembly
 from miniraft.server.timers import CompactionPacer, Ticker, WatchReplayer
 from miniraft.storage.store import StoreDamaged
 from miniraft.tasks import Future

@@ -34,7 +34,8 @@ from miniraft.member.start.restore import RestoreError, restore_member
 from miniraft.pb import peer_pb2
 from miniraft.raft.state import InvariantViolation
 from miniraft.server.bridge import run
-from miniraft.server.keyspace.replacement import replace_keyspace
+from miniraft.server.config import assembly
+from miniraft.server.config.remedies import with_remedy
 from miniraft.server.network.descriptors import raise_descriptor_limit
 from miniraft.server.network.sockets import ListenError
 from miniraft.server.node import Node, StopCause
@@ -44,15 +45,15 @@ from miniraft.server.peers.handshake import LocalMember
 from miniraft.server.peers.link import MAX_PAUSE_WHILE_DOWN_SECONDS
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.process import notify_systemd, process_metrics
-from miniraft.server.reporting import early_warnings, log
+from miniraft.server.reporting import log
 from miniraft.server.signals import StopSignals
-from miniraft.server.start import assembly
+from miniraft.server.start import early_warnings
 from miniraft.server.start.bootstrap import bootstrap, store_identity
 from miniraft.server.start.by_flags import ByFlags
 from miniraft.server.start.placement import DisownedError
 from miniraft.server.start.ports import is_any_port, open_ports
 from miniraft.server.start.readiness import find_own_move, wait_until_ready, warn_of_move
-from miniraft.server.start.remedies import with_remedy
+from miniraft.server.start.replacement import replace_keyspace
 from miniraft.storage.log.records import WalError
 from miniraft.storage.store import StoreDamaged
 from miniraft.version import RELEASE, SERVER_VERSION

@@ -12,7 +12,7 @@ from etcdctl_py.du import totals
 from etcdctl_py.du.totals import Usage, group_of
 from miniraft.client import Client, KeyValue, delete, prefix, put, rpcs
 from miniraft.client import messages as pb
-from miniraft.migrate.snapshot.contents import open_contents
+from miniraft.etcd_files.snapshot.contents import open_contents
 from miniraft.pb import kv_pb2
 from miniraft.storage.keyspace.encoding import is_tombstone
 from tests.support.etcdctl import run_ours

@@ -9,8 +9,8 @@ from random import Random
 
 from miniraft.pb import rpc_pb2 as pb
 from tests.migrate.takeover.etcds import Session, stop
-from tests.past.histories import History
-from tests.past.opened import besides_keys, pairs_at, save_snapshot
+from tests.open.histories import History
+from tests.open.opened import besides_keys, pairs_at, save_snapshot
 
 _STEPS = {"put": 30, "update": 40, "batch": 6, "delete": 9, "delete_many": 0.6, "grant": 2, "revoke": 0.7}
 _STEPS |= {"change_users": 0.6, "compact": 0.5, "switch_auth": 0.15, "defragment": 0.1}  # weights

@@ -4,9 +4,9 @@ import os
 import shutil
 from contextlib import closing
 
+from miniraft.etcd_files.salvage.files import File
+from miniraft.etcd_files.salvage.pages import BoltPages
 from miniraft.rescue.reading.buckets import place_of
-from miniraft.rescue.reading.files import File
-from miniraft.rescue.reading.pages import BoltPages
 from miniraft.storage.log.recovery import end_of_nonzero
 from tests.rescue.ageing import database_of
 

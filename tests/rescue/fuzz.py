@@ -22,11 +22,11 @@ from random import Random
 from google_crc32c import extend
 
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.etcd_files import FilesError
+from miniraft.etcd_files.log.entries import ApplySettings
 from miniraft.migrate.takeover import TakeoverError
 from miniraft.migrate.takeover.directory import take_over
-from miniraft.migrate.takeover.entries import ApplySettings
-from miniraft.past import PastError
-from miniraft.past.opening import OpenRequest, fill
+from miniraft.open.opening import OpenRequest, fill
 from miniraft.pb import etcd_files_pb2 as etcd
 from miniraft.rescue import RescueError
 from miniraft.storage.log.recovery import end_of_nonzero
@@ -98,7 +98,7 @@ def fuzz(directories, scratch, seeds):
         with suppress(RescueError):
             report = rescued(data, "--scratch-dir", folder, "--output", folder / "out.db")[1]
             found += bool(report["directories"][0]["findings"])
-        with suppress(PastError), closing(LmdbStore(folder / "store", unsafe_no_fsync=True)) as store:
+        with suppress(FilesError), closing(LmdbStore(folder / "store", unsafe_no_fsync=True)) as store:
             fill(store, random.choice([OpenRequest(data), OpenRequest(None, data)]), folder)
         if is_etcds:
             with suppress(TakeoverError):

@@ -28,7 +28,7 @@ from miniraft.pb import rpc_pb2 as pb
 from miniraft.rescue import RescueError
 from miniraft.rescue.command import command
 from tests.migrate.takeover.etcds import Session, start_etcd
-from tests.past.histories import SYSTEMS, etcd_version
+from tests.open.histories import SYSTEMS, etcd_version
 from tests.rescue.ageing import Truth, age, database_of
 from tests.rescue.damage import damage
 from tests.support.member_processes import Processes, initial_cluster

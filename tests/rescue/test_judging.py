@@ -5,9 +5,10 @@ from dataclasses import replace
 
 import pytest
 
+from miniraft.etcd_files.bolt.writer import packed, write_database
+from miniraft.etcd_files.salvage.files import File
 from miniraft.member.commands import RequestKind
 from miniraft.member.proposals import encode_proposal
-from miniraft.migrate.bolt.writer import packed, write_database
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.log_pb2 import ProposalHeader
 from miniraft.pb.rpc_pb2 import (
@@ -37,7 +38,6 @@ from miniraft.rescue.judging.foreign_pages import widen_holes
 from miniraft.rescue.judging.histories import revision_before_log, sort_out
 from miniraft.rescue.reading.buckets import record_of
 from miniraft.rescue.reading.databases import read_database
-from miniraft.rescue.reading.files import File
 from miniraft.storage.keyspace.encoding import revision_key
 from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY
 from miniraft.storage.store import Bucket

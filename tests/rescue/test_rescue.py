@@ -12,13 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from miniraft.migrate.snapshot.restore import RestoreRequest, restore_snapshot
+from miniraft.etcd_files.salvage.files import File
+from miniraft.migrate.restore import RestoreRequest, restore_snapshot
 from miniraft.pb import rpc_pb2 as pb
 from miniraft.rescue import RescueError
 from miniraft.rescue.evidence import without
-from miniraft.rescue.reading.files import File
 from tests.migrate.takeover.etcds import Session, files_in, start_etcd, start_miniraft, stop
-from tests.past.opened import pairs_at, save_snapshot
+from tests.open.opened import pairs_at, save_snapshot
 from tests.promises import stored
 from tests.rescue.ageing import database_of
 from tests.rescue.damage import overwrite

@@ -8,9 +8,9 @@ from contextlib import closing
 import pytest
 
 from miniraft import system
+from miniraft.etcd_files.snapshot.contents import BoltContents
+from miniraft.etcd_files.snapshot.export import write_snapshot
 from miniraft.local import layout
-from miniraft.migrate.snapshot.contents import BoltContents
-from miniraft.migrate.snapshot.export import write_snapshot
 from tests.support.etcdctl import run_ours
 from tests.support.server_under_test import MINIRAFT, running_server
 

@@ -14,7 +14,7 @@ that: only `size_bytes` and `size_in_use_bytes` count the packed bytes. Compacte
 the commits, a few pages at a time (reclaiming.py).
 
 Damage. Every value is stored with a checksum over key and value, verified on every read. A store that
-is found to be damaged refuses further use: see server/keyspace/replacement.py.
+is found to be damaged refuses further use: see server/start/replacement.py.
 """
 
 from __future__ import annotations

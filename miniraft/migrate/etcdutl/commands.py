@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from etcdctl_py.console import Console
-    from miniraft.migrate.snapshot.contents import Contents
-    from miniraft.migrate.snapshot.restore import Restored, RestoreRequest
+    from miniraft.etcd_files.snapshot.contents import Contents
+    from miniraft.migrate.restore import Restored, RestoreRequest
 
 _MIN_VERSION = (3, 5)
 _ETCDS_QUOTA_BYTES = 2 << 30  # its default
@@ -69,7 +69,7 @@ class Invocation(Call):
 
     def unpacked(self, name: str) -> Path:
         """Returns the snapshot or data directory in an archive or folder; it exists until the call ends."""
-        from miniraft.migrate.packed import taken
+        from miniraft.etcd_files.packed import taken
 
         return self._scratch.enter_context(taken(Path(name)))
 
@@ -77,8 +77,8 @@ class Invocation(Call):
         """See Call.run."""
         from miniraft.datadir.directory import DataDirectoryError
         from miniraft.errors import EtcdError
-        from miniraft.migrate.bolt.pages import BoltError
-        from miniraft.migrate.snapshot.contents import SnapshotError
+        from miniraft.etcd_files.bolt.pages import BoltError
+        from miniraft.etcd_files.snapshot.contents import SnapshotError
         from miniraft.server.config.checks import ConfigError
         from miniraft.storage.log.records import WalError
         from miniraft.storage.store import StoreDamaged
@@ -149,8 +149,8 @@ def _row_printer(call: Invocation) -> Callable[[Sequence[Column]], None]:
 @SNAPSHOT.command("status <filename>")
 def status(call: Invocation) -> None:
     """Show the hash, revision, key count and size of a snapshot (or a data directory's database)."""
-    from miniraft.migrate.snapshot.contents import open_contents
-    from miniraft.migrate.snapshot.status import snapshot_status
+    from miniraft.etcd_files.snapshot.contents import open_contents
+    from miniraft.etcd_files.snapshot.status import snapshot_status
 
     show = _row_printer(call)
     with open_contents(call.take_file()) as contents, call.console.progress("reading") as progress:
@@ -172,8 +172,8 @@ def status(call: Invocation) -> None:
 @ROOT.command("hashkv <filename>", number("rev", "the last revision to hash (0: the latest)"))
 def hashkv(call: Invocation) -> None:
     """Hash the keyspace in a snapshot (or a data directory's database), as `endpoint hashkv` does online."""
-    from miniraft.migrate.snapshot.contents import open_contents
-    from miniraft.migrate.snapshot.status import hash_kv
+    from miniraft.etcd_files.snapshot.contents import open_contents
+    from miniraft.etcd_files.snapshot.status import hash_kv
 
     show = _row_printer(call)
     with open_contents(call.take_file()) as contents:
@@ -189,8 +189,8 @@ def hashkv(call: Invocation) -> None:
 @SNAPSHOT.command("export <data-dir> <filename>")
 def export(call: Invocation) -> None:
     """Write the store of a stopped member as a snapshot that etcd can read too."""
-    from miniraft.migrate.snapshot.contents import open_contents
-    from miniraft.migrate.snapshot.export import write_snapshot
+    from miniraft.etcd_files.snapshot.contents import open_contents
+    from miniraft.etcd_files.snapshot.export import write_snapshot
 
     given, name = call.take(2, "snapshot export requires exactly two arguments")
     source, target = call.unpacked(given), Path(name)
@@ -223,8 +223,8 @@ def _entries_not_applied(folder: Path, contents: Contents) -> int:
     """Returns the number of log entries that are not in the store yet, as can happen after a crash."""
     from miniraft.datadir.layout import default_log_folder
     from miniraft.datadir.upgrade import read_log_as_it_is
+    from miniraft.etcd_files.snapshot.contents import value_of
     from miniraft.member.position import APPLIED_INDEX_KEY
-    from miniraft.migrate.snapshot.contents import value_of
     from miniraft.storage.log.records import WalError
 
     log = default_log_folder(folder)
@@ -244,7 +244,7 @@ def restore(call: Invocation) -> None:
 
     Only miniraft can start on that directory. For etcd, restore with its own etcdutl.
     """
-    from miniraft.migrate.snapshot.restore import RestoreRequest, restore_snapshot
+    from miniraft.migrate.restore import RestoreRequest, restore_snapshot
     from miniraft.server.reporting import log
 
     snapshot, flags = call.take_file(), call.flags
@@ -367,7 +367,7 @@ def _defragment(root: Path, log: Callable[..., None]) -> tuple[int, int]:
     """Atomically replaces the store with a copy without free pages. Returns the old and new size."""
     from miniraft.datadir.directory import DataDirectory, DataDirectoryError
     from miniraft.datadir.layout import keyspace_file
-    from miniraft.migrate.snapshot.contents import is_own_data_directory
+    from miniraft.etcd_files.snapshot.contents import is_own_data_directory
 
     database = keyspace_file(root)
     before_bytes = database.stat().st_size
@@ -394,7 +394,7 @@ def migrate(call: Invocation) -> None:
     miniraft's own data directories are upgraded when their member starts.
     """
     from miniraft.datadir.layout import keyspace_file
-    from miniraft.migrate.snapshot.contents import is_own_data_directory
+    from miniraft.etcd_files.snapshot.contents import is_own_data_directory
 
     call.require_flags("data-dir", "target-version")
     target = call.flags["target-version"]

@@ -19,20 +19,21 @@ from __future__ import annotations
 from itertools import takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.etcd_files import UnusableError
+from miniraft.etcd_files.log import membership
+from miniraft.etcd_files.log.entries import translate, writes_v2_key
+from miniraft.etcd_files.log.membership import Membership
 from miniraft.member.membership.member_list import config_of
 from miniraft.member.position import FIRST_TERM
 from miniraft.member.start.bootstrap import NOTHING, RESTORED_INDEX
-from miniraft.migrate.takeover import UnusableError, membership
-from miniraft.migrate.takeover.entries import translate, writes_v2_key
-from miniraft.migrate.takeover.membership import Membership
 from miniraft.raft.entry import EntryKind
 from miniraft.raft.state import NO_MEMBER, HardState, SnapshotMetadata
 from miniraft.storage.log.recovery import RecoveredLog
 
 if TYPE_CHECKING:
-    from miniraft.migrate.takeover.entries import ApplySettings
-    from miniraft.migrate.takeover.membership import SnapFile
-    from miniraft.migrate.takeover.wal import EtcdLog
+    from miniraft.etcd_files.log.entries import ApplySettings
+    from miniraft.etcd_files.log.membership import SnapFile
+    from miniraft.etcd_files.log.wal import EtcdLog
 
 # Applied entries that are kept, so that a member that was stopped a little earlier needs no snapshot
 _CATCHUP_ENTRIES = 5000

@@ -15,23 +15,24 @@ from miniraft.datadir import layout
 from miniraft.datadir.directory import DataDirectoryError, new_directory, remove_undecided
 from miniraft.datadir.identity import restored_identity
 from miniraft.datadir.staging import InDoubtError
+from miniraft.etcd_files import UnusableError
+from miniraft.etcd_files.bolt.pages import BoltError
+from miniraft.etcd_files.snapshot.contents import SnapshotError
+from miniraft.etcd_files.snapshot.importing import Import
 from miniraft.member.position import store_config, store_position
-from miniraft.migrate.bolt.pages import BoltError
-from miniraft.migrate.snapshot.contents import SnapshotError
-from miniraft.migrate.snapshot.restore import Import
-from miniraft.migrate.takeover import TakeoverError, UnusableError
+from miniraft.migrate.takeover import TakeoverError
 from miniraft.migrate.takeover.conversion import convert
-from miniraft.migrate.takeover.etcd_files import locked, read_member
 from miniraft.migrate.takeover.obstacles import check_movable, check_quota
+from miniraft.migrate.takeover.reading import locked, read_member
 from miniraft.progress import OnProgress, no_progress
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from miniraft.datadir.directory import DataDirectory
-    from miniraft.migrate.snapshot.contents import Contents
+    from miniraft.etcd_files.log.entries import ApplySettings
+    from miniraft.etcd_files.snapshot.contents import Contents
     from miniraft.migrate.takeover.conversion import Conversion
-    from miniraft.migrate.takeover.entries import ApplySettings
 
 _ORIGINAL_NAME = "member.etcd"
 _ENTRIES_IN_A_WRITE = 100  # a segment is exceeded by at most one write

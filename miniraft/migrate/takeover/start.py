@@ -8,15 +8,15 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from miniraft.etcd_files.log.entries import ApplySettings
 from miniraft.member.identity.ids import format_id
 from miniraft.migrate.takeover import TakeoverError
 from miniraft.migrate.takeover.directory import take_over
-from miniraft.migrate.takeover.entries import ApplySettings
 from miniraft.progress import AtIntervals, percent
+from miniraft.server.config import assembly
+from miniraft.server.config.remedies import with_remedy
 from miniraft.server.process import notify_systemd
 from miniraft.server.reporting import log
-from miniraft.server.start import assembly
-from miniraft.server.start.remedies import with_remedy
 
 if TYPE_CHECKING:
     from miniraft.migrate.takeover.directory import TakenOver

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 from sortedcontainers import SortedDict
 
-from miniraft.past.writes import request_in, writes_in
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import DeleteRangeRequest
 from miniraft.raft.entry import EntryKind
+from miniraft.replay.writes import request_in, writes_in
 from miniraft.rescue.evidence import END, first_place, revision_at, without
 from miniraft.rescue.judging.histories import index_of
 from miniraft.storage.keyspace.key_ranges import upper_bound

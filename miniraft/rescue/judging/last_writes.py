@@ -9,18 +9,18 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.member.proposals import split_proposal
-from miniraft.past.writes import request_in
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.log_pb2 import ProposalHeader
 from miniraft.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, TxnRequest
 from miniraft.raft.entry import EntryKind
+from miniraft.replay.writes import request_in
 from miniraft.rescue.evidence import count_between, revision_at
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from miniraft.past.writes import Request
+    from miniraft.replay.writes import Request
     from miniraft.rescue.evidence import Log, State
 
 _FIELDS: dict[int, str] = {

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 
 from sortedcontainers import SortedDict
 
-from miniraft.past.writes import likely_writes, request_in
 from miniraft.pb.rpc_pb2 import PutRequest
 from miniraft.raft.entry import EntryKind
+from miniraft.replay.writes import likely_writes, request_in
 from miniraft.rescue.evidence import span_with
 from miniraft.rescue.judging.histories import index_of, revision_before_log
 from miniraft.storage.keyspace.key_ranges import upper_bound

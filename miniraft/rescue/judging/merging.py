@@ -13,9 +13,9 @@ from collections import Counter
 from itertools import groupby, repeat
 from typing import TYPE_CHECKING
 
-from miniraft.past.writes import puts_in, request_in
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.raft.entry import EntryKind
+from miniraft.replay.writes import puts_in, request_in
 from miniraft.rescue.evidence import END, first_place, revision_at, span_with, without
 from miniraft.rescue.judging.histories import looks_like_noise, revision_before_log
 from miniraft.storage.store import Bucket

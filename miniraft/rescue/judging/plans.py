@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from miniraft.member.commands import RequestKind
 from miniraft.member.proposals import split_proposal
 from miniraft.member.start.bootstrap import FIRST_INDEX
-from miniraft.past.writes import request_in
 from miniraft.pb.lease_pb2 import Lease
 from miniraft.pb.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest
 from miniraft.raft.entry import EntryKind
+from miniraft.replay.writes import request_in
 from miniraft.rescue.evidence import END, Doubt, Kind, State, count_between, first_place, revision_at, without
 from miniraft.rescue.judging.histories import Relation, index_of, relation
 from miniraft.storage.store import Bucket

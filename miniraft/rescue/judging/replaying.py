@@ -12,14 +12,17 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import DecodeError
 
 from miniraft.errors import EtcdError
+from miniraft.etcd_files import FilesError
+from miniraft.etcd_files.snapshot.contents import MAX_REVISION
 from miniraft.member.apply import ApplyError
 from miniraft.member.commands import RequestKind
 from miniraft.member.proposals import encode_proposal
-from miniraft.migrate.snapshot.contents import MAX_REVISION
-from miniraft.past import PastError
-from miniraft.past.etcd_rules import EtcdRules, commands_of
-from miniraft.past.replay import Replay
-from miniraft.past.writes import (
+from miniraft.pb.kv_pb2 import KeyValue
+from miniraft.pb.rpc_pb2 import LeaseRevokeRequest, PutRequest, RangeRequest, TxnRequest
+from miniraft.raft.entry import EntryKind
+from miniraft.replay.etcd_rules import EtcdRules, commands_of
+from miniraft.replay.replay import Replay
+from miniraft.replay.writes import (
     has_conditions,
     has_lease,
     likely_writes,
@@ -27,9 +30,6 @@ from miniraft.past.writes import (
     request_in,
     writes_in,
 )
-from miniraft.pb.kv_pb2 import KeyValue
-from miniraft.pb.rpc_pb2 import LeaseRevokeRequest, PutRequest, RangeRequest, TxnRequest
-from miniraft.raft.entry import EntryKind
 from miniraft.rescue.evidence import END, Doubt, Kind, first_place, revision_at
 from miniraft.rescue.judging.lost_puts import lost_puts
 from miniraft.rescue.judging.plans import LOST_LEASE_TTL_SECONDS
@@ -38,10 +38,10 @@ from miniraft.storage.store import Bucket
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from miniraft.past.etcd_rules import Release
-    from miniraft.past.writes import Request
+    from miniraft.etcd_files.versions import Release
     from miniraft.progress import OnProgress
     from miniraft.raft.entry import Entry
+    from miniraft.replay.writes import Request
     from miniraft.rescue.evidence import Evidence, Log, Logged, State
     from miniraft.rescue.judging.merging import Merge
     from miniraft.rescue.judging.plans import Plan
@@ -126,11 +126,11 @@ class Replaying:
                 self.replay.machine.apply_config_change(entry)
             elif entry.data:
                 self._apply(logged, member_id)
-        except (ApplyError, DecodeError, PastError) as error:
+        except (ApplyError, DecodeError, FilesError) as error:
             if isinstance(error.__cause__, OSError):  # from the scratch store
                 raise error.__cause__ from None
             if not (self._is_guessing or self.needs_release):
-                self.needs_release = isinstance(error, PastError) and not self.doubts
+                self.needs_release = isinstance(error, FilesError) and not self.doubts
                 self.doubts.append(Doubt(Kind.ANYTHING, f"The replay may be wrong: {error}."))
         self.index, self.entry_count = entry.index, self.entry_count + 1
         if self._is_base_sure and not self.doubts:

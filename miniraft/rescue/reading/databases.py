@@ -11,29 +11,29 @@ import heapq
 from array import array
 from bisect import bisect_left
 from collections import deque
+from contextlib import suppress
 from functools import partial
 from itertools import pairwise
 from operator import itemgetter
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.etcd_files.salvage.pages import Node, pages_of
+from miniraft.etcd_files.snapshot.contents import BUCKETS
+from miniraft.etcd_files.versions import STORAGE_VERSION_KEY, check_storage_version
 from miniraft.member.position import APPLIED_INDEX_KEY, TERM_KEY
-from miniraft.migrate.snapshot.contents import BUCKETS
-from miniraft.rescue import RescueError
 from miniraft.rescue.evidence import END, Database, State, first_place, overlaps, revision_at, span_with
 from miniraft.rescue.reading.buckets import NAME, is_valid, place_of, record_of
-from miniraft.rescue.reading.pages import Node, pages_of
 from miniraft.storage.keyspace.encoding import main_of
 from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY
 from miniraft.storage.log.records import SECTOR_BYTES
 from miniraft.storage.store import BUCKET_NAMES, Bucket
-from miniraft.version import API_VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from miniraft.etcd_files.salvage.files import File
     from miniraft.progress import OnProgress
     from miniraft.rescue.evidence import Record, Span
-    from miniraft.rescue.reading.files import File
 
     Root = int | Node | None
     Part = Callable[[bytes, bytes], bytes]
@@ -254,9 +254,8 @@ class _Reader:
         meta = self._bucket(Bucket.META, roots[b"meta"])
         if meta is None or (which != "last commit" and APPLIED_INDEX_KEY not in meta):
             return None
-        version = meta.get(b"storageVersion", b"").decode()
-        if version[:3] > API_VERSION[:3]:
-            raise RescueError(f"{self._file.name} is of etcd {version}; this reads 3.4 to {API_VERSION}")
+        with suppress(ValueError):  # damage, which is no reason to save nothing
+            check_storage_version(meta.get(STORAGE_VERSION_KEY), self._file.name)
         buckets = {one: self._bucket(one, roots[BUCKET_NAMES[one]]) for one in Bucket if one}
         finished = main_of(meta.get(FINISHED_COMPACTION_KEY, b""))
         state = State(

@@ -5,14 +5,20 @@ from __future__ import annotations
 from contextlib import ExitStack, closing, contextmanager
 from typing import TYPE_CHECKING
 
-from miniraft.migrate.packed import inputs_in, is_member_folder, unpacked
-from miniraft.migrate.takeover.membership import decode_snap_file
-from miniraft.past.databases import member_folder
+from miniraft.etcd_files.directory import (
+    is_member_folder,
+    member_folder,
+    received_keyspaces,
+    segments_of,
+    snap_files,
+)
+from miniraft.etcd_files.log.membership import decode_snap_file
+from miniraft.etcd_files.packed import inputs_in, unpacked
+from miniraft.etcd_files.salvage.files import File
 from miniraft.progress import Progress
 from miniraft.rescue import RescueError
 from miniraft.rescue.evidence import Evidence, Remains
 from miniraft.rescue.reading.databases import read_database
-from miniraft.rescue.reading.files import File
 from miniraft.rescue.reading.logs import LogFiles, read_logs
 from miniraft.storage.log.segment import segments_in
 
@@ -27,7 +33,7 @@ _MAX_SNAP_FILE_BYTES = 256 << 20
 
 @contextmanager
 def gathered(paths: Sequence[Path], backups: Sequence[Path], scratch: Path) -> Iterator[Evidence]:
-    """Yields the evidence while its files are open. Raises RescueError, SnapshotError, PastError, OSError."""
+    """Yields the evidence, with its files open. Raises RescueError, SnapshotError, FilesError, OSError."""
     with ExitStack() as opened:
         gatherer = _Gatherer(scratch, opened)
         places = [one for path in paths for one in gatherer.inputs(path, "directory")]
@@ -49,17 +55,13 @@ def _with_wal_dirs(members: dict[Path, Remains]) -> list[Remains]:
     only_log = [
         member
         for place, member in members.items()
-        if _has_segments(place) and not (member.databases or member.snap_files)
+        if segments_of(place) and not (member.databases or member.snap_files)
     ]
     if len(without_log) != len(only_log):
         return [*members.values()]
     for member, other in zip(without_log, only_log, strict=True):
         member.log = other.log
     return [member for member in members.values() if member not in only_log]
-
-
-def _has_segments(place: Path) -> bool:
-    return place.is_dir() and bool(segments_in(file.name for file in place.iterdir()))
 
 
 def _identity(place: Path) -> Path:
@@ -122,20 +124,17 @@ class _Gatherer:
                 (one for one in (path / "member", path, path.parent) if one.resolve() == member), member
             )
             snap, wal = shown / "snap", shown / "wal"
-        names = [*filter(lambda file: file.is_file(), wal.iterdir())] if wal.is_dir() else []
-        segments = {one: self._open(wal / one.name) for one in segments_in(file.name for file in names)}
+        segments = {one: self._open(wal / one.name) for one in segments_of(wal) if (wal / one.name).is_file()}
         if segments:
             self.logs.append(LogFiles(self._name(wal), segments))
-        received = sorted((*snap.glob("*.snap.db"), *snap.glob("received-*.db")))[-1:]
+        received = received_keyspaces(snap)[-1:]
         return Remains(
             name=self._name(path),
             is_etcds=self.logs[-1].facts.is_etcds if segments else not (snap.parent / "format").exists(),
             databases=[self.database(file) for file in (snap / "db", *received) if file.is_file()],
             has_database=(snap / "db").is_file(),
             log=self.logs[-1].facts if segments else None,
-            snap_files={
-                self._name(file): self._snap_index(file) for file in snap.glob("*.snap") if file.is_file()
-            },
+            snap_files={self._name(file): self._snap_index(file) for file in snap_files(snap)},
         )
 
     def _snap_index(self, path: Path) -> int:

@@ -13,17 +13,17 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from google.protobuf.message import DecodeError
 
+from miniraft.etcd_files import UnusableError
+from miniraft.etcd_files.log.entries import ApplySettings, translate
+from miniraft.etcd_files.log.wal import Hole, RecordReader
 from miniraft.member.commands import RequestKind
 from miniraft.member.position import FIRST_TERM
 from miniraft.member.proposals import split_proposal
 from miniraft.member.start.bootstrap import FIRST_INDEX
-from miniraft.migrate.takeover import UnusableError
-from miniraft.migrate.takeover.entries import ApplySettings, translate
-from miniraft.migrate.takeover.wal import Hole, RecordReader
-from miniraft.past.log import SNAPSHOT, Commits, counting_at_once, decode_own_record
-from miniraft.past.writes import WRITING, puts_in, request_in
 from miniraft.raft.entry import Entry, EntryKind
 from miniraft.raft.state import HardState
+from miniraft.replay.log import SNAPSHOT, Commits, counting_at_once, decode_own_record
+from miniraft.replay.writes import WRITING, puts_in, request_in
 from miniraft.rescue.evidence import Log, Logged, MemberLog, mark_of
 from miniraft.storage.log import records as own
 from miniraft.storage.log.recovery import end_of_nonzero
@@ -32,9 +32,9 @@ from miniraft.storage.log.segment import SEGMENT_BYTES
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from miniraft.migrate.takeover.wal import Record
+    from miniraft.etcd_files.log.wal import Record
+    from miniraft.etcd_files.salvage.files import File
     from miniraft.progress import OnProgress
-    from miniraft.rescue.reading.files import File
     from miniraft.storage.log.segment import Segment
 
 _STEP_BYTES = 1 << 20

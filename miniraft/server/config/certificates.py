@@ -19,8 +19,8 @@ from warnings import catch_warnings
 
 from miniraft.certs.hosts import CertificateNames
 from miniraft.certs.remedies import OUT_OF_DATE, UNKNOWN_AUTHORITY, WRONG_PURPOSE
+from miniraft.server.config.assembly import client_tls, peer_tls
 from miniraft.server.config.checks import ConfigError, read_file
-from miniraft.server.start.assembly import client_tls, peer_tls
 from miniraft.server.tls.context import TlsError, load_pair
 from miniraft.server.tls.handshake import HandshakeRefused, describe_tls_error, read_revocations
 from miniraft.server.tls.rehearsal import rehearse

@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from miniraft.server.config.remedies import remedy
 from miniraft.server.config.settings import FLAGS
 from miniraft.server.config.tokens import read_token_options
 from miniraft.server.config.values import is_socket
 from miniraft.server.network.names import describe_unresolved, wait_for_match
 from miniraft.server.reporting.log import LEVELS, LogEvent
-from miniraft.server.start.remedies import remedy
 from miniraft.server.tls.context import check_limits
 from miniraft.urls import Url, parse_url
 

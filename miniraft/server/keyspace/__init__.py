@@ -1,1 +1,1 @@
-"""Work on the whole keyspace of a running member: defragmentation, hashes, snapshots and repair."""
+"""Work on the whole keyspace of a running member: defragmentation, hashes and snapshots."""

@@ -1,6 +1,6 @@
 """Creates a snapshot of a running member for a client, in the blobs that Maintenance.Snapshot sends.
 
-- Another process, `migrate/snapshot/export.py`, writes the bbolt file. Converting a million pairs takes a
+- Another process, `etcd_files/snapshot/export.py`, writes the bbolt file. Converting a million pairs takes a
   Python interpreter about a second. In a thread of the member, this would block the event loop, and with it
   heartbeats and puts.
 - That process reads the store's own file. The state committed when it started stays in the file as long as
@@ -146,7 +146,7 @@ def _in_small_parts(changes: list[Part]) -> Iterator[Part]:
 
 async def _start(store: str, export: Path | int) -> Any:
     return await asyncio.create_subprocess_exec(
-        *module_command("miniraft.migrate.snapshot.export", store, str(export)),
+        *module_command("miniraft.etcd_files.snapshot.export", store, str(export)),
         pass_fds=(export,) if isinstance(export, int) else (),
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,

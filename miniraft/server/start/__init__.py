@@ -1,10 +1,10 @@
 """From flags and a data directory to a member that is ready for clients. `../server.py` takes the steps.
 
-ports.py        opens the ports
-placement.py    how the member comes to belong to a cluster: `by_flags.py`, or `self_heal.py`
-statefulset.py  reads the number of pods from Kubernetes, for `self_heal.py`
-bootstrap.py    opens or creates the log and the keyspace
-assembly.py     turns flags into the settings of each part
-readiness.py    waits until the member may serve clients
-remedies.py     what to do about an error of the file system
+ports.py           opens the ports, with `client_listeners.py` and `self_signed.py`
+placement.py       how the member comes to belong to a cluster: `by_flags.py`, or `self_heal.py`
+statefulset.py     reads the number of pods from Kubernetes, for `self_heal.py`
+bootstrap.py       opens or creates the log and the keyspace
+replacement.py     replaces a damaged keyspace by another member's
+readiness.py       waits until the member may serve clients
+early_warnings.py  warns of what will stop the member later
 """

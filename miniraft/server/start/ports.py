@@ -10,13 +10,13 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
-from miniraft.server.network.client_listeners import ClientListeners
+from miniraft.server.config import assembly
 from miniraft.server.network.descriptors import Shares, descriptor_limit
 from miniraft.server.network.listener import Listener, ListenerOptions
 from miniraft.server.peers.dialing import PEER_HTTP2
 from miniraft.server.peers.server import PeerServer
 from miniraft.server.reporting import log
-from miniraft.server.start import assembly
+from miniraft.server.start.client_listeners import ClientListeners
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -69,7 +69,7 @@ def is_any_port(url: str) -> bool:
 def _with_certificates(flags: ServerConfig, data_directory: Path) -> ServerConfig:
     if not (flags.auto_tls or flags.peer_auto_tls):
         return flags
-    from miniraft.server.tls.self_signed import with_self_signed  # slow to import and rarely needed
+    from miniraft.server.start.self_signed import with_self_signed  # slow to import and rarely needed
 
     return with_self_signed(flags, data_directory)
 

@@ -230,7 +230,7 @@ class SimServer:
                 yield store.copy()
 
     def _meet_without_keyspace(self, peer: Member, last_index: int) -> None:
-        """As `server/keyspace/replacement.py` does. After the copy, an old log would no longer look short."""
+        """As `server/start/replacement.py` does. After the copy, an old log would no longer look short."""
         ids, identity = (self.setup.cluster_id, self.member_id), self.persistence.identity
         recognition = Recognition(
             ids,

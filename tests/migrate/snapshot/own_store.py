@@ -1,10 +1,10 @@
 """Builds a populated miniraft store without a server."""
 
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.etcd_files.snapshot.contents import StoreContents
+from miniraft.etcd_files.snapshot.export import write_snapshot
 from miniraft.member.position import store_position
 from miniraft.member.start.bootstrap import new_cluster, seed_store
-from miniraft.migrate.snapshot.contents import StoreContents
-from miniraft.migrate.snapshot.export import write_snapshot
 from miniraft.pb.rpc_pb2 import CompactionRequest, DeleteRangeRequest, PutRequest
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.steps import run

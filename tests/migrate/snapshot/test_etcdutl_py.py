@@ -10,13 +10,13 @@ from etcdctl_py.console import Console
 from miniraft.datadir.disk import FolderLock, RealDisk
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.migrate.etcdutl import commands
-from miniraft.migrate.snapshot.restore import RestoreRequest, restore_snapshot
+from miniraft.migrate.restore import RestoreRequest, restore_snapshot
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.raft.entry import Entry
 from miniraft.storage.keyspace.encoding import revision_key, tombstone_key
 from miniraft.storage.log.write_ahead_log import open_log
 from miniraft.storage.store import Bucket
-from tests.migrate.bolt.bolt_file import bolt_file
+from tests.etcd_files.bolt.bolt_file import bolt_file
 from tests.migrate.snapshot.own_store import exported_snapshot
 
 

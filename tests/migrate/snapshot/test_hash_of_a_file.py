@@ -2,8 +2,8 @@
 
 from contextlib import closing
 
-from miniraft.migrate.snapshot.contents import BoltContents
-from miniraft.migrate.snapshot.status import hash_kv
+from miniraft.etcd_files.snapshot.contents import BoltContents
+from miniraft.etcd_files.snapshot.status import hash_kv
 from miniraft.storage.keyspace.keyspace import Keyspace
 from tests.migrate.snapshot.own_store import exported_snapshot, filled_store
 

@@ -9,10 +9,10 @@ import zipfile
 
 import pytest
 
-from miniraft.migrate import packed
-from miniraft.migrate.bolt.writer import write_database
+from miniraft.etcd_files import packed
+from miniraft.etcd_files.bolt.writer import write_database
+from miniraft.etcd_files.snapshot.contents import SnapshotError
 from miniraft.migrate.etcdutl.commands import run
-from miniraft.migrate.snapshot.contents import SnapshotError
 from tests.support.etcdctl import run_ours
 
 _parts = []

@@ -12,12 +12,12 @@ from miniraft.datadir.directory import DataDirectory
 from miniraft.datadir.disk import FolderLock, RealDisk
 from miniraft.datadir.identity import read_identity
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.etcd_files.bolt.pages import BoltError
+from miniraft.etcd_files.snapshot.contents import SnapshotError, StoreContents
+from miniraft.etcd_files.snapshot.status import snapshot_status
 from miniraft.member.commands import RequestKind
 from miniraft.member.position import load_position
-from miniraft.migrate.bolt.pages import BoltError
-from miniraft.migrate.snapshot.contents import SnapshotError, StoreContents
-from miniraft.migrate.snapshot.restore import RestoreRequest, restore_snapshot
-from miniraft.migrate.snapshot.status import snapshot_status
+from miniraft.migrate.restore import RestoreRequest, restore_snapshot
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import AlarmRequest, AlarmType
 from miniraft.server.config.checks import ConfigError
@@ -25,7 +25,7 @@ from miniraft.server.server import RunningServer
 from miniraft.storage.keyspace.encoding import revision_key
 from miniraft.storage.log.write_ahead_log import open_log
 from miniraft.storage.store import Bucket
-from tests.migrate.bolt.bolt_file import bolt_file
+from tests.etcd_files.bolt.bolt_file import bolt_file
 from tests.migrate.snapshot.own_store import exported_snapshot, filled_store
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, as_asyncio, get, put
@@ -120,7 +120,7 @@ def test_a_restore_that_was_killed_can_be_repeated(tmp_path):
     snapshot = exported_snapshot(tmp_path)
     data = tmp_path / "data"
     code = (
-        "import os, sys; from pathlib import Path; import miniraft.migrate.snapshot.restore as r\n"
+        "import os, sys; from pathlib import Path; import miniraft.migrate.restore as r\n"
         "from miniraft.datadir.staging import Staging\n"
         "Staging.decide = lambda *_: os.kill(os.getpid(), 9)\n"
         "r.restore_snapshot(r.RestoreRequest(Path(sys.argv[1]), Path(sys.argv[2])))"

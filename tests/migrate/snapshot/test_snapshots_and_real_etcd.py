@@ -9,8 +9,8 @@ from http.client import HTTPConnection
 import pytest
 
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.etcd_files.snapshot.contents import BoltContents, open_contents, value_of
 from miniraft.member.membership.member_list import decode_member
-from miniraft.migrate.snapshot.contents import BoltContents, open_contents, value_of
 from miniraft.storage.store import Bucket
 from tests.migrate.snapshot.conftest import client_of, etcdutl, etcdutl_py, save, serving_miniraft
 from tests.support.etcdctl import last_error, with_key_count

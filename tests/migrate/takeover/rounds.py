@@ -20,8 +20,8 @@ from random import Random
 
 import grpc
 
-from miniraft.migrate.snapshot.contents import open_contents
-from miniraft.migrate.snapshot.status import snapshot_status
+from miniraft.etcd_files.snapshot.contents import open_contents
+from miniraft.etcd_files.snapshot.status import snapshot_status
 from miniraft.pb import rpc_pb2 as pb
 from tests.migrate.takeover.etcds import VERSIONS, Session, start_etcd, start_miniraft
 from tests.support.member_processes import Processes, initial_cluster, wait_for_leader

@@ -9,14 +9,14 @@ import bcrypt
 import pytest
 from google_crc32c import extend
 
+from miniraft.etcd_files import UnusableError
+from miniraft.etcd_files.log.entries import ApplySettings, translate
+from miniraft.etcd_files.log.membership import Membership
+from miniraft.etcd_files.log.wal import LogReader
 from miniraft.member.commands import RequestKind
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.member.proposals import decode_proposal
-from miniraft.migrate.takeover import UnusableError
 from miniraft.migrate.takeover.conversion import EtcdMember, convert
-from miniraft.migrate.takeover.entries import ApplySettings, translate
-from miniraft.migrate.takeover.membership import Membership
-from miniraft.migrate.takeover.wal import LogReader
 from miniraft.pb import etcd_files_pb2 as etcd
 from miniraft.pb import rpc_pb2 as pb
 from miniraft.raft.entry import Entry

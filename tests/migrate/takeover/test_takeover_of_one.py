@@ -342,7 +342,7 @@ def test_a_part_on_a_disk_of_its_own_is_refused(member, kind, tmp_path):
 _KILLED_TAKEOVER = """
 import itertools, os, pathlib, signal, sys
 from miniraft.migrate.takeover.directory import take_over
-from miniraft.migrate.takeover.entries import ApplySettings
+from miniraft.etcd_files.log.entries import ApplySettings
 
 root, steps, rename = pathlib.Path(sys.argv[1]), itertools.count(), pathlib.Path.rename
 

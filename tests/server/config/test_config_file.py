@@ -2,10 +2,10 @@
 
 import pytest
 
+from miniraft.server.config.assembly import client_tls
 from miniraft.server.config.checks import MAX_FILE_BYTES, ConfigError
 from miniraft.server.config.load import load
 from miniraft.server.config.settings import FLAGS, ServerConfig
-from miniraft.server.start.assembly import client_tls
 
 
 @pytest.fixture

@@ -3,9 +3,9 @@
 import pytest
 
 from miniraft.server.config import effective
+from miniraft.server.config.assembly import listener_options
 from miniraft.server.config.load import load
 from miniraft.server.config.settings import FLAGS, ServerConfig
-from miniraft.server.start.assembly import listener_options
 from miniraft.testing import Etcd
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.real_etcd import real_binary

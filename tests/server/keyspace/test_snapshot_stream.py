@@ -8,7 +8,7 @@ from contextlib import aclosing
 import pytest
 
 from miniraft.datadir.keyspace.store_committer import CommitPolicy, StoreCommitter
-from miniraft.migrate.snapshot.contents import BoltContents
+from miniraft.etcd_files.snapshot.contents import BoltContents
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 from miniraft.server.keyspace.snapshot_stream import snapshot_blobs
 from miniraft.storage.store import Bucket

@@ -8,12 +8,12 @@ import ssl
 import pytest
 
 from miniraft.member.host import PeerUnreachableError
+from miniraft.server.config.assembly import peer_tls
 from miniraft.server.config.settings import ServerConfig
 from miniraft.server.peers.dialing import dial
 from miniraft.server.peers.questions import describe_peer
-from miniraft.server.start.assembly import peer_tls
+from miniraft.server.start.self_signed import with_self_signed
 from miniraft.server.tls.context import TlsLimits, TlsOptions
-from miniraft.server.tls.self_signed import with_self_signed
 from tests.support.certificates import Authority, Issued
 from tests.support.peer_ends import End, connected, member
 from tests.support.server_under_test import running_etcd

@@ -9,8 +9,8 @@ import google_crc32c
 import pytest
 
 from miniraft.server.config.settings import ServerConfig
-from miniraft.server.reporting import early_warnings
-from miniraft.server.reporting.early_warnings import EarlyWarnings, Keyspace
+from miniraft.server.start import early_warnings
+from miniraft.server.start.early_warnings import EarlyWarnings, Keyspace
 from tests.support.certificates import Authority
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS

@@ -59,6 +59,7 @@ RARELY_NEEDED = {
     "jwt",
     "miniraft.client.client",
     "miniraft.member.healing.decisions",
+    "miniraft.etcd_files",
     "miniraft.migrate",
     "yaml",
 }

@@ -3,9 +3,9 @@
 import os
 import socket
 
+from miniraft.server.config.assembly import peer_tls
 from miniraft.server.config.settings import ServerConfig
 from miniraft.server.process import notify_systemd, port_holder
-from miniraft.server.start.assembly import peer_tls
 
 
 def test_a_taken_port_names_its_holder():

@@ -11,7 +11,7 @@ from cryptography import x509
 from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import load
 from miniraft.server.server import StartError, start_server
-from miniraft.server.tls.self_signed import SelfSignedError, with_self_signed
+from miniraft.server.start.self_signed import SelfSignedError, with_self_signed
 from tests.support.certificates import Authority
 from tests.support.servers import single_config
 

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
+from miniraft.etcd_files.bolt.pages import BoltError
+from miniraft.etcd_files.snapshot.contents import BoltContents, SnapshotError
 from miniraft.lab.drills.drill import BACKUP, Drill
 from miniraft.lab.drills.judge import Unsolved
-from miniraft.migrate.bolt.pages import BoltError
-from miniraft.migrate.snapshot.contents import BoltContents, SnapshotError
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.progress import no_progress
 

@@ -1,0 +1,77 @@
+"""Finds the files in a data directory, or in a copy of a part of it. miniraft's has the same layout.
+
+member/snap/db                 the keyspace, a bbolt file
+member/snap/INDEX.snap.db      a leader's keyspace that was not installed yet
+member/snap/TERM-INDEX.snap    the members as of a snapshot; a young cluster has none
+member/wal/SEQUENCE-INDEX.wal  the log (or in --wal-dir)
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.datadir import layout, upgrade
+from miniraft.etcd_files import FilesError
+from miniraft.storage.log.segment import segments_in
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from miniraft.storage.log.segment import Segment
+
+
+def is_member_folder(folder: Path) -> bool:
+    """Whether this is the folder `member` of a data directory, under any name."""
+    return (folder / "snap").is_dir() or (folder / "wal").is_dir()
+
+
+def is_data_directory(folder: Path) -> bool:
+    """Whether this is a data directory, or its folder `member`."""
+    return is_member_folder(folder) or is_member_folder(folder / "member")
+
+
+def member_folder(path: Path) -> Path | None:
+    """Returns the folder `member` of a data directory, given either one or a folder inside the latter.
+
+    Raises FilesError if a later miniraft wrote it.
+    """
+    folder = path.resolve()
+    for member in (folder / "member", folder, folder.parent if folder.name in ("wal", "snap") else folder):
+        if is_member_folder(member):
+            marker = member / "format"
+            found = marker.read_text(errors="replace") if marker.is_file() else layout.FORMAT
+            if found != layout.FORMAT and found not in upgrade.STEPS:
+                raise FilesError(
+                    f"{path} has the format {found.strip()[:40]!r}, which this version cannot read: "
+                    "open it with the version of miniraft that wrote it"
+                )
+            return member
+    return None
+
+
+def log_folder(path: Path) -> Path | None:
+    """Returns the folder with the segments, given that folder or a data directory. Raises OSError."""
+    folders = (path, *([member / "wal"] if (member := member_folder(path)) else []))
+    return next(filter(segments_of, folders), None)
+
+
+def segments_of(folder: Path) -> list[Segment]:
+    """Returns the segments of a log in order; none if there is no such folder. Raises OSError."""
+    return segments_in(file.name for file in folder.iterdir()) if folder.is_dir() else []
+
+
+def snap_files(snap: Path) -> list[Path]:
+    """Returns the files with the members as of a snapshot."""
+    return [file for file in snap.glob("*.snap") if file.is_file()]
+
+
+def received_keyspace(snap: Path, index: int) -> Path:
+    """Returns where etcd puts a leader's keyspace as of an entry."""
+    return snap / f"{index:016x}.snap.db"
+
+
+def received_keyspaces(snap: Path, after_index: int = 0) -> list[Path]:
+    """Returns the leaders' keyspaces that may not be installed, oldest first. etcd also keeps old ones."""
+    installed = received_keyspace(snap, after_index).name
+    of_etcd = (file for file in snap.glob("*.snap.db") if file.name > installed)
+    return sorted((*of_etcd, *snap.glob("received-*.db")))

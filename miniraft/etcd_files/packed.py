@@ -1,0 +1,211 @@
+"""Takes backups as people have them: zipped, compressed, in a tar file, or somewhere in a folder.
+
+Only regular files are unpacked, into a private folder that the caller removes.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from contextlib import contextmanager
+from pathlib import Path, PurePosixPath
+from tempfile import TemporaryDirectory, gettempdir, mkdtemp
+from typing import IO, TYPE_CHECKING
+
+from miniraft.datadir.room import require_disk
+from miniraft.etcd_files.directory import is_data_directory, segments_of
+from miniraft.etcd_files.snapshot.contents import SnapshotError, format_of
+from miniraft.progress import Progress
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+MAX_UNPACKED_BYTES = 32 << 30  # four times the largest database that etcd recommends
+MAX_FILES = 10_000  # in an archive, or looked at in a folder
+_MAX_DEPTH = 8  # of folders
+_MAX_LAYERS = 3  # archives in archives
+_STEP_BYTES = 1 << 20
+_PREFIX = "unpacked-"
+_MAGIC = {
+    b"\x1f\x8b": "gzip",
+    b"BZh": "bzip2",
+    b"\xfd7zXZ": "xz",
+    b"PK\x03\x04": "zip",
+    b"\x28\xb5\x2f\xfd": "zstd",
+}
+_TAR_MAGIC = slice(257, 262)
+_UNPACK_YOURSELF = "Unpack it yourself, and name what is inside"
+
+
+def packer_of(file: Path) -> str:
+    """Returns the name of the program that has packed a file, or an empty string. Raises OSError."""
+    with file.open("rb") as opened:
+        return _packer(opened.read(_TAR_MAGIC.stop))
+
+
+def _packer(start: bytes) -> str:
+    found = (name for magic, name in _MAGIC.items() if start.startswith(magic))
+    return next(found, "tar" if start[_TAR_MAGIC] == b"ustar" else "")
+
+
+def inputs_in(folder: Path) -> list[Path]:
+    """Returns the data directories, logs, databases and archives in a folder. Raises OSError."""
+    found, waiting, count = [], [(folder, 0)], 0
+    while waiting and count < MAX_FILES:
+        place, depth = waiting.pop(0)
+        if is_data_directory(place):
+            found.append(place)
+            continue
+        children = sorted(place.iterdir())
+        count += len(children)
+        if place.name == "snap" or segments_of(place):
+            found.append(place)
+            continue
+        for child in children[:MAX_FILES]:
+            if (
+                child.is_dir()
+                and not child.is_symlink()
+                and depth < _MAX_DEPTH
+                and child.name != "lost+found"
+            ):
+                waiting.append((child, depth + 1))
+            elif child.is_file() and (child.name == "db" or format_of(child) or packer_of(child)):
+                found.append(child)
+    return found
+
+
+def the_input(path: Path, scratch: Path) -> Path:
+    """Returns the only data directory or database in an archive or folder; any other path as it is.
+
+    Raises SnapshotError if there are several; OSError.
+    """
+    place = unpacked(path, scratch)
+    found = inputs_in(place) if place.is_dir() else []
+    if len(found) > 1 and place != path:
+        names = ", ".join(repr(str(one.relative_to(place))) for one in found[:5])
+        raise SnapshotError(
+            f"{path} holds {len(found)} backups or data directories: {names}", _UNPACK_YOURSELF
+        )
+    if len(found) > 1:
+        newest = shlex.quote(str(max(found, key=lambda one: one.stat().st_mtime)))
+        raise SnapshotError(f"{path} is a folder of backups: name one of them; the newest is {newest}")
+    if not found and place.is_dir() and place != path:
+        raise SnapshotError(f"{path} holds no snapshot and no data directory")
+    return the_input(found[0], scratch) if found and found[0] != place else place
+
+
+@contextmanager
+def taken(path: Path) -> Iterator[Path]:
+    """Like `the_input`, with a scratch folder of its own."""
+    if is_data_directory(path) or not (path.is_dir() or (path.is_file() and packer_of(path))):
+        yield path
+        return
+    with TemporaryDirectory(prefix="miniraft-", dir=scratch_folder()) as scratch:
+        yield the_input(path, Path(scratch))
+
+
+def scratch_folder() -> Path:
+    """Returns $TMPDIR, or else a folder for large files: /tmp is often in memory."""
+    large = "/var/tmp"  # noqa: S108 (a private folder is made there)
+    return Path(large if not os.environ.get("TMPDIR") and os.access(large, os.W_OK) else gettempdir())
+
+
+def unpacked(path: Path, scratch: Path) -> Path:
+    """Returns a file or folder in `scratch` with the contents of a packed file; any other path as it is.
+
+    All that is unpacked into one `scratch` counts toward the bound. Raises SnapshotError, OSError.
+    """
+    import lzma
+    import tarfile
+    import zipfile
+    import zlib
+
+    path.stat()
+    packer = packer_of(path) if path.is_file() else ""
+    if not packer:
+        return path
+    if packer == "zstd":
+        raise SnapshotError(f"{path} is packed with zstd: unpack it first")
+    layers = sum(part.startswith(_PREFIX) for part in path.parts[len(scratch.parts) :])
+    if path.is_relative_to(scratch) and layers >= _MAX_LAYERS:
+        raise SnapshotError(f"{path.name} is in more than {_MAX_LAYERS} archives", _UNPACK_YOURSELF)
+    folder = Path(mkdtemp(prefix=_PREFIX, dir=path.parent if path.is_relative_to(scratch) else scratch))
+    try:
+        with path.open("rb") as file, Progress(f"unpacking {path.name}") as progress:
+            size_bytes, target = path.stat().st_size, _Target(path, folder, scratch)
+            for name, content in _members(file, packer):
+                for _ in target.write(name, content):
+                    progress(file.tell(), size_bytes + 1)
+            progress(1, 1)
+    except (
+        EOFError,
+        OSError,
+        RuntimeError,
+        ValueError,
+        lzma.LZMAError,
+        tarfile.TarError,
+        zipfile.BadZipFile,
+        zlib.error,
+    ) as error:
+        if isinstance(error, OSError) and error.filename:  # not about the contents
+            raise
+        reason = f"{path} is packed with {packer}, but cannot be unpacked: {error}"
+        raise SnapshotError(reason, "Use another copy") from error
+    single = folder / _Target.NAMELESS
+    return unpacked(single, scratch) if single.is_file() else folder
+
+
+def _members(file: IO[bytes], packer: str) -> Iterator[tuple[str, IO[bytes] | None]]:
+    """Yields the name of each member, and its content if it is a regular file."""
+    import bz2
+    import gzip
+    import lzma
+    import tarfile
+    import zipfile
+
+    if packer == "zip":
+        with zipfile.ZipFile(file) as archive:
+            for entry in archive.infolist():
+                with archive.open(entry) as content:
+                    yield entry.filename, None if entry.is_dir() else content
+    elif packer == "tar":
+        with tarfile.open(fileobj=file, mode="r:") as tar:
+            for member in tar:
+                yield member.name, tar.extractfile(member) if member.isreg() else None
+    else:
+        with {"gzip": gzip, "bzip2": bz2, "xz": lzma}[packer].open(file) as stream:
+            yield "", stream
+
+
+class _Target:
+    """The folder into which one archive is unpacked."""
+
+    NAMELESS = "contents"
+
+    def __init__(self, archive: Path, folder: Path, scratch: Path) -> None:
+        self._archive, self._folder = archive, folder
+        earlier = [file for file in scratch.glob(f"{_PREFIX}*/**/*") if file.is_file()]
+        self._count, self._size_bytes = len(earlier), sum(file.stat().st_size for file in earlier)
+
+    def write(self, name: str, content: IO[bytes] | None) -> Iterator[None]:
+        """Writes one file in steps, without its runs of zeros. No name leads out of the folder."""
+        self._count += 1
+        if self._count > MAX_FILES:
+            raise SnapshotError(f"{self._archive} holds more than {MAX_FILES:,} files", _UNPACK_YOURSELF)
+        if content is None:
+            return
+        parts = [part for part in PurePosixPath(name).parts if part.strip("/") not in ("", "..")]
+        file = self._folder.joinpath(*parts or [self.NAMELESS])
+        file.parent.mkdir(parents=True, exist_ok=True)
+        with file.open("wb") as output:
+            while piece := content.read(_STEP_BYTES):
+                self._size_bytes += len(piece)
+                if self._size_bytes > MAX_UNPACKED_BYTES:
+                    bound = f"{MAX_UNPACKED_BYTES >> 30} GiB"
+                    raise SnapshotError(f"{self._archive} unpacks to more than {bound}", _UNPACK_YOURSELF)
+                if piece.count(0) == len(piece):
+                    output.truncate(output.seek(len(piece), 1))
+                else:
+                    require_disk(self._folder, 2 * len(piece), f"unpacking {self._archive}")
+                    output.write(piece)
+                yield

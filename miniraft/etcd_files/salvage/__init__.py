@@ -1,0 +1,1 @@
+"""Reads what it can of a damaged database file, page by page."""

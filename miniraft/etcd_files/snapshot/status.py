@@ -1,0 +1,130 @@
+"""Computes the results of `snapshot status` and `hashkv`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from google.protobuf.message import DecodeError
+from google_crc32c import extend
+
+from miniraft.etcd_files.snapshot.contents import SnapshotError, check_revisions, value_of
+from miniraft.etcd_files.versions import STORAGE_VERSION_KEY
+from miniraft.progress import OnProgress, no_progress
+from miniraft.storage.keyspace.encoding import is_tombstone, keys_of, main_of
+from miniraft.storage.keyspace.keyspace import Keyspace
+from miniraft.storage.memory_store import MemoryStore
+from miniraft.storage.store import BUCKET_NAMES, Bucket
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from miniraft.etcd_files.bolt.pages import Run
+    from miniraft.etcd_files.snapshot.contents import Contents
+    from miniraft.storage.keyspace.hashes import RevisionHash
+
+_KEY_BUCKET = BUCKET_NAMES[Bucket.KEY]
+_META_BUCKET = BUCKET_NAMES[Bucket.META]
+
+
+class SnapshotStatus(NamedTuple):
+    """The values that `etcdutl snapshot status` prints."""
+
+    hash: int  # CRC-32C over names, keys and values of all buckets
+    revision: int
+    total_keys: int  # those that exist at `revision`
+    total_size_bytes: int
+    storage_version: str  # empty in files written by miniraft or by etcd before 3.6
+
+
+def snapshot_status(contents: Contents, progress: OnProgress = no_progress) -> SnapshotStatus:
+    """Reads the whole file and checks its structure.
+
+    It counts the live keys of any file, as etcdutl does since 3.6; up to 3.5 that counted all pairs of all
+    buckets. Raises SnapshotError, BoltError, OSError.
+    """
+    version = (value_of(contents, _META_BUCKET, STORAGE_VERSION_KEY) or b"").decode(errors="replace")
+    checksum = 0
+    revision = done_bytes = 0
+    live_keys: set[bytes] = set()
+    total_bytes = contents.size_bytes()
+    for bucket, runs in contents.walk():
+        checksum = extend(checksum, bucket)
+        for keys, values in runs:
+            joined = b"".join([part for pair in zip(keys, values, strict=True) for part in pair])
+            checksum = extend(checksum, joined)
+            if keys and bucket == _KEY_BUCKET:
+                check_revisions(contents.path, keys)
+                revision = main_of(keys[-1])
+                try:
+                    _update_live_keys(live_keys, keys, values)
+                except (DecodeError, IndexError):
+                    raise SnapshotError(f"{contents.path}: a value in bucket key is damaged") from None
+            done_bytes += len(joined)
+            progress(min(done_bytes, total_bytes), total_bytes)
+    return SnapshotStatus(checksum, revision, len(live_keys), total_bytes, version)
+
+
+def _update_live_keys(live_keys: set[bytes], stored_keys: list[bytes], pairs: list[bytes]) -> None:
+    for stored_key, key in zip(stored_keys, keys_of(pairs), strict=True):
+        if is_tombstone(stored_key):
+            live_keys.discard(key)
+        else:
+            live_keys.add(key)
+
+
+def hash_kv(contents: Contents, revision: int = 0) -> RevisionHash:
+    """Returns the hash of all revisions up to `revision` (0: the last one).
+
+    Takes as much memory as a member needs for its index of these keys.
+    Raises EtcdError (compacted, future revision), SnapshotError, BoltError, OSError.
+    """
+    return Keyspace(_SnapshotStore(contents)).hash_kv(revision)
+
+
+class _SnapshotStore(MemoryStore):
+    """Implements just enough of a store for a Keyspace to load and hash a snapshot.
+
+    A Keyspace finishes an interrupted compaction when it is loaded. Those changes stay in memory.
+    """
+
+    def __init__(self, contents: Contents) -> None:
+        super().__init__()
+        self.name = str(contents.path)
+        self._contents = contents
+        self._deleted: set[bytes] = set()  # from Bucket.KEY
+        # Where the last scan of that bucket has stopped. A hash goes on from there, a few hundred at a time.
+        self._run: Run = [], []
+        self._later_runs: Iterator[Run] = iter(())
+
+    def get(self, bucket: Bucket, key: bytes) -> bytes | None:
+        written = super().get(bucket, key)
+        return value_of(self._contents, BUCKET_NAMES[bucket], key) if written is None else written
+
+    def delete(self, bucket: Bucket, key: bytes) -> None:
+        if bucket is not Bucket.KEY:
+            raise NotImplementedError
+        self._deleted.add(key)
+
+    def scan(
+        self, bucket: Bucket, start: bytes = b"", end: bytes | None = None
+    ) -> Iterator[tuple[bytes, bytes]]:
+        runs = (
+            self._revisions_from(start) if bucket is Bucket.KEY else self._contents.runs(BUCKET_NAMES[bucket])
+        )
+        for keys, values in runs:
+            for pair in zip(keys, values, strict=True):
+                if end is not None and pair[0] >= end:
+                    return
+                if pair[0] >= start and pair[0] not in self._deleted:
+                    yield pair
+
+    def _revisions_from(self, start: bytes) -> Iterator[Run]:
+        """A new scan invalidates the previous one."""
+        keys, _ = self._run
+        if keys and keys[0] <= start:
+            yield self._run
+        else:
+            self._later_runs = self._contents.runs(_KEY_BUCKET)
+        for run in self._later_runs:
+            self._run = run
+            yield run

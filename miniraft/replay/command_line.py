@@ -1,0 +1,39 @@
+"""The options and messages that `miniraft open` and `miniraft rescue` share."""
+
+from __future__ import annotations
+
+import errno
+from pathlib import Path
+
+import click
+
+from miniraft.etcd_files.versions import Release, parse_release
+
+scratch_option = click.option(
+    "--scratch-dir",
+    metavar="DIRECTORY",
+    type=click.Path(path_type=Path, exists=True, file_okay=False, writable=True),
+    help="Where to keep a copy of the data until the end.  [default: $TMPDIR, or /var/tmp]",
+)
+
+
+def release_of(text: str) -> Release:
+    """Returns the release in --etcd-version. Raises UsageError."""
+    try:
+        return parse_release(text)
+    except ValueError as error:
+        raise click.UsageError(f"--etcd-version {error}") from None
+
+
+def printable(text: str) -> str:
+    """Names come from the files, and must not control the terminal."""
+    return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text)
+
+
+def explain(error: OSError, scratch_dir: Path) -> str:
+    """Returns an error of the file system with its remedy."""
+    reason = error.strerror or str(error)
+    if error.errno in (errno.ENOSPC, errno.EDQUOT):
+        return f"{scratch_dir}: {reason}. Name a disk with more room with --scratch-dir"
+    remedy = ". Run this as the user that owns it, or on a copy" if isinstance(error, PermissionError) else ""
+    return f"{error.filename}: {reason}{remedy}" if error.filename else reason

@@ -1,0 +1,111 @@
+"""The client listeners of one member: bound early, serving viewers soon, and all once the member is ready."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from miniraft.api.application import ClientApi, MonitoringApi
+from miniraft.api.responses.memory import ResponseMemory
+from miniraft.server.config import assembly
+from miniraft.server.network.descriptors import ClientSlots
+from miniraft.server.network.listener import Listener
+from miniraft.server.reporting import log
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from miniraft.api.metrics.figures import Metrics
+    from miniraft.member.service import Service
+    from miniraft.server.config.settings import ServerConfig
+
+
+class ClientListeners:
+    """The listeners for clients and monitoring. A listener without URLs does nothing."""
+
+    def __init__(self, config: ServerConfig) -> None:
+        """Raises ListenError for invalid URLs or certificates."""
+        self._config = config
+        self._slots = ClientSlots()
+        self._grpc = self._listener(config.listen_client_urls, "--listen-client-urls")
+        self._http = self._listener(config.listen_client_http_urls, "--listen-client-http-urls")
+        self._monitoring = self._listener(config.listen_metrics_urls, "--listen-metrics-urls")
+        self._apis: dict[Listener, ClientApi] = {}
+        self._listeners = (self._grpc, self._http, self._monitoring)
+
+    def _listener(self, urls: Sequence[str], flag: str) -> Listener:
+        config = self._config
+        tls = assembly.client_tls(config) if config.cert_file else None
+        return Listener(None, urls, tls, replace(assembly.listener_options(config, flag), slots=self._slots))
+
+    def bind(self) -> None:
+        """Binds all listeners. Raises ListenError."""
+        for listener in self._listeners:
+            listener.bind()
+
+    @property
+    def urls(self) -> list[str]:
+        """The URLs for clients, with the actual ports."""
+        return self._grpc.urls
+
+    async def start_monitoring(self, service: Service | None, metrics: Metrics) -> None:
+        """Starts to serve metrics and health checks, which must work before the member is ready.
+
+        Without a `service`, only /livez succeeds, until the next call brings one.
+        """
+        if isinstance(self._monitoring.application, MonitoringApi) and service is not None:
+            self._monitoring.application.attach(service)
+            return
+        self._monitoring.application = MonitoringApi(service, metrics)
+        await self._monitoring.start()
+        for url in self._monitoring.urls:
+            log.event("info", "serving metrics", address=url)
+
+    async def start(
+        self, service: Service, metrics: Metrics, on_blocking_request: Callable[[float, str], None]
+    ) -> None:
+        """Starts to serve viewers; other clients wait for `release`. `on_blocking_request`: see Listener."""
+        has_http = bool(self._http.urls)
+        serves = {self._grpc: {"serve_http": not has_http}}
+        if has_http:
+            serves[self._http] = {"serve_grpc": False}
+        memory = ResponseMemory(service.host, self._config.max_response_memory_bytes)
+        for listener, what in serves.items():
+            options = replace(
+                assembly.api_options(self._config, **what),
+                may_stay=self._slots.may_stay,
+                set_log_level=self._set_log_level,
+            )
+            api = listener.application = self._apis[listener] = ClientApi(
+                service, metrics, options, memory=memory
+            )
+            api.context.log_calls(is_on=log.is_enabled("debug"))
+            api.context.is_ready, listener.is_holding = False, True
+            listener.asks_for_login = lambda: service.authorization.enabled
+            listener.on_blocking_request = on_blocking_request
+            await listener.start()
+
+    def _set_log_level(self, level: str) -> None:
+        log.set_level(level)
+        for api in self._apis.values():
+            api.context.log_calls(is_on=log.is_enabled("debug"))
+
+    def release(self) -> None:
+        """Starts to serve all clients."""
+        for listener, api in self._apis.items():
+            api.context.is_ready = True
+            listener.release()
+            for url in listener.urls:
+                kind = "securely" if url.startswith(("https:", "unixs:")) else "insecurely"
+                log.event("info", f"serving client traffic {kind}", address=url)
+                log.event("info", "listening for client requests on", url=url)
+
+    async def drain(self, grace_seconds: float) -> None:
+        """Accepts no further requests, and gives pending ones `grace_seconds` to finish."""
+        await asyncio.gather(*(listener.drain(grace_seconds) for listener in self._listeners))
+
+    async def stop(self) -> None:
+        """Closes all client connections."""
+        for listener in self._listeners:
+            await listener.stop()
