@@ -1,4 +1,4 @@
-"""What does `etcdctl-py du` cost on a large keyspace, and what does a writer feel? `python -m benchmarks.du`.
+"""What does `miniraft du` cost on a large keyspace, and what does a writer feel? `python -m benchmarks.du`.
 
 The writer puts a key every 5 ms through the member that du reads: for ten seconds before, and meanwhile.
 Its p99 is in ms. "member s" is that member's processor time, "others" the load from other programs.

@@ -1,4 +1,4 @@
-"""`python -m certs`, an earlier name of `miniraft-certs`.
+"""`python -m certs`, an earlier name of `miniraft certs`.
 
 This folder has no `__init__.py`, so that it does not hide a user's own package of the same name.
 """

@@ -17,10 +17,10 @@ if TYPE_CHECKING:
     from typing import BinaryIO, TextIO
 
 
-def main(run: Callable[[list[str], Console], int] = run) -> NoReturn:
+def main(run: Callable[[list[str], Console], int] = run, words: list[str] | None = None) -> NoReturn:
     """Runs the command line of this process, by etcdctl-py or another program, and exits."""
     gc.set_threshold(100_000)  # imported modules stay in memory: collecting garbage among them is a waste
-    arguments = [to_text(os.fsencode(argument)) for argument in sys.argv[1:]]
+    arguments = [to_text(os.fsencode(argument)) for argument in (sys.argv[1:] if words is None else words)]
     console = Console(_stream(sys.stdin), _stream(sys.stdout), _stream(sys.stderr), dict(os.environ))
     try:
         code = run(arguments, console)

@@ -36,7 +36,6 @@ _COMMANDS = {
     "help": "help:show_help",
     "lease": "lease:LEASE",
     "lock": "locks:lock",
-    "ls": "keys:list_folder",
     "make-mirror": "make_mirror:make_mirror",
     "member": "member:MEMBER",
     "move-leader": "maintenance:move_leader",
@@ -49,12 +48,13 @@ _COMMANDS = {
     "version": "help:version",
     "watch": "watch:watch",
 }
-# These cannot be abbreviated, so that `r` still means `role`, as in etcdctl.
-_OWN_COMMANDS = {
+# etcdctl lacks these, so their name is `miniraft doctor` and so on. etcdctl-py has them too.
+TOOLS = {
     "backup": "backup:backup",
     "doctor": "doctor:doctor",
     "du": "du:du",
     "history": "history:history",
+    "ls": "keys:list_folder",
     "revert": "revert:revert",
     "top": "top:top",
 }
@@ -62,9 +62,10 @@ ROOT = Group(
     "etcdctl-py",
     "a command-line client for etcd",
     *GLOBAL_FLAGS,
-    commands=_COMMANDS | _OWN_COMMANDS,
-    unabbreviated=_OWN_COMMANDS,
+    commands=_COMMANDS | TOOLS,
+    unabbreviated=TOOLS,  # so that `r` still means `role`, as in etcdctl
 )
+TOOLS_ROOT = Group("miniraft", "tools for any etcd", *GLOBAL_FLAGS, commands=TOOLS)
 
 
 class Invocation(Call):
@@ -151,6 +152,11 @@ def run(arguments: list[str], console: Console, root: Group = ROOT, kind: type[C
     except SilentExit as stop:
         return stop.code
     return ExitCode.SUCCESS
+
+
+def run_tool(arguments: list[str], console: Console) -> int:
+    """Like `run`, for one of `TOOLS` as a command of `miniraft`."""
+    return run(arguments, console, TOOLS_ROOT)
 
 
 def _damage(root: Group, arguments: list[str]) -> list[str]:

@@ -8,11 +8,12 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from etcdctl_py.cli import TOOLS
 from etcdctl_py.console import to_bytes
 from etcdctl_py.options import variable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
     from etcdctl_py.console import Console
     from etcdctl_py.options import Options
@@ -54,7 +55,7 @@ def settings(options: Options) -> dict[str, str]:
 
 
 def command_line(console: Console, options: Options, words: Iterable[str], *, is_whole: bool = False) -> str:
-    """Returns a command of this program, with those settings of `options` that this shell lacks.
+    """Returns a command of etcdctl-py or miniraft, with those settings of `options` that this shell lacks.
 
     `is_whole` has them all, for another shell. What came from a variable is set as one, because the flag
     would conflict with it. A command with a user prompts for the password, unless a variable has it.
@@ -69,7 +70,9 @@ def command_line(console: Console, options: Options, words: Iterable[str], *, is
     if "command-timeout" in options.from_variables and LONG_TIMEOUT in (words := list(words)):
         words.remove(LONG_TIMEOUT)
         variables.append(f"{variable('command-timeout')}={LONG_TIMEOUT.partition('=')[2]}")
-    return " ".join((*variables, *map(shell_word, _program(console)), *flags, *map(shell_word, words)))
+    program, before, after = spelled(list(words))
+    start = map(shell_word, (*_start(console, program), *before))
+    return " ".join((*variables, *start, *flags, *map(shell_word, after)))
 
 
 def note_on_variables(console: Console, options: Options) -> list[str]:
@@ -80,8 +83,18 @@ def note_on_variables(console: Console, options: Options) -> list[str]:
     return ["The commands below need the same ETCDCTL_* variables as this one."] if is_short else []
 
 
-def _program(console: Console) -> list[str]:
-    if not console.uses_process_streams or shutil.which("etcdctl-py"):
-        return ["etcdctl-py"]
+def spelled(words: Sequence[str]) -> tuple[str, Sequence[str], Sequence[str]]:
+    """Returns the program for a command, and its words before and after the flags of the connection."""
+    if words and words[0] in TOOLS:
+        return "miniraft", words[:1], words[1:]
+    return "etcdctl-py", (), words
+
+
+def _start(console: Console, program: str) -> list[str]:
+    """Returns how to start a program that may not be on the PATH."""
+    if not console.uses_process_streams or shutil.which(program):
+        return [program]
     script = Path(sys.argv[0]).absolute()
-    return [str(script)] if script.stem == "etcdctl-py" else [sys.executable, "-m", "etcdctl_py"]
+    if script.stem in ("etcdctl-py", "miniraft") and (beside := script.with_stem(program)).exists():
+        return [str(beside)]
+    return [sys.executable, "-m", program.replace("-", "_")]

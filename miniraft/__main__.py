@@ -1,4 +1,4 @@
-"""The `miniraft` command: reads the configuration and runs one member, or a local cluster.
+"""The `miniraft` command: runs one of `commands.py`, or reads the configuration and runs one member.
 
 Modules are imported where they are needed, so that --help and --version stay fast.
 """
@@ -8,28 +8,18 @@ from __future__ import annotations
 import gc
 import os
 import sys
+from importlib import import_module
 from typing import TYPE_CHECKING
 
-from miniraft.program import most_similar, report_output_error
+from miniraft.commands import CLIENT, COMMANDS, near_miss, overview
+from miniraft.program import report_output_error
 from miniraft.system import exit_on_windows
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from miniraft.commands import Command
     from miniraft.server.config.load import Loaded
-
-# What a word after `miniraft` may have been meant to be
-_COMMANDS = {
-    "miniraft": "cluster playground view open rescue gateway drill embed",
-    "miniraft cluster": "status env kill stop pause resume restart partition heal logs restore",
-    "etcdctl-py": "put get del watch txn lease lock member endpoint snapshot backup doctor du history revert",
-}
-_ALIASES = {
-    "help": "miniraft --help",
-    "version": "miniraft --version",
-    "certs": "miniraft-certs",
-    **dict.fromkeys(("start", "run", "up"), "miniraft cluster"),
-}
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -37,7 +27,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
     0: success, 1: failure, 2: wrong usage, 130: interrupted before a member or cluster was running.
     """
-    exit_on_windows("miniraft")
     words = list(sys.argv[1:] if arguments is None else arguments)
     try:
         return _run(words)
@@ -46,40 +35,16 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _run(words: list[str]) -> int:
-    if words[:1] == ["cluster"]:
-        gc.set_threshold(100_000)  # rare collections: most objects belong to imported modules
-        from miniraft.cluster.command import main as cluster_main
-        from miniraft.lab.extension import Kubernetes
+    if words == ["help"] or (words in (["--help"], ["-h"]) and not _is_called_etcd()):
+        return _show(overview())
+    if words == ["help", "flags"]:
+        from miniraft.server.config.usage import help_text
 
-        return cluster_main(words[1:], [Kubernetes()])
-    if words[:1] == ["playground"]:
-        from miniraft.playground.command import main as playground_main
-
-        return playground_main(words[1:])
-    if words[:1] == ["view"]:
-        from miniraft.view.command import main as view_main
-
-        return view_main(words[1:])
-    if words[:1] == ["open"]:
-        from miniraft.open.command import main as open_main
-
-        return open_main(words[1:])
-    if words[:1] == ["rescue"]:
-        from miniraft.rescue.command import main as rescue_main
-
-        return rescue_main(words[1:])
-    if words[:1] == ["gateway"]:
-        from miniraft.server.gateway import main as gateway_main
-
-        return gateway_main(words[1:])
-    if words[:1] == ["drill"]:
-        from miniraft.lab.drills.command import main as drill_main
-
-        return drill_main(words[1:])
-    if words[:1] == ["embed"]:
-        from miniraft.embed.command import main as embed_main
-
-        return embed_main(words[1:])
+        return _show(help_text())
+    if words[:1] == ["help"]:
+        words = [*words[1:], "--help"]
+    if words and words[0] in COMMANDS:
+        return _run_command(COMMANDS[words[0]], words[1:])
     if words[:1] == ["grpc-proxy"]:
         sys.stderr.write(
             "miniraft grpc-proxy: not supported; "
@@ -87,16 +52,39 @@ def _run(words: list[str]) -> int:
         )
         return 1
     if words and not words[0].startswith("-"):
-        sys.stderr.write(_one_line(f'miniraft: there is no command "{words[0]}"', _near_miss(words[0])))
+        sys.stderr.write(_one_line(f'miniraft: there is no command "{words[0]}"', near_miss(words[0])))
         return 1
+    exit_on_windows("miniraft")
     return _run_member(words)
 
 
-def _near_miss(word: str) -> str:
-    meant = {name: f"{start} {name}" for start, names in _COMMANDS.items() for name in names.split()}
-    meant |= _ALIASES
-    close = most_similar(word.lower(), meant)
-    return f"did you mean '{meant[close]}'?" if close else "miniraft --help lists the commands and flags"
+def _is_called_etcd() -> bool:
+    """Under that name, as in the image, --help lists the flags as etcd's does."""
+    return os.path.basename(sys.argv[0]) == "etcd"  # noqa: PTH119 (pathlib is slow to import)
+
+
+def _show(text: str) -> int:
+    try:
+        print(text, end="", flush=True)
+    except OSError as error:
+        return report_output_error("miniraft", error)
+    return 0
+
+
+def _run_command(command: Command, words: list[str]) -> int:
+    if command.module == CLIENT:
+        from etcdctl_py.__main__ import main as run_process
+        from etcdctl_py.cli import run_tool
+
+        run_process(run_tool, [command.name, *words])
+    exit_on_windows(f"miniraft {command.name}")
+    if command.name != "cluster":
+        return int(import_module(command.module).main(words))
+    gc.set_threshold(100_000)  # rare collections: most objects belong to imported modules
+    from miniraft.cluster.command import main as cluster_main
+    from miniraft.lab.extension import Kubernetes
+
+    return cluster_main(words, [Kubernetes()])
 
 
 def _run_member(words: list[str]) -> int:
@@ -112,7 +100,9 @@ def _run_member(words: list[str]) -> int:
         from miniraft.server.config.usage import USAGE
 
         usage_text = "" if isinstance(error, InvalidValue) else USAGE
-        sys.stderr.write(_one_line(error.message, error.fix) + usage_text)
+        misplaced = next((word for word in words if word in COMMANDS), "") if usage_text else ""
+        fix = f"a command comes before its flags: miniraft {misplaced} ..." if misplaced else error.fix
+        sys.stderr.write(_one_line(error.message, fix) + usage_text)
         return 2
     except ConfigError as error:
         _report(error.message, error.fix)
@@ -120,11 +110,7 @@ def _run_member(words: list[str]) -> int:
     if loaded.help or loaded.version:
         from miniraft.server.config import usage
 
-        try:
-            print(usage.help_text() if loaded.help else usage.version_text(), end="", flush=True)
-        except OSError as error:
-            return report_output_error("miniraft", error)
-        return 0
+        return _show(usage.help_text() if loaded.help else usage.version_text())
     return _start(loaded, words)
 
 

@@ -21,7 +21,8 @@ _SYSTEM: str = sys.platform
 IS_LINUX, IS_MACOS, IS_WINDOWS = (name == _SYSTEM for name in ("linux", "darwin", "win32"))
 NOT_ON_WINDOWS = (
     "does not run on Windows. Run it in WSL (wsl --install), or start a cluster with Docker: "
-    "docker compose up -d --wait. etcdctl-py and miniraft.client do run here, and can connect to either"
+    "docker compose up -d --wait. etcdctl-py, miniraft.client and tools such as miniraft doctor do run "
+    "here, and can connect to either"
 )
 
 

@@ -168,7 +168,7 @@ def _click_command(path: str, command: click.Command, heading: str) -> Iterator[
 
 
 def cluster() -> Iterator[str]:
-    """`miniraft cluster`, `miniraft gateway` and `miniraft-certs`."""
+    """`miniraft cluster`, `miniraft gateway` and `miniraft certs`."""
     yield "# Local clusters, gateway, certificates\n"
     yield from _click_command("miniraft cluster", extended([Kubernetes()]), "##")
     yield from _click_command("miniraft view", view_command, "##")
@@ -178,7 +178,7 @@ def cluster() -> Iterator[str]:
     yield from _click_command("miniraft playground", playground_command, "##")
     yield from _click_command("miniraft drill", drill_command, "##")
     yield from _click_command("miniraft gateway", gateway_command, "##")
-    yield from _click_command("miniraft-certs", certs_command, "##")
+    yield from _click_command("miniraft certs", certs_command, "##")
 
 
 def metrics() -> Iterator[str]:

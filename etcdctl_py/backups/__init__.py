@@ -1,1 +1,1 @@
-"""The parts of `etcdctl-py backup`: which backups are kept, and the places that keep them."""
+"""The parts of `miniraft backup`: which backups are kept, and the places that keep them."""

@@ -181,7 +181,7 @@ def _sources(call: Invocation) -> list[Source]:
         notes = [f"side {n}: {', '.join(one.url for one in side)}" for n, side in enumerate(sides, 1)]
         raise CommandError(
             f"no backup was made: the cluster has split, and {len(sides)} leaders take different writes",
-            notes=(*notes, "'etcdctl-py doctor' says how to save each side, and how to end the split."),
+            notes=(*notes, "'miniraft doctor' says how to save each side, and how to end the split."),
         )
     for endpoint, failure in failures.items():
         call.console.error_line(f"Warning: {endpoint} is not healthy: {failure.summary}")

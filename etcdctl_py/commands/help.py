@@ -69,11 +69,15 @@ def help_lines(context: Context) -> Iterator[str]:
         yield from _aligned(_commands(shown, ""))
     yield ""
     yield "OPTIONS:"
-    own = [flag for flag in context.flags if not (has_options and flag in program.flags)]
+    connects = any(flag.long == "endpoints" for flag in program.flags)
+    own = [flag for flag in context.flags if not (connects and flag in program.flags)]
     yield from _aligned(_flags([*sorted(own, key=lambda flag: flag.long), HELP]))
     if has_options:
         yield ""
         yield f'Use "{program.name} options" for the options that apply to all commands.'
+    elif connects:
+        yield from ("", "OPTIONS AS IN ETCDCTL (--endpoints is also ETCDCTL_ENDPOINTS, and so on):")
+        yield from _aligned(_flags(program.flags))
 
 
 def _commands(group: Group, prefix: str) -> Iterator[tuple[str, str]]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypeVar
 
-from etcdctl_py.command_lines import shell_word
+from etcdctl_py.command_lines import shell_word, spelled
 
 Line = TypeVar("Line")
 
@@ -14,11 +14,15 @@ class Command(NamedTuple):
     """A command that mends something."""
 
     words: tuple[str, ...]
-    endpoints: tuple[str, ...] = ()  # the URLs to send it to; none: it is a program other than etcdctl-py
+    endpoints: tuple[str, ...] = ()  # the URLs to send it to; none: `words` begin with the program
 
     def __str__(self) -> str:
-        start = ("etcdctl-py", f"--endpoints={','.join(self.endpoints)}") if self.endpoints else ()
-        return " ".join(map(shell_word, (*start, *self.words)))
+        if not self.endpoints:
+            return " ".join(map(shell_word, self.words))
+        program, before, after = spelled(self.words)
+        return " ".join(
+            map(shell_word, (program, *before, f"--endpoints={','.join(self.endpoints)}", *after))
+        )
 
 
 @dataclass(frozen=True)

@@ -1,1 +1,1 @@
-"""What `etcdctl-py du` shows: `reading.py` reads the keyspace, and `totals.py` adds it up."""
+"""What `miniraft du` shows: `reading.py` reads the keyspace, and `totals.py` adds it up."""

@@ -6,5 +6,5 @@ runs the operation that `operation.py` declares. `callers.py` and `current_rules
     services/   the operations, one file for each of etcd's services; a put is in `kv.py`
     responses/  how responses are encoded, and the bound on their memory
     web/        plain HTTP: the JSON gateway, /health and the other pages
-    metrics/    what /metrics and `etcdctl-py top` show
+    metrics/    what /metrics and `miniraft top` show
 """

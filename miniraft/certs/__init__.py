@@ -1,6 +1,6 @@
 """Creates the certificates for a cluster: two certificate authorities, members and clients.
 
-    miniraft-certs --out certs/out --member n1=10.0.0.1,n1.example --member n2=10.0.0.2
+    miniraft certs --out certs/out --member n1=10.0.0.1,n1.example --member n2=10.0.0.2
 
 The output folder contains:
 

@@ -1,4 +1,4 @@
-"""The `miniraft-certs` command."""
+"""The command `miniraft certs`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from miniraft.program import run_command
 from miniraft.system import exit_on_windows
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
     from miniraft.certs.make import Outcome
 
@@ -129,11 +129,12 @@ def show(file: str) -> None:
     click.echo(explain(Path(file)), nl=False)
 
 
-def main() -> int:
-    """Runs the command and returns its exit code, see `run_command`."""
-    exit_on_windows("miniraft-certs")
+def main(words: Sequence[str] | None = None) -> int:
+    """Runs the command and returns its exit code. Without `words`, it is the program `miniraft-certs`."""
+    name = "miniraft-certs" if words is None else "miniraft certs"
+    exit_on_windows(name)
     os.umask(0o077)
-    return run_command(command, "miniraft-certs", sys.argv[1:], CertificateError)
+    return run_command(command, name, sys.argv[1:] if words is None else words, CertificateError)
 
 
 if __name__ == "__main__":

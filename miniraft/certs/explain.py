@@ -1,4 +1,4 @@
-"""Describes a certificate or key for `miniraft-certs show`."""
+"""Describes a certificate or key for `miniraft certs show`."""
 
 from __future__ import annotations
 

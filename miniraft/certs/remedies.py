@@ -28,7 +28,7 @@ _SHORT_KEY = Weakness(
 )
 _SHORT_AUTHORITY_KEY = Weakness(
     "the RSA key of its authority has fewer than 2048 bits",
-    "create a new authority and certificates: miniraft-certs --member NAME=HOST",
+    "create a new authority and certificates: miniraft certs --member NAME=HOST",
 )
 _WEAK_HASH = Weakness(
     "it or an intermediate certificate is signed with SHA-1 or MD5",

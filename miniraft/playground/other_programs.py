@@ -39,7 +39,7 @@ async def run_other(cluster: TabCluster, program: str, words: list[str]) -> str:
     if (program, words) == ("make", ["cluster"]) or (program == "eval" and "cluster env" in " ".join(words)):
         return _NOT_NEEDED
     if program == "miniraft":
-        raise ClusterError(f"{_ELSEWHERE.format('other command of miniraft than cluster')}\n{_USAGE}")
+        raise ClusterError(f"{_ELSEWHERE.format('such command of miniraft')}\n{_USAGE}")
     raise ClusterError(_ELSEWHERE.format(_LACKS.get(program, program)))
 
 

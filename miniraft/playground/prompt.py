@@ -9,7 +9,7 @@ from io import BytesIO, RawIOBase
 from random import Random
 from typing import TYPE_CHECKING, Any, cast
 
-from etcdctl_py.cli import run
+from etcdctl_py.cli import TOOLS, run, run_tool
 from etcdctl_py.console import Console, to_bytes, to_text
 from etcdctl_py.failure import ExitCode
 from miniraft.local.state import ClusterError
@@ -101,9 +101,10 @@ class Prompt:
                 return self._refuse(_NO_SHELL)
             environment[name] = value
         program = words[0].rpartition("/")[2] if words else ""  # of .venv/bin/miniraft
-        if program in PROGRAMS:
+        is_tool = program == "miniraft" and any(word in TOOLS for word in words[1:2])
+        if program in PROGRAMS and not is_tool:
             return await self._run_other(program, words[1:])
-        if program in _PROGRAMS:
+        if program in _PROGRAMS or is_tool:
             del words[0]
         if next((word for word in words if not word.startswith("-")), "") == "snapshot":
             return self._refuse(_NO_FILES)
@@ -152,7 +153,8 @@ class Prompt:
         output = cast("BinaryIO", _Printed(lambda text: attempt.once(partial(self.print, text))))
         console = Console(BytesIO(to_bytes(stdin)), output, output, dict(environment), attempt.connect)
         try:
-            return int(run([to_text(word.encode()) for word in words], console))
+            start = run_tool if words and words[0] in TOOLS else run
+            return int(start([to_text(word.encode()) for word in words], console))
         except KeyboardInterrupt:
             return int(ExitCode.CTRL_C)
         except _UNSUPPORTED as error:

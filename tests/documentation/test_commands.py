@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from miniraft.commands import COMMANDS
 from tests.documentation.clones import ENVIRONMENT, ROOT, make_clone, run_typist, type_in
 from tests.documentation.pages import blocks, commands
 from tests.support.real_etcd import real_binary
@@ -162,16 +163,9 @@ def check_flags(command):
         return
     named = [word for word in words if not word.startswith("-")]
     flags = {word.partition("=")[0] for word in words if word.startswith("--")}
-    asked = [
-        [
-            *(
-                named
-                if program != "miniraft" or named[:1] in (["view"], ["open"], ["rescue"], ["drill"])
-                else []
-            ),
-            "--help",
-        ]
-    ]
+    if program == "miniraft":
+        named = named[:1] if words and words[0] in COMMANDS else ["--name=any"]
+    asked = [[*named, "--help"]]
     if program.startswith("etcdctl"):
         asked.append(["options"])  # global flags
     known = "".join(help_text(PROGRAMS[program], *words) for words in asked)

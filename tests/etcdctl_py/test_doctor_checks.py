@@ -339,13 +339,13 @@ def test_commands_have_only_what_the_shell_lacks():
     }
     console = Console(BytesIO(), BytesIO(), BytesIO(), {f"ETCDCTL_{k}": v for k, v in exported.items()})
     line = partial(line_of, console, gather({}, console))
-    assert line(Command(("doctor",), ("https://a:2379",))) == "etcdctl-py doctor"
+    assert line(Command(("doctor",), ("https://a:2379",))) == "miniraft doctor"
     assert "the same ETCDCTL_* variables" in note_on_variables(console, gather({}, console))[0]
     assert line(Command(("defrag", LONG_TIMEOUT), ("https://b:2379",))) == (
         "ETCDCTL_ENDPOINTS=https://b:2379 ETCDCTL_COMMAND_TIMEOUT=30m etcdctl-py defrag"
     )
     assert line(Command(("doctor",), ("https://a:2379",)), is_whole=True) == (
-        "ETCDCTL_ENDPOINTS=https://a:2379 ETCDCTL_CACERT=/ca.crt ETCDCTL_USER=ann etcdctl-py doctor"
+        "ETCDCTL_ENDPOINTS=https://a:2379 ETCDCTL_CACERT=/ca.crt ETCDCTL_USER=ann miniraft doctor"
     )
 
 

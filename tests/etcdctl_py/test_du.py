@@ -124,8 +124,8 @@ def test_short_lived_keys_are_found_by_a_sample_and_the_printed_commands_end_the
     assert next(iter(by_group(found))) == "/jobs/"
     assert by_group(found)["/jobs/"][3] == pytest.approx(2_000_000, rel=0.15)
     assert "Much is not counted" in du(client, "--exact=false")
-    look, *steps = re.findall(r"^  \S*etcdctl.py (.*)", du(client), re.MULTILINE)
-    assert look.endswith(" du /jobs/")
+    look, *steps = re.findall(r"^  \S*(?:etcdctl.py|miniraft) (.*)", du(client), re.MULTILINE)
+    assert re.fullmatch(r"du --endpoints=\S+ /jobs/", look)
     for line in steps:
         assert run_ours(*shlex.split(line)).code == 0
     assert client.maintenance.status().db_size < 1_000_000

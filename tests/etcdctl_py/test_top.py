@@ -148,4 +148,4 @@ def test_on_etcd_it_says_what_to_use(tmp_path, other_programs):
         outcome = run_ours("top", f"--endpoints={address}")
     assert outcome.code == 1
     assert "top needs a member of miniraft" in outcome.error_text
-    assert "etcdctl-py du" in outcome.error_text
+    assert "miniraft du" in outcome.error_text

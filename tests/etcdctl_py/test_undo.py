@@ -50,7 +50,13 @@ def operator(tmp_path_factory):
 
 
 def printed_command(text):
-    return re.findall(r"^  (.*etcdctl.py .*)$", text, re.MULTILINE)[-1]
+    return re.findall(r"^  (.*miniraft (?:history|revert) .*)$", text, re.MULTILINE)[-1]
+
+
+def without_connection(line):
+    _, command, endpoints, *words = line.split()
+    assert endpoints.startswith("--endpoints=")
+    return [command, *words]
 
 
 def test_from_the_accident_back_to_the_keys(operator):
@@ -77,7 +83,7 @@ def test_from_the_accident_back_to_the_keys(operator):
         f'{r + 7} created 1 app/new "1"',
     ]
     assert f"took 2 keys, at revisions {r + 4} to {r + 6}" in err
-    words = printed_command(err).split()[2:]
+    words = without_connection(printed_command(err))
     assert words == ["revert", "app/", "--prefix", "--to-rev", str(r + 3), "--only-deleted"]
 
     out, err = operator.run(*words, code=1)
@@ -107,7 +113,7 @@ def test_keys_that_were_deleted_one_by_one_amid_other_writes(operator):
     assert f"Other deletions took 1 key, at revision {meant}." in err
     assert "amid other writes took 20 keys" in err
     assert "The last deletion took 1 key" in err
-    operator.run(*printed_command(err.partition("The last deletion")[0]).split()[2:], "--yes")
+    operator.run(*without_connection(printed_command(err.partition("The last deletion")[0])), "--yes")
     assert operator.values("series/") == [b"r"] * 20 + [b"busy"]
     assert "amid other writes" not in operator.run("history", "series/", "--prefix")[1]
 
@@ -126,7 +132,7 @@ def test_json(operator):
     r = operator.client.put(b"json/\xff", '{"a":1}').revision
     operator.client.put(b"json/\xff", '{"a":2}')
     out, err = operator.run("history", "json/", "--prefix", "--diff", "-w", "json")
-    assert printed_command(err).endswith("revert json/ --prefix --to-rev REVISION")
+    assert " ".join(without_connection(printed_command(err))) == "revert json/ --prefix --to-rev REVISION"
     found = json.loads(out)
     assert found["revision"] == r + 1
     assert found["changes"][1] == {
@@ -197,7 +203,7 @@ def test_the_roots_of_other_peoples_kubernetes(etcd):
     client.transaction(then=[delete(name) for name in shop])
     err = operator.run("history", "-n", "shop")[1]
     assert "under /kubernetes.io/, /openshift.io/, /wardle/." in err
-    operator.run(*printed_command(err).split()[2:], "--yes")
+    operator.run(*without_connection(printed_command(err)), "--yes")
     assert [client.get(name) is not None for name in shop] == [True] * 4 + [False]
 
     client.put("/tenant/registry/namespaces/shop", stored("Namespace", "", "shop"))
@@ -354,5 +360,5 @@ def test_history_counts_deleted_keys_with_a_lease_and_leads_back_to_them(operato
     client.delete(prefix(folder))
     _, err = operator.run("history", folder, "--prefix")
     assert conclusion in err
-    operator.run(*printed_command(err).split()[2:], "--yes")
+    operator.run(*without_connection(printed_command(err)), "--yes")
     assert operator.values(folder) == [b"v"] * (1 + plain)

@@ -332,6 +332,6 @@ def test_doctor_examines_simulated_members(tab):
     assert tab.etcdctl("etcdctl-py doctor")[0] == 0
     gone = tab.others(tab.leader())[0]
     tab.do("kill", gone)
-    code, text = tab.etcdctl("etcdctl-py doctor")
+    code, text = tab.etcdctl("miniraft doctor")
     assert code == 1
     assert f"Member {gone} does not answer." in text

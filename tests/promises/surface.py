@@ -55,7 +55,12 @@ def _programs():
     mains["python -m miniraft.sim"] = importlib.import_module("miniraft.sim.__main__").main
     for name, main in mains.items():
         yield from _command(name, main, ())
-    for word in ("cluster", "view", "drill", "gateway", "playground", "open", "rescue", "embed"):
+    yield from _flags("miniraft", _output(mains["miniraft"], ("--name=any", "--help")))
+    for word in re.findall(
+        r"^  (?:miniraft )?([a-z]+) ", _output(mains["miniraft"], ("--help",)), re.MULTILINE
+    ):
+        if word == "help":
+            continue
         yield from _command("miniraft", mains["miniraft"], (word,))
     yield from _flags("etcdctl-py", _output(mains["etcdctl-py"], ("options",)))
 

@@ -17,6 +17,7 @@ import time
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
+from etcdctl_py.cli import TOOLS
 from miniraft.client import Client, EtcdError
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_ports
@@ -245,15 +246,15 @@ class Patient:
     def give_up(self, finding):
         """Runs the command for a member whose data is lost. Returns the finding with its replacement."""
         (line,) = finding["commands"]
-        _, endpoints, command, lost = (word for word in shlex.split(line) if word not in self.flags)
+        _, command, endpoints, lost = (word for word in shlex.split(line) if word not in self.flags)
         assert command == "doctor"
         return self.examine(lost, at=endpoints.partition("=")[2].split(","), timeout_seconds=5)["lost"]
 
     def run_line(self, line):
         program, *words = shlex.split(line)
-        if program == "miniraft-certs":
-            return make_certificates(*words)
-        assert program == "etcdctl-py"
+        if (program, words[0]) == ("miniraft", "certs"):
+            return make_certificates(*words[1:])
+        assert program == ("miniraft" if words[0] in TOOLS else "etcdctl-py")
         outcomes = []
 
         def is_accepted():  # members must have been connected for five seconds before their list changes

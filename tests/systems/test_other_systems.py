@@ -167,6 +167,14 @@ def test_on_windows_the_clients_work(tmp_path):
     assert "etcdutl-py does not run on Windows" in done.stderr
 
 
+def test_on_windows_the_tools_for_a_running_etcd_work(tmp_path):
+    with running_server(tmp_path, program=MINIRAFT) as address:
+        done = run_on("windows", tmp_path, "-m", "miniraft", "du", f"--endpoints={address}", "-w=json")
+    assert (done.returncode, '"file_bytes"' in done.stdout) == (0, True), done.stderr
+    assert "doctor" in run_on("windows", tmp_path, "-m", "miniraft", "--help").stdout
+    assert "did you mean 'miniraft doctor'" in run_on("windows", tmp_path, "-m", "miniraft", "docter").stderr
+
+
 @pytest.mark.parametrize("words", ["miniraft --version", "miniraft cluster --help", "miniraft.certs --help"])
 def test_on_windows_the_servers_programs_say_where_they_run(tmp_path, words):
     done = run_on("windows", tmp_path, "-m", *words.split())

@@ -33,7 +33,7 @@ def _title(seen: Seen) -> str:
 
 
 def _renewal(facts: Facts, renewed: list[Seen]) -> tuple[Command, ...]:
-    """Returns the command that renews certificates, if the client's comes from a folder of miniraft-certs.
+    """Returns the command that renews certificates, if the client's comes from `miniraft certs`.
 
     It repeats every name, because a renewed certificate has only those of the command.
     """
@@ -48,7 +48,7 @@ def _renewal(facts: Facts, renewed: list[Seen]) -> tuple[Command, ...]:
         elif seen.role == "client" and (folder := re.fullmatch(r"(.+)[/\\]client\.crt", seen.place)):
             words = [f"--out={folder[1]}", f"--client-cn={seen.certificate.subject.removeprefix('CN=')}"]
     members = [f"--member={name}={','.join(dict.fromkeys(own))}" for name, own in hosts.items()]
-    return (Command(("miniraft-certs", "--renew", *words, *members)),) if words and members else ()
+    return (Command(("miniraft", "certs", "--renew", *words, *members)),) if words and members else ()
 
 
 def _advice(start: str, commands: tuple[Command, ...]) -> str:

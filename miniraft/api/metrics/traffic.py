@@ -1,4 +1,4 @@
-"""Counts requests by client and by prefix, for `etcdctl-py top`. Nothing is counted unless a sample runs."""
+"""Counts requests by client and by prefix, for `miniraft top`. Nothing is counted unless a sample runs."""
 
 from __future__ import annotations
 

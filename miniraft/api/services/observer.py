@@ -29,7 +29,7 @@ class _TooManyViewers(KnownError):
 
 class _TooManySamples(KnownError):
     code = Code.RESOURCE_EXHAUSTED
-    message = f"this member takes {MAX_SAMPLES} samples already: end another 'etcdctl-py top'"
+    message = f"this member takes {MAX_SAMPLES} samples already: end another 'miniraft top'"
 
 
 class _NotRead(KnownError):

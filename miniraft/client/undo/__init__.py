@@ -1,1 +1,1 @@
-"""Reads the changes that a cluster still has, and reverts them: `etcdctl-py history` and `revert`."""
+"""Reads the changes that a cluster still has, and reverts them: `miniraft history` and `revert`."""

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from miniraft.server.tls.rehearsal import Refusal
 
 EXPIRY_WARNING = timedelta(days=30)
-_CREATE_HINT = "issue a certificate for {hosts}, or make one: miniraft-certs --member {name}={hosts}"
+_CREATE_HINT = "issue a certificate for {hosts}, or make one: miniraft certs --member {name}={hosts}"
 
 
 class _Side(NamedTuple):
@@ -253,7 +253,7 @@ def _check_usages(side: _Side, certificate: x509.Certificate, warnings: Warnings
         warnings.add(
             f"certificate does not allow {role} authentication: handshakes will fail with 'bad certificate'",
             file=file,
-            fix=f"issue it with extendedKeyUsage {role}Auth, or use miniraft-certs",
+            fix=f"issue it with extendedKeyUsage {role}Auth, or use miniraft certs",
         )
     return not forbidden
 

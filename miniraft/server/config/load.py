@@ -206,7 +206,7 @@ def _suggestion(name: str) -> str:
     if name in REMOVED:
         return REMOVED[name]
     close = most_similar(name, (*FLAGS, *ALIASES, *GATE_ALIASES))
-    return f"did you mean --{close}?" if close else "miniraft --help lists the flags"
+    return f"did you mean --{close}?" if close else "'miniraft help flags' lists the flags"
 
 
 def read_environment(environment: Mapping[str, str], given: Settings, warnings: Warnings) -> Settings:

@@ -1,4 +1,4 @@
-"""The output of --help and --version."""
+"""The output of `miniraft help flags` and --version."""
 
 from __future__ import annotations
 
@@ -20,35 +20,17 @@ Usage:
   miniraft [flags]
     Start a member. Without flags: one member on localhost:2379, data in default.etcd.
 
-  miniraft cluster [--nodes 3]
-    Start a local TLS cluster, watch it, and break it (miniraft cluster --help).
-
-  miniraft playground
-    Serve a whole cluster that runs in a browser tab (miniraft playground --help).
-
-  miniraft view [--endpoints URLS]
-    Watch any running cluster, in the terminal and as a page (miniraft view --help).
-
-  miniraft open [PATH] [--log DIRECTORY]
-    Serve a backup or a data directory of any etcd, read-only (miniraft open --help).
-
-  miniraft rescue DIRECTORY... [--output FILE]
-    Say why a member does not start, and save what is left in its files (miniraft rescue --help).
-
-  miniraft embed secret | env FOLDER
-    Make the secret for an etcd inside a Python program, or point tools at one (miniraft embed --help).
-
-  miniraft drill
-    Practise for the CKA exam: repair and extend a control plane (miniraft drill --help).
-
   miniraft --config-file FILE
     Read the settings from a YAML file; other flags and the environment are ignored.
 
   miniraft --version
     Show the version.
 
-  miniraft -h | --help
+  miniraft help flags
     Show the flags. Each has an environment variable: --data-dir is ETCD_DATA_DIR.
+
+  miniraft --help
+    Show the commands.
 """
 
 _MACHINES = {"x86_64": "amd64", "aarch64": "arm64"}

@@ -79,7 +79,7 @@ class EarlyWarnings:
                 revisions=keyspace.revision - max(keyspace.compact_revision, 0),
                 used_bytes=keyspace.used_bytes,
                 quota_bytes=quota_bytes,
-                fix="start every member with --auto-compaction-retention=1h; see also 'etcdctl-py du'",
+                fix="start every member with --auto-compaction-retention=1h; see also 'miniraft du'",
             )
 
     def read_certificates(self) -> None:

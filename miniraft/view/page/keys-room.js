@@ -1,4 +1,4 @@
-// The picture of what takes the room in a folder: what `etcdctl-py du` prints.
+// The picture of what takes the room in a folder: what `miniraft du` prints.
 
 import { html } from "./dom.js";
 import { counted, figure, link, note, size } from "./keys-parts.js";

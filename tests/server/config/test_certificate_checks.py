@@ -64,7 +64,7 @@ def test_https_without_a_certificate(certs):
         "TLS key/cert (--cert-file, --key-file) must be provided for client url "
         "https://127.0.0.1:2379 with HTTPS scheme"
     )
-    assert "miniraft-certs --member default=127.0.0.1" in caught.fix
+    assert "miniraft certs --member default=127.0.0.1" in caught.fix
     assert "--listen-client-urls=http://127.0.0.1:2379" in caught.fix
     caught = refused(certs, peer_cert_file=None, peer_key_file=None)
     assert "peer url https://127.0.0.1:2380" in caught.message

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from etcdctl_py.cli import TOOLS
+from miniraft.commands import COMMANDS
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
@@ -44,19 +46,47 @@ def test_version_prints_the_same_four_lines_as_etcd():
         assert [int(part) for part in lines[0].removeprefix("etcd Version: ").split(".")]
 
 
+def test_help_is_one_screen_with_every_command():
+    lines = run("--help").stdout.splitlines()
+    assert len(lines) < 24
+    assert max(map(len, lines)) < 80
+    assert {line.split()[0] for line in lines} >= {*COMMANDS, *TOOLS}
+    assert any("help flags" in line for line in lines)
+    assert run("-h").stdout.splitlines() == run("help").stdout.splitlines() == lines
+
+
+@pytest.mark.parametrize("command", ["doctor", "certs", "rescue"])
+def test_a_command_has_help_under_its_own_name(command):
+    result = run(command, "--help")
+    assert result.returncode == 0
+    assert f"miniraft {command} " in result.stdout
+    assert run("help", command).stdout == result.stdout
+
+
+def test_under_the_name_etcd_help_lists_the_flags():
+    script = "import sys; sys.argv[0] = '/usr/bin/etcd'; from miniraft.__main__ import main; main(['--help'])"
+    assert "--listen-client-urls" in subprocess.check_output([sys.executable, "-c", script], text=True)
+
+
+def test_a_command_after_its_flags_is_pointed_out():
+    result = run("--endpoints=a:1", "doctor")
+    assert result.returncode == 2
+    assert "a command comes before its flags: miniraft doctor" in result.stderr
+
+
 def test_help_shows_sections_and_flags_with_defaults():
-    result = run("--help")
+    result = run("help", "flags")
     assert result.returncode == 0
     for words in ("Member:", "Security:", "--listen-client-urls 'http://localhost:2379'", "'${name}.etcd'"):
         assert words in result.stdout
-    assert run("-h").stdout == result.stdout
+    assert run("--name=a", "-h").stdout == run("--help", "--name=a").stdout == result.stdout
 
 
 def test_help_and_version_do_not_load_the_server():
     script = (
         "import sys\n"
         "from miniraft.__main__ import main\n"
-        "main(['--help'])\n"
+        "main(['--help']); main(['help', 'flags'])\n"
         "heavy = {'grpc', 'lmdb', 'cryptography', 'uvloop', 'google.protobuf', 'yaml', 'click'}\n"
         "sys.exit(len(heavy & set(sys.modules)))\n"
     )
@@ -113,8 +143,9 @@ def test_a_flag_set_together_with_its_environment_variable_exits_with_1():
         ("drills", "did you mean 'miniraft drill'?"),
         ("stauts", "did you mean 'miniraft cluster status'?"),
         ("put", "did you mean 'etcdctl-py put'?"),
-        ("help", "did you mean 'miniraft --help'?"),
-        ("xyz", "miniraft --help lists the commands and flags"),
+        ("hlep", "did you mean 'miniraft --help'?"),
+        ("docter", "did you mean 'miniraft doctor'?"),
+        ("xyz", "miniraft --help lists the commands"),
     ],
 )
 def test_an_unknown_command_is_answered_in_plain_text(word, advice):

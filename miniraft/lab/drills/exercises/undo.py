@@ -36,12 +36,12 @@ class Undo(Drill):
             Secrets is newer than that.
 
             Bring back all Secrets, and keep everything that was written after the accident. This takes
-            etcdctl-py and `miniraft open`.
+            `miniraft history`, `open` and `revert`.
             """
 
     def hints(self) -> list[str]:
         return [
-            f"A restore would lose the latest keys. Begin with `etcdctl-py history {_SECRETS} --prefix`, "
+            f"A restore would lose the latest keys. Begin with `miniraft history {_SECRETS} --prefix`, "
             "with the endpoint and certificates from the manifest.",
             "The member's log has every write since the snapshot. In another terminal, run "
             f"`miniraft open {FILE} --log cp1/var/lib/etcd`.",
@@ -56,8 +56,8 @@ class Undo(Drill):
             {self.exports(self.cp1)}
             env miniraft open {FILE} --log cp1/var/lib/etcd --listen-client-urls unix://past.sock &
             opened=$!
-            until etcdctl-py history {past}; do kill -0 $opened || break; sleep 1; done
-            etcdctl-py revert {past} --to-rev {self.site.facts["revision"]} --only-deleted --yes
+            until miniraft history {past}; do kill -0 $opened || break; sleep 1; done
+            miniraft revert {past} --to-rev {self.site.facts["revision"]} --only-deleted --yes
             kill $opened
             """
 

@@ -51,14 +51,15 @@ function _drill_run {
         shift
     done
     # Their default addresses may be those of the user's own servers.
-    case ${1-} in
-        kubectl)
+    case ${1-}:${2-} in
+        kubectl:*)
             if [ ! -d "$MINIRAFT_DRILL/.drill/programs" ]; then
                 echo "kubectl: this drill runs only etcd; use etcdctl, or crictl ps" >&2
                 return 1
             fi
             ;;
-        etcdctl | etcdctl-py)
+        etcdctl:* | etcdctl-py:* | miniraft:doctor | miniraft:backup | miniraft:du | miniraft:top | \
+            miniraft:history | miniraft:revert | miniraft:ls)
             if [[ $* != *--endpoints* && ${settings[*]-} != *ETCDCTL_ENDPOINTS=* ]]; then
                 settings+=("ETCDCTL_ENDPOINTS=${ETCDCTL_ENDPOINTS:-$MINIRAFT_DRILL_ENDPOINT}")
             fi
@@ -79,7 +80,10 @@ if [ -n "${ZSH_VERSION-}" ]; then setopt no_nomatch; fi
 function k { _drill_run kubectl "$@"; }
 
 function miniraft {
-    case ${1-} in open | rescue) _drill_run miniraft "$@" ;; *) command miniraft "$@" ;; esac
+    case ${1-} in
+        open | rescue | doctor | backup | du | top | history | revert | ls) _drill_run miniraft "$@" ;;
+        *) command miniraft "$@" ;;
+    esac
 }
 
 function cd {
