@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from enum import Enum, auto
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
@@ -40,6 +41,36 @@ def parse_url(text: str) -> Url:
     if parts.username is not None:
         raise ValueError(f"URL must not contain a user: {text}")
     return Url(text, parts.hostname, port, "", is_secure)
+
+
+class Reach(Enum):
+    """Where a URL leads, judged without a name lookup."""
+
+    SOCKET = auto()  # a Unix socket
+    LOOPBACK = auto()
+    UNSPECIFIED = auto()  # 0.0.0.0 or ::, which a listener takes for every address, and a caller for its own
+    NETWORK = auto()  # anything else, also what is no URL
+
+    @property
+    def stays_on_machine(self) -> bool:
+        """Whether no other machine can reach a listener there."""
+        return self in (Reach.SOCKET, Reach.LOOPBACK)
+
+
+def reach_of(text: str) -> Reach:
+    """Returns where a URL leads."""
+    from ipaddress import ip_address
+
+    try:
+        url = parse_url(text)
+        if url.path:
+            return Reach.SOCKET
+        address = ip_address("127.0.0.1" if url.host == "localhost" else url.host)
+    except ValueError:
+        return Reach.NETWORK
+    if address.is_loopback:
+        return Reach.LOOPBACK
+    return Reach.UNSPECIFIED if address.is_unspecified else Reach.NETWORK
 
 
 def parse_initial_cluster(text: str, source: str = "--initial-cluster") -> dict[str, tuple[str, ...]]:

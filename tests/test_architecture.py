@@ -31,7 +31,7 @@ def read_packages():
     rows = re.findall(r"^\| `miniraft/(\w+)/` \|[^|]*\|([^|]*)\|([^|]*)\|$", text, re.MULTILINE)
     allowed = {package: set(re.findall(r"`(\w+)`", imports)) for package, imports, _ in rows}
     without_io = [package for package, _, io in rows if io.strip() == "none"]
-    shared = re.search(r"^(`errors`.*?) are small modules", text, re.MULTILINE)[1]
+    shared = re.search(r"^(`advice`.*?) are small modules", text, re.MULTILINE)[1]
     return allowed, without_io, set(re.findall(r"`(\w+)`", shared))
 
 

@@ -36,6 +36,7 @@ from random import SystemRandom
 from shutil import rmtree
 from typing import TYPE_CHECKING
 
+from miniraft.advice import Advice, Setting
 from miniraft.datadir import layout
 from miniraft.datadir.disk import LOCK_FILE_NAME, FolderLock, RealDisk, make_folder, replace_file, sync_folder
 from miniraft.datadir.identity import read_identity, write_identity
@@ -46,6 +47,7 @@ from miniraft.datadir.room import NoRoomError, require_disk
 from miniraft.datadir.staging import Staging
 from miniraft.datadir.upgrade import UpgradeError, upgrade
 from miniraft.member.identity.ids import new_identity
+from miniraft.member.identity.remedies import REPLACE_THIS
 from miniraft.member.position import load_position
 from miniraft.member.start.restore import is_in_log, needs_received_snapshot
 from miniraft.storage.log.segment import segments_in
@@ -72,6 +74,12 @@ _LEFTOVERS = (
     "*.tmp.tmp",
     "*-lock",
 )  # beside the keyspace
+
+
+_OR_ANOTHER = Advice(Setting("--data-dir", ", or use another {}"))
+_GO_ON_ALONE = Advice(
+    Setting("--force-new-cluster", ". If it is the only member left, start it once with {}")
+)
 
 
 def _no_log(_level: str, _message: str, **_fields: object) -> None:
@@ -117,11 +125,14 @@ class DataDirectory:
         try:
             self._lock = FolderLock(root)
         except BlockingIOError as error:
-            raise DataDirectoryError(f"{error.filename}: {error.strerror}") from error
+            raise DataDirectoryError(f"{error.filename}: " + str(error.strerror)) from error
         except OSError as error:
             raise DataDirectoryError(
-                f"cannot use {root} as data directory: {error.strerror or error}; choose another with "
-                f"--data-dir, or give this user write permission"
+                Advice(
+                    f"cannot use {root} as data directory: {error.strerror or error}; ",
+                    Setting("--data-dir", "choose another with {}, or "),
+                    "give this user write permission",
+                )
             ) from error
         try:
             staging = Staging(root, wal)
@@ -194,9 +205,7 @@ class DataDirectory:
         except (FileNotFoundError, ValueError) as error:
             raise DataDirectoryError(
                 f"{layout.identity_file(self.root)} is missing or damaged ({error}), as after an incomplete "
-                "copy. Copy the whole directory again; or remove this member ('etcdctl member remove'), add "
-                "it again ('etcdctl member add') and start it with an empty data directory. If it is the "
-                "only member left, start it once with --force-new-cluster"
+                "copy. Copy the whole directory again; or " + REPLACE_THIS + _GO_ON_ALONE
             ) from error
 
     def set_identity(self, identity: DirectoryIdentity) -> None:
@@ -379,12 +388,12 @@ class DataDirectory:
             if not found:
                 raise DataDirectoryError(
                     f"{self.root} is incomplete: member/format is empty, as after an interrupted copy. Copy "
-                    "it again, or use another --data-dir"
+                    "it again" + _OR_ANOTHER
                 )
             if found != FORMAT:
                 raise DataDirectoryError(
                     f"{self.root} has the layout {found.strip()[:40]!r}, but this version uses "
-                    f"{FORMAT.strip()!r}: start the version that wrote it, or use another --data-dir"
+                    f"{FORMAT.strip()!r}: start the version that wrote it" + _OR_ANOTHER
                 )
             return
         if layout.is_etcds_directory(self.root):
@@ -396,7 +405,10 @@ class DataDirectory:
         if self.store_file.exists() or log:
             raise DataDirectoryError(
                 f"{self.root} holds files that this program did not write (member/format is missing): "
-                f"nothing was changed; start with an empty --data-dir, or restore the whole data directory"
+                "nothing was changed; "
+                + Advice(
+                    Setting("--data-dir", "start with an empty {}, or "), "restore the whole data directory"
+                )
             )
 
     def _prepare(self) -> None:

@@ -9,6 +9,7 @@ import os
 from typing import TYPE_CHECKING, BinaryIO
 
 from miniraft import system
+from miniraft.advice import Advice, Setting
 from miniraft.storage.log.disk import AppendFile, Disk
 
 if TYPE_CHECKING:
@@ -180,7 +181,8 @@ class FolderLock:
             raise BlockingIOError(
                 errno.EWOULDBLOCK,
                 f"another process{f' (pid {holder})' if holder.isdigit() else ''} is using the data "
-                "directory: stop it, or give this member a data directory of its own with --data-dir",
+                "directory: stop it"
+                + Advice(Setting("--data-dir", ", or give this member a data directory of its own with {}")),
                 str(folder),
             ) from None
         with contextlib.suppress(OSError):  # the id is only for that message, and the disk may be full

@@ -32,8 +32,6 @@ if TYPE_CHECKING:
 HISTORY = "1h"
 _POLL_SECONDS = 0.05
 _ALONE_URL = "unix://peer:0"  # a socket in the working directory, at which no cluster can expect it
-# What a program has in place of the flags that errors name
-_ARGUMENTS = {"--listen-peer-urls": "members=", "--listen-client-urls": "members=", "--data-dir": "folder="}
 
 
 def main() -> None:
@@ -120,10 +118,7 @@ class _LastWords(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         if isinstance(record.msg, log.LogEvent):
-            text = str(record.msg.fields.get("error", record.msg))
-            for flag, argument in _ARGUMENTS.items():
-                text = text.replace(flag, argument)
-            self._placement.report(Phase.FAILED, text)
+            self._placement.report(Phase.FAILED, str(record.msg.fields.get("error", record.msg)))
 
 
 class _Watchman:

@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError
 
 from miniraft.embed.folder import IS_STARTING, Phase, Status
 from miniraft.embed.members import agreed_list
-from miniraft.embed.trouble import Answer, History, Own, refusal, trouble
+from miniraft.embed.trouble import WORDS, Answer, History, Own, refusal, trouble
 from miniraft.errors import EtcdError
 from miniraft.member.healing.decisions import Holding, Wanted, addresses_to_keep
 from miniraft.member.membership.member_list import Cluster, voters_of
@@ -50,6 +50,7 @@ class Embedded(SelfHeal):
     def __init__(self, config: ServerConfig, folder: Folder, settings: Settings) -> None:
         super().__init__(config)
         self.wanted_members = config.initial_cluster
+        self.words = WORDS
         self._folder = folder
         self._others = {name: url for name, url in settings.members.items() if name != settings.name}
         self._is_alone = not settings.members

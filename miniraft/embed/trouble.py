@@ -4,15 +4,24 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.advice import Task, Words
 from miniraft.member.healing.decisions import FORCE_FILE
 from miniraft.raft.quorum import majority
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-_LOST_MAJORITY = (
-    f"If a majority is gone for good, create the file {FORCE_FILE} in the folder of one instance that has "
-    "data, and restart that instance"
+_FORCE = (
+    f"create the file {FORCE_FILE} in the folder of one instance that has data, and restart that instance"
+)
+_LOST_MAJORITY = f"If a majority is gone for good, {_FORCE}"
+# A program has the arguments of a constructor in place of flags.
+WORDS = Words(
+    {"--listen-peer-urls": "members=", "--listen-client-urls": "members=", "--data-dir": "folder="},
+    {
+        Task.REPLACE_MEMBER: "move its folder away and restart it, and the others add it again by themselves",
+        Task.RECOVER_MAJORITY: f"if a majority is gone for good, {_FORCE}",
+    },
 )
 
 

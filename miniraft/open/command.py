@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import gc
-import ipaddress
 import os
 import shlex
 import signal
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
@@ -16,8 +15,9 @@ import click
 
 from miniraft.etcd_files import FilesError
 from miniraft.program import run_command
+from miniraft.replay import WORDS
 from miniraft.replay.command_line import explain, printable, release_of, scratch_option
-from miniraft.urls import parse_url
+from miniraft.urls import parse_url, reach_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -127,18 +127,12 @@ def _address(text: str, *, may_expose: bool) -> Url:
         raise click.BadParameter(str(error), param_hint="--listen-client-urls") from None
     if url.is_secure:
         raise click.UsageError(f"{text}: TLS is not served here; use http:// on loopback, or unix://")
-    if not (_is_local(url) or may_expose):
+    if not (reach_of(text).stays_on_machine or may_expose):
         raise click.UsageError(
             f"{text} is not a loopback address, and no login is asked for: everyone who reaches it could "
             f"read every secret. Use 127.0.0.1 and a tunnel (ssh -L), or insist with {_EXPOSE}"
         )
     return url
-
-
-def _is_local(url: Url) -> bool:
-    with suppress(ValueError):
-        return bool(url.path) or url.host == "localhost" or ipaddress.ip_address(url.host).is_loopback
-    return False
 
 
 def _open(request: OpenRequest, urls: Sequence[Url], hosts: Sequence[str], scratch_dir: Path) -> None:
@@ -167,7 +161,7 @@ def _open(request: OpenRequest, urls: Sequence[Url], hosts: Sequence[str], scrat
             )
             directory = DataDirectory(scratch, unsafe_no_fsync=True)
         except (DataDirectoryError, ListenError) as error:
-            raise FilesError(str(error).replace("--data-dir", "--scratch-dir")) from error
+            raise FilesError(WORDS.say(str(error))) from error
         resources.callback(directory.release)
         store = resources.enter_context(closing(directory.open_keyspace()))
         opened = fill(store, request, scratch)
@@ -184,7 +178,8 @@ def _open(request: OpenRequest, urls: Sequence[Url], hosts: Sequence[str], scrat
 def _describe(member: Member, scratch: Path, urls: Sequence[Url]) -> list[tuple[str, str]]:
     keyspace = member.keyspace
     readers = "only you" if all(url.path for url in urls) else "every user of this machine"
-    readers = readers if all(map(_is_local, urls)) else "EVERYONE who reaches this address"
+    if not all(reach_of(url.text).stays_on_machine for url in urls):
+        readers = "EVERYONE who reaches this address"
     first, keys = max(1, keyspace.compact_revision), keyspace.key_count
     return [
         ("Revisions", f"{first} to {keyspace.revision}; keys at the last one: {keys}"),

@@ -11,6 +11,7 @@ from miniraft.member.position import FIRST_TERM, store_position
 from miniraft.pb.lease_pb2 import Lease
 from miniraft.pb.rpc_pb2 import CompactionRequest, RangeRequest
 from miniraft.progress import Progress
+from miniraft.replay import WORDS
 from miniraft.rescue import RescueError
 from miniraft.rescue.evidence import Doubt, Kind, revision_at
 from miniraft.rescue.judging.diagnosis import diagnose
@@ -145,7 +146,7 @@ def _scratch_directory(root: Path) -> Iterator[DataDirectory]:
     try:
         directory = DataDirectory(root, unsafe_no_fsync=True)
     except DataDirectoryError as error:
-        raise RescueError(str(error).replace("--data-dir", "--scratch-dir")) from error
+        raise RescueError(WORDS.say(str(error))) from error
     directory.keep()
     try:
         yield directory

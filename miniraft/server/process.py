@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from miniraft import system
+from miniraft.advice import Advice, Setting
 from miniraft.api.metrics.families import counter, gauge
 
 if TYPE_CHECKING:
@@ -73,17 +74,16 @@ def explain_bind_error(url: str, flag: str, error: OSError) -> str:
     """Returns why binding to `url` failed, and what to do."""
     parts = urlsplit(url)
     port = parts.port or 0
+    failed, correct = f"cannot listen on {url}: ", Setting(flag, "; correct {}")
     if error.errno == errno.EADDRINUSE:
         holder = port_holder(port)
-        return (
-            f"cannot listen on {url}: port {port} is in use{f' by {holder}' if holder else ''}; "
-            f"stop that process, or choose another port with {flag}"
-        )
+        cause = f"port {port} is in use{f' by {holder}' if holder else ''}"
+        return Advice(failed, cause, "; stop that process", Setting(flag, ", or choose another port with {}"))
     if error.errno == errno.EADDRNOTAVAIL:
-        return f"cannot listen on {url}: no interface has the address {parts.hostname}; correct {flag}"
+        return Advice(failed, f"no interface has the address {parts.hostname}", correct)
     if error.errno == errno.EACCES:
-        return f"cannot listen on {url}: ports below 1024 need privileges; choose another with {flag}"
-    return f"cannot listen on {url}: {error.strerror or error}; correct {flag}"
+        return Advice(failed, "ports below 1024 need privileges", Setting(flag, "; choose another with {}"))
+    return Advice(failed, error.strerror or str(error), correct)
 
 
 def port_holder(port: int) -> str:

@@ -348,6 +348,7 @@ async def run_server(config: ServerConfig, placement: Placement | None = None) -
     raise_descriptor_limit()
     loop = asyncio.get_running_loop()
     placement = placement or _placement_for(config)
+    log.use_words(placement.words)
     stop = StopSignals(placement.leave if config.statefulset else None)
     stop_requested = stop.requested
     log.event(
@@ -370,7 +371,7 @@ async def run_server(config: ServerConfig, placement: Placement | None = None) -
         try:
             prepared.result()
         except StartError as error:
-            _log_fatal("cannot start", str(error), placement)
+            log.event("fatal", "cannot start", error=str(error))
             return 1
         try:
             if (code := await _serve_until_stopped(server, stop_requested)) is not None:
@@ -422,17 +423,11 @@ async def _serve_until_stopped(server: RunningServer, stop_requested: asyncio.Ev
     if cause is StopCause.REMOVED:
         reason += f": to use it again, run {server.how_to_add()}"
     if reason:
-        _log_fatal("stopped", reason, server.placement)
+        log.event("fatal", "stopped", error=reason)
         # As in etcd, a removal is no failure: another start could not mend it.
         return 1 if cause is StopCause.FAILURE else 0
     log.event("info", "stopped")
     return 0
-
-
-def _log_fatal(message: str, error: str, placement: Placement) -> None:
-    """The layers that find a fault in the data give etcd's remedy, since they know no placement."""
-    has_shorter_way = placement.replacement and "member remove" in error
-    log.event("fatal", message, error=error, **({"fix": placement.replacement} if has_shorter_way else {}))
 
 
 async def _done_before(work: asyncio.Future[Any], stop_requested: asyncio.Event) -> bool:

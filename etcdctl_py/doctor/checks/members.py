@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from typing import TYPE_CHECKING
 
 from etcdctl_py.doctor.checks.common import AUTHORITIES_NEED_RESTART, check, listed, replacement, restoring
 from etcdctl_py.doctor.report import Command, Finding, Unchecked
 from etcdctl_py.selection import counted
+from miniraft.urls import Reach, reach_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -219,7 +219,7 @@ def _has_client_port(facts: Facts, new: pb.Member) -> bool:
 
 
 def _is_local(url: str) -> bool:
-    return bool(re.match(r"https?://(localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\]):", url))
+    return reach_of(url) is not Reach.NETWORK
 
 
 @check

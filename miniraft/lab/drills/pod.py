@@ -11,7 +11,6 @@ against slips, not against the folder's owner.
 from __future__ import annotations
 
 import functools
-import ipaddress
 import json
 import posixpath
 from pathlib import Path, PurePosixPath
@@ -25,7 +24,7 @@ from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import read_command_line
 from miniraft.server.config.settings import FLAGS
 from miniraft.server.config.values import OUTPUTS, STRINGS, TEXT, URLS
-from miniraft.urls import parse_initial_cluster, parse_url
+from miniraft.urls import Reach, parse_initial_cluster, parse_url, reach_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -291,12 +290,5 @@ def check_own(flag: str, urls: Sequence[str], ports: Collection[int]) -> None:
 def check_loopback(flag: str, urls: Sequence[str]) -> None:
     """Raises ManifestError if one of a flag's URLs leads to another machine."""
     for text in urls:
-        try:
-            url = parse_url(text)
-            is_local = not url.path and (
-                url.host == "localhost" or ipaddress.ip_address(url.host).is_loopback
-            )
-        except ValueError:
-            is_local = False
-        if not is_local:
+        if reach_of(text) is not Reach.LOOPBACK:
             raise ManifestError(f"--{flag} has {text}, but a drill stays on this machine; use 127.0.0.1")

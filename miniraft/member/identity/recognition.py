@@ -246,8 +246,9 @@ class Recognition:
         if own.directory_id != self.directory.id:
             self.is_turned_away = True
             return (
-                f"the cluster knows member {own.name} ({format_id(own.id)}) with another data directory. If "
-                "that is elsewhere, point --data-dir at it. If it is lost, "
+                f"the cluster knows member {own.name} ({format_id(own.id)}) with another data directory."
+                + remedies.IF_ELSEWHERE
+                + " If it is lost, "
                 + remedies.replace_member(own.id, self._name, own.peer_urls, has_leader=True)
             )
         if not self.directory.is_established and now_ms >= self._first_tick_ms + self._wait_ms():

@@ -5,16 +5,26 @@ from __future__ import annotations
 from shlex import quote
 from typing import TYPE_CHECKING
 
+from miniraft.advice import Advice, Setting, Steps, Task
 from miniraft.member.identity.ids import format_id
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-LOST_MAJORITY = (
+_FORCE_BY_HAND = (
     "if a majority of the members is lost for good: stop all members, start the one with the newest data "
     "once with --force-new-cluster, then add each of the others with 'etcdctl member add' and start it with "
     "an empty data directory and --initial-cluster-state=existing"
 )
+LOST_MAJORITY = Advice(Steps(Task.RECOVER_MAJORITY, _FORCE_BY_HAND))
+REPLACE_THIS = Advice(
+    Steps(
+        Task.REPLACE_MEMBER,
+        "remove this member ('etcdctl member remove'), add it again ('etcdctl member add') and start it with "
+        "an empty data directory",
+    )
+)
+IF_ELSEWHERE = Advice(Setting("--data-dir", " If the data is elsewhere, point {} at it."))
 RESTORE_ALIKE = (
     "restore the same snapshot file with the same flags for every member that has not run since the restore "
     "('etcdutl-py snapshot restore')"
@@ -38,13 +48,14 @@ def add_member(name: str, peer_urls: Sequence[str]) -> str:
 
 def replace_member(member_id: int, name: str, peer_urls: Sequence[str], *, has_leader: bool) -> str:
     """Returns how to replace a member whose data is lost. Without a leader, that may be impossible."""
-    replace = (
+    by_hand = (
         f"run on a member that is up: 'etcdctl member remove {format_id(member_id)}' and "
         f"{add_member(name, peer_urls)}"
     )
+    replace = Advice(Steps(Task.REPLACE_MEMBER, by_hand))
     if has_leader:
         return replace
-    return f"{replace}. That needs a leader, and there is none now: start the others, or, {LOST_MAJORITY}"
+    return replace + ". That needs a leader, and there is none now: start the others, or, " + LOST_MAJORITY
 
 
 def update_member(member_id: int, peer_urls: Sequence[str]) -> str:

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
     from miniraft.member.identity.introduction import Introduction
 
+_KEEP_OWN_DATA = ". To keep this member's data instead, as " + remedies.LOST_MAJORITY
 CANNOT_RECORD = (
     "its data directory is an old copy, and it cannot record that in member/identity: free some space or "
     "check the disk, then start the member again"
@@ -33,8 +34,9 @@ def replaced(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
     return (
         f"{own} has already been bootstrapped: it took part in cluster {format_id(own.cluster_id)} with "
         f"another data directory (reported by {peer.name}). This one was made or restored since, and "
-        "starting on it could lose acknowledged writes. If the data is elsewhere, point --data-dir at it. To "
-        "start or restore the whole cluster anew, stop all its members and do so for each. Otherwise, "
+        "starting on it could lose acknowledged writes."
+        + remedies.IF_ELSEWHERE
+        + " To start or restore the whole cluster anew, stop all its members and do so for each. Otherwise, "
         + replace
     )
 
@@ -53,7 +55,7 @@ def left_out(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
     return (
         f"with its flags and its new data directory, {own.name} would form a new cluster, but cluster "
         f"{format_id(peer.cluster_id)} is already running and has a member at this address (reported by "
-        f"{peer.name}). If you want a new one, stop the members of that one first. To join it, {join}"
+        f"{peer.name}). If you want a new one, stop the members of that one first. To join it, " + join
     )
 
 
@@ -67,8 +69,7 @@ def outnumbered(own: Introduction, peer: Introduction, urls: Sequence[str]) -> s
     return (
         f"{own} has data that its cluster no longer continues: a majority of the members was restored or "
         f"started with other data directories, and has a leader (reported by {peer.name}). Nothing was "
-        f"changed here. To join them, {join}. To keep this member's data instead, as "
-        f"{remedies.LOST_MAJORITY}"
+        "changed here. To join them, " + join + _KEEP_OWN_DATA
     )
 
 
@@ -79,7 +80,7 @@ def forked(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
         f"{own} was started on an old copy of its data directory, from when it was the only voter, and has "
         f"gone on alone. Its cluster has other entries, and a leader (reported by {peer.name}). Writes that "
         "this member has accepted since are only in this data directory, and another start may overwrite "
-        f"them: move it away. Then put back the current one, or {replace}"
+        "them: move it away. Then put back the current one, or " + replace
     )
 
 
@@ -88,6 +89,5 @@ def contradicted(own: Introduction, cause: str, urls: Sequence[str]) -> str:
     replace = remedies.replace_member(own.member_id, own.name, urls, has_leader=True)
     return (
         f"{own} has data that its cluster no longer continues ({cause}): the leader was elected by members "
-        f"that run on old copies of their data directories. To join them, {replace}. To keep this member's "
-        f"data instead, as {remedies.LOST_MAJORITY}"
+        "that run on old copies of their data directories. To join them, " + replace + _KEEP_OWN_DATA
     )

@@ -144,7 +144,9 @@ def find_own_member(
         if member.has_run:
             raise BootstrapError(
                 f"member {format_id(member.id)} ({member.name}) with these peer URLs has run before, but its"
-                " data is missing. If the data is elsewhere, point --data-dir at it. If it is lost, "
+                " data is missing."
+                + remedies.IF_ELSEWHERE
+                + " If it is lost, "
                 + remedies.replace_member(member.id, name, sorted(wanted), has_leader=has_leader)
             )
         return member

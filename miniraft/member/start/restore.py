@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.member.identity.ids import format_id
 from miniraft.member.identity.recognition import keep_in_memory
+from miniraft.member.identity.remedies import REPLACE_THIS
 from miniraft.member.member import Member
 from miniraft.member.membership.member_list import Cluster
 from miniraft.member.position import load_position
@@ -103,13 +104,11 @@ def check_fit(recovered: RecoveredLog, applied: int) -> None:
         raise RestoreError(
             f"the keyspace ends at log entry {applied}, but the log begins only after entry {first}:"
             " the entries in between are missing. If only one of the two was copied or restored, restore"
-            " both from the same time. Otherwise remove this member (etcdctl member remove), add it again"
-            " (etcdctl member add) and start it with an empty data directory"
+            " both from the same time. Otherwise " + REPLACE_THIS
         )
     if applied > last:
         raise RestoreError(
             f"the keyspace contains log entry {applied}, but the log ends at entry {last}: the log has lost"
             " entries that this member may have acknowledged, so it must not rejoin the cluster."
-            " Restore the complete log, or remove this member (etcdctl member remove), add it again"
-            " (etcdctl member add) and start it with an empty data directory"
+            " Restore the complete log, or " + REPLACE_THIS
         )

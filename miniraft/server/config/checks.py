@@ -20,7 +20,7 @@ from miniraft.server.config.values import is_socket
 from miniraft.server.network.names import describe_unresolved, wait_for_match
 from miniraft.server.reporting.log import LEVELS, LogEvent
 from miniraft.server.tls.context import check_limits
-from miniraft.urls import Url, parse_url
+from miniraft.urls import Reach, Url, parse_url, reach_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -453,16 +453,20 @@ def check_own_entry(config: ServerConfig) -> dict[str, tuple[str, ...]]:
 def _check_reachable(config: ServerConfig, members: dict[str, tuple[str, ...]], warnings: Warnings) -> None:
     """Checks that other machines can use the advertised URLs."""
     several = len(members) > 1 or config.initial_cluster_state == "existing"
-    one_machine = all(_is_loopback(url) for listed in members.values() for url in listed)
+    one_machine = all(reach_of(url).stays_on_machine for listed in members.values() for url in listed)
     for url in config.initial_advertise_peer_urls:
-        if several and (_is_unspecified(url) or (_is_loopback(url) and not one_machine)):
+        if several and (
+            reach_of(url) is Reach.UNSPECIFIED or (reach_of(url).stays_on_machine and not one_machine)
+        ):
             raise ConfigError(
                 f"--initial-advertise-peer-urls={url} would make every other member connect to itself",
                 f"write an address that the others can reach: --initial-advertise-peer-urls="
                 f"{_with_host(url, 'THIS-MACHINE')}, and the same in --initial-cluster",
             )
     for url in config.advertise_client_urls:
-        if _is_unspecified(url) or (several and _is_loopback(url) and not one_machine):
+        if reach_of(url) is Reach.UNSPECIFIED or (
+            several and reach_of(url).stays_on_machine and not one_machine
+        ):
             warnings.add(
                 "clients on other machines cannot use the advertised client URL",
                 advertise_client_urls=url,
@@ -478,16 +482,6 @@ def _check_reachable(config: ServerConfig, members: dict[str, tuple[str, ...]], 
                 initial_advertise_peer_urls=url,
                 listen_peer_urls=",".join(config.listen_peer_urls),
             )
-
-
-def _is_unspecified(url: str) -> bool:
-    host = urlsplit(url).hostname or ""
-    return is_ip(host) and ipaddress.ip_address(host).is_unspecified
-
-
-def _is_loopback(url: str) -> bool:
-    host = urlsplit(url).hostname or ""
-    return is_socket(url) or host == "localhost" or (is_ip(host) and ipaddress.ip_address(host).is_loopback)
 
 
 def _with_host(url: str, host: str) -> str:

@@ -6,18 +6,16 @@ import errno
 import os
 import shlex
 
-_OWNER = (
-    "run as the owner of the member's files, or give them to user {user}: {create}chown -R {user} {folder}"
-)
-_LAYOUT = "move aside what has the wrong type, or correct --data-dir or --wal-dir"
+from miniraft.advice import Advice, Setting
+
+_OR_CORRECT = Advice(Setting("--data-dir", ", or correct {}"), Setting("--wal-dir", " or {}"))
+_LAYOUT = "move aside what has the wrong type" + _OR_CORRECT
 _REMEDIES = {
-    errno.EACCES: f"{_OWNER}; chmod -R u+rwX {{folder}}",
-    errno.EPERM: _OWNER,
-    errno.EROFS: "mount the file system for writing, or correct --data-dir or --wal-dir",
+    errno.EROFS: "mount the file system for writing" + _OR_CORRECT,
     errno.ENOTDIR: _LAYOUT,
     errno.EISDIR: _LAYOUT,
-    errno.ELOOP: "correct the symbolic link, or --data-dir or --wal-dir",
-    errno.ENAMETOOLONG: "shorten --data-dir or --wal-dir",
+    errno.ELOOP: "correct the symbolic link" + _OR_CORRECT,
+    errno.ENAMETOOLONG: Advice(Setting("--data-dir", "shorten {}"), Setting("--wal-dir", " or {}")),
     errno.EDQUOT: "raise this user's disk quota",
     errno.EMFILE: "raise the limit on open files: ulimit -n, or LimitNOFILE in systemd",
     errno.EFBIG: "raise the limit on file sizes: ulimit -f, or LimitFSIZE in systemd",
@@ -26,9 +24,15 @@ _REMEDIES = {
 
 def remedy(number: int | None, *folders: str) -> str:
     """Returns what to do about an errno in the member's folders; empty if nothing general can be said."""
-    quoted = shlex.join(filter(None, folders))
+    if number not in (errno.EACCES, errno.EPERM):
+        return _REMEDIES.get(number or 0, "")
+    quoted, user = shlex.join(filter(None, folders)), os.geteuid()
     create = "" if all(map(os.path.exists, filter(None, folders))) else f"mkdir -p {quoted}; "
-    return _REMEDIES.get(number or 0, "").format(user=os.geteuid(), folder=quoted, create=create)
+    mode = f"; chmod -R u+rwX {quoted}" if number == errno.EACCES else ""
+    return (
+        f"run as the owner of the member's files, or give them to user {user}: "
+        f"{create}chown -R {user} {quoted}{mode}"
+    )
 
 
 def with_remedy(error: BaseException, *folders: str) -> str:
@@ -37,4 +41,4 @@ def with_remedy(error: BaseException, *folders: str) -> str:
     while cause is not None and not (isinstance(cause, OSError) and cause.errno):
         cause = cause.__cause__
     fix = remedy(cause.errno, *folders) if isinstance(cause, OSError) else ""
-    return f"{error} ({fix})" if fix else str(error)
+    return Advice(str(error), " (", fix, ")") if fix else str(error)

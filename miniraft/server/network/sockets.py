@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from miniraft.advice import Advice, Setting
 from miniraft.server.process import explain_bind_error
 
 if TYPE_CHECKING:
@@ -101,8 +102,8 @@ def _resolve(address: Url, flag: str) -> tuple[socket.AddressFamily, tuple[objec
         )
     except socket.gaierror as error:
         raise ListenError(
-            f"cannot listen on {address.text}: host {address.host} is unknown ({error.strerror}); "
-            f"give an address of this machine with {flag}, or 0.0.0.0 for all of them"
+            f"cannot listen on {address.text}: host {address.host} is unknown ({error.strerror})"
+            + Advice(Setting(flag, "; give an address of this machine with {}, or 0.0.0.0 for all of them"))
         ) from None
     found.sort(key=lambda entry: entry[0] != socket.AF_INET)
     family, _, _, _, target = found[0]
@@ -132,20 +133,22 @@ def _listen_unix(address: Url, flag: str) -> socket.socket:
     except OSError as error:
         listener.close()
         reason = error.strerror or str(error)
-        raise ListenError(f"cannot listen on {address.text}: {reason}; correct {flag}") from None
+        raise ListenError(
+            Advice(f"cannot listen on {address.text}: {reason}", Setting(flag, "; correct {}"))
+        ) from None
     return listener
 
 
 def _remove_leftover(path: Path, address: Url, flag: str) -> None:
     """Removes a stale socket file. Raises ListenError if the file is in use or not a socket."""
+    or_another = Advice(Setting(flag, ", or choose another path with {}"))
     try:
         mode = path.lstat().st_mode
     except OSError:
         return  # there is no file, or bind will report the error
     if not stat.S_ISSOCK(mode):
         raise ListenError(
-            f"cannot listen on {address.text}: {path} exists and is not a socket; "
-            f"remove it, or choose another path with {flag}"
+            f"cannot listen on {address.text}: {path} exists and is not a socket; remove it" + or_another
         )
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.settimeout(1.0)
@@ -157,6 +160,5 @@ def _remove_leftover(path: Path, address: Url, flag: str) -> None:
         except OSError:
             return  # bind will report the error
     raise ListenError(
-        f"cannot listen on {address.text}: another program is listening there; "
-        f"stop it, or choose another path with {flag}"
+        f"cannot listen on {address.text}: another program is listening there; stop it" + or_another
     )

@@ -23,6 +23,8 @@ import sys
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from miniraft.advice import Advice, Words
+
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
@@ -38,6 +40,7 @@ _RAFT_COLOUR = "\x1b[1;36m"
 _logger = logging.getLogger("miniraft")
 _logger.addHandler(logging.NullHandler())  # otherwise warnings would go to stderr
 _outputs: list[logging.Handler] = []
+_words = Words()
 
 
 class LogEvent(NamedTuple):
@@ -56,7 +59,14 @@ class LogEvent(NamedTuple):
 def event(level: str, message: str, *, brief: str = "", **fields: Any) -> None:
     """Logs one event. `level` is one of LEVELS; `fatal` does not end the process, the caller must."""
     if _logger.isEnabledFor(LEVELS[level]):
-        _logger.log(LEVELS[level], LogEvent(level, message, fields, brief), stacklevel=2)
+        said = {name: _words.say(one) if isinstance(one, Advice) else one for name, one in fields.items()}
+        _logger.log(LEVELS[level], LogEvent(level, _words.say(message), said, brief), stacklevel=2)
+
+
+def use_words(words: Words) -> None:
+    """Sets the words in which the whole process gives advice."""
+    global _words  # noqa: PLW0603 (like the outputs, they belong to the process)
+    _words = words
 
 
 def is_enabled(level: str) -> bool:

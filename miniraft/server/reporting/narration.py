@@ -8,6 +8,7 @@ from __future__ import annotations
 import errno
 from typing import TYPE_CHECKING, Any
 
+from miniraft.advice import Advice, Setting
 from miniraft.member.effects import AlarmChanged, CompactionDue, CompactionFinished, MembersChanged
 from miniraft.member.identity.ids import format_id
 from miniraft.member.maintenance.alarms import CORRUPT, NOSPACE, alarm_name
@@ -202,12 +203,13 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int, is_uncompress
         quota, flag = "its quota", "--quota-backend-bytes"
         if is_uncompressed_full:
             quota, flag = "its quota on the uncompressed size", "--quota-uncompressed-bytes"
-        message = (
+        message = Advice(
             f"alarm NOSPACE: the keyspace of {member} has reached {quota}, so all members reject puts and "
             f"new leases. To recover: 1. etcdctl compact {revision} (drops old revisions)  "
             f"2. {_DEFRAG} (frees their space)  3. etcdctl alarm disarm. If that is not "
-            f"enough, delete keys first, or restart the members with a larger {flag}. "
-            f"Members with --auto-defragment do steps 2 and 3 by themselves"
+            "enough, delete keys first",
+            Setting(flag, ", or restart the members with a larger {}"),
+            ". Members with --auto-defragment do steps 2 and 3 by themselves",
         )
     elif note.alarm.type == CORRUPT:
         message = (
@@ -252,7 +254,8 @@ class QuotaWatch(_Steps):
         return LogEvent(
             "warn",
             f"the keyspace takes {share}% of its quota; at 100% writes are rejected. To free space: "
-            f"etcdctl compact {revision}, then {_DEFRAG}; or raise --quota-backend-bytes",
+            f"etcdctl compact {revision}, then {_DEFRAG}"
+            + Advice(Setting("--quota-backend-bytes", "; or raise {}")),
             {
                 "size_bytes": size_bytes,
                 "in_use_bytes": in_use_bytes,
@@ -272,8 +275,8 @@ class UncompressedWatch(_Steps):
         return LogEvent(
             "warn",
             f"uncompressed, the keyspace takes {share}% of --quota-uncompressed-bytes; at 100% writes are "
-            f"rejected. To free space: etcdctl compact {revision}, after deleting keys if need be; or raise "
-            f"that flag",
+            f"rejected. To free space: etcdctl compact {revision}, after deleting keys if need be"
+            + Advice(Setting("--quota-uncompressed-bytes", "; or raise that flag")),
             {"uncompressed_bytes": size_bytes, "quota_bytes": self._quota_bytes, "percent": share},
         )
 

@@ -11,8 +11,10 @@ from dataclasses import dataclass, replace
 from random import SystemRandom
 from typing import TYPE_CHECKING
 
+from miniraft.advice import Advice, Setting
 from miniraft.datadir.directory import DataDirectoryError
 from miniraft.member.identity.ids import DirectoryIdentity, forced_identity, format_id, new_identity
+from miniraft.member.identity.remedies import REPLACE_THIS
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import FIRST_INDEX, NOTHING, BootstrapError, plan_new_cluster, seed_store
 from miniraft.raft.quorum import majority
@@ -178,8 +180,7 @@ def _check_store_has_log(folder: DataDirectory, store: LmdbStore) -> None:
     if index > FIRST_INDEX:
         raise BootstrapError(
             f"{folder.store_file} holds a keyspace up to log entry {index}, but there is no log in "
-            f"{folder.wal}: point --wal-dir at it, or start with an empty data directory after "
-            f"'etcdctl member remove' and 'etcdctl member add'"
+            f"{folder.wal}: " + Advice(Setting("--wal-dir", "point {} at it, or "), REPLACE_THIS)
         )
 
 

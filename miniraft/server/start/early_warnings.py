@@ -13,6 +13,7 @@ from warnings import catch_warnings
 
 import google_crc32c
 
+from miniraft.advice import Advice, Setting
 from miniraft.api.metrics.families import gauge
 from miniraft.server.config.values import FEATURE_GROUPS
 from miniraft.server.reporting import log
@@ -79,7 +80,10 @@ class EarlyWarnings:
                 revisions=keyspace.revision - max(keyspace.compact_revision, 0),
                 used_bytes=keyspace.used_bytes,
                 quota_bytes=quota_bytes,
-                fix="start every member with --auto-compaction-retention=1h; see also 'miniraft du'",
+                fix=Advice(
+                    Setting("--auto-compaction-retention", "start every member with {}=1h; "),
+                    "see also 'miniraft du'",
+                ),
             )
 
     def read_certificates(self) -> None:

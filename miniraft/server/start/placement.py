@@ -9,6 +9,8 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.advice import Words
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
@@ -55,7 +57,7 @@ class Placement(ABC):
     ignores_flags_at_restart = True  # the --initial-cluster flags
     waits_for_place = False  # without a time limit; it then notes callers, and /livez succeeds meanwhile
     wanted_members = ""  # what it tells a leader that asks: see `DescribeReply`
-    replacement = ""  # how to replace this member, if `member remove` and `member add` are not needed
+    words = Words()  # for advice to whoever has set this member up
 
     @property
     def is_empty(self) -> bool:

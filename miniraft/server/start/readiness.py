@@ -121,13 +121,14 @@ async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> 
         if voter != node.member.member_id and node.connected_since_ms(voter) is None
     ]
     reached = len(connected) + (node.member.member_id in voters)
-    advice, is_fix_shown = {}, True
+    advice: dict[str, str] = {}
+    is_fix_shown = True
     if not voters:
         message = "waiting for the leader to send this new member its data"
     elif node.member.raft.recovery is not None:
         message = "catching up from an old copy: it needs a majority of the other members, or all voters"
         is_fix_shown = is_long
-        advice = {"fix": f"start the missing members, and upgrade earlier releases; {remedies.LOST_MAJORITY}"}
+        advice = {"fix": "start the missing members, and upgrade earlier releases; " + remedies.LOST_MAJORITY}
     elif reached < quorum:
         message = (
             f"waiting for a majority: it reaches {reached} of {len(voters)} members, {quorum} are needed"
@@ -137,7 +138,7 @@ async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> 
         elif node.member.recognition.directory.is_established:
             is_fix_shown = is_long
             advice = {
-                "fix": f"start the missing members or restore the network to them; {remedies.LOST_MAJORITY}"
+                "fix": "start the missing members or restore the network to them; " + remedies.LOST_MAJORITY
             }
     elif node.member.raft.leader and not node.member.is_caught_up:
         message = "catching up with what the cluster has committed"

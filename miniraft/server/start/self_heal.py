@@ -12,6 +12,7 @@ from pathlib import Path
 from random import SystemRandom
 from typing import TYPE_CHECKING, Any
 
+from miniraft.advice import Task, Words
 from miniraft.datadir.set_aside import SPARE_BYTES, FormerData
 from miniraft.member.healing.decisions import FORCE_FILE, Holding, Sighting, Start, Wanted, ordinal_of, pods
 from miniraft.member.healing.healer import Healer, Surroundings
@@ -82,12 +83,7 @@ class SelfHeal(Placement, Surroundings):
         revision = config.statefulset and os.environ.get(REVISION_VARIABLE)
         self._guard = RolloutGuard(config, revision, self._api, self._look_at) if revision else None
         self._guarding: asyncio.Future[None] | None = None
-        self.replacement = "while the others have a majority, they replace this member once it is empty: " + (
-            f"delete its volume claim and its pod, such as `kubectl delete pvc/data-{config.name} "
-            f"pod/{config.name}`"
-            if config.statefulset
-            else "start it with an empty data directory"
-        )
+        self.words = _words_for(config)
 
     # Placement --------------------------------------------------------------------------------
     @property
@@ -302,3 +298,22 @@ class SelfHeal(Placement, Surroundings):
         is_time = now >= warn_at
         self._failures[subject] = (now, now + _REPEAT_SECONDS if is_time else warn_at)
         return is_time
+
+
+def _words_for(config: ServerConfig) -> Words:
+    """A self-healing member needs no `member remove`, and a StatefulSet's user has the chart's values."""
+    added_again = ", and the others add it again by themselves"
+    if not config.statefulset:
+        return Words(tasks={Task.REPLACE_MEMBER: f"start it with an empty data directory{added_again}"})
+    delete = f"`kubectl delete pvc/data-{config.name} pod/{config.name}`"
+    return Words(
+        {
+            "--auto-compaction-retention": "autoCompactionRetention",
+            "--quota-backend-bytes": "--quota-backend-bytes in extraArgs",
+            "--quota-uncompressed-bytes": "--quota-uncompressed-bytes in extraArgs",
+        },
+        {
+            Task.REPLACE_MEMBER: f"delete its volume claim and its pod, such as {delete}{added_again}",
+            Task.RECOVER_MAJORITY: "if a majority is lost for good, see docs/operating/helm.md",
+        },
+    )

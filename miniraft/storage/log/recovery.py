@@ -42,6 +42,7 @@ from enum import Enum
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
+from miniraft.advice import Advice, Steps, Task
 from miniraft.raft.entry import decode_entries
 from miniraft.raft.state import HardState
 from miniraft.storage.log.records import (
@@ -92,7 +93,7 @@ class LogRefused(WalError):
 
     def __init__(self, case: Case, name: str, offset: int, reason: str, metadata: WalMetadata | None) -> None:
         self.finding = f"{case.value} in {name} at offset {offset}: {reason}"
-        super().__init__(f"log refused: {self.finding}. Nothing was changed. {_advice(case, metadata)}")
+        super().__init__(f"log refused: {self.finding}. Nothing was changed. " + _advice(case, metadata))
         self.case = case
         self.name = name
         self.offset = offset
@@ -105,14 +106,17 @@ def _advice(case: Case, metadata: WalMetadata | None) -> str:
         Case.FOREIGN_SEGMENT: "Start each member with its own data directory. If the files were mixed up, ",
         Case.UNKNOWN_RECORD: "Start the version that wrote it. Otherwise, ",
     }.get(case, "")
-    advice = (
-        "while the other members have a majority, replace this one: "
+    by_hand = (
         f"`etcdctl-py member remove {member}`, `etcdctl-py member add NAME --peer-urls=URL`, then start it "
-        "with an empty data directory and --initial-cluster-state=existing. "
-        "Without a majority, restore the cluster from a snapshot: `etcdutl-py snapshot restore`. "
-        "`miniraft rescue` makes one from what is left."
+        "with an empty data directory and --initial-cluster-state=existing"
     )
-    return first + advice if first else advice[0].upper() + advice[1:]
+    return Advice(
+        f"{first}while" if first else "While",
+        " the other members have a majority, replace this one: ",
+        Steps(Task.REPLACE_MEMBER, by_hand),
+        ". Without a majority, restore the cluster from a snapshot: `etcdutl-py snapshot restore`. "
+        "`miniraft rescue` makes one from what is left.",
+    )
 
 
 @dataclass(slots=True)
