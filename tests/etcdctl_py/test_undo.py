@@ -152,7 +152,7 @@ def test_json(operator):
     ]
     found = json.loads(operator.run(*words, "--yes")[0])
     assert found["result"] == {"written": 1, "conflicts": [], "expired": [], "too_large": []}
-    assert found["undo"].endswith(f"revert json/ --prefix --to-rev {r + 1}")
+    assert without_connection(found["undo"]) == ["revert", "json/", "--prefix", "--to-rev", str(r + 1)]
     assert json.loads(operator.run("history", "none", "-w", "json")[0])["changes"] == []
 
 
@@ -233,7 +233,7 @@ def test_after_a_compaction_it_says_where_to_look(operator):
         ("history -n Shop/", 128, "not the name of a namespace"),
         ("history -n shop --prefix", 128, "Leave out --prefix"),
         ("history a --from-user ann", 128, "only for --from"),
-        ("revert a", 128, "history a"),
+        ("revert a", 128, "To find it: miniraft history"),
         ("revert a --to-rev 0 --from 127.0.0.1:{closed}", 128, "from 1 on"),
         ("revert a --to-rev 1 --from=", 128, "--from is empty"),
         ("revert a --to-rev 1 -w json", 128, "--dry-run or --yes"),
