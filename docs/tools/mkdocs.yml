@@ -26,7 +26,7 @@ markdown_extensions:
 nav:
   - Start: index.md
   - Install and connect: install.md
-  - Learn:
+  - Learning:
       - Your first cluster: learning/first-cluster.md
       - The playground: learning/playground.md
       - Open the playground: playground/index.html
@@ -34,8 +34,13 @@ nav:
       - Everyday commands: learning/guide.md
       - A Kubernetes control plane in HA: learning/kubernetes.md
       - Drills for the CKA exam: learning/drills.md
-      - Read the code: internals/read-the-code.md
-  - Tasks on any etcd:
+  - Programming:
+      - The Python client: programming/client.md
+      - What the client guarantees: programming/client-guarantees.md
+      - An etcd in your tests: programming/testing.md
+      - Inside your program: programming/embed.md
+  - Operating any etcd:
+      - Getting a cluster back: operating/recovery.md
       - I deleted something: operating/undo.md
       - etcd does not start: operating/does-not-start.md
       - What is wrong: operating/doctor.md
@@ -43,10 +48,7 @@ nav:
       - Backups: operating/backups.md
       - Opening a backup: operating/open.md
       - Watch any cluster: operating/view.md
-      - The Python client: programming/client.md
-      - An etcd in your tests: programming/testing.md
-  - Running miniraft:
-      - Inside your program: programming/embed.md
+  - Operating miniraft:
       - Docker: operating/docker.md
       - On Kubernetes, with Helm: operating/helm.md
       - Members by hand: operating/members.md
@@ -64,17 +66,18 @@ nav:
       - Limits: reference/limits.md
       - What differs from etcd: reference/differences.md
       - Failures and guarantees: reference/reliability.md
-      - What the client guarantees: programming/client-guarantees.md
+      - Who is a member: reference/membership.md
       - Measurements: reference/measurements.md
       - What was run: reference/what-was-run.md
       - Reference of the client: reference/client.md
-      - Flags of miniraft: reference/flags.md
-      - etcdctl-py: reference/etcdctl-py.md
-      - etcdutl-py: reference/etcdutl-py.md
-      - Local clusters, gateway, certificates: reference/cluster.md
+      - Commands of miniraft: reference/commands/index.md
+      - Flags of a member: reference/commands/flags.md
+      - etcdctl-py: reference/commands/etcdctl-py.md
+      - etcdutl-py: reference/commands/etcdutl-py.md
       - Metrics: reference/metrics.md
       - Environment variables: reference/environment.md
-  - The project:
+  - Internals:
+      - Read the code: internals/read-the-code.md
       - How miniraft is built: internals/architecture.md
       - How it is tested: internals/how-it-is-tested.md
       - Working on miniraft: contributing.md

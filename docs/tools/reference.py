@@ -1,41 +1,67 @@
 """Generates the reference pages from the code, so that they are always correct.
 
+    python -m docs.tools.reference    writes docs/reference/commands/, which a test compares with the code
+
 Raises Undescribed for a flag, command, metric or variable without a description.
 """
 
 from __future__ import annotations
 
+import inspect
 import re
+import shutil
 import urllib.request
+from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 import click
 
 from etcdctl_py import options
 from etcdctl_py.cli import ROOT as ETCDCTL
+from etcdctl_py.cli import TOOLS
 from etcdctl_py.command import Group
-from miniraft.certs.__main__ import command as certs_command
 from miniraft.cluster.command import extended
-from miniraft.embed.command import command as embed_command
-from miniraft.lab.drills.command import command as drill_command
+from miniraft.commands import COMMANDS, GROUPS
 from miniraft.lab.extension import Kubernetes
 from miniraft.migrate.etcdutl.commands import ROOT as ETCDUTL
-from miniraft.open.command import command as open_command
-from miniraft.playground.command import command as playground_command
-from miniraft.rescue.command import command as rescue_command
 from miniraft.server.config.settings import FLAGS, SECTIONS
 from miniraft.server.config.usage import shown_default
 from miniraft.server.config.values import FEATURE_GATES
-from miniraft.server.gateway import command as gateway_command
 from miniraft.testing import Etcd
-from miniraft.view.command import command as view_command
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Sequence
 
+    from etcdctl_py.command import Command
     from etcdctl_py.flags import Flag
 
+COMMAND_PAGES = Path(__file__).parents[1] / "reference" / "commands"
+_USED_IN = {
+    "cluster": "learning/first-cluster.md",
+    "playground": "learning/playground.md",
+    "drill": "learning/drills.md",
+    "doctor": "operating/doctor.md",
+    "view": "operating/view.md",
+    "ls": "programming/client.md#large-ranges-folders-and-keys-that-expire",
+    "du": "operating/du.md",
+    "history": "operating/undo.md",
+    "revert": "operating/undo.md",
+    "backup": "operating/backups.md",
+    "open": "operating/open.md",
+    "rescue": "operating/does-not-start.md",
+    "certs": "operating/certificates.md",
+    "top": "operating/top.md",
+    "gateway": "operating/members.md#one-address-for-all-members",
+    "embed": "programming/embed.md",
+}
+_EXPLAINED_IN = {
+    "auto-defragment": "operating/defragment.md",
+    "force-new-cluster": "operating/recovery.md#go-on-without-a-majority",
+    "quota-backend-bytes": "reference/limits.md",
+    "self-heal": "reference/membership.md#self-healing",
+    "statefulset": "reference/membership.md#in-a-statefulset",
+}
 # All environment variables that the code reads, except those that set flags.
 VARIABLES = {
     "NO_COLOR": "If set, turns off colours in the log and in the live view of `miniraft cluster`.",
@@ -85,8 +111,9 @@ def code(text: str) -> str:
 
 def server_flags() -> Iterator[str]:
     """The flags of `miniraft`."""
-    yield "# Flags of miniraft\n"
-    yield "These are etcd's flags. Each can also be set by an environment variable, such as"
+    yield "# Flags of a member\n"
+    yield "`miniraft` without a command runs a member, with these flags."
+    yield "Each can also be set by an environment variable, such as"
     yield "`ETCD_DATA_DIR` for `--data-dir`, and by a key in the YAML file of `--config-file`.\n"
     for section in SECTIONS:
         yield f"## {section}\n"
@@ -97,7 +124,8 @@ def server_flags() -> Iterator[str]:
                 meaning = described(f"--{flag.name}", flag.meaning) + note
                 key = ".".join(flag.yaml_path)
                 other = f" In the configuration file: `{key}`." if key not in ("", flag.name) else ""
-                rows.append((code(f"--{flag.name}"), code(shown_default(flag)), meaning + other))
+                more = f" [More](../../{_EXPLAINED_IN[flag.name]})." if flag.name in _EXPLAINED_IN else ""
+                rows.append((code(f"--{flag.name}"), code(shown_default(flag)), meaning + other + more))
         yield from table(("Flag", "Default", "Meaning"), rows)
     yield "## Feature gates\n"
     yield "Set them with `--feature-gates=Name=true,Name=false`.\n"
@@ -110,7 +138,17 @@ def _flag_rows(flags: Iterable[Flag]) -> Iterator[tuple[str, ...]]:
     for flag in flags:
         short = f"-{flag.shorthand}, " if flag.shorthand else ""
         meaning = described(f"--{flag.long}", flag.help)
-        yield code(f"{short}--{flag.long}"), code(flag.kind.show(flag.initial)), meaning
+        default = "" if flag.initial is None else flag.kind.show(flag.initial)
+        yield code(f"{short}--{flag.long}"), code(default), meaning
+
+
+def _client_command(command: Command, path: str, flags: Sequence[Flag]) -> Iterator[str]:
+    """A command that reads its flags as etcdctl does. `path` is what stands before its name."""
+    summary = described(path + command.name, command.summary)
+    yield f"{summary[0].upper()}{summary[1:]}.\n"
+    yield "```text\n" + "\n\n".join(filter(None, (path + command.usage, command.description))) + "\n```\n"
+    if flags:
+        yield from table(("Flag", "Default", "Meaning"), _flag_rows(flags))
 
 
 def _commands(group: Group, path: str, above: tuple[Flag, ...]) -> Iterator[str]:
@@ -119,66 +157,77 @@ def _commands(group: Group, path: str, above: tuple[Flag, ...]) -> Iterator[str]
         command = group.get_command(name)
         if isinstance(command, Group):
             yield from _commands(command, f"{path}{name} ", (*above, *command.flags))
-        elif command is not None:
+        elif command is not None and not (group is ETCDCTL and name in TOOLS):
             yield f"## {path}{name}\n"
-            yield f"```text\n{path}{command.usage}\n```\n"
-            summary = described(path + name, command.summary)
-            yield f"{summary[0].upper()}{summary[1:]}.\n"
-            if command.description:
-                yield f"```text\n{command.description.strip()}\n```\n"
-            if flags := [*command.flags, *above]:
-                yield from table(("Flag", "Default", "Meaning"), _flag_rows(flags))
+            yield from _client_command(command, path, [*command.flags, *above])
 
 
 def etcdctl() -> Iterator[str]:
     """`etcdctl-py`."""
-    yield "# Commands of etcdctl-py\n"
-    yield "The commands have the same names, flags, output and exit codes as etcdctl's.\n"
-    yield from _commands(ETCDCTL, "", ())
+    yield "# etcdctl-py\n"
+    yield "The commands have the same names, flags, output and exit codes as etcdctl's."
+    yield f"It also runs these [commands of miniraft](index.md): {', '.join(map(code, TOOLS))}.\n"
     yield "## Global options\n"
     yield "Each can also be set by an environment variable, such as `ETCDCTL_DIAL_TIMEOUT` for"
     yield "`--dial-timeout`. Setting both is an error.\n"
     yield from table(("Flag", "Default", "Meaning"), _flag_rows(options.GLOBAL_FLAGS))
+    yield from _commands(ETCDCTL, "", ())
 
 
 def etcdutl() -> Iterator[str]:
     """`etcdutl-py`."""
-    yield "# Commands of etcdutl-py\n"
+    yield "# etcdutl-py\n"
     yield "These commands work on files and need no server.\n"
     yield from _commands(ETCDUTL, "", ETCDUTL.flags)
 
 
-def _click_command(path: str, command: click.Command, heading: str) -> Iterator[str]:
-    """A command and its subcommands."""
-    context = click.Context(command, info_name=path)
-    yield f"{heading} {path}\n"
-    yield f"```text\n{' '.join([path, *command.collect_usage_pieces(context)])}\n```\n"
+def _click_command(path: str, command: click.Command) -> Iterator[str]:
+    """A command and its subcommands. click's own line of usage differs between its releases."""
     if not (command.help or "").strip():
         raise Undescribed(f"{path} is not described: give its function a docstring")
-    yield f"{command.help}\n"
-    rows = []
+    below: dict[str, click.Command] = getattr(command, "commands", {})
+    usage, rows = [path, "[OPTIONS]"], []
     for parameter in command.params:
-        if isinstance(parameter, click.Option) and not parameter.hidden:
+        if not isinstance(parameter, click.Option):
+            name = parameter.metavar or f"{parameter.human_readable_name}{'...' * (parameter.nargs < 0)}"
+            usage.append(name if parameter.required or name.startswith("[") else f"[{name}]")
+        elif not parameter.hidden:
             names = ", ".join([*parameter.opts, *parameter.secondary_opts])
-            rows.append((code(names), described(f"{path} {names}", parameter.help)))
+            default = parameter.default if parameter.show_default is True else ""
+            flag = code(f"{names} {parameter.metavar or ''}".strip())
+            rows.append((flag, code(str(default)), described(f"{path} {names}", parameter.help)))
+    text = inspect.cleandoc(command.help or "").replace("\b\n", "")
+    yield f"```text\n{' '.join(usage)}{' [COMMAND]' * bool(below)}\n\n{text}\n```\n"
     if rows:
-        yield from table(("Flag", "Meaning"), rows)
-    for name, below in getattr(command, "commands", {}).items():
-        yield from _click_command(f"{path} {name}", below, "##")
+        yield from table(("Flag", "Default", "Meaning"), rows)
+    for name in sorted(below):
+        yield f"## {path} {name}\n"
+        yield from _click_command(f"{path} {name}", below[name])
 
 
-def cluster() -> Iterator[str]:
-    """`miniraft cluster`, `miniraft gateway` and `miniraft certs`."""
-    yield "# Local clusters, gateway, certificates\n"
-    yield from _click_command("miniraft cluster", extended([Kubernetes()]), "##")
-    yield from _click_command("miniraft view", view_command, "##")
-    yield from _click_command("miniraft open", open_command, "##")
-    yield from _click_command("miniraft rescue", rescue_command, "##")
-    yield from _click_command("miniraft embed", embed_command, "##")
-    yield from _click_command("miniraft playground", playground_command, "##")
-    yield from _click_command("miniraft drill", drill_command, "##")
-    yield from _click_command("miniraft gateway", gateway_command, "##")
-    yield from _click_command("miniraft certs", certs_command, "##")
+def tool(name: str) -> Iterator[str]:
+    """One command of `miniraft`."""
+    yield f"# miniraft {name}\n"
+    yield f"How to use it: [the manual](../../{_USED_IN[name]}).\n"
+    if name in TOOLS:
+        command = cast("Command", ETCDCTL.get_command(name))
+        yield from _client_command(command, "miniraft ", command.flags)
+        yield "It also takes [etcdctl's options](etcdctl-py.md#global-options), such as `--endpoints`.\n"
+    elif name == "cluster":
+        yield from _click_command("miniraft cluster", extended([Kubernetes()]))
+    else:
+        yield from _click_command(f"miniraft {name}", import_module(COMMANDS[name].module).command)
+
+
+def overview() -> Iterator[str]:
+    """The list of all commands."""
+    yield "# Commands and flags\n"
+    yield "These pages have what `--help` prints. See also [the flags of a member](flags.md), the client"
+    yield "[etcdctl-py](etcdctl-py.md), and [etcdutl-py](etcdutl-py.md) for files.\n"
+    for title, group in GROUPS.items():
+        yield f"## {title}\n"
+        rows = ((f"[`miniraft {one.name}`]({one.name}.md)", one.summary) for one in group)
+        yield from table(("Command", "What it does"), rows)
 
 
 def metrics() -> Iterator[str]:
@@ -205,7 +254,8 @@ def environment() -> Iterator[str]:
         raise Undescribed(f"the variable {name} is not described: add it to {Path(__file__).name}")
     yield "# Environment variables\n"
     yield "## Members\n"
-    yield "Every [flag](flags.md) has a variable: `ETCD_` and its name in capitals. Set only one of them.\n"
+    yield "Every [flag](commands/flags.md) has a variable: `ETCD_` and its name in capitals."
+    yield "Set only one of them.\n"
     yield "## etcdctl-py\n"
     rows = (
         (code(options.variable(flag.long)), described(flag.long, flag.help)) for flag in options.GLOBAL_FLAGS
@@ -215,11 +265,20 @@ def environment() -> Iterator[str]:
     yield from table(("Variable", "Meaning"), ((code(name), text) for name, text in VARIABLES.items()))
 
 
-PAGES = {
-    "reference/flags.md": server_flags,
-    "reference/etcdctl-py.md": etcdctl,
-    "reference/etcdutl-py.md": etcdutl,
-    "reference/cluster.md": cluster,
-    "reference/metrics.md": metrics,
-    "reference/environment.md": environment,
-}
+# Only the site has these.
+PAGES = {"reference/metrics.md": metrics, "reference/environment.md": environment}
+
+
+def command_pages() -> dict[str, str]:
+    """Returns the files of COMMAND_PAGES by name. They are kept in the repository."""
+    pages = {"index": overview(), "flags": server_flags(), "etcdctl-py": etcdctl(), "etcdutl-py": etcdutl()}
+    pages |= {name: tool(name) for name in COMMANDS}
+    note = "<!-- Generated from the code by: python -m docs.tools.reference -->"
+    return {f"{name}.md": "\n".join([*lines, note, ""]) for name, lines in pages.items()}
+
+
+if __name__ == "__main__":
+    shutil.rmtree(COMMAND_PAGES, ignore_errors=True)
+    COMMAND_PAGES.mkdir()
+    for file, page in command_pages().items():
+        (COMMAND_PAGES / file).write_text(page)

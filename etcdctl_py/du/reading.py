@@ -1,4 +1,8 @@
-"""Reads a keyspace page by page, to find what takes its room."""
+"""Reads a keyspace page by page, to find what takes its room.
+
+A page has at most 1,000 keys and about 4 MB. Replaying history is expensive for etcd: for every 1,000
+revisions that it sends, it reads all later ones.
+"""
 
 from __future__ import annotations
 

@@ -48,7 +48,7 @@ _ENTRIES_AT_ONCE = 32  # each may have a megabyte or more
 _PROGRESS_SECONDS = 2.0
 _REPLACE = (
     "Nothing was changed. While the other members have a majority, replace this one "
-    "(docs/operating/members.md). Otherwise restore the cluster from a snapshot: "
+    "(docs/operating/recovery.md). Otherwise restore the cluster from a snapshot: "
     "`etcdutl-py snapshot restore`"
 )
 

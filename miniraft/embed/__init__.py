@@ -7,6 +7,10 @@
 
 The program's processes run `etcd.py` and `supervisor.py`; the member's process runs `member.py` and
 `placement.py`. They meet in `folder.py`. `members.py` and `trouble.py` decide, and do no I/O.
+
+No process is in charge: they agree by file locks, which end with their holder. The settings are in the
+folder, so a worker of an earlier deployment restarts the member with the newest. The member heals as with
+--self-heal. Which list of members counts is not stored, so the keyspace stays the program's.
 """
 
 from miniraft.embed.etcd import EmbeddedEtcd

@@ -5,6 +5,9 @@
 `reading/` finds the states of each database and the entries of each log, however damaged. `judging/` does no
 I/O: it says what is wrong, keeps histories apart, and chooses a state to begin with. `building` fills that
 state's holes from the others, and replays the log on it. Whatever cannot be proven becomes a `Doubt`.
+
+A result is complete only if there is no doubt. If a plan ends with one, the next is tried.
+`tests/rescue/generator.py` checks that the doubts cover every difference from the truth.
 """
 
 

@@ -61,7 +61,7 @@ class StoreDamaged(OSError):
             f"the keyspace is damaged: {name}: {reason}. The member copies the keyspace of another member "
             "automatically, as soon as it reaches one with an intact copy. If there is none, restore the "
             "cluster from a snapshot: `etcdutl-py snapshot restore` "
-            "(docs/learning/guide.md, Backup and restore). `miniraft rescue` makes one from what is left",
+            "(docs/operating/recovery.md). `miniraft rescue` makes one from what is left",
         )
         self.reason = reason
 

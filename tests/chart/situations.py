@@ -26,6 +26,7 @@ from tests.support.requirements import require, require_program
 pytestmark = [pytest.mark.programs, pytest.mark.timeout(3600)]
 
 MANUAL = (CHART.parent / "docs" / "operating" / "helm.md").read_text()
+RECOVERY = (CHART.parent / "docs" / "operating" / "recovery.md").read_text()
 EARLIER_RELEASE = "b451ff9e"  # 0.4.0; the templates of 0.5.0 are the same
 EARLIER_GRACE_SECONDS = 60
 MISSING_IMAGE = {"repository": "miniraft", "tag": "mistyped", "pullPolicy": "Never"}
@@ -78,9 +79,9 @@ def follow(release, command):
     return release.namespace.kubectl(*arguments)
 
 
-def follow_manual(release, words):
-    """Runs the block of docs/operating/helm.md that has these words."""
-    (block,) = [one for one in re.findall(r"```sh.*?\n(.*?)```", MANUAL, re.DOTALL) if words in one]
+def follow_manual(release, words, page=MANUAL):
+    """Runs the block of the page that has these words."""
+    (block,) = [one for one in re.findall(r"```sh.*?\n(.*?)```", page, re.DOTALL) if words in one]
     for command in block.splitlines():
         follow(release, command)
 
@@ -312,7 +313,7 @@ def test_most_volumes_are_deleted_and_then_all(store):
     store.ask("store-2", "get", "written/")
     delete_volumes("store-0", "store-1")
     store.wait_for_line("store-0", "create the file force-new-cluster")
-    follow_manual(store, "force-new-cluster")
+    follow_manual(store, "data/force-new-cluster", RECOVERY)
     store.start_writer(inherited=store.acknowledged())
     assert store.settle(3)["store-2"] == ids["store-2"]
 

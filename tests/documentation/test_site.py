@@ -24,8 +24,13 @@ def test_it_builds_without_a_warning(tmp_path, monkeypatch, capfd):
     monkeypatch.setattr(build, "PREPARED", tmp_path / "docs")
     assert build.main() == 0, capfd.readouterr()
     pages = {str(path.relative_to(tmp_path / "site")) for path in (tmp_path / "site").rglob("*.html")}
-    assert {"index.html", "learning/guide.html", "reference/flags.html", "reference/metrics.html"} <= pages
-    flags = (tmp_path / "site" / "reference" / "flags.html").read_text()
+    assert {
+        "index.html",
+        "learning/guide.html",
+        "reference/commands/flags.html",
+        "reference/metrics.html",
+    } <= pages
+    flags = (tmp_path / "site" / "reference" / "commands" / "flags.html").read_text()
     assert "--election-timeout" in flags
     assert "etcd_server_has_leader" in (tmp_path / "site" / "reference" / "metrics.html").read_text()
     client = (tmp_path / "site" / "reference" / "client.html").read_text()
@@ -40,6 +45,11 @@ def test_it_builds_without_a_warning(tmp_path, monkeypatch, capfd):
         timeout=500,
     )
     assert done.returncode != 0, "a broken link must fail the build"
+
+
+def test_the_reference_of_commands_is_what_the_code_gives():
+    stored = {file.name: file.read_text() for file in reference.COMMAND_PAGES.glob("*.md")}
+    assert stored == reference.command_pages(), "run: python -m docs.tools.reference"
 
 
 def test_a_missing_description_fails_the_build(monkeypatch):

@@ -504,7 +504,7 @@ def test_a_backup_is_restored_as_the_page_says(start, kind):
     revision = patient.client.put("kept", "1").revision
     assert patient.run("backup", "backups").code == 0
     (backup,) = Path("backups").iterdir()
-    page = (Path(__file__).parents[2] / "docs/operating/backups.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/operating/recovery.md").read_text()
     (line,) = re.findall(r"^etcdutl snapshot restore(?:.*\\\n)*.*", page, re.MULTILINE)
     if kind == "etcd":
         line = line.replace("etcdutl", str(real_binary("etcdutl")), 1)

@@ -4,6 +4,28 @@
 
 `plan` turns a seed into `actions`; `traffic` writes meanwhile and keeps the `model`; `checks` compares every
 member with the model after each action; `visitors` try what they are forbidden.
+
+Two actions in five are interrupted: the member concerned, the leader, all members or `etcdutl` are killed,
+and the operator then finishes the action. Most seeds keep so little of the log that members often need a
+snapshot.
+
+After each action, every voter accepts a write and has every acknowledged key, lease and user, the right
+member list and the same hash. A learner has every key. No member has exited without a reason or left
+temporary files, and no log has a traceback or reports damage. A restore or a forced new cluster may lose only
+what the member had not applied when it was copied; a rollback of a majority only what the newest log that is
+left lacks, and one of a minority nothing. Every sequence ends by killing and starting all members.
+
+While authentication is enabled, a stranger and the user who was expelled last try to get in: with a put, both
+kinds of read, a watch, a compaction and a snapshot. Their calls wait at the port of every member that starts,
+and go to one voter after each action. None may succeed. A member that is cut off may do only what its old
+rules allow.
+
+Each member's disk is a tmpfs, mounted under `unshare -rm`, which needs no root. Where that is not allowed, a
+limit on the size of the member's files stands in for a full disk (Linux only).
+
+The real etcd may panic on a full disk and leave temporary files. Actions that it does not promise to survive
+are skipped on it: wrong and old directories, partitions on request, and new addresses for all. So is moving a
+learner, which 3.5.30 then lists as a voter (https://github.com/etcd-io/etcd/issues/21694).
 """
 
 import argparse

@@ -4,6 +4,11 @@ etcd's FAQ asks that 99% of the log's syncs take less than 10 ms, and 99% of the
 alerts fire when 1% of the syncs take over 500 ms, of the commits over 250 ms, or of the round trips over
 150 ms. Each limit here is the next bound of a bucket. Metrics count from a member's start, so they are read
 twice, to tell last week from now.
+
+A disk or peer is slow if a tenth of the timings between the readings were, and at least five; or a tenth of
+those since the start, and at least ten, unless all new ones were fast and so many that three would have been
+slow at the old rate. If most timings were slow, three are enough; since the start, the member must then have
+run for a minute.
 """
 
 from __future__ import annotations

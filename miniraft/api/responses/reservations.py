@@ -6,6 +6,13 @@ of its result.
 
 A response is one message, which the member holds as a whole. One that would exceed --max-response-bytes is
 refused by the same estimate, before anything is read or written.
+
+A write exceeds its reservation if other writes enlarge its pairs meanwhile. One whose result outgrows the
+limit stops collecting it, and goes on as on a member whose client does not wait, so the limit may differ
+between members.
+
+The estimate also counts the values that `ignore_value` copies. A sort by value with a limit of 500 or more
+counts the whole range.
 """
 
 from __future__ import annotations

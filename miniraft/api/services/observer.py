@@ -1,4 +1,17 @@
-"""The Observer service, which etcd does not have: what a member observes, its traffic, and partitions."""
+"""The Observer service, which etcd does not have: what a member observes, its traffic, and partitions.
+
+Observe: a member keeps its last 256 events. Each viewer's call polls it every 50 ms and builds its own
+response, so a write does no work for viewers. A listener serves 16 viewers, and sends nothing to one that
+does not read. Until a member has caught up, it answers only connections that a viewer has marked with an
+HTTP/2 setting: clients would take any answer for a sign that it works.
+
+Sample: adds a tally to the member's APIs for as long as the call lasts. Without one, no request is looked at.
+
+Cut: closes the links to the named peers, and refuses their calls before the identity rule sees them. The peer
+takes this neither for a fault nor for the end of the process, so Raft sees on both sides what a broken
+network shows it. Only `Describe`, which names no caller, still passes: a member that starts empty finds its
+cluster.
+"""
 
 from __future__ import annotations
 

@@ -14,6 +14,9 @@ verify all parts, and a store's hash does not depend on what is packed. Values t
 plain, as are all that a release before 0.3.0 wrote: they are protobuf, which never begins with the marker.
 
 Damage is raised as lmdb.CorruptedError, like that which LMDB finds.
+
+zstd would save a fifth more of a pod than LZ4, but takes three times as long to read it back. Everything
+above `Store` sees etcd's bytes, and bounds on reads count those.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 A member does this in a process of its own. py-lmdb releases the GIL around every pair, so a thread beside a
 busy event loop would take many times as long, while the member's writes pile up in memory.
+
+A peer that does not say in its `Hello` that it reads packed values gets its snapshot the same way, unpacked.
 """
 
 from __future__ import annotations

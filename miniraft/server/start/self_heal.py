@@ -314,6 +314,6 @@ def _words_for(config: ServerConfig) -> Words:
         },
         {
             Task.REPLACE_MEMBER: f"delete its volume claim and its pod, such as {delete}{added_again}",
-            Task.RECOVER_MAJORITY: "if a majority is lost for good, see docs/operating/helm.md",
+            Task.RECOVER_MAJORITY: "if a majority is lost for good, see docs/operating/recovery.md",
         },
     )

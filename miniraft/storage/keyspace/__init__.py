@@ -1,1 +1,5 @@
-"""The multi-version keyspace, compatible with etcd's. All I/O goes through the `Store` interface."""
+"""The multi-version keyspace, compatible with etcd's. All I/O goes through the `Store` interface.
+
+A compaction first hashes the keyspace in bounded steps, then deletes old revisions. The last ten hashes are
+kept, so members that made the same compactions can be compared without computing new ones.
+"""

@@ -11,6 +11,10 @@ revisions that later reads need: at revision 3 it drops 2; at revision 5 it drop
 The data of each key is stored as bytes, not as an object. With a million objects, each run of the garbage
 collector would take a tenth of a second, but it does not traverse bytes. The keys are distributed over many
 tables by their last byte, because resizing a single large table would take as long.
+
+The newest pair's revisions, version and size let a range be filtered, sorted and compared without the store:
+taking a lock reads one pair, however many wait. `earlier_keys.py` computes which keys existed at an earlier
+revision, so a page of a long list costs the same at any revision.
 """
 
 from __future__ import annotations
