@@ -77,8 +77,8 @@ def explain_bind_error(url: str, flag: str, error: OSError) -> str:
     failed, correct = f"cannot listen on {url}: ", Setting(flag, "; correct {}")
     if error.errno == errno.EADDRINUSE:
         holder = port_holder(port)
-        cause = f"port {port} is in use{f' by {holder}' if holder else ''}"
-        return Advice(failed, cause, "; stop that process", Setting(flag, ", or choose another port with {}"))
+        cause = f"cannot listen on {url}: port {port} is in use{f' by {holder}' if holder else ''}"
+        return Advice(cause, "; stop that process", Setting(flag, ", or choose another port with {}"))
     if error.errno == errno.EADDRNOTAVAIL:
         return Advice(failed, f"no interface has the address {parts.hostname}", correct)
     if error.errno == errno.EACCES:

@@ -33,7 +33,7 @@ def program():
         file
         for package in ("api", "server", "testing")
         for file in (PACKAGE / package).rglob("*.py")
-        if file.parent != PACKAGE / "server" / "config"
+        if file.parent != PACKAGE / "server" / "config" or file.name == "assembly.py"
     ]
     return "\n".join(file.read_text() for file in [*files, PACKAGE / "__main__.py"])
 
