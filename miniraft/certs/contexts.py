@@ -4,7 +4,8 @@ OpenSSL verifies every handshake, and that the other end has the key of its cert
 chains that Go accepts, and Python offers no callback to decide otherwise. It does show each handshake message
 before OpenSSL processes it. If the other end's chain has one of those forms and is valid by Go's rules
 (`chains.py`), that one connection continues with a context that trusts the verified certificate. If anything
-goes wrong on this way, OpenSSL decides by itself.
+goes wrong on this way, OpenSSL decides by itself. So it does on a Python without `_msg_callback`, the
+undocumented attribute that shows the messages.
 
 As the last step of the handshake, name constraints (`constraints.py`) and host names (`hosts.py`) are matched
 by Go's rules, whoever has verified the chain.

@@ -6,7 +6,8 @@ the thread only begins and ends the transaction, and the event loop makes the ch
 (`open`, `fill`, `write`). Changes that would block the loop for more than `LOOP_BUDGET_SECONDS` are made in
 the thread. LMDB's write lock belongs to the thread that began the transaction, so the same thread must
 end it. That lock is all that binds a transaction to a thread, but py-lmdb documents none of this as allowed:
-`lmdb_file.check_library` refuses versions with which it has not been tested.
+`lmdb_file.check_library` refuses versions with which it has not been tested. Also, only py-lmdb's own build
+of LMDB can copy a given state.
 """
 
 from __future__ import annotations
