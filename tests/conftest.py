@@ -11,6 +11,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture.providers import AVAILABLE_PROVIDERS
 
+from tests.gate import durations
 from tests.support import requirements
 
 pytest.register_assert_rewrite("tests.support.introduction")
@@ -44,22 +45,9 @@ settings.load_profile("miniraft")
 # each other: of 1,872 requests, 334 were distinct. Under another name, its backend draws each one anew.
 AVAILABLE_PROVIDERS["independent"] = AVAILABLE_PROVIDERS["hypothesis"]
 
-# These take longest, and keep clusters or browsers running, which use processor time even when idle. Run
-# together, they slow each other down and so use more; run last, they leave the processors idle at the end.
-_LONG_FILES = (
-    "documentation/test_commands.py",
-    "etcdctl_py/test_doctor.py",
-    "client/test_promises.py",
-    "e2e/test_compose.py",
-    "cluster/test_cluster_for_real.py",
-    "foreign/test_patroni.py",
-    "cluster/test_web_page.py",
-    "e2e/test_membership_processes.py",
-    "e2e/test_remedies.py",
-    "playground/test_playground_page.py",
-    "testing/test_documentation.py",
-    "sim/test_simulation.py",
-)
+
+def pytest_configure(config):
+    config.pluginmanager.register(durations.Plugin(config))
 
 
 def pytest_sessionstart(session):
@@ -100,11 +88,3 @@ def pytest_runtest_protocol(item):
 def pytest_collection_finish():
     """Excludes the loaded modules from garbage collection, which saves a tenth of the processor time."""
     gc.freeze()
-
-
-def pytest_collection_modifyitems(items):
-    """Spreads the long files evenly over the first half of the others."""
-    order = {path: place for place, path in enumerate(dict.fromkeys(item.path for item in items))}
-    spacing = len(order) / 2 / len(_LONG_FILES)
-    order |= {Path(__file__).parent / name: number * spacing for number, name in enumerate(_LONG_FILES)}
-    items.sort(key=lambda item: order[item.path])

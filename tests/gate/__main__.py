@@ -6,6 +6,7 @@ First it says which programs are missing. Their tests are skipped; with MINIRAFT
 import argparse
 import os
 import sys
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -36,8 +37,9 @@ def main(words: Sequence[str], stages: Sequence[Stage]) -> int:
     if options.check:
         say("Nothing is missing.")
         return 0
+    began = time.monotonic()
     results = run_stages(chosen, lacking, resume=options.resume)
-    say(f"\n{table(results)}")
+    say(f"\n{table(results, time.monotonic() - began)}")
     if all(result.has_passed for result in results):
         return 0
     say("With --resume, the stages that have passed are left out until a file changes.")

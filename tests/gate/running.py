@@ -1,21 +1,20 @@
-"""Runs stages one after the other, and remembers which have passed."""
+"""Runs stages, and remembers which have passed."""
 
-import contextlib
 import json
 import os
-import signal
-import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from tests.gate import checkout, needs
+from tests.gate.commands import Commands
 from tests.gate.stages import Stage
 
 RECORDS = Path("build/gate")
-_ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 class Result(NamedTuple):
@@ -44,25 +43,51 @@ def check_needs(stages: Sequence[Stage]) -> dict[str, list[str]]:
 def run_stages(stages: Sequence[Stage], lacking: Mapping[str, list[str]], *, resume: bool) -> list[Result]:
     """A failure does not stop the later stages; a signal does."""
     RECORDS.mkdir(parents=True, exist_ok=True)
-    results = []
-    for number, stage in enumerate(stages, 1):
-        if any(result.outcome == "INTERRUPTED" for result in results):
-            results.append(Result(stage.name, "not run"))
-            continue
-        say(f"\n=== {stage.name} ({number} of {len(stages)}): {stage.summary}")
-        results.append(_run_stage(stage, lacking[stage.name], resume=resume))
-        say(f"=== {stage.name}: {results[-1].outcome}, {clock(results[-1].seconds)}")
-    return results
+    results: dict[str, Result] = {}
+    in_background: dict[Stage, Future[Result]] = {}
+
+    def report(result: Result) -> None:
+        results[result.stage] = result
+        say(f"=== {result.stage}: {result.outcome}, {clock(result.seconds)}")
+
+    def wait_for_background(unless_beside: str = "") -> None:
+        for stage in [stage for stage in in_background if unless_beside not in stage.beside]:
+            say(f"\n=== {stage.name}: waiting for its end")
+            result = in_background.pop(stage).result()
+            if result.seconds is not None:
+                say(_log(stage).read_text(errors="replace").rstrip())
+            report(result)
+
+    with Commands() as commands, ThreadPoolExecutor() as threads:
+        for number, stage in enumerate(stages, 1):
+            wait_for_background(unless_beside=stage.name)
+            if commands.is_interrupted:
+                break
+            say(f"\n=== {stage.name} ({number} of {len(stages)}): {stage.summary}")
+            run = partial(_run_stage, commands, stage, lacking[stage.name], resume=resume)
+            if number < len(stages) and stages[number].name in stage.beside:
+                say(f"It runs beside the next stages, and writes to {_log(stage)}.")
+                in_background[stage] = threads.submit(run, _log(stage))
+            else:
+                report(run(None))
+        wait_for_background()
+    return [results.get(stage.name, Result(stage.name, "not run")) for stage in stages]
 
 
-def _run_stage(stage: Stage, lacking: list[str], *, resume: bool) -> Result:
+def _log(stage: Stage) -> Path:
+    return RECORDS / f"{stage.name}.log"
+
+
+def _run_stage(
+    commands: Commands, stage: Stage, lacking: list[str], log: Path | None, *, resume: bool
+) -> Result:
     record, conditions = RECORDS / f"{stage.name}.passed", _conditions(lacking)
     skips = ", with tests skipped" if lacking else ""
     if resume and conditions and record.exists() and record.read_text() == conditions:
         return Result(stage.name, f"passed earlier{skips}")
     record.unlink(missing_ok=True)
     began = time.monotonic()
-    code = run_command(stage.command, _environment(stage))
+    code = commands.run(stage.command, _environment(stage), log)
     seconds = time.monotonic() - began
     if code != 0:
         return Result(stage.name, "INTERRUPTED" if code is None else "FAILED", seconds)
@@ -85,37 +110,12 @@ def _environment(stage: Stage) -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if not name.startswith("MINIRAFT_")}
 
 
-def run_command(command: Sequence[str], environment: Mapping[str, str] | None = None) -> int | None:
-    """Returns the exit code, or None after a signal to this process, which all of the command's get too.
-
-    The command has a session of its own, so that under `nohup` a closed terminal reaches none of them.
-    """
-    try:
-        process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, start_new_session=True)
-    except OSError as error:
-        say(f"cannot run {command[0]}: {error.strerror}")
-        return 127
-    received = []
-
-    def pass_on(number: int, _frame: object) -> None:
-        received.append(number)
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(process.pid, number)
-
-    heeded = [number for number in _ENDING if signal.getsignal(number) is not signal.SIG_IGN]
-    earlier = {number: signal.signal(number, pass_on) for number in heeded}
-    code = process.wait()
-    for number, handler in earlier.items():
-        signal.signal(number, handler)
-    return None if received else code
-
-
 def clock(seconds: float | None) -> str:
     return "-" if seconds is None else f"{round(seconds) // 60}:{round(seconds) % 60:02}"
 
 
-def table(results: Sequence[Result]) -> str:
+def table(results: Sequence[Result], seconds: float) -> str:
     outcome = "passed" if all(result.has_passed for result in results) else "FAILED"
-    total = Result("together", outcome, sum(result.seconds or 0 for result in results))
+    total = Result("together", outcome, seconds)
     rows = [f"{one.stage:<12}{clock(one.seconds):>7}  {one.outcome}" for one in (*results, total)]
     return "\n".join([f"{'stage':<12}{'min:s':>7}  result", *rows])

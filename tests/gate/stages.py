@@ -21,6 +21,7 @@ class Stage(NamedTuple):
     summary: str
     command: tuple[str, ...]
     needs: tuple[Need, ...] = ()
+    beside: tuple[str, ...] = ()  # the next stages, which need not wait for its end
 
 
 def in_parallel(workers: int) -> tuple[str, ...]:
@@ -35,6 +36,14 @@ def all_stages(workers: int) -> list[Stage]:
     tools = ("actionlint", "curl", "h2load", "openssl", "strace", "traefik", "unshare", "weed", "wrk", "zsh")
     servers = (needs.etcd, needs.old_etcd, needs.docker, needs.postgres)
     return [
+        # It mostly waits for pods.
+        Stage(
+            "chart",
+            "the Helm chart",
+            (*shlex.split(os.environ.get(needs.CLUSTER_WRAPPER, "")), *long_tests, _CHART),
+            (needs.cluster,),
+            beside=("quick", "javascript", "lowest", "slow"),
+        ),
         Stage("quick", "`make test`: Python's formatting and types, and the quick tests", (*make, "test")),
         Stage(
             "javascript",
@@ -42,9 +51,10 @@ def all_stages(workers: int) -> list[Stage]:
             (sys.executable, "-m", "tests.check_javascript"),
             needs.programs("biome", "tsc"),
         ),
+        Stage("lowest", "the README with the lowest versions of the dependencies", (*make, "test-lowest")),
         Stage(
             "slow",
-            "the tests that are slow or need other programs, except those below",
+            "the tests that are slow or need other programs, except those of other stages",
             (*long_tests, *in_parallel(workers), *apart),
             (*servers, needs.root, needs.history, *needs.programs(*tools)),
         ),
@@ -60,12 +70,5 @@ def all_stages(workers: int) -> list[Stage]:
             "a control plane on miniraft",
             (*long_tests, _KUBERNETES),
             (needs.kubernetes, needs.etcd, *needs.programs("openssl")),
-        ),
-        Stage("lowest", "the README with the lowest versions of the dependencies", (*make, "test-lowest")),
-        Stage(
-            "chart",
-            "the Helm chart",
-            (*shlex.split(os.environ.get(needs.CLUSTER_WRAPPER, "")), *long_tests, _CHART),
-            (needs.cluster,),
         ),
     ]

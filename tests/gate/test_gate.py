@@ -51,6 +51,19 @@ def test_a_failure_does_not_hide_the_later_stages(capsys):
     assert outcomes(capsys.readouterr().out) == expected
 
 
+def test_a_stage_runs_beside_those_that_it_names_and_ends_before_the_others(capsys):
+    waits = "until test -e build/b; do sleep 0.05; done; sleep 0.3; echo its words; touch build/a; false"
+    stages = [
+        stage("a", waits)._replace(beside=("b",)),
+        stage("b", "touch build/b"),
+        stage("c", "test -e build/a"),
+    ]
+    assert run(stages)[0] == 1
+    output = capsys.readouterr().out
+    assert outcomes(output) == {"a": "FAILED", "b": "passed", "c": "passed", "together": "FAILED"}
+    assert "its words\n=== a: FAILED" in output
+
+
 def test_stages_are_chosen_by_name(capsys):
     assert run([stage("a"), stage("b", "false"), stage("c")], "c", "a") == (0, ["a", "c"])
     with pytest.raises(SystemExit):
@@ -102,7 +115,8 @@ from tests.gate.__main__ import Stage, main
 signal.signal(signal.SIGHUP, signal.SIG_IGN)
 waits = "touch build/{0}; until test -e build/{0}-ends; do sleep 0.05; done"
 heeds = "import os, signal, sys; signal.signal(1, signal.SIG_DFL); os.execvp('sh', ['sh', '-c', sys.argv[1]])"
-sys.exit(main([], [Stage(name, "", (sys.executable, "-c", heeds, waits.format(name))) for name in "abc"]))
+stages = [Stage(name, "", (sys.executable, "-c", heeds, waits.format(name))) for name in "zabc"]
+sys.exit(main([], [stages[0]._replace(beside=("a", "b", "c")), *stages[1:]]))
 """
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     with subprocess.Popen(
@@ -110,6 +124,7 @@ sys.exit(main([], [Stage(name, "", (sys.executable, "-c", heeds, waits.format(na
     ) as gate:
         try:
             until(Path("build/a").exists, "the first stage")
+            until(Path("build/z").exists, "the stage beside it")
             os.killpg(gate.pid, signal.SIGHUP)
             Path("build/a-ends").touch()
             until(Path("build/b").exists, "the second stage")
@@ -117,4 +132,5 @@ sys.exit(main([], [Stage(name, "", (sys.executable, "-c", heeds, waits.format(na
             gate.terminate()
         output = gate.communicate(timeout=PATIENCE_SECONDS)[0].decode()
     assert gate.returncode == 1
-    assert outcomes(output) == {"a": "passed", "b": "INTERRUPTED", "c": "not run", "together": "FAILED"}
+    expected = {"z": "INTERRUPTED", "a": "passed", "b": "INTERRUPTED", "c": "not run", "together": "FAILED"}
+    assert outcomes(output) == expected
