@@ -3,8 +3,10 @@
 # make install     only install miniraft into .venv, which the other targets do when they need it
 # make check       check formatting and types, test the packages that do no I/O
 # make test        the same, and all quick tests that need only Python
+# make test-changed  the tests that the changes since main can affect; ARGS=--list only says which
 # make test-all    also the slow tests, and those that need other programs, such as etcd, Docker or a browser
 #                  ARGS=--help lists its stages; ARGS=--resume leaves out those that have passed
+# make test-long   fresh seeds for the simulator and the other testers; MINUTES=30 says for how long
 # make test-drills run every drill with each of its causes
 # make test-chart  test the Helm chart: see docs/internals/how-it-is-tested.md
 # make test-chart-situations  upgrade and repair releases that are in trouble, on a real kubelet
@@ -15,7 +17,7 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 
-.PHONY: install cluster check test test-all test-drills test-chart test-chart-situations test-lowest lint lint-python proto docs playground bench image clean
+.PHONY: install cluster check test test-changed test-all test-long test-drills test-chart test-chart-situations test-lowest lint lint-python proto docs playground bench image clean
 
 # Tests call make too, and these are not meant for that.
 unexport ARGS
@@ -67,8 +69,15 @@ test: WORKERS = 4
 test: $(VENV)/installed-dev
 	$(call pytest_and_lint,lint-python)
 
+test-changed: $(VENV)/installed-dev
+	$(BIN)/python -m tests.gate.changed $(ARGS)
+
 test-all: $(VENV)/installed-dev
 	$(BIN)/python -m tests.gate $(ARGS)
+
+MINUTES = 30
+test-long: $(VENV)/installed-dev
+	$(BIN)/python -m tests.gate.long_runs $(MINUTES) $(ARGS)
 
 # Every drill with each of its causes, typed into zsh. test-all has a part of it.
 test-drills: $(VENV)/installed-dev

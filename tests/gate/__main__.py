@@ -48,5 +48,4 @@ def main(words: Sequence[str], stages: Sequence[Stage]) -> int:
 
 if __name__ == "__main__":
     os.chdir(Path(__file__).parents[2])
-    # More workers than processors, because most of these tests wait for other processes.
-    sys.exit(main(sys.argv[1:], all_stages(int(os.environ.get("WORKERS") or 6))))
+    sys.exit(main(sys.argv[1:], all_stages()))

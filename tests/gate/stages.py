@@ -14,6 +14,16 @@ LONG = "slow or programs"  # the markers of the tests that `make test` leaves ou
 _WITH_BROWSER = ("tests/cluster", "tests/playground", "tests/view/test_keys.py")
 _KUBERNETES, _CHART = "tests/kubernetes", "tests/chart"
 PYTEST = str(Path(sys.executable).with_name("pytest"))
+_WITH_CLUSTER = shlex.split(os.environ.get(needs.CLUSTER_WRAPPER, ""))
+_MAKE = ("make", "--no-print-directory")
+# More workers than processors, because most of these tests wait for other processes. They take whole files,
+# in the order of `durations`.
+_IN_PARALLEL = (
+    "--numprocesses",
+    os.environ.get("WORKERS") or "6",
+    "--dist=loadfile",
+    "--no-loadscope-reorder",
+)
 
 
 class Stage(NamedTuple):
@@ -24,13 +34,7 @@ class Stage(NamedTuple):
     beside: tuple[str, ...] = ()  # the next stages, which need not wait for its end
 
 
-def in_parallel(workers: int) -> tuple[str, ...]:
-    """pytest's options for that many workers, which take whole files in the order of `durations`."""
-    return ("--numprocesses", str(workers), "--dist", "loadfile", "--no-loadscope-reorder")
-
-
-def all_stages(workers: int) -> list[Stage]:
-    make = ("make", "--no-print-directory")
+def all_stages() -> list[Stage]:
     long_tests = (PYTEST, "-m", LONG)
     apart = [f"--ignore={path}" for path in (_KUBERNETES, _CHART, *_WITH_BROWSER)]
     tools = ("actionlint", "curl", "h2load", "openssl", "strace", "traefik", "unshare", "weed", "wrk", "zsh")
@@ -40,28 +44,28 @@ def all_stages(workers: int) -> list[Stage]:
         Stage(
             "chart",
             "the Helm chart",
-            (*shlex.split(os.environ.get(needs.CLUSTER_WRAPPER, "")), *long_tests, _CHART),
+            (*_WITH_CLUSTER, *long_tests, _CHART),
             (needs.cluster,),
             beside=("quick", "javascript", "lowest", "slow"),
         ),
-        Stage("quick", "`make test`: Python's formatting and types, and the quick tests", (*make, "test")),
+        Stage("quick", "`make test`: Python's formatting and types, and the quick tests", (*_MAKE, "test")),
         Stage(
             "javascript",
             "JavaScript's formatting and types",
             (sys.executable, "-m", "tests.check_javascript"),
             needs.programs("biome", "tsc"),
         ),
-        Stage("lowest", "the README with the lowest versions of the dependencies", (*make, "test-lowest")),
+        Stage("lowest", "the README with the lowest versions of the dependencies", (*_MAKE, "test-lowest")),
         Stage(
             "slow",
             "the tests that are slow or need other programs, except those of other stages",
-            (*long_tests, *in_parallel(workers), *apart),
+            (*long_tests, *_IN_PARALLEL, *apart),
             (*servers, needs.root, needs.history, *needs.programs(*tools)),
         ),
         Stage(
             "browser",
             "local clusters, their page and the playground",
-            (*long_tests, *in_parallel(workers), *_WITH_BROWSER),
+            (*long_tests, *_IN_PARALLEL, *_WITH_BROWSER),
             (needs.browser, *needs.programs("tmux", "zsh")),
         ),
         # A control plane needs the processors for itself, so these run one at a time.
@@ -71,4 +75,24 @@ def all_stages(workers: int) -> list[Stage]:
             (*long_tests, _KUBERNETES),
             (needs.kubernetes, needs.etcd, *needs.programs("openssl")),
         ),
+    ]
+
+
+def stages_of(whole: list[str], quick: list[str], *, has_javascript: bool) -> list[Stage]:
+    """Stages for all tests of some files and the quick tests of others, kept apart as in the gate."""
+
+    def under(*starts: str) -> list[str]:
+        return [file for file in whole if file.startswith(starts)]
+
+    rest = [file for file in whole if file not in under(*_WITH_BROWSER, _KUBERNETES, _CHART)]
+    groups = (
+        ("near", (PYTEST, *_IN_PARALLEL), rest),
+        ("browser", (PYTEST, *_IN_PARALLEL), under(*_WITH_BROWSER)),
+        ("far", (PYTEST, *_IN_PARALLEL, "-m", f"not ({LONG})"), quick),
+        ("kubernetes", (PYTEST,), under(_KUBERNETES)),
+        ("chart", (*_WITH_CLUSTER, PYTEST), under(_CHART)),
+    )
+    return [
+        Stage("lint", "formatting and types", (*_MAKE, "lint" if has_javascript else "lint-python")),
+        *(Stage(name, f"{len(files)} files", (*command, *files)) for name, command, files in groups if files),
     ]
