@@ -167,6 +167,13 @@ def test_on_windows_the_clients_work(tmp_path):
     assert "etcdutl-py does not run on Windows" in done.stderr
 
 
+@pytest.mark.slow
+def test_the_tests_that_the_workflow_runs_on_windows_can_be_imported_there():
+    words = ("-m", "pytest", "-p", "timeout", "--collect-only", "@tests/client/on-windows.txt")
+    done = run_on("windows", Path(__file__).parents[2], *words, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_on_windows_the_tools_for_a_running_etcd_work(tmp_path):
     with running_server(tmp_path, program=MINIRAFT) as address:
         done = run_on("windows", tmp_path, "-m", "miniraft", "du", f"--endpoints={address}", "-w=json")
