@@ -8,6 +8,7 @@ member/wal/SEQUENCE-INDEX.wal  the log (or in --wal-dir)
 
 from __future__ import annotations
 
+import errno
 from typing import TYPE_CHECKING
 
 from miniraft.datadir import layout, upgrade
@@ -47,6 +48,25 @@ def member_folder(path: Path) -> Path | None:
                 )
             return member
     return None
+
+
+def is_locked(path: Path) -> bool:
+    """Whether another process has locked a file, as a member does. Raises OSError.
+
+    etcd uses `flock` or `fcntl`, depending on the file and the system. On Linux neither notices the other.
+    """
+    import fcntl
+
+    if not path.is_file():
+        return False
+    with path.open("rb") as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            fcntl.flock(file, fcntl.LOCK_UN)
+            fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except OSError as error:  # some file systems have no locks
+            return error.errno in (errno.EAGAIN, errno.EACCES)
+    return False
 
 
 def log_folder(path: Path) -> Path | None:

@@ -7,7 +7,9 @@ I/O: it says what is wrong, keeps histories apart, and chooses a state to begin 
 state's holes from the others, and replays the log on it. Whatever cannot be proven becomes a `Doubt`.
 
 A result is complete only if there is no doubt. If a plan ends with one, the next is tried.
-`tests/rescue/generator.py` checks that the doubts cover every difference from the truth.
+Sound files can still be old: `judging/roster` says whose they are, and `judging/replacing` stops a restore
+over a directory that has more. `tests/rescue/generator.py` checks that the doubts cover every difference from
+the truth.
 """
 
 

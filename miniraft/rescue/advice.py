@@ -1,201 +1,168 @@
-"""The commands that bring a cluster back."""
+"""What to do next: first the cause and its remedy, and a restore only as the last resort."""
 
 from __future__ import annotations
 
 import shlex
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
-from miniraft.member.membership.member_list import MemberInfo, decode_member
+from miniraft.member.membership.member_list import MemberInfo
 from miniraft.raft.quorum import majority
-from miniraft.storage.store import Bucket
+from miniraft.rescue.judging.roster import Standing
+from miniraft.rescue.restoring import restore_steps
+from miniraft.rescue.steps import Step, etcdctl, to_be_set
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
     from pathlib import Path
 
-    from miniraft.rescue.building import Outcome, Saved
-
-_BUMP = ("--bump-revision", "1000000000", "--mark-compacted")
-_MANIFEST = "/etc/kubernetes/manifests/etcd.yaml"
-_PARKED = "/etc/kubernetes/etcd.yaml"
-_UNKNOWN = MemberInfo(0, "default", ("http://localhost:2380",), (), is_learner=False)
-
-
-class Step(NamedTuple):
-    """A sentence, and the commands that it announces."""
-
-    sentence: str
-    commands: tuple[str, ...] = ()
-
-
-def members_of(outcome: Outcome) -> Sequence[MemberInfo]:
-    """Returns the cluster's members, as far as the files name them."""
-    if outcome.saved and outcome.saved.members:
-        return outcome.saved.members
-    states = [
-        state for member in outcome.evidence.members for one in member.databases for state in one.states
-    ]
-    listed = (state.buckets.get(Bucket.MEMBERS) for state in sorted(states, key=lambda state: -state.index))
-    return [*map(decode_member, next(filter(None, listed), {}).values())]
+    from miniraft.rescue.building import Outcome
 
 
 def steps(outcome: Outcome, output: Path | None, new_cluster: Mapping[str, Sequence[str]]) -> list[Step]:
     """Returns what to do next. `new_cluster`: names and peer URLs, if they are not to stay."""
-    saved = outcome.saved
-    voters = [member for member in members_of(outcome) if not member.is_learner]
-    found = []
-    listed = {member.id for member in members_of(outcome)}
-    if removed := [
-        one for one in outcome.findings if listed and one.log and one.log.member_id not in {0, *listed}
-    ]:
-        sentence = (
-            f"The cluster's list of members lacks the member in {', '.join(one.name for one in removed)}. A "
-            "member that was removed stops at each start: replace it, and leave out the removal."
-        )
-        found.append(Step(sentence))
-    elif not any(outcome.findings.values()):
-        sentence = "If a member does not start, the cause is not in these files: its own log names it."
-        if len(voters) > 1:
-            sentence += (
-                f" It serves only once {majority(len(voters))} of the {len(voters)} members run and reach "
-                "each other."
-            )
-        found.append(Step(sentence))
-    replacement = [] if new_cluster else _replacement(outcome, voters)
-    found += replacement
-    if saved is None:
+    case = _Case(outcome)
+    found = [*case.causes(), *(() if new_cluster else case.repairs())]
+    if outcome.saved is None:
         return [*found, Step("Name the other members' directories too, or a backup with --backup.")]
     if output is None:
         return [*found, Step("To write a snapshot, and see the commands that restore it, add --output FILE.")]
-    if replacement:
+    if case.may_serve or len(outcome.roster.members) > 1:
         found.append(Step("Only if the majority is lost for good, restore all members from the snapshot:"))
-    cluster = new_cluster or _peer_urls(voters or [_UNKNOWN])
-    found += _restore(outcome, saved, output, cluster)
-    if not new_cluster:
-        known = (
-            "For other addresses or fewer members" if voters else "The files name no members; to name yours"
-        )
-        found.append(Step(f"{known}, run this again with --initial-cluster NAME=PEER-URL,..."))
-    return found
+    return found + restore_steps(outcome, outcome.saved, output, case.started, new_cluster)
 
 
-def _peer_urls(members: Sequence[MemberInfo]) -> dict[str, Sequence[str]]:
-    return {member.name or f"{member.id:x}": member.peer_urls for member in members}
+class _Case:
+    """Which members are out, as far as the given directories show it."""
 
-
-def _initial_cluster(cluster: Mapping[str, Sequence[str]]) -> str:
-    return "--initial-cluster=" + ",".join(f"{name}={url}" for name, urls in cluster.items() for url in urls)
-
-
-def _program(name: str, outcome: Outcome) -> str:
-    return name if all(member.is_etcds for member in outcome.findings) else f"{name}-py"
-
-
-def _replacement(outcome: Outcome, voters: Sequence[MemberInfo]) -> list[Step]:
-    """Returns nothing if no majority can be alive.
-
-    A restore would stop a cluster that may be serving, and lose what it has accepted since.
-    """
-    ids = {one: one.log.member_id if one.log else 0 for one in outcome.findings}
-    # Two copies of a member count once. Without a log, a directory does not name its member.
-    damaged = {ids[one] or one.name for one, findings in outcome.findings.items() if findings}
-    if len(voters) - max(1, len(damaged)) < majority(len(voters)):
-        return []
-    others = [one for one in voters if one.id not in ids.values()]
-    sound = [one for one in voters if one not in others and one.id not in damaged]
-    is_shown = len(sound) >= majority(len(voters))
-    if damaged:
-        broken = [one for one in members_of(outcome) if one.id in damaged]
-        if not broken and len(others) == len(damaged):
-            broken = others
-    else:
-        broken = sound if len(ids) == 1 else []
-    urls = ",".join(url for one in voters if one not in broken for url in one.client_urls[:1])
-    etcdctl = [_program("etcdctl", outcome), *(["--endpoints", urls] if urls else [])]
-    condition = "If a majority still runs,"
-    if is_shown:
-        condition = "A majority of the members has sound files. Start those, and"
-    found = [
-        Step(
-            f"{condition} do not restore: replace a member that does not start. With your usual "
-            "certificates and login, this tells whether the others serve:",
-            (shlex.join([*etcdctl, "endpoint", "health"]),),
-        )
-    ]
-    everyone = shlex.quote(_initial_cluster(_peer_urls(members_of(outcome))))
-    for member in broken or [_UNKNOWN._replace(name="NAME", peer_urls=("PEER-URL",))]:
-        commands = (
-            [*etcdctl, "member", "remove", f"{member.id:x}" if member.id else "ID"],
-            [*etcdctl, "member", "add", member.name, f"--peer-urls={','.join(member.peer_urls)}"],
-        )
-        sentence = (
-            f"To replace {member.name}, stop it, move the folder member out of its data directory, and empty "
-            "its --wal-dir if it has one. Then:"
-        )
-        found.append(Step(sentence, tuple(map(shlex.join, commands))))
-        flags = f"{everyone} --initial-cluster-state=existing"
-        found.append(Step(f"Start it as before, but with {flags}"))
-    return found
-
-
-def _is_of_3_4(outcome: Outcome) -> bool:
-    states = (state for member in outcome.findings for one in member.databases for state in one.states)
-    versions = {state.buckets.get(Bucket.CLUSTER, {}).get(b"clusterVersion") for state in states}
-    return versions - {None} == {b"3.4.0"}
-
-
-def _restore(
-    outcome: Outcome, saved: Saved, output: Path, cluster: Mapping[str, Sequence[str]]
-) -> list[Step]:
-    """The new folder takes the place of the old, so that no flag and no manifest has to change."""
-    is_kubeadm = saved.is_kubernetes
-    etcdutl = _program("etcdutl", outcome)
-    is_etcds = etcdutl == "etcdutl"
-    if is_etcds and _is_of_3_4(outcome):
-        etcdutl = "etcdctl"
-    # Clients may have seen later revisions; a new token keeps out a member that was forgotten.
-    bump = _BUMP if saved.is_kubernetes or not saved.is_complete else ()
-    # The old data stays in the folder of the restore, so a second paste fails before it changes anything.
-    aside = f"before-rescue-{saved.index}"
-    swap = f"mv member {aside}/old-member && mv {aside}/member ."
-    quiet = "" if is_etcds else " >/dev/null"  # etcdutl-py would say to start on the folder that is moved
-    stop = "Stop every member." if len(cluster) > 1 else "Stop the member."
-    found = [Step(f"{stop} With kubeadm:", (f"mv {_MANIFEST} {_PARKED}",)) if is_kubeadm else Step(stop)]
-    for name, urls in cluster.items():
-        restore = [
-            *(etcdutl, "snapshot", "restore", str(output.absolute()), "--data-dir", aside),
-            f"--name={name}",
-            _initial_cluster(cluster),
-            f"--initial-advertise-peer-urls={','.join(urls)}",
-            f"--initial-cluster-token=rescued-{saved.index}",
-            *bump,
+    def __init__(self, outcome: Outcome) -> None:
+        self._outcome, roster = outcome, outcome.roster
+        self._roster, directories = roster, outcome.evidence.members
+        self._unstarted = roster.never_started(directories)
+        self.started = [one for one in roster.voters if one not in self._unstarted]
+        self._faulty = [
+            one for one in directories if (outcome.findings[one] or one.is_blank) and not one.is_in_use
         ]
-        # `ls` fails in a wrong folder. If the restore fails, the old data stays, or etcd would start empty.
-        commands = (f"ls member >/dev/null &&\n  {shlex.join(restore)}{quiet} &&\n  {swap}",)
-        where = "its data directory (with kubeadm, /var/lib/etcd)" if is_kubeadm else "its data directory"
-        copied = " with a copy of the snapshot," if len(cluster) > 1 else ""
-        found.append(Step(f"For {name},{copied} change into {where} as its owner, and run:", commands))
-    found.append(
-        Step("If a data directory is gone or new, first create it, with an empty folder named member.")
-    )
-    if bump and is_etcds:
-        sentence = (
-            f"If your {etcdutl} is too old for --bump-revision, leave out that flag and --mark-compacted, "
-            "and restart all clients afterwards."
+        broken_ids, given_ids = {one.id for one in self._faulty}, {one.id for one in directories}
+        # Without a log, a directory does not name its member. That may be one without a vote.
+        self._nameless_count = sum(not one.id for one in self._faulty)
+        others = [one for one in roster.members if one.id not in given_ids]
+        if len(others) == self._nameless_count:
+            broken_ids, self._nameless_count = broken_ids | {one.id for one in others}, 0
+        spare_count = sum(one not in self.started for one in others)
+        self._broken = [one for one in roster.members if one.id in broken_ids and one not in self._unstarted]
+        self._able = [one for one in self.started if one not in self._broken]
+        self._needed = majority(len(roster.voters))
+        able_count = len(self._able) - max(0, self._nameless_count - spare_count)
+        self.may_serve = able_count >= self._needed
+        self._is_shown = sum(one.id in given_ids for one in self._able) >= self._needed
+        # A member may not know of its own removal, and then its files look like any other's.
+        lone = [one for one in roster.members if given_ids == {one.id} and not self._faulty]
+        can_go = len([one for one in self._able if one not in lone]) >= self._needed
+        self._suspects = lone if can_go and not directories[0].is_in_use else []
+
+    def _ask_others(self, *words: str) -> str:
+        asked = [one for one in self._able if one not in self._suspects]
+        return etcdctl(self._outcome, asked, *words)
+
+    def causes(self) -> Iterator[Step]:
+        """Yields what keeps a member from serving, besides the findings about each directory."""
+        roster, directories = self._roster, self._outcome.evidence.members
+        for member in self._unstarted:
+            weight = "" if member.is_learner else ", and it counts for the majority"
+            yield Step(
+                f"The member {member.name or f'{member.id:x}'} at {','.join(member.peer_urls)} was added, "
+                f"but has never started{weight}. If you can, start it at that address, with "
+                "--initial-cluster-state=existing and all members in --initial-cluster."
+            )
+        has_cause = any(one.is_in_use or roster.standing(one) is Standing.REMOVED for one in directories)
+        if self._faulty or has_cause or len(self.started) < self._needed <= len(roster.voters):
+            return
+        sentence = "If a member does not start, the cause is not in these files: its own log names it."
+        if len(roster.voters) > 1:
+            sentence += (
+                f" It serves only once {self._needed} of the {len(roster.voters)} voters run and reach "
+                "each other."
+            )
+        yield Step(sentence)
+        for directory in directories:
+            if directory.owner:
+                yield Step(
+                    f"{directory.name} belongs to {directory.owner}; its member must run as that user."
+                )
+        if roster.members:
+            listed = ", ".join(
+                f"{one.name or f'{one.id:x}'} at {one.peer_urls[0]}" for one in _placed(roster.members)
+            )
+            yield Step(
+                f"The cluster knows {listed}. New flags do not change that. If one member has moved, "
+                f"{self._doctor()} prints the command for it; if most have, run this again with "
+                "--initial-cluster NAME=PEER-URL,..."
+            )
+
+    def _doctor(self) -> str:
+        return f"'{etcdctl(self._outcome, self._able, program='miniraft doctor')}'"
+
+    def repairs(self) -> Iterator[Step]:
+        """Yields nothing if no majority can be alive. A restore would lose what it has accepted since."""
+        if not self.may_serve:
+            if not self._roster.members and self._outcome.saved is None:
+                yield Step(
+                    "If other members still run, this names the one that is missing, and how to replace it:",
+                    (etcdctl(self._outcome, (), program="miniraft doctor"),),
+                )
+            return
+        condition = "If a majority still runs,"
+        if self._is_shown:
+            condition = "A majority of the members has sound files. Start those, and"
+        yield Step(
+            f"{condition} do not restore. With your usual certificates and login, this tells whether "
+            "they serve:",
+            (self._ask_others("endpoint", "health"),),
+            "health",
         )
-        found.append(Step(sentence))
-    start = (
-        "If a member has a --wal-dir, replace that folder with the new member/wal. Then start each member as "
-        "before, with its new addresses if any."
-    )
-    found.append(
-        Step(f"{start} With kubeadm:", (f"mv {_PARKED} {_MANIFEST}",)) if is_kubeadm else Step(start)
-    )
-    if saved.has_alarms:
-        disarm = f"{_program('etcdctl', outcome)} alarm disarm"
-        found.append(Step("The cluster had an alarm. Once its cause is gone:", (disarm,)))
-    last = (
-        f"Once the cluster serves your data, delete {aside} (etcd warns about it), the snapshot and your "
-        "copies. They all hold every secret."
-    )
-    return [*found, Step(last)]
+        for member in self._unstarted:
+            yield self._removal(member, f"If {member.name or f'{member.id:x}'} will never start, remove it:")
+        # etcd adds no member while a voter is out, so all removals come first.
+        for member in (*self._broken, *self._suspects):
+            start = "If it is removed or still does not start: to" if member in self._suspects else "To"
+            yield self._removal(member, f"{start} replace {member.name}, stop it, and remove it:")
+        yield from map(self._addition, (*self._broken, *self._suspects, *self._gone()))
+        if self._nameless_count:
+            yield Step(
+                "A directory without a log does not say whose it is. This names the member that is missing, "
+                "and how to replace it:",
+                (etcdctl(self._outcome, self._able, program="miniraft doctor"),),
+                "doctor",
+            )
+
+    def _gone(self) -> Iterator[MemberInfo]:
+        """Yields the removed members among the given ones, unless another has taken their place."""
+        roster = self._roster
+        taken = {url for one in roster.members for url in one.peer_urls}
+        for member_id in sorted({one.id for one in self._outcome.evidence.members} & roster.removed):
+            member = roster.known.get(member_id) or MemberInfo(member_id, "", (), (), is_learner=False)
+            if taken.isdisjoint(member.peer_urls):
+                yield member
+
+    def _removal(self, member: MemberInfo, sentence: str) -> Step:
+        command = self._ask_others("member", "remove", f"{member.id:x}")
+        return Step(sentence, (command,), "remove", member.name)
+
+    def _addition(self, member: MemberInfo) -> Step:
+        name = shlex.quote(member.name) if member.name else to_be_set("NAME", "the name of the member")
+        urls = (
+            shlex.quote(",".join(member.peer_urls)) if member.peer_urls else to_be_set("PEER_URL", "its URL")
+        )
+        learner = ("--learner",) if member.is_learner else ()
+        return Step(
+            f"To bring {member.name or 'it'} back, move the folder member out of its data directory, and do "
+            "the same with its --wal-dir if it has one. Run this, and start it with the --initial-cluster "
+            "that this prints, and --initial-cluster-state=existing:",
+            (f"{self._ask_others('member', 'add', *learner)} {name} --peer-urls={urls}",),
+            "add",
+            member.name,
+        )
+
+
+def _placed(members: Sequence[MemberInfo]) -> list[MemberInfo]:
+    return [one for one in members if one.peer_urls]

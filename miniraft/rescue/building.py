@@ -3,43 +3,47 @@
 from __future__ import annotations
 
 from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.member.position import FIRST_TERM, store_position
 from miniraft.pb.lease_pb2 import Lease
 from miniraft.pb.rpc_pb2 import CompactionRequest, RangeRequest
-from miniraft.progress import Progress
 from miniraft.replay import WORDS
 from miniraft.rescue import RescueError
+from miniraft.rescue.bar import Bar
 from miniraft.rescue.evidence import Doubt, Kind, revision_at
 from miniraft.rescue.judging.diagnosis import diagnose
 from miniraft.rescue.judging.foreign_pages import widen_holes
 from miniraft.rescue.judging.histories import sort_out
 from miniraft.rescue.judging.merging import Merge
-from miniraft.rescue.judging.plans import LOST_LEASE_TTL_SECONDS, last_known_index, plans_for
+from miniraft.rescue.judging.plans import LOST_LEASE_TTL_SECONDS, last_known_index, newest_logs, plans_for
 from miniraft.rescue.judging.replaying import Replaying
+from miniraft.rescue.judging.roster import Standing, roster_of
+from miniraft.rescue.platforms import platform_of
 from miniraft.storage.keyspace.encoding import revision_key
 from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator
     from pathlib import Path
 
     from miniraft.datadir.keyspace.lmdb_store import LmdbStore
     from miniraft.etcd_files.bolt.pages import Run
     from miniraft.etcd_files.versions import Release
-    from miniraft.member.membership.member_list import MemberInfo
     from miniraft.progress import OnProgress
     from miniraft.rescue.evidence import Evidence, Remains, State
     from miniraft.rescue.judging.diagnosis import Finding
     from miniraft.rescue.judging.plans import Plan
+    from miniraft.rescue.judging.roster import Roster
+    from miniraft.rescue.platforms import Platform
 
 _RUN_BYTES = 256 << 10
 _COMMIT_BYTES = 16 << 20
 _COMPACTION_STEP = 10_000
+_JOINING_SHARE, _REPLAY_SHARE, _COMPARING_SHARE = 0.3, 0.3, 0.3  # of the work that remains
 # How bad a result is; a complete one has 0.
 _LISTED_KEYS, _NEEDS_RELEASE = 1, 2
 _SEVERITY = {Kind.LEASES: 3, Kind.USERS: 3, Kind.LOST_KEYS: 3, Kind.LOST_CHANGES: 4, Kind.ANYTHING: 5}
@@ -56,8 +60,7 @@ class Saved:
     index: int
     entry_count: int  # that were replayed
     counts: dict[str, int]  # of keys, leases, users and roles
-    members: Sequence[MemberInfo]
-    is_kubernetes: bool
+    platform: Platform
     has_alarms: bool
     doubts: list[Doubt]
     listed: dict[bytes, str]  # keys in doubt, each with the reason
@@ -81,10 +84,12 @@ class Outcome:
     findings: dict[Remains, list[Finding]]
     unused_backups: dict[str, str]  # each with the reason
     saved: Saved | None
+    roster: Roster
 
 
-def rescue(evidence: Evidence, scratch: Path, release: Release | None = None) -> Outcome:
+def rescue(given: Evidence, scratch: Path, release: Release | None = None, bar: Bar | None = None) -> Outcome:
     """Blocks. Raises RescueError, OSError."""
+    evidence, bar = replace(given, members=[one for one in given.members if not one.is_blank]), bar or Bar()
     for database in (one for member in evidence.members for one in member.databases):
         widen_holes(database, evidence.log)
     found, best = sort_out(evidence), None
@@ -94,7 +99,7 @@ def rescue(evidence: Evidence, scratch: Path, release: Release | None = None) ->
         if best and not best.doubts and (plan.doubts or plan.base.file in tried_files):
             continue  # only single keys are in doubt, and this plan would not know them better
         tried_files.add(plan.base.file)
-        saved = _build(plan, evidence, last_revision, scratch / f"keyspace-{number}", release)
+        saved = _build(plan, evidence, last_revision, scratch / f"keyspace-{number}", release, bar)
         if best is not None:
             best, worse = sorted((best, saved), key=_severity)
             worse.store_file.unlink()
@@ -102,8 +107,10 @@ def rescue(evidence: Evidence, scratch: Path, release: Release | None = None) ->
         if best.is_complete:
             break
     faults = found.left_out
+    roster = roster_of(evidence, found.states or [state for one in given.members for state in one.states])
     if best is not None:
         best.doubts += _doubts_about_the_end(evidence, last_known_index(evidence, found.states), best)
+        best.doubts += _doubts_about_the_past(evidence, roster, best)
         faults |= dict.fromkeys(best.lagging, "it lacks writes that it claims to have")
     if best is not None and not (best.counts["keys"] or best.is_complete):
         best = None
@@ -116,7 +123,7 @@ def rescue(evidence: Evidence, scratch: Path, release: Release | None = None) ->
     unused |= {
         state.file: faults[state] for one in evidence.backups for state in one.states if state in faults
     }
-    return Outcome(evidence, {one: diagnose(one, faults, values) for one in evidence.members}, unused, best)
+    return Outcome(given, {one: diagnose(one, faults, values) for one in given.members}, unused, best, roster)
 
 
 def _severity(saved: Saved) -> int:
@@ -128,10 +135,23 @@ def _severity(saved: Saved) -> int:
 
 def _doubts_about_the_end(evidence: Evidence, last_index: int, saved: Saved) -> list[Doubt]:
     """Only a log that is intact at its end shows that nothing came later."""
-    logs = [member.log for member in evidence.members if member.log]
+    logs = newest_logs(evidence)
     if saved.index >= last_index and any(log.last_index >= last_index and not log.bad_end for log in logs):
         return []
     cause = "The end of the log is lost or damaged" if logs else "There is no log"
+    return _later_writes(cause, saved)
+
+
+def _doubts_about_the_past(evidence: Evidence, roster: Roster, saved: Saved) -> Iterator[Doubt]:
+    """Intact files can still be the wrong ones."""
+    logged = [member for member in evidence.members if member.log]
+    if logged and all(roster.standing(member) is not Standing.VOTER for member in logged):
+        yield from _later_writes("No log is a voter's, and the cluster may have gone on", saved)
+    for file in (member.log.abandoned_file for member in logged if member.log and member.log.abandoned_file):
+        yield Doubt(Kind.ANYTHING, f"Writes that only {file} has may be missing.")
+
+
+def _later_writes(cause: str, saved: Saved) -> list[Doubt]:
     sentence = f"{cause}: what was written after revision {saved.sure_revision:,} may be missing."
     return [
         Doubt(Kind.LOST_CHANGES, sentence, saved.sure_revision + 1),
@@ -154,23 +174,23 @@ def _scratch_directory(root: Path) -> Iterator[DataDirectory]:
         directory.release()
 
 
-def _build(plan: Plan, evidence: Evidence, last_revision: int, root: Path, release: Release | None) -> Saved:
+def _build(
+    plan: Plan, evidence: Evidence, last_revision: int, root: Path, release: Release | None, bar: Bar
+) -> Saved:
     with _scratch_directory(root) as directory, closing(directory.open_keyspace()) as store:
 
         def commit_if_due() -> None:
             if store.pending_bytes() >= _COMMIT_BYTES:
                 store.commit_now()
 
-        merge = _load(store, plan, evidence)
+        merge = _load(store, plan, evidence, bar.stage("joining the records", _JOINING_SHARE))
         try:
             replaying = Replaying(store, plan, merge, release, commit_if_due)
         except ValueError as error:
             raise RescueError(f"{plan.base.file} cannot be used: {error}") from error
-        with Progress("replaying the log") as progress:
-            replaying.run(evidence, progress)
+        replaying.run(evidence, bar.stage("replaying the log", _REPLAY_SHARE))
         replaying.add_lost_puts(evidence.log)
-        with Progress("comparing") as progress:
-            replaying.compare(last_revision, progress)
+        replaying.compare(last_revision, bar.stage("comparing", _COMPARING_SHARE))
         keyspace, machine = replaying.replay.keyspace, replaying.replay.machine
         if (
             replaying.doubts and keyspace.compact_revision < keyspace.revision
@@ -181,7 +201,11 @@ def _build(plan: Plan, evidence: Evidence, last_revision: int, root: Path, relea
         store_position(store, replaying.index, FIRST_TERM)
         store.commit_now()
         users = machine.authorization.users
-        objects = keyspace.range(RangeRequest(key=b"/registry/", range_end=b"/registry0", count_only=True))
+
+        def has_prefix(prefix: bytes) -> bool:
+            request = RangeRequest(key=prefix, range_end=prefix + b"\xff", count_only=True)
+            return keyspace.range(request).count > 0
+
         return Saved(
             plan=plan,
             store_file=directory.store_file,
@@ -195,8 +219,7 @@ def _build(plan: Plan, evidence: Evidence, last_revision: int, root: Path, relea
                 "users": len(users.users()),
                 "roles": len(users.roles()),
             },
-            members=machine.cluster.members(),
-            is_kubernetes=objects.count > 0,
+            platform=platform_of(has_prefix),
             has_alarms=machine.alarms.any,
             doubts=replaying.doubts,
             listed=replaying.listed,
@@ -208,10 +231,9 @@ def _build(plan: Plan, evidence: Evidence, last_revision: int, root: Path, relea
         )
 
 
-def _load(store: LmdbStore, plan: Plan, evidence: Evidence) -> Merge:
+def _load(store: LmdbStore, plan: Plan, evidence: Evidence, progress: OnProgress) -> Merge:
     merge = Merge(plan, evidence.log)
-    with Progress("joining the records") as progress:
-        store.load(_runs(merge, progress))
+    store.load(_runs(merge, progress))
     for stored_key, pair in merge.repairs():
         store.put(Bucket.KEY, stored_key, pair)
     for bucket, pairs in plan.buckets.items():

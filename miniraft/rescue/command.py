@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import signal
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
@@ -16,12 +16,14 @@ from miniraft.etcd_files import FilesError
 from miniraft.program import run_command
 from miniraft.replay.command_line import explain, printable, release_of, scratch_option
 from miniraft.rescue import RescueError
+from miniraft.rescue.bar import Bar
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from miniraft.etcd_files.versions import Release
     from miniraft.rescue.building import Outcome
+    from miniraft.rescue.evidence import Evidence
 
 _EXIT_CODES = {"complete": 0, "incomplete": 3, "nothing": 1}
 _PATH = click.Path(path_type=Path, readable=False)
@@ -54,6 +56,12 @@ _PATH = click.Path(path_type=Path, readable=False)
     metavar="3.Y.Z",
     help="The etcd that wrote the log. Asked for only if its releases would apply an entry differently.",
 )
+@click.option(
+    "--before-restore",
+    metavar="SEEN",
+    help="Only check that a restore may replace DIRECTORY: exit with 1 if it is in use, or has more than the "
+    "snapshot in --backup. Each printed restore begins with this, and has the value.",
+)
 def command(
     *,
     paths: Sequence[Path],
@@ -63,6 +71,7 @@ def command(
     write_out: str,
     scratch_dir: Path | None,
     etcd_version: str | None,
+    before_restore: str | None,
 ) -> int:
     """Say why a member does not start, and save what is left in its files.
 
@@ -75,11 +84,17 @@ def command(
     from miniraft.etcd_files.packed import scratch_folder
     from miniraft.rescue import advice, report
 
+    if before_restore is not None and output:
+        raise click.UsageError("--before-restore only checks, and writes no --output")
     new_cluster = _members(initial_cluster)
     release = None if etcd_version is None else release_of(etcd_version)
     scratch_dir = scratch_dir or scratch_folder()
     try:
         _check_places(paths, output, scratch_dir)
+        if before_restore is not None:
+            _check(paths, backup, before_restore, scratch_dir)
+            click.echo("This directory is not in use, and has nothing that the snapshot was made without.")
+            return 0
         outcome = run(paths, backup, output, scratch_dir, release)
     except OSError as error:
         raise RescueError(explain(error, scratch_dir)) from error
@@ -91,6 +106,20 @@ def command(
     return _EXIT_CODES[report.verdict(outcome)]
 
 
+@contextmanager
+def _reading(paths: Sequence[Path], backups: Sequence[Path], scratch: Path, bar: Bar) -> Iterator[Evidence]:
+    from miniraft.etcd_files.snapshot.contents import SnapshotError
+    from miniraft.rescue.reading.gathering import gathered
+
+    try:
+        with gathered(paths, backups, scratch, bar) as evidence:
+            yield evidence
+    except SnapshotError as error:
+        raise RescueError(". ".join(filter(None, (error.message, error.remedy)))) from error
+    except FilesError as error:
+        raise RescueError(str(error)) from error
+
+
 def run(
     paths: Sequence[Path],
     backups: Sequence[Path],
@@ -99,32 +128,47 @@ def run(
     release: Release | None,
 ) -> Outcome:
     """Reads, judges, and writes the snapshot. Blocks. Raises RescueError, OSError."""
-    from miniraft.etcd_files.snapshot.contents import SnapshotError, StoreContents
+    from miniraft.etcd_files.snapshot.contents import StoreContents
     from miniraft.etcd_files.snapshot.export import write_snapshot
-    from miniraft.progress import Progress
     from miniraft.rescue.building import rescue
-    from miniraft.rescue.reading.gathering import gathered
 
-    with TemporaryDirectory(prefix="miniraft-rescue-", dir=scratch_dir) as scratch:
-        try:
-            with gathered(paths, backups, Path(scratch)) as evidence:
-                outcome = rescue(evidence, Path(scratch), release)
-        except SnapshotError as error:
-            raise RescueError(". ".join(filter(None, (error.message, error.remedy)))) from error
-        except FilesError as error:
-            raise RescueError(str(error)) from error
+    with TemporaryDirectory(prefix="miniraft-rescue-", dir=scratch_dir) as scratch, closing(Bar()) as bar:
+        with _reading(paths, backups, Path(scratch), bar) as evidence:
+            outcome = rescue(evidence, Path(scratch), release, bar)
         if outcome.saved and output:
-            with (
-                closing(StoreContents(outcome.saved.store_file)) as contents,
-                Progress("writing") as progress,
-            ):
+            with closing(StoreContents(outcome.saved.store_file)) as contents:
                 try:
-                    write_snapshot(contents, output, progress)
+                    write_snapshot(contents, output, bar.stage("writing", 1))
                 except OSError as error:
                     raise RescueError(
                         f"cannot write {output}: {error.strerror}. Name another --output"
                     ) from error
     return outcome
+
+
+def _check(paths: Sequence[Path], snapshots: Sequence[Path], seen_text: str, scratch_dir: Path) -> None:
+    """Raises RescueError unless a restore may replace the directory; OSError."""
+    from miniraft.rescue.judging.replacing import Seen, objection
+
+    try:
+        seen = Seen.parse(seen_text)
+    except ValueError:
+        raise click.UsageError(
+            "--before-restore: copy its value from the report of 'miniraft rescue'"
+        ) from None
+    if missing := next((path for path in paths if not path.is_dir()), None):
+        raise RescueError(f"there is no folder {missing.absolute()}: change into the member's data directory")
+    with (
+        TemporaryDirectory(prefix="miniraft-rescue-", dir=scratch_dir) as scratch,
+        closing(Bar()) as bar,
+        _reading(paths, snapshots, Path(scratch), bar) as evidence,
+    ):
+        snapshot = next((state for one in evidence.backups for state in one.states[:1]), None)
+        if snapshots and not (snapshot and snapshot.has_checksums):
+            raise RescueError(f"{snapshots[0]} is damaged, or is no snapshot: copy it again")
+        for member in evidence.members:
+            if reason := objection(member, seen, snapshot):
+                raise RescueError(f"{Path(member.name).absolute()} {reason}. Nothing was changed")
 
 
 def _members(text: str) -> Mapping[str, Sequence[str]]:

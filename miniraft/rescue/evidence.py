@@ -8,11 +8,13 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.storage.store import Bucket
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
+    from miniraft.etcd_files.log.membership import Membership
     from miniraft.raft.entry import Entry
-    from miniraft.storage.store import Bucket
 
 # A place in the bucket `key` is a number: the revision, and below it the position within that revision.
 _SUB_BITS = 64
@@ -128,6 +130,7 @@ class MemberLog:
     member_id: int = 0
     first_index: int = 0
     last_index: int = 0
+    last_term: int = 0
     commit: int = 0
     snapshots: list[int] = field(default_factory=list)  # the indexes of those that it records
     damage: list[str] = field(default_factory=list)  # before its end, in sentences
@@ -135,6 +138,9 @@ class MemberLog:
     has_elected: bool = False
     is_restored: bool = False  # it begins with a restore
     is_from_start: bool = False  # it begins with an empty cluster
+    version: str = ""  # of the cluster, such as 3.4, if an entry sets it
+    broken_file: str = ""  # etcd's copy from before a repair, if it was read in place of the segment
+    abandoned_file: str = ""  # such a copy, if it has committed entries and the member went on with others
 
 
 class Logged(NamedTuple):
@@ -160,6 +166,7 @@ class Log:
     sure_puts: array[int] = field(default_factory=lambda: array("Q"))  # only users or alarms can refuse them
     rule_changes: array[int] = field(default_factory=lambda: array("Q"))  # of users and alarms
     kept_values: set[bytes] = field(default_factory=set)  # keys that were put with `ignore_value`
+    member_changes: list[Entry] = field(default_factory=list)  # of the list, and of a member's name or URLs
     conflict_index: int = 0  # two members have different entries there
     is_taken_over: bool = False
 
@@ -195,6 +202,26 @@ class Remains:
     has_database: bool
     log: MemberLog | None
     snap_files: dict[str, int]  # etcd's, with the index of each; -1 if it is damaged
+    memberships: dict[int, Membership] = field(default_factory=dict)  # in those files, by index
+    is_blank: bool = False  # it has never had a leader's entry, nor any data
+    is_in_use: bool = False
+    owner: str = ""  # the user, if the files are no copy from an archive
+
+    @property
+    def id(self) -> int:
+        """The member's id; 0 without a log, because a database does not name its member."""
+        return self.log.member_id if self.log else 0
+
+    @property
+    def states(self) -> list[State]:
+        """Those of all its databases."""
+        return [state for database in self.databases for state in database.states]
+
+    @property
+    def version(self) -> str:
+        """The version of its cluster, such as 3.5; empty if no file has it."""
+        stored = (state.buckets.get(Bucket.CLUSTER, {}).get(b"clusterVersion", b"") for state in self.states)
+        return max([self.log.version if self.log else "", *(one[:3].decode("latin-1") for one in stored)])
 
     @property
     def is_one_file(self) -> bool:
@@ -209,6 +236,11 @@ class Evidence:
     members: list[Remains]
     backups: list[Database]
     log: Log
+
+    @property
+    def version(self) -> str:
+        """The latest version of the cluster that any member shows."""
+        return max((member.version for member in self.members), default="")
 
 
 class Kind(StrEnum):

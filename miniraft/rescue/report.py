@@ -7,16 +7,17 @@ from typing import TYPE_CHECKING, Any
 
 from etcdctl_py.selection import counted, key_fields
 from etcdctl_py.values import word
-from miniraft.rescue.advice import members_of
-from miniraft.rescue.judging.diagnosis import ONLY_A_DATABASE
+from miniraft.rescue.judging.diagnosis import ONLY_A_DATABASE, circumstances
+from miniraft.rescue.judging.roster import Standing
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from pathlib import Path
 
-    from miniraft.rescue.advice import Step
     from miniraft.rescue.building import Outcome, Saved
     from miniraft.rescue.evidence import Remains
+    from miniraft.rescue.judging.diagnosis import Finding
+    from miniraft.rescue.steps import Step
 
 _SHOWN = 20  # doubts, and keys for each reason
 
@@ -28,10 +29,13 @@ def verdict(outcome: Outcome) -> str:
 
 def lines(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> Iterator[str]:
     """Yields the report for a terminal."""
-    for member, findings in outcome.findings.items():
+    for member, damage in outcome.findings.items():
+        findings = _findings(member, outcome)
         name = _name_of(member, outcome)
         title = f"{member.name} (member {name})" if name else member.name
-        if findings == [ONLY_A_DATABASE]:
+        if findings != damage:
+            yield f"{title}:"
+        elif findings == [ONLY_A_DATABASE]:
             yield f"{title}: no damage was found."
         else:
             yield f"{title}: damaged." if findings else f"{title}: the files are sound."
@@ -53,8 +57,12 @@ def lines(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> Itera
 
 
 def _name_of(member: Remains, outcome: Outcome) -> str:
-    own_id = member.log.member_id if member.log else 0
-    return next((one.name for one in members_of(outcome) if one.id == own_id), "")
+    known = outcome.roster.known.get(member.id)
+    return known.name if known else ""
+
+
+def _findings(member: Remains, outcome: Outcome) -> list[Finding]:
+    return [*circumstances(member, outcome.roster.standing(member)), *outcome.findings[member]]
 
 
 def _result(outcome: Outcome, saved: Saved) -> Iterator[str]:
@@ -94,8 +102,11 @@ def _notes(outcome: Outcome, saved: Saved) -> Iterator[str]:
             f"{counted(saved.unchecked_count, 'value')} could not be checked: etcd's database has no "
             "checksums, and there is no second copy in a log, another member or a backup."
         )
-    voter_count = sum(not member.is_learner for member in members_of(outcome))
-    ends = {one.log.member_id for one in outcome.findings if one.log and not one.log.bad_end}
+    if saved.revision == 1:
+        yield "No key was ever written here. If the cluster had keys, check --data-dir and its mount."
+    voter_count = len(outcome.roster.voters)
+    voters = (one for one in outcome.findings if outcome.roster.standing(one) is Standing.VOTER)
+    ends = {one.id for one in voters if one.log and not one.log.bad_end}
     if voter_count > 1 and outcome.evidence.log.uncommitted_count:
         yield "The last entries were kept, although no file shows that they were committed."
     if 0 < len(ends) <= voter_count - (voter_count // 2 + 1):  # a majority may have had more
@@ -113,9 +124,10 @@ def fields(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> dict
             {
                 "path": member.name,
                 "member": _name_of(member, outcome),
-                "findings": [one._asdict() for one in findings],
+                "standing": outcome.roster.standing(member),
+                "findings": [one._asdict() for one in _findings(member, outcome)],
             }
-            for member, findings in outcome.findings.items()
+            for member in outcome.findings
         ],
         "unused_backups": outcome.unused_backups,
         "steps": [step._asdict() for step in steps],

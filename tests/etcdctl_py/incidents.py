@@ -10,6 +10,7 @@ import re
 import shutil
 import socket
 import subprocess
+import sysconfig
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -392,8 +393,8 @@ def rescue_as_doctor_says(patient):
     assert "'miniraft rescue DATA-DIR'" in patient.wait_for("bad-endpoint")["bad-endpoint"]["advice"]
     command = [*MINIRAFT, "rescue", member.data, "--output=rescued.db"]
     report = subprocess.run(command, capture_output=True, text=True, check=True, timeout=120).stdout
-    lines = re.findall(r"^  (.*)$", report.partition("inside it:")[2], re.MULTILINE)
-    path = f"{real_binary('etcdutl').parent}:{os.environ['PATH']}"
+    lines = re.findall(r"^  (.*)$", report.partition("Stop the member.")[2], re.MULTILINE)
+    path = f"{real_binary('etcdutl').parent}:{sysconfig.get_path('scripts')}:{os.environ['PATH']}"
     subprocess.run(["/bin/sh", "-ec", "\n".join(lines)], cwd=member.data, env={"PATH": path}, check=True)
     patient.restart(member)
     assert len(patient.client.get_range(prefix("k"))) == 300

@@ -31,7 +31,7 @@ from miniraft.pb import etcd_files_pb2 as etcd
 from miniraft.rescue import RescueError
 from miniraft.storage.log.recovery import end_of_nonzero
 from tests.rescue.ageing import age
-from tests.rescue.generator import rescued
+from tests.rescue.operating import rescued
 from tests.support.member_processes import Processes
 
 _MEMORY_BYTES, _HANG_SECONDS = 2 << 30, 120

@@ -4,12 +4,14 @@
 
 Twenty seeds in a row share one aged cluster. With --compare, etcd is also started on the damaged files, and
 on what `etcdutl snapshot restore --skip-hash-check` makes of them.
+
+With --incidents, each seed draws a cluster's past and its failure instead, and an operator pastes the printed
+commands: see `incidents.py`.
 """
 
 import argparse
 import base64
 import contextlib
-import io
 import json
 import shutil
 import subprocess
@@ -26,11 +28,12 @@ import grpc
 
 from miniraft.pb import rpc_pb2 as pb
 from miniraft.rescue import RescueError
-from miniraft.rescue.command import command
 from tests.migrate.takeover.etcds import Session, start_etcd
 from tests.open.histories import SYSTEMS, etcd_version
 from tests.rescue.ageing import Truth, age, database_of
 from tests.rescue.damage import damage
+from tests.rescue.incidents import run_incidents
+from tests.rescue.operating import copy, rescued
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
@@ -39,18 +42,6 @@ SEEDS_OF_A_CLUSTER = 20
 _GIVE_UP_SECONDS = 20  # only for --compare: an etcd that neither serves nor exits
 _SHOWN_CHARACTERS = 4000  # of a report
 _SUMS = ("seeds", "right values", "true values")
-
-
-def rescued(*words):
-    """Runs the command in this process; returns its exit code and its report."""
-    with contextlib.redirect_stdout(io.StringIO()) as printed:
-        code = command.main([*map(str, words), "-w", "json"], standalone_mode=False)
-    return code, json.loads(printed.getvalue())
-
-
-def copy(source, target):
-    subprocess.run(["cp", "-R", "--sparse=always", source, target], check=True)
-    return target
 
 
 # What the real etcd serves --------------------------------------------------------------------
@@ -241,7 +232,13 @@ def main():
     parser.add_argument("--runs", type=int, default=100)
     parser.add_argument("--seed", type=int, default=0, help="of the first run")
     parser.add_argument("--compare", action="store_true", help="not for miniraft")
+    parser.add_argument("--incidents", action="store_true", help="not for miniraft")
     arguments = parser.parse_args()
+    if arguments.incidents:
+        totals = run_incidents(arguments.system, range(arguments.seed, arguments.seed + arguments.runs))
+        print(*(f"{name}: {count}" for name, count in sorted(totals.items())), sep="\n")
+        print(f"{arguments.runs - totals['failed']} of {arguments.runs} runs passed")
+        return bool(totals["failed"])
     totals = Counter()
     for _, seeds in groupby(
         range(arguments.seed, arguments.seed + arguments.runs), lambda seed: seed // SEEDS_OF_A_CLUSTER

@@ -23,11 +23,10 @@ from tests.promises import stored
 from tests.rescue.ageing import database_of
 from tests.rescue.damage import overwrite
 from tests.rescue.fuzz import fuzz
-from tests.rescue.generator import copy, rescued
+from tests.rescue.operating import copy, paste, rescued
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import MINIRAFT
-from tests.support.real_etcd import real_binary
 
 
 def write(member, value, count=30):
@@ -71,12 +70,12 @@ def test_the_report_and_its_exit_codes(lives, tmp_path):
     (new := tmp_path / "new").mkdir()
     printed = re.search(r"^For x, .*\n((?:  .*\n)+)", said, re.MULTILINE)[1]
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.defpath}"
-    paste = partial(subprocess.run, printed, shell=True, cwd=new, env={"PATH": path}, capture_output=True)
-    assert (paste().returncode != 0, [*new.iterdir()]) == (True, []), "this is no data directory"
+    run_it = partial(subprocess.run, printed, shell=True, cwd=new, env={"PATH": path}, capture_output=True)
+    assert (run_it().returncode != 0, [*new.iterdir()]) == (True, []), "this is no data directory"
     (new / "member").mkdir()
-    assert (paste().returncode, database_of(new).exists()) == (0, True)
+    assert (run_it().returncode, database_of(new).exists()) == (0, True)
     restored = files_in(new)
-    assert (paste().returncode != 0, files_in(new)) == (True, restored), "a second paste changes nothing"
+    assert (run_it().returncode != 0, files_in(new)) == (True, restored), "a second paste changes nothing"
 
     (segment,) = data.glob("member/wal/*.wal")
     with segment.open("rb") as file:
@@ -92,7 +91,7 @@ def test_sound_files_in_an_archive(lives, tmp_path):
     code, report = rescued(tmp_path / "all.tar")
     assert (code, report["revision"]) == (0, 62)
     assert report["directories"] == [
-        {"path": f"{tmp_path}/all.tar/var/lib/etcd", "member": "first", "findings": []}
+        {"path": f"{tmp_path}/all.tar/var/lib/etcd", "member": "first", "standing": "voter", "findings": []}
     ]
 
 
@@ -159,10 +158,7 @@ def test_random_bytes_give_no_traceback(lives, tmp_path):
 @pytest.mark.programs
 def test_the_printed_commands_bring_three_members_of_etcd_back(tmp_path):
     def follow(step, member):
-        path = f"{real_binary('etcdutl').parent}{os.pathsep}{os.environ['PATH']}"
-        script = "\n".join(step["commands"])
-        words = ["bash", "-c", script]  # as if pasted: a failure does not end the shell
-        return subprocess.run(words, cwd=member.data, env={"PATH": path}, capture_output=True).returncode
+        return paste(step, member.data).returncode
 
     with Processes(tmp_path) as processes:
         members = [processes.new(name) for name in ("n1", "n2", "n 3")]
@@ -180,10 +176,10 @@ def test_the_printed_commands_bring_three_members_of_etcd_back(tmp_path):
         overwrite(database_of(folders[0]), 0, bytes(8192))
         first, second, third, _ = rescued(*folders)[1]["steps"]
         assert "do not restore" in first["sentence"]
-        assert second["commands"][1].endswith(f"member add n1 --peer-urls={members[0].peer_url}")
-        *_, everyone, state = shlex.split(third["sentence"])
-        assert {*everyone.partition("=")[2].split(",")} == {*initial_cluster(*members).split(",")}
-        assert state == "--initial-cluster-state=existing"
+        assert (second["action"], second["member"]) == ("remove", "n1")
+        _, endpoints, *addition = shlex.split(*third["commands"])
+        assert {*endpoints.partition("=")[2].split(",")} == {f"http://{one.client}" for one in members[1:]}
+        assert addition == ["member", "add", "n1", f"--peer-urls={members[0].peer_url}"]
 
         shutil.rmtree(folders[1] / "member" / "wal")
         code, report = rescued(*folders, "--output", tmp_path / "out.db")
@@ -206,4 +202,8 @@ def test_the_printed_commands_bring_three_members_of_etcd_back(tmp_path):
         member.process.wait(PATIENCE_SECONDS)
         for one in members[:2]:
             one.kill()
-        assert "A member that was removed" in rescued(*folders)[1]["steps"][0]["sentence"]
+        assert [one["standing"] for one in rescued(*folders)[1]["directories"]] == [
+            "voter",
+            "voter",
+            "removed",
+        ]

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.rescue.judging.roster import Standing
+
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
@@ -30,10 +32,41 @@ ONLY_A_DATABASE = Finding(
 )
 
 
+_IN_USE = Finding(
+    "Another process has locked these files: a member runs on them.",
+    "No second one can start here. Stop the one that runs, or give the other a directory of its own.",
+)
+_STANDINGS = {
+    Standing.REMOVED: Finding(
+        "This member was removed from its cluster.",
+        "It stops at each start, and has only the past: the others went on without it.",
+    ),
+    Standing.LEARNER: Finding(
+        "This member is a learner.", "No leader waits for it, so the voters very likely have later writes."
+    ),
+    Standing.JOINING: Finding(
+        "This member had not caught up since it was added.", "The other members have later writes."
+    ),
+    Standing.BLANK: Finding(
+        "This directory has never had an entry from a leader, so it has none of the cluster's data.",
+        "If the cluster is new, start most of its members. Otherwise check --data-dir and its mount: on an "
+        "empty volume, a member stops with 'tocommit is out of range' or 'already been bootstrapped', and "
+        "must be replaced.",
+    ),
+}
+
+
+def circumstances(member: Remains, standing: Standing) -> list[Finding]:
+    """Returns what keeps a directory from starting or from speaking for its cluster, other than damage."""
+    return [_IN_USE] * member.is_in_use + ([_STANDINGS[standing]] if standing in _STANDINGS else [])
+
+
 def diagnose(
     member: Remains, faults: Mapping[State, str], damaged_values: Mapping[str, int]
 ) -> list[Finding]:
     """Returns nothing if the files are sound. `faults`: of states that contradict the log."""
+    if member.is_blank:
+        return []
     findings = (
         [] if member.has_database else [Finding("The database, member/snap/db, is missing.", _NEEDS_NEWER)]
     )
@@ -64,6 +97,12 @@ def _of_database(
 
 
 def _of_log(log: MemberLog) -> Iterator[Finding]:
+    if log.broken_file:
+        sentence = f"etcd has cut its log at damage. The whole file, {log.broken_file}, was read instead."
+        yield Finding(sentence, "The member has forgotten what followed the damage.")
+    if log.abandoned_file:
+        sentence = f"etcd has cut committed entries off its log, and kept them in {log.abandoned_file}."
+        yield Finding(sentence, "The member has since accepted other writes in their place.")
     for damage in log.damage[:_MAX_FINDINGS]:
         yield Finding(f"In the log, {damage}.", _CANNOT_READ_LOG)
     if len(log.damage) > _MAX_FINDINGS:
@@ -83,6 +122,8 @@ def _of_both(member: Remains, log: MemberLog) -> Iterator[Finding]:
         yield Finding(
             sentence, "It has lost writes that it had acknowledged, so it must not rejoin its cluster."
         )
+    if member.version >= "3.7":
+        return
     effect = "Up to 3.6, etcd needs one that its log continues, and stops without it."
     for name in (name for name, one in member.snap_files.items() if one < 0):
         yield Finding(f"{name} is damaged.", effect)

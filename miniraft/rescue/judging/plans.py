@@ -24,7 +24,7 @@ from miniraft.storage.store import Bucket
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from miniraft.rescue.evidence import Database, Evidence, Log, Span
+    from miniraft.rescue.evidence import Database, Evidence, Log, MemberLog, Span
     from miniraft.rescue.judging.histories import Sorted
 
 LOST_LEASE_TTL_SECONDS = 3600
@@ -48,12 +48,20 @@ class Plan(NamedTuple):
     uses_log: bool = True
 
 
+def newest_logs(evidence: Evidence) -> list[MemberLog]:
+    """Returns the logs that end in the last term. An earlier leader's longer tail was not committed."""
+    logs = [member.log for member in evidence.members if member.log]
+    term = max((log.last_term for log in logs), default=0)
+    return [log for log in logs if log.last_term == term]
+
+
 def last_known_index(evidence: Evidence, states: list[State]) -> int:
     """Returns the last entry of which there is any trace."""
     indexes = [evidence.log.last_index, *(state.index for state in states)]
     for member in evidence.members:
         indexes += member.snap_files.values()
-        indexes += [member.log.commit, member.log.last_index] if member.log else []
+        indexes += [member.log.commit] if member.log else []
+    indexes += (log.last_index for log in newest_logs(evidence))
     return max(indexes)
 
 

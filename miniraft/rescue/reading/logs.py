@@ -8,6 +8,7 @@ been acknowledged, and no majority is left to decide.
 from __future__ import annotations
 
 import heapq
+import re
 from itertools import groupby
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -46,9 +47,11 @@ _MAX_INDEX = 1 << 62
 _AUTH_KINDS = range(RequestKind.AUTH_ENABLE, RequestKind.SET_CLUSTER_VERSION)
 _RULE_CHANGES = {RequestKind.ALARM, *_AUTH_KINDS} - {RequestKind.AUTHENTICATE}
 _ONLY_LOOKED_AT = ApplySettings(bcrypt_cost=4)
+_SETS_VERSION = re.compile(rb"\x12\x03PUT\x1a\x0a/0/version\x22.(3\.[0-9])\.")  # a v2 request, up to etcd 3.5
+_MAX_VERSION_ENTRY_BYTES = 100
 
 
-class _Found(NamedTuple):
+class Found(NamedTuple):
     """An entry in one member's log."""
 
     entry: Entry
@@ -59,21 +62,22 @@ class _Found(NamedTuple):
 class LogFiles:
     """The segments of one member."""
 
-    def __init__(self, folder: str, files: dict[Segment, File]) -> None:
-        self._files = files
+    def __init__(self, folder: str, files: dict[Segment, File], *, is_repaired: bool = False) -> None:
+        """`is_repaired`: etcd has cut the last file itself."""
+        self._files, self._is_repaired = files, is_repaired
         self._is_etcds = not any(map(_is_own_segment, files.values()))
         self.size_bytes = sum(file.size_bytes for file in files.values())
         self.done_bytes = 0
         self.facts = MemberLog(folder, self._is_etcds)
 
-    def entries(self, index: int, facts: MemberLog) -> Iterator[_Found]:
+    def entries(self, index: int, facts: MemberLog) -> Iterator[Found]:
         """Yields entries in ascending order, from before `index` on. Notes in `facts` what it sees."""
-        commits, before_hole, holes = Commits(), list[_Found](), 0
+        commits, before_hole, holes = Commits(), list[Found](), 0
 
-        def in_order(entry: Entry, *, is_committed: bool) -> Iterator[_Found]:
+        def in_order(entry: Entry, *, is_committed: bool) -> Iterator[Found]:
             yield from (one for one in before_hole if one.entry.index < entry.index)
             before_hole.clear()
-            yield _Found(entry, is_committed, (facts, holes))
+            yield Found(entry, is_committed, (facts, holes))
 
         for record in self._records(index, facts):
             if isinstance(record, Hole):
@@ -81,7 +85,7 @@ class LogFiles:
                     before_hole[:] = (
                         one for one in before_hole if one.entry.index < commits.pending[0].index
                     )
-                before_hole += (_Found(entry, False, (facts, holes)) for entry in commits.pending)
+                before_hole += (Found(entry, False, (facts, holes)) for entry in commits.pending)
                 commits.pending.clear()
                 holes += 1
                 continue
@@ -149,7 +153,7 @@ class LogFiles:
 
     def _may_be_cut(self, size_bytes: int, written_bytes: int) -> bool:
         """etcd always preallocates its last file. miniraft does not on macOS, or with --unsafe-no-fsync."""
-        if size_bytes >= written_bytes + _END_BYTES:
+        if self._is_repaired or size_bytes >= written_bytes + _END_BYTES:
             return False
         return self._is_etcds or size_bytes >= SEGMENT_BYTES or size_bytes % _BLOCK_BYTES == 0
 
@@ -201,16 +205,41 @@ def _note(facts: MemberLog, record: Record, *, is_after_hole: bool) -> None:
         facts.commit = record.commit
     elif isinstance(record, Entry):
         facts.first_index, facts.last_index = facts.first_index or record.index, record.index
+        facts.last_term = record.term
+        if len(record.data) < _MAX_VERSION_ENTRY_BYTES and (found := _SETS_VERSION.search(record.data)):
+            facts.version = found[1].decode()
         if facts.is_etcds and record.term > FIRST_TERM and not facts.has_elected:
             # A restore leaves a marker before the first election, so there must be no hole before that.
             facts.is_from_start = facts.first_index == 1 and not (is_after_hole or facts.is_restored)
         facts.has_elected |= record.term > FIRST_TERM
     elif record.index:
         facts.snapshots.append(record.index)
-        facts.last_index = max(facts.last_index, record.index)
+        # A leader's snapshot replaces a longer log of an earlier term.
+        facts.last_term, facts.last_index = max(
+            (facts.last_term, facts.last_index), (record.term, record.index)
+        )
         is_new = not facts.is_etcds and (record.index, record.term) == (FIRST_INDEX, FIRST_TERM)
         facts.is_from_start |= is_new
         facts.is_restored |= record.term == FIRST_TERM and not is_new
+
+
+def is_clients_write(entry: Entry) -> bool:
+    """Whether one of etcd's entries writes keys, other than by the end of a lease."""
+    try:
+        data = translate(entry, _ONLY_LOOKED_AT).data
+    except UnusableError:
+        return False
+    return bool(data) and split_proposal(data)[1] in WRITING - {RequestKind.LEASE_REVOKE}
+
+
+def untouched(log: LogFiles) -> MemberLog | None:
+    """Returns the facts of a log that is intact, and to which no leader has ever written. Raises OSError."""
+    facts = MemberLog(log.facts.folder, log.facts.is_etcds)
+    if any(found.entry.term > FIRST_TERM for found in log.entries(0, facts)):
+        return None
+    return (
+        None if facts.last_term > FIRST_TERM or facts.is_restored or facts.damage or facts.bad_end else facts
+    )
 
 
 # All members together -------------------------------------------------------------------------
@@ -231,9 +260,9 @@ def read_logs(members: Sequence[LogFiles], progress: OnProgress) -> Log:
     return log
 
 
-def _joined(streams: Sequence[Iterator[_Found]], log: Log) -> Iterator[_Found]:
+def _joined(streams: Sequence[Iterator[Found]], log: Log) -> Iterator[Found]:
     """Yields one entry for each index that any member has. Notes a contradiction in `log`."""
-    held: list[_Found] = []  # not known to be committed
+    held: list[Found] = []  # not known to be committed
     term = 0
     merged = heapq.merge(*streams, key=lambda found: found.entry.index)
     for index, group in groupby(merged, lambda found: found.entry.index):
@@ -253,13 +282,13 @@ def _joined(streams: Sequence[Iterator[_Found]], log: Log) -> Iterator[_Found]:
     yield from held
 
 
-def _contradict(best: _Found, other: _Found) -> bool:
+def _contradict(best: Found, other: Found) -> bool:
     if best.entry.term != other.entry.term:
         return other.is_committed
     return best.piece[0].is_etcds == other.piece[0].is_etcds and best.entry != other.entry
 
 
-def _translated(entries: Iterator[_Found], applied_from: int) -> Iterator[Logged]:
+def _translated(entries: Iterator[Found], applied_from: int) -> Iterator[Logged]:
     """An entry that cannot be understood leaves a gap."""
     for entry, is_committed, (facts, _) in entries:
         settings = ApplySettings() if entry.index >= applied_from else _ONLY_LOOKED_AT
@@ -282,6 +311,8 @@ def _summarize(log: Log, logged: Logged) -> None:
         log.last_committed = index
     else:
         log.uncommitted_count += 1
+    if entry_kind == EntryKind.CONFIG_CHANGE:
+        log.member_changes.append(logged.entry)
     if entry_kind != EntryKind.NORMAL or not data:
         return
     request_id, kind, _, _ = split_proposal(data)
@@ -290,6 +321,12 @@ def _summarize(log: Log, logged: Logged) -> None:
         log.writes.append(index)
     elif kind in _RULE_CHANGES:
         log.rule_changes.append(index)
+    elif kind == RequestKind.PUBLISH_MEMBER:
+        log.member_changes.append(logged.entry)
+    _summarize_puts(log, index, kind, data)
+
+
+def _summarize_puts(log: Log, index: int, kind: int, data: bytes) -> None:
     puts = [*puts_in(request_in(data))]
     for put in puts:
         mark = mark_of(put.key, put.value)
