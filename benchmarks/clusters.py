@@ -16,6 +16,7 @@ from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
+from miniraft.testing.flags import member_flags
 from miniraft.testing.resources import HeldPorts
 
 if TYPE_CHECKING:
@@ -115,15 +116,9 @@ class Cluster:
     def _spawn(self, number: int, *more_flags: str) -> subprocess.Popen[str]:
         ports = self.ports[number]
         clients = f"http://127.0.0.1:{ports.grpc},https://127.0.0.1:{ports.tls}"
-        peer = f"http://127.0.0.1:{ports.peer}"
+        name = f"m{number}"
+        peers = {f"m{n}": f"http://127.0.0.1:{one.peer}" for n, one in enumerate(self.ports)}
         flags = {
-            "name": f"m{number}",
-            "data-dir": self.folder / f"m{number}",
-            "listen-client-urls": clients,
-            "advertise-client-urls": clients,
-            "listen-peer-urls": peer,
-            "initial-advertise-peer-urls": peer,
-            "initial-cluster": ",".join(f"m{n}=http://127.0.0.1:{p.peer}" for n, p in enumerate(self.ports)),
             "cert-file": self._certificate.with_suffix(".crt"),
             "key-file": self._certificate.with_suffix(".key"),
             "quota-backend-bytes": 8 << 30,
@@ -133,6 +128,7 @@ class Cluster:
             flags["listen-client-http-urls"] = f"http://127.0.0.1:{ports.json}"
         command = [
             *self._command,
+            *member_flags(name, self.folder / name, clients, peers[name], cluster=peers),
             *(f"--{flag}={value}" for flag, value in flags.items()),
             *self._flags,
             *more_flags,

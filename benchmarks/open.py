@@ -24,6 +24,7 @@ from benchmarks.clusters import spawn
 from benchmarks.environment import find_etcd, interrupt_on_signals, missing, print_progress
 from benchmarks.machine import process_seconds
 from miniraft.client import AsyncClient, Client, put
+from miniraft.testing.flags import member_flags
 from miniraft.testing.resources import HeldPorts
 
 if TYPE_CHECKING:
@@ -40,12 +41,8 @@ def running_etcd(etcd: Path, data: Path) -> Iterator[str]:
     """Yields the client URL of a single member that keeps its whole log."""
     with closing(HeldPorts(2)) as ports:
         client, peer = (f"http://127.0.0.1:{port}" for port in ports.numbers)
-    flags = ["--unsafe-no-fsync", "--max-wals=0", f"--quota-backend-bytes={8 << 30}", f"--data-dir={data}"]
-    flags += [
-        f"--listen-client-urls={client}",
-        f"--advertise-client-urls={client}",
-        f"--listen-peer-urls={peer}",
-    ]
+    flags = ["--unsafe-no-fsync", "--max-wals=0", f"--quota-backend-bytes={8 << 30}"]
+    flags += member_flags("default", data, client, peer)
     with spawn([str(etcd), *flags], stderr=subprocess.DEVNULL) as process:
         try:
             yield client

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 from miniraft.client import Client
 from miniraft.local.detached import TemporaryFolder
+from miniraft.testing.flags import member_flags
 from miniraft.testing.resources import ServerError
 
 if TYPE_CHECKING:
@@ -168,12 +169,7 @@ class Etcd:
     def _own_flags(self) -> list[str]:
         flags = [
             "--heartbeat-interval=10",  # startup takes several ticks, so short ticks speed it up
-            "--name=default",
-            f"--data-dir={self._data_directory}",
-            f"--listen-client-urls={self._client_url}",
-            f"--advertise-client-urls={self._client_url}",
-            f"--listen-peer-urls={self._peer_url}",
-            f"--initial-advertise-peer-urls={self._peer_url}",
+            *member_flags("default", self._data_directory, self._client_url, self._peer_url),
         ]
         return flags if self._durable else [*flags, "--unsafe-no-fsync"]
 

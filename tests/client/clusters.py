@@ -16,6 +16,7 @@ import uvloop
 
 from miniraft.client import AsyncClient, Client, EtcdError, UnavailableError, delete, prefix
 from miniraft.client.runtime.sync_or_async import Part
+from miniraft.testing.flags import member_flags
 from tests.support import grpc_proxy
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
@@ -161,13 +162,10 @@ class Cluster:
         listen = f"http://127.0.0.1:{self.network.targets[name]}"
         url = f"http://127.0.0.1:{self._own_ports[name]}"
         peers = {other: f"http://127.0.0.1:{port}" for other, port in self.network.ports.items()}
-        command = [
-            *(*self.command, "--name", name, "--data-dir", str(self.folder / name), *FLAGS),
-            *("--listen-client-urls", url, "--advertise-client-urls", url),
-            *("--listen-peer-urls", listen, "--initial-advertise-peer-urls", peers[name]),
-            *("--initial-cluster", ",".join(f"{other}={peer}" for other, peer in peers.items())),
-        ]
-        self.processes[name] = launch(command, self.folder / f"{name}.log")
+        flags = member_flags(
+            name, self.folder / name, url, peers[name], listen_peer_url=listen, cluster=peers
+        )
+        self.processes[name] = launch([*self.command, *flags, *FLAGS], self.folder / f"{name}.log")
 
     def kill(self, name):
         process = self.processes.pop(name)

@@ -12,6 +12,7 @@ import grpc
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from miniraft.local.fork_server import ForkServer
+from miniraft.testing.flags import member_flags
 from tests.lifecycle.security import PASSWORD, ROOT, with_token
 from tests.support.free_ports import free_port
 from tests.support.waiting import retry_until, until
@@ -101,9 +102,7 @@ class Member:
     def start(self, programs=None):
         cluster, programs = self._cluster, programs or self._cluster.programs
         command = (
-            *(*programs.server, f"--name={self.name}", f"--data-dir={self.data}"),
-            *(f"--listen-client-urls={self.client_url}", f"--advertise-client-urls={self.client_url}"),
-            *(f"--listen-peer-urls={self.peer_url}", f"--initial-advertise-peer-urls={self.peer_url}"),
+            *(*programs.server, *member_flags(self.name, self.data, self.client_url, self.peer_url)),
             *(*programs.spell(cluster.flags), *cluster.keys.flags, *self.flags),
         )
         self._token = None

@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 
 from etcdctl_py.cli import TOOLS
 from miniraft.client import Client, EtcdError
+from miniraft.testing.flags import member_flags
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
@@ -113,11 +114,8 @@ class Member:
         self.peer_url = f"{scheme}://127.0.0.1:{link_port if has_link else peer_port}"
         self.link = Link(link_port, peer_port) if has_link else None
         self.process = None
-        self._own_flags = [
-            *(f"--name={name}", f"--data-dir={self.data}", f"--listen-client-urls={self.url}"),
-            *(f"--advertise-client-urls={self.url}", f"--initial-advertise-peer-urls={self.peer_url}"),
-            f"--listen-peer-urls={scheme}://127.0.0.1:{peer_port}",
-        ]
+        listen = f"{scheme}://127.0.0.1:{peer_port}"
+        self._own_flags = member_flags(name, self.data, self.url, self.peer_url, listen_peer_url=listen)
         for start, role, authority in (("", "server", "ca"), ("peer-", "peer", "peer-ca")) * bool(
             certificates
         ):

@@ -18,6 +18,7 @@ from miniraft.pb.rpc_pb2 import (
     StatusRequest,
     StatusResponse,
 )
+from miniraft.testing.flags import member_flags
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import launch
@@ -51,10 +52,9 @@ class MemberProcess:
             with contextlib.suppress(grpc.RpcError):
                 self.channel.unary_unary("/tests.Nothing/Nothing")(b"", timeout=1)
         command = [
-            *(*self.launcher, *self.program, "--name", self.name, "--data-dir", str(self.data)),
-            *("--listen-client-urls", f"http://{self.client}", "--advertise-client-urls"),
-            *(f"http://{self.client}", "--listen-peer-urls", self.peer_url),
-            *("--initial-advertise-peer-urls", self.peer_url, "--initial-cluster", initial_cluster),
+            *(*self.launcher, *self.program),
+            *member_flags(self.name, self.data, f"http://{self.client}", self.peer_url),
+            *("--initial-cluster", initial_cluster),
             *("--initial-cluster-state", state, "--heartbeat-interval", "50", "--election-timeout", "500"),
             *flags,
         ]

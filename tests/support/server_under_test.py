@@ -6,6 +6,7 @@ import ssl
 from dataclasses import dataclass
 from pathlib import Path
 
+from miniraft.testing.flags import member_flags
 from tests.support import grpc_proxy
 from tests.support.free_ports import free_port
 from tests.support.processes import MINIRAFT, launch
@@ -56,10 +57,8 @@ def running_server(
     peer = f"http://127.0.0.1:{free_port()}"
     command = [
         *program,
-        *("--name", name, "--data-dir", str(folder / "data")),
-        *("--listen-client-urls", client, "--advertise-client-urls", client),
-        *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
-        *("--initial-cluster", f"{name}={peer}", *own_flags),
+        *member_flags(name, folder / "data", client, peer, cluster={name: peer}),
+        *own_flags,
         *(tls.flags() if tls else ()),
         *flags,
     ]

@@ -10,6 +10,7 @@ from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from miniraft.client import Client, EtcdError, prefix
+from miniraft.testing.flags import member_flags
 from tests.support.certificates import Authority
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
@@ -129,15 +130,18 @@ class StatefulSet:
             host = address_of(ordinal)
             (self.folder / f"db-{ordinal}.log").touch()
             self._log_starts[ordinal] = len(self.log(ordinal))
+            client_url = f"https://{host}:{self._client_port}"
+            listen = f"https://{host}:{self._peer_port}"
+            own = member_flags(
+                f"db-{ordinal}",
+                self.data(ordinal),
+                client_url,
+                self.peer_url(ordinal),
+                listen_peer_url=listen,
+            )
             flags = {
-                "name": f"db-{ordinal}",
                 "statefulset": "db",
                 "service-account-dir": self.api.account,
-                "data-dir": self.data(ordinal),
-                "listen-client-urls": f"https://{host}:{self._client_port}",
-                "advertise-client-urls": f"https://{host}:{self._client_port}",
-                "listen-peer-urls": f"https://{host}:{self._peer_port}",
-                "initial-advertise-peer-urls": self.peer_url(ordinal),
                 "listen-metrics-urls": f"http://{host}:{self._probe_port}",
                 "cert-file": self._own.cert_file,
                 "key-file": self._own.key_file,
@@ -147,7 +151,8 @@ class StatefulSet:
                 "bcrypt-cost": 4,
                 "log-format": "console",
             }
-            command = [sys.executable, "-m", "tests.support.pod", *(f"--{k}={v}" for k, v in flags.items())]
+            command = [sys.executable, "-m", "tests.support.pod", *own]
+            command += [f"--{flag}={value}" for flag, value in flags.items()]
             variables = self.api.variables | {"MINIRAFT_POD_REVISION": "first"}
             self.pods[ordinal] = launch(command, self.folder / f"db-{ordinal}.log", **variables)
 

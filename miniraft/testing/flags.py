@@ -1,0 +1,32 @@
+"""The flags that give a member its name, folder and addresses, for miniraft and etcd alike."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
+
+def member_flags(
+    name: str,
+    data: Path,
+    client_url: str,
+    peer_url: str,
+    *,
+    listen_peer_url: str = "",
+    cluster: Mapping[str, str] | None = None,
+) -> list[str]:
+    """`cluster` has the first members' peer URLs by name. `listen_peer_url` is for one behind a relay."""
+    flags = [
+        f"--name={name}",
+        f"--data-dir={data}",
+        f"--listen-client-urls={client_url}",
+        f"--advertise-client-urls={client_url}",
+        f"--listen-peer-urls={listen_peer_url or peer_url}",
+        f"--initial-advertise-peer-urls={peer_url}",
+    ]
+    if cluster:
+        flags.append("--initial-cluster=" + ",".join(f"{one}={url}" for one, url in cluster.items()))
+    return flags
