@@ -42,7 +42,7 @@ def running_etcd(etcd: Path, data: Path) -> Iterator[str]:
     with closing(HeldPorts(2)) as ports:
         client, peer = (f"http://127.0.0.1:{port}" for port in ports.numbers)
     flags = ["--unsafe-no-fsync", "--max-wals=0", f"--quota-backend-bytes={8 << 30}"]
-    flags += member_flags("default", data, client, peer)
+    flags += member_flags("default", data, client, peer, cluster={"default": peer})
     with spawn([str(etcd), *flags], stderr=subprocess.DEVNULL) as process:
         try:
             yield client
