@@ -81,9 +81,9 @@ def _stopping(saved: Saved, cluster: Members) -> Iterator[Step]:
         )
     elif saved.platform:
         yield Step(
-            f"{stop} Talos has no shell for what follows: there, wipe the EPHEMERAL partition of each "
-            "control plane node once you have a copy, and use 'talosctl bootstrap --recover-from'. "
-            f"{_NOT_RUN}"
+            f"{stop} Talos has no shell for what follows, so no check can run there: make this snapshot from "
+            "the directories of all control plane nodes. Then wipe their EPHEMERAL partitions, and use "
+            f"'talosctl bootstrap --recover-from'. {_NOT_RUN}"
         )
     else:
         yield Step(stop)
@@ -156,9 +156,11 @@ def _by_the_platform(platform: Platform, snapshot: str, check: str) -> Iterator[
         )
         return
     reset = [platform, "server", "--cluster-reset", f"--cluster-reset-restore-path={snapshot}"]
+    reset.append("--etcd-s3=false")  # if S3 is configured, the path would name a file there
     yield Step(
-        f"{platform} restores by itself. Run this in that folder on one server, and start it as usual. "
-        f"Then move server/db away on the others, and start them. {_NOT_RUN}",
+        f"{platform} restores by itself. Run this in that folder on one server that has no server URL in its "
+        "configuration; on a new machine, add the old --token. Start it as usual. Then move server/db away "
+        f"on the others, and start them. {_NOT_RUN}",
         (f"{check} &&\n  {shlex.join(reset)}",),
     )
 
