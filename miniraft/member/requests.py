@@ -48,7 +48,7 @@ class Requests:
     def __init__(
         self, config: MemberConfig, raft: Raft, machine: StateMachine, first_id: int, figures: MemberFigures
     ) -> None:
-        """`first_id` must be above every request id that this member has used before."""
+        """`first_id`: of the first request."""
         self.replies = Replies()
         self.timeout_ms = config.request_timeout_ms
         self.now_ms = 0  # of the last request or tick
@@ -59,7 +59,7 @@ class Requests:
 
         self._connectivity = Connectivity(config.election_timeout_ms)
         self.writes = WriteRequests(config, first_id, self._connectivity, figures, self.replies)
-        self.lessor = PrimaryLessor(config, self.writes, self.replies)
+        self.lessor = PrimaryLessor(config, raft, self.writes, self.replies)
         self.transfers = LeadershipTransfers(self.timeout_ms, self.replies)
         self._reads: ReadRequests[Future[None]] = ReadRequests(
             self.writes.next_id, self.timeout_ms, config.read_retry_ms, figures

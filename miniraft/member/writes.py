@@ -14,7 +14,7 @@ from miniraft.errors import (
 from miniraft.member.commands import RequestKind
 from miniraft.member.proposals import ProposalBuffer, encode_proposal
 from miniraft.pb.log_pb2 import ConfigChange, ProposalHeader
-from miniraft.raft.state import InvariantViolation
+from miniraft.raft.state import InvariantViolation, ProposalDropped
 from miniraft.storage.keyspace.results import PutResult
 
 if TYPE_CHECKING:
@@ -40,8 +40,8 @@ class WriteRequests:
     A client's write ends when its entry is applied here, when it times out, when its client disconnects, or
     when the member stops. Whichever comes first removes the future, so that no write is answered twice.
 
-    Request ids increase from a first one that the driver chooses such that no id is ever reused by any
-    member, even after a restart. An id in the log therefore identifies one request of one member.
+    Request ids increase from a random one (`ids.first_request_id`), so an id in the log identifies one
+    request of one process.
     """
 
     def __init__(
@@ -125,10 +125,28 @@ class WriteRequests:
 
         If `term` is not 0, the entry has no effect unless it is appended in that term.
         """
+        request_id, data = self._own_entry(kind, request, term)
+        self._buffer.add(request_id, data)
+        return request_id
+
+    def append_own(self, raft: Raft, kind: int, request: bytes, term: int) -> int:
+        """Like `add_own` on the leader of `term`, but no other entry can come between its log and this one.
+
+        Returns 0 if the entry cannot be appended now.
+        """
+        if raft.leader != raft.member_id or raft.term != term:
+            return 0
+        request_id, data = self._own_entry(kind, request, term)
+        try:
+            raft.propose([data])
+        except ProposalDropped:
+            return 0
+        return request_id
+
+    def _own_entry(self, kind: int, request: bytes, term: int) -> tuple[int, bytes]:
         request_id = self.next_id()
         header = ProposalHeader(leader_term=term).SerializeToString() if term else b""
-        self._buffer.add(request_id, encode_proposal(request_id, kind, request, header))
-        return request_id
+        return request_id, encode_proposal(request_id, kind, request, header)
 
     def _refusal(self, size_bytes: int) -> EtcdError | None:
         if size_bytes > self._config.limits.max_request_bytes:

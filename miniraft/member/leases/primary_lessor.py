@@ -13,6 +13,8 @@ Why a lease never expires early, and is never renewed after its revocation:
 - The leader's own proposals (revocations and checkpoints) carry its term and have no effect in an entry of
   another term. A deposed leader that does not know it yet, for instance after a pause, can revoke nothing:
   what it appends in its own term is never committed, and what it forwards to its successor is ignored.
+- They are appended at once, and not while the log has an unapplied revocation of that id. So they never hit
+  a later lease with the same id (`successors.py`).
 - If a lease has a checkpoint in the log, its renewal has to clear that checkpoint, and is answered only
   once this is applied. Otherwise the next leader would expire the lease earlier than its client expects.
 
@@ -31,6 +33,7 @@ from miniraft.errors import LeaseNotFound, NotPrimaryLessor, TimedOut
 from miniraft.histogram import Histogram, exponential
 from miniraft.member.commands import RequestKind
 from miniraft.member.leases.deadlines import LeaseDeadlines, LeaseTimes
+from miniraft.member.leases.successors import revoked_ahead
 from miniraft.member.reads import ReadRequests
 from miniraft.pb.rpc_pb2 import LeaseCheckpointRequest, LeaseRevokeRequest
 
@@ -110,12 +113,13 @@ class PrimaryLessor:
     of it; every question gets exactly one reply.
     """
 
-    def __init__(self, config: MemberConfig, writes: WriteRequests, replies: Replies) -> None:
+    def __init__(self, config: MemberConfig, raft: Raft, writes: WriteRequests, replies: Replies) -> None:
         self.counters = LeaseCounters()
         self._extension_ms = config.election_timeout_ms
         self._timeout_ms = config.request_timeout_ms
         self._makes_checkpoints = config.lease_checkpoints
-        self._propose = writes.add_own
+        self._raft = raft
+        self._writes = writes
         self._replies = replies
         self._clock = LeaseClock(config.election_timeout_ms)
         self._asked: list[LeaseQuestion] = []  # since the last drain
@@ -232,7 +236,9 @@ class PrimaryLessor:
         if self._renewals:
             renewals, self._renewals = self._renewals, []
             request = _checkpoint_request((renewal.timed.lease.id, 0) for renewal in renewals)
-            self._logged_renewals[self._propose(RequestKind.LEASE_CHECKPOINT, request, self._term)] = renewals
+            # This one may wait, and hit a successor: clearing a checkpoint makes no lease shorter.
+            request_id = self._writes.add_own(RequestKind.LEASE_CHECKPOINT, request, self._term)
+            self._logged_renewals[request_id] = renewals
 
     # Leading ----------------------------------------------------------------------------------
     def follow(self, leading_term: int, lessor: Lessor, now_ms: int) -> None:
@@ -322,19 +328,30 @@ class PrimaryLessor:
 
     def revoke_expired(self) -> None:
         """Proposes the revocation of expired leases, up to the limit of pending ones."""
+        if not self._expired or len(self._revoking) >= _MAX_REVOKES_IN_FLIGHT:
+            return
+        ending = revoked_ahead(self._raft.log)
         while self._expired and len(self._revoking) < _MAX_REVOKES_IN_FLIGHT:
             timed = self._expired.popleft()
-            if not timed.gone:
-                request = LeaseRevokeRequest(ID=timed.lease.id).SerializeToString()
-                self._revoking[self._propose(RequestKind.LEASE_REVOKE, request, self._term)] = timed
+            if timed.gone:
+                continue
+            request = LeaseRevokeRequest(ID=timed.lease.id).SerializeToString()
+            if timed.lease.id not in ending and (number := self._append(RequestKind.LEASE_REVOKE, request)):
+                self._revoking[number] = timed
+            else:
+                self._deadlines.try_again(timed, self._next_pass_ms)
 
     def _make_checkpoints(self, clock_ms: int) -> None:
         checkpoints = self._deadlines.take_checkpoints(clock_ms, _MAX_CHECKPOINTS_PER_PASS)
-        if checkpoints:
-            request = _checkpoint_request((timed.lease.id, seconds) for timed, seconds in checkpoints)
-            number = self._propose(RequestKind.LEASE_CHECKPOINT, request, self._term)
+        ending = revoked_ahead(self._raft.log) if checkpoints else ()
+        checkpoints = [(timed, seconds) for timed, seconds in checkpoints if timed.lease.id not in ending]
+        request = _checkpoint_request((timed.lease.id, seconds) for timed, seconds in checkpoints)
+        if checkpoints and (number := self._append(RequestKind.LEASE_CHECKPOINT, request)):
             for timed, _ in checkpoints:
                 timed.checkpoint_in_log = number
+
+    def _append(self, kind: int, request: bytes) -> int:
+        return self._writes.append_own(self._raft, kind, request, self._term)
 
     # Waiting ----------------------------------------------------------------------------------
     def _entry_applied(self, question: LeaseQuestion) -> None:

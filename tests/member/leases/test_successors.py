@@ -1,0 +1,27 @@
+"""What the leader decides about a lease does not hit a later one with the same id."""
+
+import pytest
+
+from miniraft.member.commands import RequestKind
+from miniraft.pb.rpc_pb2 import LeaseRevokeRequest
+from tests.member.harness import MemoryCluster
+from tests.member.leases.test_leases import grant, ticks
+
+
+@pytest.mark.parametrize("ttl_seconds", [2, 30], ids=["its revocation", "its checkpoint"])
+def test_the_successor_keeps_its_whole_time(ttl_seconds):
+    cluster = MemoryCluster()
+    leader = cluster.elect()
+    grant(cluster, 7, ttl_seconds)
+    followers = cluster.nodes[1:]
+    for follower in followers:
+        follower.hold_log = True  # so nothing is committed, and the leader goes on deciding about the first
+    requests, revocation = leader.member.requests, LeaseRevokeRequest(ID=7).SerializeToString()
+    requests.propose("revoke", RequestKind.LEASE_REVOKE, revocation, b"", cluster.now_ms)
+    requests.grant_lease("grant", 7, 600, b"", cluster.now_ms)
+    cluster.pump()
+    cluster.tick(ticks(4000))
+    for follower in followers:
+        cluster.release(follower)
+    cluster.tick(ticks(1000))
+    assert [(lease.id, lease.seconds_left) for lease in leader.member.keyspace.leases] == [(7, 600)]
