@@ -80,7 +80,7 @@ class Member:
         figures: MemberFigures | None = None,
         store_identity: StoreIdentity = keep_in_memory,
     ) -> None:
-        """`first_request_id` must be above every id this member has used before; a timestamp works.
+        """`first_request_id` must be far from every id that was used before: see `ids.first_request_id`.
 
         Raises ValueError if the store and Raft have different applied indexes.
         """
@@ -111,7 +111,7 @@ class Member:
         )
         self.watches = WatchHub(keyspace)
         self.requests = Requests(config, raft, self._machine, first_request_id, self.figures)
-        self.own_proposals = OwnProposals(config, self.requests.writes, raft.log.last_index)
+        self.own_proposals = OwnProposals(config, self.requests.writes, raft.committed)
         self.recognition = Recognition(
             (config.cluster_id, config.member_id),
             config.name,
@@ -219,6 +219,7 @@ class Member:
         """
         if self._stopped or self._installing is not None:
             return
+        self.own_proposals.stored_index = applied_index
         cut = self._applied.log_compaction(applied_index)
         if cut is None:
             return

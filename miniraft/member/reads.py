@@ -35,7 +35,7 @@ class ReadRequests(Generic[Waiter]):
 
     Since requests and responses can be lost, an unanswered round is retried with a new context. A response
     to any context of the round confirms it, because all of them were sent after its reads arrived. Contexts
-    increase and are never reused, even after a restart, so that a late response to a request from before a
+    increase from a random number at each start, so that a late response to a request from before a
     crash confirms nothing. If the leader changes, the round is retried with the new one.
     """
 

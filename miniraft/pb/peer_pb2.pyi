@@ -32,7 +32,7 @@ class Hello(_message.Message):
     def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., receiver_id: _Optional[int] = ..., server_version: _Optional[str] = ..., member_name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., call_key: _Optional[bytes] = ..., introduction: _Optional[_Union[Introduction, _Mapping]] = ..., public_key: _Optional[bytes] = ..., reads_packed_values: _Optional[bool] = ...) -> None: ...
 
 class Introduction(_message.Message):
-    __slots__ = ("cluster_id", "member_id", "name", "directory_id", "lineage", "is_established", "last_index", "has_leader", "records", "is_receiver_removed", "expected_id", "is_catching_up", "log", "has_other_entries")
+    __slots__ = ("cluster_id", "member_id", "name", "directory_id", "lineage", "is_established", "last_index", "has_leader", "records", "is_receiver_removed", "expected_id", "is_catching_up", "log", "has_other_entries", "held_index")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -47,6 +47,7 @@ class Introduction(_message.Message):
     IS_CATCHING_UP_FIELD_NUMBER: _ClassVar[int]
     LOG_FIELD_NUMBER: _ClassVar[int]
     HAS_OTHER_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    HELD_INDEX_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
     member_id: int
     name: str
@@ -61,23 +62,22 @@ class Introduction(_message.Message):
     is_catching_up: bool
     log: LogSummary
     has_other_entries: bool
-    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., name: _Optional[str] = ..., directory_id: _Optional[int] = ..., lineage: _Optional[int] = ..., is_established: _Optional[bool] = ..., last_index: _Optional[int] = ..., has_leader: _Optional[bool] = ..., records: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., is_receiver_removed: _Optional[bool] = ..., expected_id: _Optional[int] = ..., is_catching_up: _Optional[bool] = ..., log: _Optional[_Union[LogSummary, _Mapping]] = ..., has_other_entries: _Optional[bool] = ...) -> None: ...
+    held_index: int
+    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., name: _Optional[str] = ..., directory_id: _Optional[int] = ..., lineage: _Optional[int] = ..., is_established: _Optional[bool] = ..., last_index: _Optional[int] = ..., has_leader: _Optional[bool] = ..., records: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., is_receiver_removed: _Optional[bool] = ..., expected_id: _Optional[int] = ..., is_catching_up: _Optional[bool] = ..., log: _Optional[_Union[LogSummary, _Mapping]] = ..., has_other_entries: _Optional[bool] = ..., held_index: _Optional[int] = ...) -> None: ...
 
 class LogSummary(_message.Message):
-    __slots__ = ("term", "commit_index", "commit_term", "voter_count", "is_alone", "fingerprints")
+    __slots__ = ("term", "commit_index", "commit_term", "is_alone", "fingerprints")
     TERM_FIELD_NUMBER: _ClassVar[int]
     COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
     COMMIT_TERM_FIELD_NUMBER: _ClassVar[int]
-    VOTER_COUNT_FIELD_NUMBER: _ClassVar[int]
     IS_ALONE_FIELD_NUMBER: _ClassVar[int]
     FINGERPRINTS_FIELD_NUMBER: _ClassVar[int]
     term: int
     commit_index: int
     commit_term: int
-    voter_count: int
     is_alone: bool
     fingerprints: _containers.RepeatedCompositeFieldContainer[EntryFingerprint]
-    def __init__(self, term: _Optional[int] = ..., commit_index: _Optional[int] = ..., commit_term: _Optional[int] = ..., voter_count: _Optional[int] = ..., is_alone: _Optional[bool] = ..., fingerprints: _Optional[_Iterable[_Union[EntryFingerprint, _Mapping]]] = ...) -> None: ...
+    def __init__(self, term: _Optional[int] = ..., commit_index: _Optional[int] = ..., commit_term: _Optional[int] = ..., is_alone: _Optional[bool] = ..., fingerprints: _Optional[_Iterable[_Union[EntryFingerprint, _Mapping]]] = ...) -> None: ...
 
 class EntryFingerprint(_message.Message):
     __slots__ = ("entry_index", "term", "checksum")

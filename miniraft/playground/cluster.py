@@ -46,7 +46,6 @@ _OPTIONS = replace(
     probe_interval_us=(800_000, 1_200_000),  # more would be a third of the work of going back
     clock_drift=0.0,
     strict_share=1.0,
-    ids_name_origin=True,
     segment_bytes=1 << 16,
     snapshot_count=10_000,
     catchup_entries=5_000,

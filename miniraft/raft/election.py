@@ -122,8 +122,8 @@ def may_campaign(raft: Raft) -> bool:
     It may not while a committed membership change is unapplied. Its membership could then be two changes
     older than another leader's, and quorums that are two changes apart need not overlap.
     """
-    if raft.recovery is not None and len(raft.config.voters) == 1 and not raft.recovery.may_lead_alone:
-        return False
+    if raft.recovery is not None and len(raft.config.voters) == 1:
+        return False  # see recovery.py
     return (
         raft.member_id in raft.config.voters
         and raft.installing is None
@@ -188,8 +188,9 @@ def _start(raft: Raft, role: str, term: int) -> None:
     _count_vote(raft, raft.member_id, _consent(raft))
     if raft.role == role:  # a cluster with a single voter has already elected it
         own_id, is_transfer, log = raft.member_id, raft.campaign_is_transfer, raft.log
+        last, commit = (log.last_index, log.last_term), (log.committed, log.term(log.committed) or 0)
         raft.messages_after_persist += [
-            RequestVote(own_id, voter, term, log.last_index, log.last_term, pre_vote, is_transfer)
+            RequestVote(own_id, voter, term, *last, pre_vote, is_transfer, *commit, raft.start_id)
             for voter in raft.config.voters
             if voter != own_id
         ]
@@ -198,6 +199,8 @@ def _start(raft: Raft, role: str, term: int) -> None:
 # Counting votes ----------------------------------------------------------------------------
 def handle_vote_reply(raft: Raft, message: RequestVoteReply) -> None:
     """Counts a reply to this candidate's (or pre-candidate's) vote request."""
+    if not raft.is_own(message.start_id):
+        return  # an old copy may campaign in the same term again, with another log
     if not message.granted:
         learn_commit(raft, message.commit, message.commit_term)
     if not may_campaign(raft):
@@ -219,6 +222,9 @@ def learn_commit(raft: Raft, index: int, term: int) -> None:
     Voters include this entry when they refuse a vote. Otherwise a leader that removed itself from a cluster
     of two could block the remaining member forever: that member needs its vote until it learns of the commit,
     and never gets it if the removed member's log is longer.
+
+    Candidates include it too. Otherwise a promoted learner that has the longest log and has missed the commit
+    would refuse its vote, and never campaign itself.
     """
     if index > raft.log.committed and raft.log.term(index) == term:
         raft.log.commit_to(index)
@@ -287,6 +293,8 @@ def handle_vote_request(raft: Raft, message: RequestVote) -> None:
     applied yet, and may need this vote for a majority.
     """
     pre_vote, candidate = message.pre_vote, message.sender
+    if raft.role == Role.FOLLOWER and raft.installing is None:
+        learn_commit(raft, message.commit, message.commit_term)
     reason = _stale_or_unneeded(raft, message)
     if reason == RejectReason.NONE and not pre_vote and message.term > raft.term:
         become_follower(raft, message.term, NO_MEMBER, "higher term")
@@ -298,6 +306,7 @@ def handle_vote_request(raft: Raft, message: RequestVote) -> None:
             raft.vote = candidate
             raft.election_elapsed = 0
     reply = RequestVoteReply(raft.member_id, candidate, raft.term, message.term, pre_vote, reason)
+    reply.start_id = message.start_id
     if not reply.granted:
         reply.commit = raft.log.committed
         reply.commit_term = raft.log.term(raft.log.committed) or 0

@@ -121,17 +121,24 @@ def _store(raft: Raft, previous: int, entries: Sequence[Entry]) -> None:
 def handle_heartbeat(raft: Raft, message: Heartbeat) -> None:
     """Replies immediately, so that a member with a slow disk is not considered dead.
 
-    The heartbeat's commit index is one that this member has acknowledged. If its log is shorter, it recovers.
+    If this member lacks an entry that it has acknowledged to this leader, it recovers.
     """
     follow(raft, message.sender)
     log = raft.log
-    if message.commit > log.committed and raft.installing is None:
-        if message.commit > log.last_index and raft.recovery is None:
-            recovery.announce(raft, recovery.start(raft, message.sender, message.term), message)
+    if raft.installing is None:
+        if raft.recovery is None and _has_forgotten(log, message):
+            recovery.announce(raft, recovery.start(raft, message.sender), message)
             return
         if log.last_term == message.term:  # otherwise an old copy could have other entries there
             log.commit_to(min(message.commit, log.last_index))
     raft.messages.append(HeartbeatReply(raft.member_id, message.sender, raft.term, message.read_round))
+
+
+def _has_forgotten(log: RaftLog, message: Heartbeat) -> bool:
+    # Up to release 0.6.0, a leader names only the commit index.
+    if max(message.match_index, message.commit) > log.last_index:
+        return True
+    return message.match_term != 0 and log.term(message.match_index) not in (None, message.match_term)
 
 
 def reply_to_stale_leader(raft: Raft, message: Message) -> None:

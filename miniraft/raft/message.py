@@ -118,6 +118,8 @@ class Heartbeat(Message):
 
     commit: int  # the commit index, limited to what the follower has acknowledged
     read_round: int = 0  # the newest unconfirmed read-index round, or 0 (see read_index.py)
+    match_index: int = 0  # the last entry that the follower has acknowledged; an old copy lacks it
+    match_term: int = 0  # of that entry; 0: unknown
 
 
 @dataclass(slots=True)
@@ -135,6 +137,9 @@ class RequestVote(Message):
     last_term: int  # lastLogTerm
     pre_vote: bool = False
     is_transfer: bool = False  # leadership transfer: voters do not refuse because the leader is alive
+    commit: int = 0  # the last entry that the candidate knows to be committed: see `election.learn_commit`
+    commit_term: int = 0
+    start_id: int = 0  # of the candidate's process
 
 
 @dataclass(slots=True)
@@ -149,6 +154,7 @@ class RequestVoteReply(Message):
     reason: int = RejectReason.NONE  # NONE: granted
     commit: int = 0
     commit_term: int = 0
+    start_id: int = 0  # of the request
 
     @property
     def granted(self) -> bool:
@@ -189,6 +195,7 @@ class ForwardProposals(Message):
     number: int
     applied: int = 0  # the follower's applied index when it validated a membership change
     entries: Sequence[Entry] = ()
+    start_id: int = 0  # of the follower's process; each process numbers its own messages
 
 
 @dataclass(slots=True)
@@ -197,6 +204,7 @@ class ForwardRefusal(Message):
 
     number: int
     accepted: int
+    start_id: int = 0  # of the refused message
 
 
 @dataclass(slots=True)

@@ -219,10 +219,14 @@ class Narrator:
         fields: dict[str, Any] = {"last_index": seen.last_index}
         if seen.witness:
             fields["reported_by"] = self._name_of(seen.witness)
-        message = (
-            "its data directory is an old copy: catching up without a vote, which needs a majority of the "
-            "other members, or all voters"
-        )
+        message = "its data directory is an old copy: catching up without a vote, which needs "
+        if seen.is_sole_voter:
+            message += (
+                "another member that leads. If this is still the only voter, put back its current directory; "
+                "or, to go on without the newer writes, start it once with --force-new-cluster"
+            )
+        else:
+            message += "a majority of the other members, or all voters"
         return Line("warn", message, fields)
 
     def _recovery_finished(self, seen: RecoveryFinished, _now_ms: int) -> Line:

@@ -99,6 +99,7 @@ class RecoveryStarted(NamedTuple):
 
     last_index: int
     witness: int
+    is_sole_voter: bool = False
 
 
 class RecoveryFinished(NamedTuple):

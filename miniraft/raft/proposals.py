@@ -13,6 +13,7 @@ applied. Terms in a log never decrease, so no entry of an earlier term follows.
 reject them because too much is uncommitted. So a follower numbers these messages, and each names the previous
 one. The leader accepts a message only if it has accepted the previous one and has seen no higher number.
 Otherwise it replies with the last number that it accepted, and accepts none of the later ones in flight.
+Each process of a follower numbers its own messages, and names itself in them by `Raft.start_id`.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class Refused(NamedTuple):
 class Forwarding:
     """Numbers the messages in which a follower forwards proposals.
 
-    Invariant: no number is used twice, even after a restart.
+    Invariant: no number is used twice.
     """
 
     __slots__ = ("earlier", "newest", "previous", "refused", "term")
@@ -64,7 +65,7 @@ class Forwarding:
 
 @dataclass(slots=True)
 class Received:
-    """The numbers of the messages that a leader has received from one follower in its term."""
+    """The numbers of the messages that a leader has received from one process in its term."""
 
     accepted: int = 0  # the last one that it accepted
     seen: int = 0  # the highest one, accepted or not
@@ -86,10 +87,15 @@ def propose(raft: Raft, kind: EntryKind, payloads: Sequence[bytes]) -> int:
         raise ProposalDropped("there is no leader at the moment: try again after the election")
     entries = [Entry(0, 0, int(kind), payload) for payload in payloads]
     previous, number = raft.forwarding.number(raft.term)
-    raft.messages.append(
-        ForwardProposals(raft.member_id, raft.leader, raft.term, previous, number, raft.log.applied, entries)
-    )
+    _forward(raft, previous, number, raft.log.applied, entries)
     return number
+
+
+def _forward(raft: Raft, previous: int, number: int, applied: int = 0, entries: Sequence[Entry] = ()) -> None:
+    own_id, leader = raft.member_id, raft.leader
+    raft.messages.append(
+        ForwardProposals(own_id, leader, raft.term, previous, number, applied, entries, raft.start_id)
+    )
 
 
 def propose_config_change(raft: Raft, payload: bytes) -> int:
@@ -127,15 +133,15 @@ def handle_forward_proposals(raft: Raft, message: ForwardProposals) -> None:
 
     A message without entries asks about the previous message: it is refused unless that one was accepted.
     """
-    received, number = raft.received.setdefault(message.sender, Received()), message.number
+    sender, start_id, number = message.sender, message.start_id, message.number
+    received = raft.received.setdefault((sender, start_id), Received())
     if number > received.seen:
         received.seen = number
         if message.previous in (0, received.accepted) and _accept(raft, message):
             received.accepted = number
     if number > received.accepted:
-        raft.messages.append(
-            ForwardRefusal(raft.member_id, message.sender, raft.term, number, received.accepted)
-        )
+        refusal = ForwardRefusal(raft.member_id, sender, raft.term, number, received.accepted, start_id)
+        raft.messages.append(refusal)
 
 
 def _accept(raft: Raft, message: ForwardProposals) -> bool:
@@ -161,7 +167,7 @@ def _accept(raft: Raft, message: ForwardProposals) -> bool:
 def handle_forward_refusal(raft: Raft, message: ForwardRefusal) -> None:
     """Reports this and all later messages as refused, because the leader accepts none of them either."""
     forwarding = raft.forwarding
-    if message.number > forwarding.refused:
+    if raft.is_own(message.start_id) and message.number > forwarding.refused:
         raft.refused.append(Refused(max(message.accepted, forwarding.earlier), forwarding.newest))
         forwarding.refused = forwarding.newest
         forwarding.previous = message.accepted
@@ -172,4 +178,4 @@ def check_forwarded(raft: Raft) -> None:
     forwarding, leader = raft.forwarding, raft.leader
     newest = forwarding.previous
     if newest and forwarding.term == raft.term and leader not in (NO_MEMBER, raft.member_id):
-        raft.messages.append(ForwardProposals(raft.member_id, leader, raft.term, newest, newest))
+        _forward(raft, newest, newest)

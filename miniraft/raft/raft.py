@@ -126,9 +126,11 @@ class Raft:
         restored: RestoredState,
         random: random.Random,
         first_forward_number: int = 1,
+        start_id: int = 0,
     ) -> None:
-        """`random` is for election timeouts and nonces. `first_forward_number` must exceed every number that
-        this member has used for forwarded proposals, including before restarts; a timestamp does.
+        """`random` is for election timeouts and nonces. `start_id` must differ after each start: it tells
+        this process's messages, and the replies to them, from those of earlier ones. Without it, and for a
+        leader up to release 0.6.0, `first_forward_number` must exceed all numbers that were used before.
 
         Raises InvariantViolation if the restored state is inconsistent: acknowledged entries are missing, or
         there is a gap between the state machine and the log.
@@ -139,6 +141,7 @@ class Raft:
         self.settings = settings
         self.random = random
         self.member_id = settings.member_id
+        self.start_id = start_id
         self.config = restored.applied_config  # as of the last applied membership change
         self.term = term  # currentTerm; never decreases
         self.vote = vote  # votedFor in `term`; set once in a term
@@ -166,7 +169,7 @@ class Raft:
         self.term_start_index = 0  # the no-op that started this leader's term
         self.config_change_barrier = 0  # a membership change may be proposed once this is applied
         self.transfer: leadership.Transfer | None = None
-        self.received: dict[int, proposals.Received] = {}  # by forwarding follower
+        self.received: dict[tuple[int, int], proposals.Received] = {}  # by follower and its start id
         self.barriers: dict[int, recovery.Barrier] = {}  # of the followers that it does not count
         self.heartbeat_due = False
         self.append_due = False  # a follower's progress, the log or the commit index has changed
@@ -223,8 +226,14 @@ class Raft:
 
     def is_quorum(self, agreeing: Collection[int]) -> bool:
         """Returns whether these voters are enough for this leader."""
-        is_settled = not self.log.config_changes(self.log.applied, self.log.committed)
+        # A change that this leader has inherited may be committed without its knowing.
+        maybe_committed = max(self.log.committed, self.term_start_index)
+        is_settled = not self.log.config_changes(self.log.applied, maybe_committed)
         return is_quorum(agreeing, self.config.voters, self.barriers, is_settled=is_settled)
+
+    def is_own(self, start_id: int) -> bool:
+        """Returns whether a reply is meant for this process. Releases up to 0.6.0 do not say, and send 0."""
+        return start_id in (self.start_id, 0)
 
     def has_committed_in_term(self) -> bool:
         """Returns whether this leader has committed an entry of its term.
@@ -326,15 +335,14 @@ class Raft:
         elif self.transfer is not None and self.transfer.target == member_id:
             leadership.abort_transfer(self)
 
-    def recover(self, witness: int = NO_MEMBER, term: int = 0, *, may_lead_alone: bool = False) -> None:
+    def recover(self, witness: int = NO_MEMBER) -> None:
         """Reports that this member may have forgotten votes and entries: see recovery.py.
 
-        `witness` is the peer that knows better, `term` its term, and `may_lead_alone` whether it too knows
-        only one voter. The application must durably record that `recovery` is set, before it writes the next
-        Ready, and call this after a restart.
+        `witness` is the peer that knows better. The application must durably record that `recovery` is set,
+        before it writes the next Ready, and call this after a restart.
         """
         self.idle = False
-        recovery.start(self, witness, term).may_lead_alone = may_lead_alone
+        recovery.start(self, witness)
 
     def campaign(self) -> None:
         """Starts an election now, as if the election timeout had passed. Has no effect on a leader."""

@@ -72,12 +72,13 @@ def take_ready(raft: Raft) -> Ready | None:
     log, durability, installing = raft.log, raft.durability, raft.installing
     change = _waiting_change(raft) if log.newest_config_change > durability.commit else 0
     # A new commit index alone is not written, but included in the next write; only a membership change
-    # has to wait until it is durable.
+    # and the end of a recovery have to wait until it is durable.
     writes = (
         (log.last_index > durability.written and installing is None)
         or raft.term != durability.written_term
         or raft.vote != durability.written_vote
         or change > durability.written_commit
+        or (raft.recovery is not None and min(log.committed, durability.index) > durability.written_commit)
         or (installing is not None and not raft.installing_handed_out)
     )
     deliverable = _deliverable(raft, change)

@@ -1,7 +1,7 @@
 """How a member that may have forgotten votes and entries, such as an old copy, becomes whole again.
 
     follower                                           leader
-    answers heartbeats with   -- RecoveryRequest -->   forgets the follower's progress, stops counting it,
+    answers heartbeats with   -- RecoveryRequest -->   stops counting the follower,
     nothing else              <-- RecoveryReply ---    and appends an empty entry: the barrier
     replicates as usual
     is whole once the barrier is committed and on its disk; the leader then counts it again
@@ -24,8 +24,8 @@ Why that is safe, as long as every majority has a member that forgot nothing:
   in a later term. So the winner is whole, and a cluster of two loses nothing. If a majority has forgotten,
   the winner has all that is left. A member that recovers is elected in no other way.
 - **Membership.** "All voters" must not be those of an outdated membership. So that rule is suspended for a
-  candidate with an unapplied change in its log, and for a leader with a committed one. A sole voter, whom
-  nobody would contradict, campaigns only if the peer that knew better has no other voter either.
+  candidate with an unapplied change in its log, and for a leader with one that is committed or inherited.
+  A sole voter does not campaign: it cannot know that it still is the only one, and nobody would object.
 - **Learners** count for nothing anyway. They recover in the same way, because they may be promoted.
 """
 
@@ -50,7 +50,6 @@ class Recovery:
     """The state of a member that may have forgotten something."""
 
     nonce: int  # tells the replies to its requests from those to an earlier process
-    may_lead_alone: bool = False
     term: int = 0  # of the last leader that has replied
     barrier: int = 0  # in that leader's log
 
@@ -67,17 +66,14 @@ class Barrier(NamedTuple):
 
 
 # The member that recovers ------------------------------------------------------------------
-def start(raft: Raft, witness: int, term: int) -> Recovery:
-    """Starts a recovery unless one is under way. `witness` knows better, and is in `term`."""
-    is_new = raft.recovery is None
+def start(raft: Raft, witness: int) -> Recovery:
+    """Starts a recovery unless one is under way. `witness` knows better."""
     if raft.recovery is None:
         raft.recovery = Recovery(raft.random.getrandbits(64))
-        raft.observations.append(RecoveryStarted(raft.log.last_index, witness))
-    if term > raft.term:  # it may have led any term up to that one, and must not lead it again
-        election.become_follower(raft, term, NO_MEMBER, "higher term")
-    elif is_new and raft.role != Role.FOLLOWER:
-        election.become_follower(raft, raft.term, NO_MEMBER, "old copy")
-    if is_new:
+        is_sole_voter = raft.config.voters == (raft.member_id,)
+        raft.observations.append(RecoveryStarted(raft.log.last_index, witness, is_sole_voter))
+        if raft.role != Role.FOLLOWER:
+            election.become_follower(raft, raft.term, NO_MEMBER, "old copy")
         raft.pending_ack = None
     return raft.recovery
 
@@ -97,8 +93,11 @@ def handle_reply(raft: Raft, message: RecoveryReply) -> None:
 
 
 def finish_if_whole(raft: Raft, recovery: Recovery) -> None:
-    """Ends the recovery once the barrier is committed and durable."""
-    if recovery.is_known_in(raft.term) and min(raft.log.committed, raft.durable) >= recovery.barrier:
+    """Ends the recovery once the disk has the barrier, and says that it is committed.
+
+    Without the latter, peers would take the member for an old copy again after a crash.
+    """
+    if recovery.is_known_in(raft.term) and raft.durability.commit >= recovery.barrier:
         raft.recovery = None
         raft.observations.append(RecoveryFinished(recovery.barrier))
 
@@ -109,7 +108,6 @@ def handle_request(raft: Raft, message: RecoveryRequest) -> None:
     sender = message.sender
     barrier = raft.barriers.get(sender)
     if barrier is None or barrier.nonce != message.nonce:
-        replication.forget_progress(raft, sender)
         replication.append(raft, EntryKind.NORMAL, (b"",))
         barrier = raft.barriers[sender] = Barrier(message.nonce, raft.log.last_index)
     raft.followers[sender].recently_active = True

@@ -49,12 +49,6 @@ def new_progress(raft: Raft, member_id: int) -> Progress:
     return Progress(member_id, next_index, settings.max_inflight_appends, settings.max_append_bytes)
 
 
-def forget_progress(raft: Raft, member_id: int) -> None:
-    """Starts over with a follower that may lack entries that it has acknowledged."""
-    follower = raft.followers[member_id] = new_progress(raft, member_id)
-    follower.recently_active = follower.reply_wanted = raft.append_due = True
-
-
 def append(raft: Raft, kind: EntryKind, payloads: Sequence[bytes]) -> None:
     """Appends entries of this leader's term to its log; `send_due` replicates them."""
     log = raft.log
@@ -86,7 +80,8 @@ def handle_append_rejection(raft: Raft, message: AppendEntriesRejection) -> None
     if message.previous_index > log.last_index:
         return
     if message.sender in raft.barriers and message.previous_index <= follower.match:
-        forget_progress(raft, message.sender)  # an acknowledgement of its earlier process came late
+        follower = raft.followers[message.sender] = new_progress(raft, message.sender)  # it has forgotten
+        follower.recently_active = follower.reply_wanted = raft.append_due = True
         return
     follower.recently_active = raft.append_due = True
     retry_after = log.last_with_term_at_most(message.hint_index, message.hint_term)
@@ -150,8 +145,11 @@ def _send_heartbeats(raft: Raft, receivers: Iterable[Progress]) -> None:
     own_id, term, committed = raft.member_id, raft.term, raft.log.committed
     read_round = raft.reads.newest_round if raft.reads.rounds else 0
     for follower in receivers:
-        commit = min(follower.match, committed)  # beyond `match` the follower's log may differ
-        raft.messages.append(Heartbeat(own_id, follower.member_id, term, commit, read_round))
+        match = follower.match
+        commit = min(match, committed)  # beyond `match` the follower's log may differ
+        raft.messages.append(
+            Heartbeat(own_id, follower.member_id, term, commit, read_round, match, raft.log.term(match) or 0)
+        )
 
 
 def _send_append(raft: Raft, follower: Progress) -> None:

@@ -20,6 +20,7 @@ from miniraft.api.metrics.figures import Metrics
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.datadir.layout import peers_file
 from miniraft.errors import EtcdError
+from miniraft.member.identity.ids import first_request_id
 from miniraft.member.identity.remedies import add_member
 from miniraft.member.maintenance.corruption_checks import (
     CompactionCheck,
@@ -238,10 +239,11 @@ class RunningServer:
                 started.recovered,
                 started.store,
                 SystemRandom(),
-                assembly.first_request_id(started.member_id),
+                first_request_id(started.member_id, SystemRandom()),
                 int(time.monotonic() * 1000),
                 MemberFigures(time.perf_counter, config.warning_apply_duration_seconds),
                 store_identity=partial(store_identity, folder),
+                first_forward_number=assembly.first_forward_number(started.member_id),
             )
             if started.assumed_members:
                 member.cluster.assume(started.assumed_members)

@@ -41,7 +41,6 @@ class Options:
     max_inflight_appends: int = 8
     quota_bytes: int = 0  # 0: etcd's default, which no run comes near
     lineage: int = 0  # not 0: the cluster was restored from a snapshot
-    ids_name_origin: bool = False  # request ids begin with 16 bits of the member id, as in `server/`
     quick_start: bool = False  # as in `server/`, a start does not wait for ticks and timeouts
     # Clients
     clients: int = 6

@@ -110,7 +110,7 @@ class Host:
         self.store = self.stored
         self.durable_sequence = 0
         self.starts += 1
-        self.raft = Raft(self.settings, restored, self.random, self.starts * 1_000_000)
+        self.raft = Raft(self.settings, restored, self.random, start_id=self.starts)
         if self.store.applied:
             self.raft.snapshot_available(self.store.metadata)
 

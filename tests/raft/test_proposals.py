@@ -138,3 +138,20 @@ def test_a_follower_checks_whether_its_last_message_was_accepted(follower):
     step(follower, Heartbeat, 3, term=2)
     follower.check_forwarded()
     assert drain(follower) == [], "the next leader never got it"
+
+
+def test_each_process_of_a_follower_numbers_its_own_messages(leader):
+    for start_id, number, payload in ((7, 500, b"a"), (8, 1, b"b"), (7, 500, b"a")):
+        entries = [Entry(0, 0, 0, payload)]
+        step(
+            leader, ForwardProposals, 2, term=1, previous=0, number=number, entries=entries, start_id=start_id
+        )
+    assert log_of(leader) == [b"a", b"b"]
+
+
+def test_a_refusal_for_an_earlier_process_returns_no_proposal(follower):
+    follower.start_id = 8
+    number = follower.propose([b"a"])
+    for start_id, refused in ((7, []), (8, [Refused(0, number)])):
+        follower.step(ForwardRefusal(2, 1, 1, number, 0, start_id))
+        assert follower.refused == refused

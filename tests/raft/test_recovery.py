@@ -10,9 +10,10 @@ from miniraft.raft.message import (
     RecoveryReply,
     RecoveryRequest,
     RequestVote,
+    RequestVoteReply,
     TimeoutNow,
 )
-from miniraft.raft.observation import MajorityForgot
+from miniraft.raft.observation import MajorityForgot, RecoveryStarted
 from miniraft.raft.read_index import FAILED
 from miniraft.raft.state import ConfigChangeKind, OtherHistory
 from tests.raft.harness import Cluster, entries_of
@@ -211,12 +212,47 @@ def test_all_voters_of_an_outdated_membership_elect_nobody():
     assert data(cluster, 1) == data(cluster, 2) == ["old", "new"]
 
 
-@pytest.mark.parametrize("may_lead_alone", [True, False])
-def test_a_sole_voter_leads_only_if_its_witness_knows_no_other_and_in_a_later_term(may_lead_alone):
+def test_a_sole_voter_does_not_lead_because_its_witness_may_be_out_of_date_too():
     cluster = started(1)
-    restart(cluster, 1, witness=2, term=7, may_lead_alone=may_lead_alone)
+    restart(cluster, 1, witness=2)
     cluster.tick(ELECTIONS)
-    assert (cluster.leader(), cluster[1].term) == ((1, 8) if may_lead_alone else (0, 7))
+    assert not cluster.leader()
+    assert RecoveryStarted(2, 2, is_sole_voter=True) in cluster.hosts[1].observations
+
+
+def test_a_leader_that_has_inherited_a_change_does_not_take_its_voters_for_all():
+    cluster = started(1, 2, learners=(3,))
+    cluster[1].propose_config_change(f"{ConfigChangeKind.PROMOTE} 3".encode())
+    cluster.run()
+    cluster.deliver_one()
+    cluster.run()
+    cluster.queue.clear()
+    leader = cluster[2]
+    leader.campaign()
+    for pre_vote in (True, False):
+        leader.step(RequestVoteReply(1, 2, leader.term, leader.campaign_term, pre_vote))
+    leader.step(RecoveryRequest(1, 2, leader.term, nonce=1))
+    assert (leader.role, leader.is_quorum([1, 2])) == ("leader", False)
+
+
+@pytest.mark.parametrize(
+    ("terms", "is_copy"), [((1, 1, 1, 1), True), ((1,), True), ((1, 2), False), ((1, 2, 2), False)]
+)
+def test_a_heartbeat_shows_a_copy_however_long_its_log_is(terms, is_copy):
+    cluster = Cluster(logs={3: entries_of(*terms)}, terms={3: 2})
+    cluster.deliver(Heartbeat(1, 3, 2, commit=1, match_index=2, match_term=2))
+    assert (cluster[3].recovery is not None) == is_copy
+
+
+def test_a_vote_for_an_earlier_process_does_not_count():
+    cluster = started(1, 2, 3, pre_vote=False)
+    earlier = cluster[3].start_id
+    restart(cluster, 3, is_told=False)
+    candidate = cluster[3]
+    candidate.campaign()
+    for start_id, role in ((earlier, "candidate"), (candidate.start_id, "leader")):
+        candidate.step(RequestVoteReply(2, 3, candidate.term, candidate.term, False, start_id=start_id))
+        assert candidate.role == role
 
 
 def test_a_copy_takes_over_no_leadership():
@@ -236,6 +272,6 @@ def test_a_learner_that_is_ahead_of_all_voters_notices_the_other_history():
     cluster = started(1, learners=(2,))
     disk = back_up(cluster, 1)
     cluster.propose(1, "new", "newer", "newest")
-    restart(cluster, 1, disk, witness=2, term=cluster[2].term, may_lead_alone=True)
+    restart(cluster, 1, disk, is_told=False)
     with pytest.raises(OtherHistory):
         cluster.tick(ELECTIONS)

@@ -371,7 +371,7 @@ async def _carry_out(service: Service, step: Step, wanted: Wanted) -> None:
         await service.transfer_leadership(step.member_id)
     elif step.change is Change.ADD:
         urls = wanted.members[step.name]
-        member_id = healed_member_id(urls, int(service.host.unix_seconds()))
+        member_id = healed_member_id(urls, service.host.random.getrandbits(64))
         await service.changes.make_planned(
             ConfigChange(kind=ConfigChange.ADD_LEARNER, member_id=member_id, name=step.name, peer_urls=urls)
         )

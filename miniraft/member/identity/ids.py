@@ -1,8 +1,9 @@
 """The ids of members, clusters and data directories, and the peer URLs from which the first two are computed.
 
 The formulas are etcd's, so both programs compute the same ids. A member id is the first eight bytes of
-the SHA-1 of its sorted, concatenated peer URLs followed by the cluster token or, for a member added later,
-by the time in whole Unix seconds. The cluster id is the same over the ids of the initial members.
+the SHA-1 of its sorted, concatenated peer URLs followed by the cluster token. For a member added later, etcd
+puts the time there, and we a random number: a clock that is set back would repeat the id of a removed member.
+The cluster id is the same over the ids of the initial members.
 """
 
 from __future__ import annotations
@@ -55,17 +56,17 @@ def bootstrap_member_id(peer_urls: Sequence[str], cluster_token: str) -> int:
     return _first_bytes(("".join(sorted(peer_urls)) + cluster_token).encode())
 
 
-def added_member_id(peer_urls: Sequence[str], unix_seconds: int) -> int:
-    """Returns the id of a member added to a running cluster at the given time."""
-    return bootstrap_member_id(peer_urls, str(unix_seconds))
+def added_member_id(peer_urls: Sequence[str], salt: int) -> int:
+    """Returns the id of a member added to a running cluster."""
+    return bootstrap_member_id(peer_urls, str(salt))
 
 
-def healed_member_id(peer_urls: Sequence[str], unix_seconds: int) -> int:
+def healed_member_id(peer_urls: Sequence[str], salt: int) -> int:
     """Returns the id of a member that --self-heal adds: its second half is the checksum of the first.
 
     So every later leader can tell such a learner from one that an operator has added, and means to promote.
     """
-    return _with_checksum(added_member_id(peer_urls, unix_seconds))
+    return _with_checksum(added_member_id(peer_urls, salt))
 
 
 def is_healed_member_id(member_id: int) -> bool:
@@ -81,6 +82,14 @@ def _with_checksum(member_id: int) -> int:
 def cluster_id(member_ids: Iterable[int]) -> int:
     """Returns the id of the cluster whose initial members have these ids, in any order."""
     return _first_bytes(b"".join(member_id.to_bytes(_ID_BYTES, "big") for member_id in sorted(member_ids)))
+
+
+def first_request_id(member_id: int, random: Random) -> int:
+    """Returns the number from which a new process counts its requests.
+
+    As in etcd, it begins with 16 bits of the member id. The rest is random, with room for 2**47 requests.
+    """
+    return (member_id & 0xFFFF) << 48 | 1 + random.getrandbits(47)
 
 
 def format_id(value: int) -> str:

@@ -2,7 +2,7 @@
 
 Cluster and member ids are computed from flags, so a directory that was wiped, restored or copied returns
 under a name whose votes and acknowledgements it does not know. Therefore each directory has a random id and a
-lineage (`DirectoryIdentity`), and each member publishes its directory id and how far its log has reached.
+lineage (`DirectoryIdentity`), and each member publishes its directory id and how far it has committed.
 `recognition.py` says what a member does about a difference.
 
 The limit: only a peer that has applied what a member published can contradict it.
@@ -52,6 +52,7 @@ class Introduction(NamedTuple):
     expected_id: int = 0  # of the member that the sender expects at the receiver's address
     log: LogSummary = LogSummary()
     has_other_entries: bool = False  # the sender has found that the receiver's log contradicts its own
+    held_index: int | None = None  # its commit index; None: it cannot say, and `last_index` has to do
 
     def record_of(self, member_id: int) -> Record | None:
         """Returns what the sender's member list says about a member."""

@@ -35,7 +35,6 @@ class LogSummary(NamedTuple):
     term: int = 0
     commit_index: int = 0
     commit_term: int = 0
-    voter_count: int = 0
     is_alone: bool = False  # it is the only voter, and no membership change in its log is unapplied
     fingerprints: tuple[Fingerprint, ...] = ()  # of the last committed entries, and of the last durable one
 
@@ -49,7 +48,6 @@ def summarise(raft: Raft) -> LogSummary:
         raft.term,
         committed,
         log.term(committed) or 0,
-        len(voters),
         voters == (raft.member_id,) and not log.config_changes(log.applied, log.last_index),
         tuple(_fingerprint(log, index) for index in sorted(indexes) if index >= log.first_index),
     )

@@ -15,7 +15,9 @@ def is_old_copy(subject: Introduction, witness: Introduction) -> bool:
     record = witness.record_of(subject.member_id)
     if record is None:
         return False
-    return record.held_index > subject.last_index or _was_added_unseen(subject, witness)
+    # Not by the end of its log: entries that were never committed can make that longer than it is today.
+    held_index = subject.last_index if subject.held_index is None else subject.held_index
+    return record.held_index > held_index or _was_added_unseen(subject, witness)
 
 
 def _was_added_unseen(subject: Introduction, witness: Introduction) -> bool:

@@ -147,6 +147,7 @@ class Recognition:
             self._cluster.is_removed(receiver_id),
             log=LogSummary() if self._raft is None else summarise(self._raft),
             has_other_entries=receiver_id in self._contradicted,
+            held_index=None if self._raft is None else self._raft.committed,
         )
 
     def meet(self, peer: Introduction, *, is_listed: bool, listed_id: int = 0) -> Verdict | None:
@@ -173,7 +174,7 @@ class Recognition:
             self._gone.pop(listed_id, None)
         reason = ""
         if action is Action.CATCH_UP:
-            self._catch_up(peer, peer.log.term if is_listed else 0)  # a caller could name any term
+            self._catch_up(peer)
         elif action is Action.ADOPT_LINEAGE:
             self._change(self.directory._replace(lineage=peer.directory.lineage))
         elif action is Action.COUNT_AS_GONE:
@@ -197,9 +198,9 @@ class Recognition:
                 self._contradicted.clear()
             self._contradicted.add(peer.member_id)
 
-    def _catch_up(self, witness: Introduction, term: int) -> None:
+    def _catch_up(self, witness: Introduction) -> None:
         if self._raft is not None:
-            self._raft.recover(witness.member_id, term, may_lead_alone=witness.log.voter_count == 1)
+            self._raft.recover(witness.member_id)
         if not self.directory.is_catching_up:
             self.record_recovery(is_catching_up=True)  # if that fails, the member's next drain stops it
 

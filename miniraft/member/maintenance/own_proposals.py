@@ -33,9 +33,10 @@ class OwnProposals:
     """Makes these proposals when they are due."""
 
     def __init__(self, config: MemberConfig, writes: WriteRequests, start_index: int) -> None:
-        """`start_index`: the end of the log with which the member starts."""
+        """`start_index`: the commit index with which the member starts."""
         self._config = config
         self._start_index = start_index
+        self.stored_index = 0  # what the store has made durable since then; set by the member
         self._own: MemberInfo | None = None  # as last seen in the member list
         self._own_since = (0, 0)  # the time and the revision when it last changed
         self._propose = writes.add_own
@@ -85,7 +86,7 @@ class OwnProposals:
             self._own, self._own_since, self._publish_at_ms = own, (now_ms, revision), 0
         if now_ms >= self._publish_at_ms and self._needs_publishing(raft, revision, now_ms):
             self._publish_at_ms = retry_at_ms
-            due.append((RequestKind.PUBLISH_MEMBER, self._publish_request(raft.applied)))
+            due.append((RequestKind.PUBLISH_MEMBER, self._publish_request()))
         if self._pending_alarms and now_ms >= self._alarms_at_ms:
             self._alarms_at_ms = retry_at_ms
             alarms = sorted(self._pending_alarms)
@@ -108,18 +109,18 @@ class OwnProposals:
         # some time ago while the member ran.
         if not own.directory_id or len(raft.config.members) == 1:
             return False
-        if own.held_index <= self._start_index < raft.applied:
+        if own.held_index <= self._start_index < self.stored_index:
             return True
         since_ms, revision_then = self._own_since
         return revision != revision_then and now_ms >= since_ms + _HELD_INDEX_INTERVAL_MS
 
-    def _publish_request(self, applied: int) -> bytes:
+    def _publish_request(self) -> bytes:
         config = self._config
         message = PublishMember(
             member_id=config.member_id,
             name=config.name,
             client_urls=list(config.client_urls),
             incarnation=config.directory.id,
-            held_index=applied if config.directory.id else 0,
+            held_index=self.stored_index if config.directory.id else 0,
         )
         return message.SerializeToString()

@@ -46,7 +46,7 @@ class MemberInfo(NamedTuple):
     client_urls: tuple[str, ...]
     is_learner: bool
     incarnation: int = 0  # see `PublishMember`
-    held_index: int = 0  # its log has reached this entry
+    held_index: int = 0  # it has applied this entry, durably
 
     @property
     def directory_id(self) -> int:

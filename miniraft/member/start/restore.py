@@ -62,6 +62,7 @@ def restore_member(
     now_ms: int,
     figures: MemberFigures | None = None,
     store_identity: StoreIdentity = keep_in_memory,
+    first_forward_number: int = 1,
 ) -> Member:
     """Returns the member that wrote this log and this store, ready for its first tick.
 
@@ -77,7 +78,8 @@ def restore_member(
             recovered.hard_state, recovered.snapshot, recovered.entries, position.index, position.config
         ),
         random,
-        first_request_id,
+        first_forward_number,
+        start_id=first_request_id,
     )
     raft.snapshot_available(position)
     cluster = Cluster(store, config.max_learners)

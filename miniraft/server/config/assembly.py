@@ -174,10 +174,9 @@ def peer_tls(config: ServerConfig) -> TlsOptions:
     )
 
 
-def first_request_id(member_id: int) -> int:
-    """Returns a request id greater than all that this member has used, and distinct from other members' ids.
+def first_forward_number(member_id: int) -> int:
+    """Returns the number of the first message that forwards writes, as releases up to 0.6.0 computed it.
 
-    The format is etcd's: 16 bits of the member id, 40 bits of the time in milliseconds, and an 8-bit counter
-    that starts at 0.
+    Only a leader of those releases needs it to grow from start to start, and so depends on this clock.
     """
     return (member_id & 0xFFFF) << 48 | (int(time.time() * 1000) & (1 << 40) - 1) << 8

@@ -8,7 +8,8 @@ After the Hello that opens a stream, every gRPC message on it is a batch:
 
 Sender and receiver are not encoded: they are the two ends of the stream. A layout never changes; a new
 one gets a new number, which older versions ignore. Number 0 is not a Raft message but a request to echo
-the timestamp it carries.
+the timestamp it carries. Number 19 has the fields that were added to the next message after its layout was
+fixed, each as u64; without it they are 0.
 
 Protobuf would take five times as long for these few integers, and that time is part of the latency of
 every write. Snapshot metadata is sent as protobuf, with the data (proto/miniraft/pb/peer.proto).
@@ -51,29 +52,38 @@ LAYOUTS: dict[type[Message], tuple[int, str]] = {  # number, and one letter of `
     rpc.RecoveryReply: (18, "QQQ"),
 }
 _ECHO = 0
+_ADDED = 19
 
 _HEAD = Struct("<BI")
+_U64 = Struct("<Q")
 _ECHO_REQUEST = Struct("<BIQ")
 
 
 class _Layout:
     """Encodes and decodes one class of messages."""
 
-    __slots__ = ("fields_of", "has_entries", "kind", "number", "pack", "size", "unpack_from")
-
     def __init__(self, kind: type[Message], number: int, letters: str) -> None:
         names = [field.name for field in fields(kind)][2:]  # the first two are sender and receiver
         self.kind: Callable[..., Message] = kind
         self.number = number
-        self.has_entries = names[-1] == "entries"
+        self.has_entries = "entries" in names
         if self.has_entries:
-            names.pop()
-        if len(names) != len(letters):
-            raise TypeError(f"{kind.__name__} has the fields {names}, its layout is {letters!r}")
-        self.fields_of = _getter(names)
+            names.remove("entries")
+        self.fields_of = _getter(names[: len(letters)])
+        self.added = names[len(letters) :]
+        self._added_head = _HEAD.pack(_ADDED, 8 * len(self.added))
         self.pack = Struct("<BI" + letters).pack
         body = Struct("<" + letters)
         self.size, self.unpack_from = body.size, body.unpack_from
+
+    def encode_added(self, message: Message) -> bytes:
+        """Returns the message that carries the added fields."""
+        return self._added_head + b"".join([_U64.pack(getattr(message, name)) for name in self.added])
+
+    def decode_added(self, message: Message, encoded: bytes) -> None:
+        """Sets the added fields. A later version may send more of them."""
+        for name, start in zip(self.added, range(0, len(encoded) - 7, 8), strict=False):
+            setattr(message, name, *_U64.unpack_from(encoded, start))
 
 
 def _getter(names: list[str]) -> Callable[[Message], tuple[int, ...]]:
@@ -104,7 +114,10 @@ class MessageEncoder:
     def append(self, pieces: list[bytes], message: Any) -> int:
         """Appends the encoded message to `pieces`; returns its size in bytes."""
         layout = _BY_KIND[type(message)]
-        size = layout.size
+        size, added = layout.size, b""
+        if layout.added:
+            added = layout.encode_added(message)
+            pieces.append(added)
         if layout.has_entries and message.entries:
             entries = self.encode_entries(message.entries)
             size += len(entries)
@@ -112,7 +125,7 @@ class MessageEncoder:
             pieces.append(entries)
         else:
             pieces.append(layout.pack(layout.number, size, *layout.fields_of(message)))
-        return _HEAD.size + size
+        return len(added) + _HEAD.size + size
 
     def encode_entries(self, entries: Sequence[Entry]) -> bytes:
         """Returns the encoded entries, concatenated."""
@@ -137,7 +150,7 @@ def decode_batch(batch: bytes, sender: int, receiver: int) -> tuple[list[Message
     """
     messages: list[Message] = []
     sent_at_ns = start = 0
-    end = len(batch)
+    end, added = len(batch), b""
     while start < end:
         if start + _HEAD.size > end:
             raise ValueError(f"message cut off at byte {start} of {end}")
@@ -158,7 +171,12 @@ def decode_batch(batch: bytes, sender: int, receiver: int) -> tuple[list[Message
             messages.append(message)
         else:
             messages.append(layout.kind(sender, receiver, *layout.unpack_from(batch, start)))
+        if added and layout is not None:
+            layout.decode_added(messages[-1], added)
+        added = batch[start:stop] if number == _ADDED else b""
         start = stop
+    if added:
+        raise ValueError(f"message cut off after its added fields, at byte {end}")
     return messages, sent_at_ns
 
 

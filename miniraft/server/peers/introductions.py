@@ -45,11 +45,11 @@ def encode(introduction: Introduction, receiver_id: int) -> peer_pb2.Introductio
             term=log.term,
             commit_index=log.commit_index,
             commit_term=log.commit_term,
-            voter_count=log.voter_count,
             is_alone=log.is_alone,
             fingerprints=fingerprints,
         ),
         has_other_entries=introduction.has_other_entries,
+        held_index=introduction.held_index,
     )
 
 
@@ -73,8 +73,9 @@ def _decode(message: peer_pb2.Introduction) -> Introduction:
         ),
         message.is_receiver_removed,
         message.expected_id,
-        LogSummary(log.term, log.commit_index, log.commit_term, log.voter_count, log.is_alone, fingerprints),
+        LogSummary(log.term, log.commit_index, log.commit_term, log.is_alone, fingerprints),
         message.has_other_entries,
+        message.held_index if message.HasField("held_index") else None,
     )
 
 

@@ -13,7 +13,7 @@ from google.protobuf.message import DecodeError
 
 from miniraft.api.operations import COMMANDS
 from miniraft.member.config import Limits, MemberConfig
-from miniraft.member.identity.ids import new_identity
+from miniraft.member.identity.ids import first_request_id, new_identity
 from miniraft.member.identity.recognition import Recognition
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import BootstrapError, find_own_member, new_cluster
@@ -40,8 +40,6 @@ if TYPE_CHECKING:
     from miniraft.storage.log.recovery import RecoveredLog
     from miniraft.storage.memory_store import MemoryStore
 
-_REQUEST_IDS_PER_PROCESS = 1 << 32
-_MAX_SERVERS = 1 << 16
 _CLUSTER_TOKEN = "simulated"  # noqa: S105 (etcd's word for the salt of ids)
 _START_DELAY_US = (0, 700_000)  # from the addition of a member to the start of its server
 _START_RETRY_US = 300_000
@@ -88,7 +86,6 @@ class SimServer:
         self.clock_drift = random.uniform(-world.options.clock_drift, world.options.clock_drift)
         self.wall_clock_error_seconds = 0.0
         self._world = world
-        self._number = len(world.all_servers)
         self._exits_left = random.randint(1, _MAX_EXITS_AFTER_REMOVAL)
         world.all_servers[self.member_id] = self
         world.names[self.member_id] = self.name
@@ -183,18 +180,16 @@ class SimServer:
         recovered = persistence.open(process, metadata, setup.first)
         if not load_position(persistence.store).index and not peers:
             peers = self._fetch_members()
-        first_request_id = (self.incarnation * _MAX_SERVERS + self._number) * _REQUEST_IDS_PER_PROCESS
-        if self._world.options.ids_name_origin:
-            first_request_id = (self.member_id & 0xFFFF) << 48 | self.incarnation << 32
         config = _config(self._world.options, setup, persistence.identity)
         member = restore_member(
             config,
             recovered,
             persistence.store,
             self.random,
-            first_request_id,
+            first_request_id(self.member_id, self.random),
             process.now_ms(),
             store_identity=persistence.store_identity,
+            first_forward_number=int(process.unix_seconds() * 1000) << 8,  # by the clock, as in `server/`
         )
         if peers:
             member.cluster.assume(peers)

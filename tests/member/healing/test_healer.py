@@ -1,5 +1,6 @@
 """What the healer makes of late answers, and of flags that are out of date."""
 
+from random import Random
 from types import SimpleNamespace
 
 import pytest
@@ -88,7 +89,7 @@ class Leader:
             config=SimpleNamespace(max_learners=1),
         )
         self.host = SimpleNamespace(
-            connected_since_ms=lambda one: None if one in down else 0, unix_seconds=int
+            connected_since_ms=lambda one: None if one in down else 0, random=Random(1)
         )
         self.changes = SimpleNamespace(make_planned=lambda change: resolved(self.made.append(change)))
 

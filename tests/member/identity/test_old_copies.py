@@ -1,8 +1,13 @@
 """What a member records while it catches up, and how two histories with the same ids are told apart."""
 
+from random import Random
+
 import pytest
 
+from miniraft.member.identity.ids import new_identity
+from miniraft.member.identity.introduction import Introduction, Record
 from miniraft.member.identity.log_summary import LogSummary, are_out_of_order, contradicts, summarise
+from miniraft.member.identity.old_copies import is_old_copy
 from miniraft.raft.entry import Entry
 from miniraft.raft.message import AppendEntries, Heartbeat
 from tests.member.harness import MemoryCluster
@@ -32,6 +37,23 @@ def test_the_beginning_and_the_end_of_a_recovery_are_recorded():
 def test_a_member_that_cannot_record_a_recovery_stops():
     _, follower, _ = told_by_its_leader(can_store=False)
     assert "cannot record that in member/identity" in follower.stopped
+
+
+@pytest.mark.parametrize(("held_index", "is_copy"), [(5, True), (8, False), (None, False)])
+def test_a_copy_is_recognised_by_its_commit_index_however_long_its_log_is(held_index, is_copy):
+    witness = Introduction(1, 2, "n2", records=(Record(1, held_index=8),))
+    assert is_old_copy(Introduction(1, 1, "n1", last_index=60, held_index=held_index), witness) == is_copy
+
+
+def test_a_member_reports_only_what_a_crash_cannot_take():
+    cluster = MemoryCluster(directory=new_identity(Random(1), is_established=True))
+    node = cluster.elect()
+    cluster.tick(3)
+    assert node.member.cluster.member(node.member.member_id).held_index == 0
+    node.commit_store()
+    stored = node.member.raft.applied
+    cluster.tick(3)
+    assert node.member.cluster.member(node.member.member_id).held_index == stored
 
 
 def test_a_recorded_recovery_goes_on_after_a_restart():

@@ -68,15 +68,15 @@ MESSAGES = st.one_of(
     st.builds(AppendEntriesReply, *HEADER, U64),
     st.builds(AppendEntriesRejection, *HEADER, U64, REASONS, U64, U64),
     st.builds(CommitNotice, *HEADER, U64, U64),
-    st.builds(Heartbeat, *HEADER, U64, U64),
+    st.builds(Heartbeat, *HEADER, U64, U64, U64, U64),
     st.builds(HeartbeatReply, *HEADER, U64),
-    st.builds(RequestVote, *HEADER, U64, U64, st.booleans(), st.booleans()),
-    st.builds(RequestVoteReply, *HEADER, U64, st.booleans(), REASONS, U64, U64),
+    st.builds(RequestVote, *HEADER, U64, U64, st.booleans(), st.booleans(), U64, U64, U64),
+    st.builds(RequestVoteReply, *HEADER, U64, st.booleans(), REASONS, U64, U64, U64),
     st.builds(TimeoutNow, *HEADER),
-    st.builds(ForwardProposals, *HEADER, U64, U64, U64, st.just([]) | entries()),
+    st.builds(ForwardProposals, *HEADER, U64, U64, U64, st.just([]) | entries(), U64),
     st.builds(ReadIndex, *HEADER, U64),
     st.builds(ReadIndexReply, *HEADER, U64, st.integers(-1, 2**63 - 1)),
-    st.builds(ForwardRefusal, *HEADER, U64, U64),
+    st.builds(ForwardRefusal, *HEADER, U64, U64, U64),
     st.builds(TransferLeadership, *HEADER, U64),
 )
 
@@ -120,6 +120,12 @@ def test_a_batch_may_include_an_echo_request():
     heartbeat = Heartbeat(1, 2, 3, 4)
     batch = encode([heartbeat]) + encode_echo_request(123)
     assert decode_batch(batch, 1, 2) == ([heartbeat], 123)
+
+
+def test_added_fields_come_before_the_layout_that_earlier_releases_know():
+    as_before = struct.pack("<BIQQQ", 5, 24, 3, 4, 0)
+    assert encode([Heartbeat(1, 2, 3, 4, 0, 7, 3)]) == struct.pack("<BIQQ", 19, 16, 7, 3) + as_before
+    assert decode_batch(as_before, 1, 2) == ([Heartbeat(1, 2, 3, 4)], 0)
 
 
 def test_an_unknown_message_kind_is_skipped():
