@@ -145,6 +145,7 @@ _USUAL = {  # how frequent each fault is, on average, in a run that has it
     "transfer_rate": 0.3,
     "disconnect_rate": 0.5,
     "mix_up_rate": 0.4,
+    "rollback_rate": 0.8,
     "after_vote_share": 0.2,
     "after_election_share": 0.15,
     "after_change_share": 0.1,
@@ -271,7 +272,7 @@ _THEMES: dict[str, dict[str, tuple[Any, ...]]] = {
         "operators": (0,),
     },
     "old copies": {
-        "nodes": (3,),
+        "nodes": (2, 3, 3, 3, 5),
         "delay_us": _FAST_NETWORK,
         "drop_share": (0.0, 0.01),
         "rollback_rate": (1.5,),
@@ -280,7 +281,7 @@ _THEMES: dict[str, dict[str, tuple[Any, ...]]] = {
         "clients": (2,),
         "think_us": ((20_000, 200_000),),
         "timeout_us": (300_000,),
-        "operators": (0,),
+        "operators": (0, 1),
         "safety_ms": (9_000,),
     },
     "a lone member grows by learners": _BUSY_OPERATORS
@@ -315,7 +316,8 @@ _SELF_HEAL: dict[str, tuple[Any, ...]] = {
     "lock_clients": (0,),
     "accept_removed_peers": (False,),
     "operators": (0,),
-    **dict.fromkeys(("mix_up_rate", "rollback_rate", "bit_flip_rate", "value_damage_rate"), (0.0,)),
+    "rollback_rate": (0.0, 0.0, 0.8),
+    **dict.fromkeys(("mix_up_rate", "bit_flip_rate", "value_damage_rate"), (0.0,)),
     "after_rollback_share": (0.0,),
 }
 # Laid over the theme. Members take turns only while the cluster is whole, and a turn takes seconds.

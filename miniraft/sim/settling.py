@@ -1,5 +1,6 @@
 """The liveness phase: once the faults end, a leader is soon elected and the cluster converges.
 
+A bare majority has to elect it, before the other members are let in again.
 Every member serves clients and reaches the same applied index, all watches catch up, and all leases expire.
 With `accept_removed_peers`, members that are unaware of their removal keep sending messages; with pre-vote,
 they must not depose the leader. Finally the transport rejects them, and they must exit.
@@ -7,13 +8,16 @@ they must not depose the leader. Finally the transport rejects them, and they mu
 
 from __future__ import annotations
 
+from itertools import permutations
 from typing import TYPE_CHECKING
 
 from miniraft.errors import DeadlineExceeded
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
 from miniraft.raft.quorum import majority
 from miniraft.sim.checkers.answers import INDEFINITE_ERRORS
+from miniraft.sim.checkers.membership import is_majority
 from miniraft.sim.cluster.network import MAX_LATE_DELAY_US
+from miniraft.sim.faults.quorums import COPY_WAIT_US, applied_index, copies_block, voters_in_force
 from miniraft.sim.world import Observer, Violation
 
 if TYPE_CHECKING:
@@ -56,6 +60,8 @@ class Settling:
         scheduler = self._world.scheduler
         started_us = scheduler.now_us
         while problems := self._problems() + (self._still_running() if with_removed else []):
+            if scheduler.now_us >= started_us + COPY_WAIT_US:
+                self._simulation.is_blocked_by_copies = copies_block(self._world, self._simulation.membership)
             if self._simulation.has_lost_quorum:
                 return
             if scheduler.now_us >= started_us + _LIMIT_US:
@@ -172,6 +178,58 @@ class Settling:
             f"{name} {raft.role} in term {raft.term}, applied {raft.applied} of {raft.last_index}"
             for name, raft in running.items()
         )
+
+
+class BareMajority:
+    """Cuts off all members that the guarantee can do without, and checks that the rest elect a leader."""
+
+    def __init__(self, simulation: Simulation) -> None:
+        self._simulation = simulation
+        self._world = simulation.world
+
+    def run(self) -> None:
+        """Raises Violation if no member of that majority leads and commits."""
+        world, membership = self._world, self._simulation.membership
+        chosen, change_count = self._choose(), membership.change_count
+        ids = {server.member_id for server in chosen}
+        links = [pair for pair in permutations(world.all_servers, 2) if not ids.issuperset(pair)]
+        world.network.cut(links)
+        names = [server.name for server in chosen]
+        world.trace.add("faults", f"only these members reach each other: {names}")
+        until_us = world.scheduler.now_us + _LIMIT_US
+        while chosen and membership.change_count == change_count and not any(map(_has_committed, chosen)):
+            if world.scheduler.now_us >= until_us:
+                raise Violation(f"liveness: {names} are a majority, but elect no leader")
+            world.scheduler.run_until(world.scheduler.now_us + _STEP_US)
+            if not all(server.member is not None for server in chosen):
+                break  # one has stopped for an earlier fault, such as a failed sync
+        world.network.heal()
+
+    def _choose(self) -> list[SimServer]:
+        """Returns as few members as are a majority of all voters that may be needed; none if none are."""
+        simulation, model = self._simulation, self._simulation.membership
+        chosen = [
+            server
+            for server in simulation.members
+            if server.member is not None
+            and not (server.is_behind or server.is_damaged)
+            and server.url in model.newest.members[server.member_id].urls
+        ]
+        since = max(simulation.operators.promised_index, min(map(applied_index, chosen), default=0))
+        choices = voters_in_force(self._world, model, since)
+
+        def are_enough(servers: Iterable[SimServer]) -> bool:
+            ids = {server.member_id for server in servers}
+            return all(is_majority(ids, voters) for voters in choices)
+
+        for server in simulation.clients.random.sample(chosen, len(chosen)):
+            if are_enough(other for other in chosen if other is not server):
+                chosen.remove(server)
+        return chosen if are_enough(chosen) else []
+
+
+def _has_committed(server: SimServer) -> bool:
+    return server.member is not None and server.leads and server.member.raft.has_committed_in_term()
 
 
 class LeaderLoss(Observer):

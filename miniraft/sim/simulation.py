@@ -28,7 +28,7 @@ from miniraft.sim.faults.operators import Operators
 from miniraft.sim.faults.random_faults import Faults
 from miniraft.sim.faults.statefulset import StatefulSet
 from miniraft.sim.options import Overrides, draw_options
-from miniraft.sim.settling import LeaderLoss, Settling
+from miniraft.sim.settling import BareMajority, LeaderLoss, Settling
 from miniraft.sim.world import Scheduler, Trace, Violation, World
 
 if TYPE_CHECKING:
@@ -66,6 +66,7 @@ class Simulation:
         self.raft.on_committed.append(self.leases.follow)
         self.watches = WatchChecker(self.model)
         self.locks = LockChecker(self.model)
+        self.is_blocked_by_copies = False  # see `quorums.copies_block`
         # Clients and faults
         self.clients = Clients(self.world, self._random("clients"), self.answers)
         self.watch_clients = WatchClients(self.clients, self.watches)
@@ -127,6 +128,7 @@ class Simulation:
             if self.pods.is_stuck:
                 self._check_end()
                 return
+        BareMajority(self).run()
         settling = Settling(self)
         settling.run()
         for _ in range(_LEADER_CRASHES):
@@ -142,10 +144,13 @@ class Simulation:
 
     @property
     def has_lost_quorum(self) -> bool:
-        """Whether a quorum is lost permanently, through a change that the operators believed had failed.
+        """Whether a quorum is lost permanently, through a change that the operators believed had failed,
+        or one that meets an old copy.
 
         Liveness is then impossible, but the safety guarantees still apply.
         """
+        if self.is_blocked_by_copies:
+            return True
         if self.pods is not None:
             return self.pods.is_stuck
         return not is_majority([server.member_id for server in self.members], self.membership.newest.voters)

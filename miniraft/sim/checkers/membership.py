@@ -129,6 +129,10 @@ class MembershipModel:
         position = bisect_right(self._indexes, index)
         return self._indexes[position - 1] if position else 0
 
+    def index_of(self, members: Mapping[int, ListedMember]) -> int:
+        """Returns the first entry after which these were the members."""
+        return self._indexes[[one.members for one in self._memberships].index(members)]
+
     def between(self, first: int, last: int) -> Sequence[Membership]:
         """Returns the memberships in effect while the applied index went from `first` to `last`."""
         begin, end = bisect_right(self._indexes, first), bisect_right(self._indexes, last)
@@ -214,7 +218,12 @@ class MembershipChecker(Observer):
         if server.member is None or server.process is None:
             return
         learner = self._logs.servers.get(change.member_id)
-        if change.kind == ConfigChange.PROMOTE and server.leads and learner is not None:
+        if (
+            change.kind == ConfigChange.PROMOTE
+            and server.leads
+            and learner is not None
+            and not learner.is_behind
+        ):
             self._check_ready(server, learner)
         if server.is_strict and change.kind != ConfigChange.UPDATE:
             self._check_quorum(

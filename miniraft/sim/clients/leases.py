@@ -6,6 +6,7 @@
 - the log holds no checkpoint from before an acknowledged renewal, by which the next leader would shorten it;
 - the members have the leases and checkpoints of the log, without what deposed leaders proposed;
 - a lease is reported as not found only if it does not exist;
+- a lease that was granted with the id of a revoked one lasts for its own TTL;
 - a lease that is no longer renewed eventually expires.
 
 The model checks that exactly the keys of a lease are deleted with it, in one revision.
@@ -44,6 +45,8 @@ _PAUSE_US = (20_000, 400_000)  # between two leases of one client
 _TIMEOUT_US = 1_500_000  # of a renewal at one server
 _RETRY_US = (1, 50_000)
 _REVOKED_SHARE = 0.2  # share of leases that their client revokes
+_REUSED_IDS = range(-4, 0)
+_REUSED_TTL_US = 2_000_000
 _KEEP_ALIVE = "/etcdserverpb.Lease/LeaseKeepAlive"
 
 
@@ -70,6 +73,7 @@ class LeaseChecker(Observer):
         self._leases: dict[int, _Lease] = {}
         self._changed: set[int] = set()  # leases that entries have named since the last comparison
         self._term = 0  # of the last committed entry
+        self._reused_us: dict[int, int] = {}  # when each existing lease with a reused id was granted
 
     # Reports from clients ---------------------------------------------------------------------
     def granting(self, lease_id: int, ttl_seconds: int) -> None:
@@ -114,6 +118,8 @@ class LeaseChecker(Observer):
         if entry.kind != EntryKind.NORMAL or not entry.data:
             return
         _, kind, header, request = decode_proposal(entry.data)
+        if kind in (RequestKind.LEASE_GRANT, RequestKind.LEASE_REVOKE):
+            self._follow_reused(is_expiry=bool(ProposalHeader.FromString(header).leader_term))
         if kind == RequestKind.LEASE_GRANT:
             lease_id = LeaseGrantRequest.FromString(request).ID
             if lease_id in self._leases:  # others belong to a program under test
@@ -134,6 +140,18 @@ class LeaseChecker(Observer):
                 if is_valid and (lease := self._leases.get(checkpoint.ID)):
                     lease.checkpoint_seconds = checkpoint.remaining_TTL
                     lease.checkpoint_us = self._world.scheduler.now_us
+
+    def _follow_reused(self, *, is_expiry: bool) -> None:
+        now_us = self._world.scheduler.now_us
+        for lease_id in _REUSED_IDS:
+            if lease_id in self._model.leases:
+                self._reused_us.setdefault(lease_id, now_us)
+            elif (granted_us := self._reused_us.pop(lease_id, None)) is not None:
+                age_us = now_us - granted_us
+                if is_expiry and age_us < _REUSED_TTL_US * (1 - self._world.options.clock_drift):
+                    raise Violation(
+                        f"lease {lease_id} ends early: {age_us / 1e6:.3f} s after its id was reused"
+                    )
 
     def drained(self, server: SimServer, member: Member, effects: Effects) -> None:  # noqa: ARG002
         """Compares the changed leases on the first member that has applied the whole log."""
@@ -171,6 +189,17 @@ class LeaseClients:
         """Starts the clients."""
         for _ in range(self._clients.world.options.lease_clients):
             self._clients.start(self._hold_leases())
+        for lease_id in _REUSED_IDS[: self._clients.world.options.lease_clients]:
+            self._clients.start(self._reuse(lease_id))
+
+    async def _reuse(self, lease_id: int) -> None:
+        """Revokes a lease about when it expires, and grants its id again without waiting."""
+        clients, grant = self._clients, LeaseGrantRequest(ID=lease_id, TTL=_REUSED_TTL_US // 1_000_000)
+        await clients.ask(grant)
+        while await clients.pause(_REUSED_TTL_US, _REUSED_TTL_US + 600_000) and clients.world.servers:
+            server = self._random.choice(clients.world.servers)
+            clients.start(clients.ask(LeaseRevokeRequest(ID=lease_id), server))
+            await clients.ask(grant, server)
 
     async def grant(self, ttl_seconds: int) -> int:
         """Returns the id of a new lease, or 0 if the grant was not acknowledged."""

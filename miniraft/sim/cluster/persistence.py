@@ -16,6 +16,7 @@ from miniraft.member.effects import Persist
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import NOTHING, BootstrapError, seed_store
 from miniraft.member.start.restore import needs_received_snapshot
+from miniraft.raft.entry import EntryKind
 from miniraft.sim.cluster.disk import SimDisk
 from miniraft.sim.world import Violation
 from miniraft.storage.log.write_ahead_log import create_log, log_exists, open_log
@@ -57,11 +58,13 @@ class DirectoryCopy(NamedTuple):
     store: MemoryStore
     received: dict[SnapshotMetadata, MemoryStore]
 
-    def last_index(self) -> int:
-        """Returns where its log ends."""
+    def commit_index(self) -> int:
+        """Returns the commit index with which a member starts on it."""
         wal, recovered = open_log(self.disk.copy())
         wal.close()
-        return recovered.last_index
+        applied = max(load_position(self.store).index, recovered.snapshot.index)
+        changes = [entry.index for entry in recovered.entries if entry.kind == EntryKind.CONFIG_CHANGE]
+        return max(recovered.hard_state.commit, applied, *changes[-2:-1])
 
 
 class Persistence:

@@ -1,8 +1,8 @@
 """Operators' mistakes with data directories: a member is started on one that is not its current own.
 
 An old copy replaces the directory for good. The member catches up among all other faults, and
-`checkers/raft_checker.py` checks that it does not count before. Only a minority is rolled back: nothing may
-be lost.
+`checkers/raft_checker.py` checks that it does not count before. It is rolled back only while the manual
+promises that nothing is lost.
 
 Otherwise a stand-in runs at the member's address for a while, on a directory that was wiped or restored. It
 is a real member too, but no client or checker sees it. Then the operator puts the right directory back.
@@ -18,20 +18,21 @@ from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.member.membership.member_list import Cluster, MemberInfo, config_of
-from miniraft.member.position import FIRST_TERM
+from miniraft.member.position import FIRST_TERM, load_position
 from miniraft.member.start.bootstrap import FIRST_INDEX, FirstState
 from miniraft.raft.quorum import majority
 from miniraft.raft.state import SnapshotMetadata
 from miniraft.sim.cluster.server import SimServer
+from miniraft.sim.faults.quorums import voters_in_force
 from miniraft.sim.world import World
 from miniraft.storage.store import StoreDamaged
 
 if TYPE_CHECKING:
+    from collections.abc import Container
     from random import Random
 
-    from miniraft.raft.state import ConfigState
+    from miniraft.sim.checkers.membership import MembershipModel
     from miniraft.sim.cluster.persistence import DirectoryCopy
-    from miniraft.storage.memory_store import MemoryStore
 
 
 class Mistake(Enum):
@@ -46,14 +47,15 @@ class Mistake(Enum):
 
 class _Backup(NamedTuple):
     directory: DirectoryCopy
-    last_index: int
+    commit_index: int
 
 
 class MixUps:
     """Copies directories and rolls back to them, and starts and ends stand-ins."""
 
-    def __init__(self, world: World, random: Random) -> None:
+    def __init__(self, world: World, random: Random, membership: MembershipModel) -> None:
         self.count = 0
+        self._membership = membership
         self._world = world
         self._random = random
         self._backups: dict[SimServer, _Backup] = {}
@@ -63,13 +65,13 @@ class MixUps:
         """Copies the directory of a server that is down."""
         if _is_intact(server) and server not in self._backups:
             directory = server.persistence.copy()
-            self._backups[server] = _Backup(directory, directory.last_index())
+            self._backups[server] = _Backup(directory, directory.commit_index())
             server.trace("its directory is copied")
 
     def begin(self, server: SimServer) -> None:
         """Makes a mistake with a server that is down, which its peers can know to be one."""
-        if self._may_roll_back(server):
-            self._roll_back(server)
+        if self.may_roll_back(server):
+            self.roll_back(server)
             return
         possible = [mistake for mistake in Mistake if self._is_possible(server, mistake)]
         if not possible or server.stand_in is not None:
@@ -114,32 +116,31 @@ class MixUps:
             stand_in.persistence.use(directory._replace(identity=earlier))
         return stand_in
 
-    def _roll_back(self, server: SimServer) -> None:
+    def roll_back(self, server: SimServer) -> None:
+        """Replaces the directory of a server that is down with its copy."""
         backup = self._backups.pop(server)
-        server.trace(f"is rolled back to a copy of its directory that ends at entry {backup.last_index}")
+        server.trace(f"is rolled back to a copy of its directory that has committed {backup.commit_index}")
         self.count += 1
         server.persistence.use(backup.directory)
-        server.forgotten_index = backup.last_index + 1
+        server.forgotten_index = backup.commit_index + 1
         for observer in self._world.observers:
             observer.rolled_back(server)
 
-    def _may_roll_back(self, server: SimServer) -> bool:
+    def may_roll_back(self, server: SimServer) -> bool:
         """Whether nothing may be lost: see the limits in docs/reference/reliability.md."""
         backup, servers = self._backups.get(server), self._world.servers
-        if backup is None or self._running or len(servers) == 1 or not all(map(_is_intact, servers)):
-            return False
-        members = _members_in(backup.directory.store)
-        if any(_members_in(other.persistence.store) != members for other in servers):
-            del self._backups[server]  # with former members, a copy could be a majority
-            return False
-        if {other.member_id for other in servers} != set(members.members):
+        if backup is None or self._running or server not in servers or not all(map(_is_intact, servers)):
             return False
         behind = [other for other in servers if other.is_behind]
         if server in behind or not all(other.persistence.identity.is_catching_up for other in behind):
+            return False  # a copy that is not recognised yet cannot recognise another
+        copied = load_position(backup.directory.store)
+        lost = [other for other in self._world.all_servers.values() if other.is_lost]
+        forgetful = {other.member_id for other in (server, *behind, *lost)}
+        choices = voters_in_force(self._world, self._membership, copied.index)
+        if any(len(forgetful & voters) >= majority(len(voters)) for voters in choices):
             return False
-        return len(behind) + 1 < majority(len(members.voters)) and self._all_know(
-            server, backup.last_index + 1
-        )
+        return self._all_know(server, backup.commit_index + 1, copied.config.members)
 
     def _is_possible(self, server: SimServer, mistake: Mistake) -> bool:
         if len(self._world.servers) == 1:
@@ -154,11 +155,14 @@ class MixUps:
             return _is_intact(server) and not self._world.options.operators  # or it could be a majority
         return self._all_know(server, 0)
 
-    def _all_know(self, server: SimServer, held_index: int) -> bool:
-        """Whether all other servers have stored the id of this one's directory, and this much of its log."""
+    def _all_know(self, server: SimServer, held_index: int, former: Container[int] = ()) -> bool:
+        """Whether all other servers have stored the id of this one's directory, and this much of its log.
+
+        Of the removed ones that have exited, only the `former` members are asked.
+        """
         for other in self._world.all_servers.values():
-            is_gone = other.is_lost or (other.incarnation and other not in self._world.servers)
-            if other is server or is_gone:
+            has_exited = other.incarnation and other not in self._world.servers
+            if other is server or other.is_lost or (has_exited and other.member_id not in former):
                 continue
             try:
                 known = Cluster(other.persistence.store.copy()).member(server.member_id)
@@ -171,7 +175,3 @@ class MixUps:
 
 def _is_intact(server: SimServer) -> bool:
     return not server.is_damaged and not server.persistence.store.holds_damage and server.incarnation > 0
-
-
-def _members_in(store: MemoryStore) -> ConfigState:
-    return config_of(Cluster(store.copy()).members())

@@ -48,9 +48,10 @@ class Operators:
         self._clients = clients
         self._random = clients.random
         self._world = clients.world
-        self._model = model
+        self.model = model
         self._target_size = clients.world.options.nodes
         self.pending_requests = 0
+        self.promised_index = 0  # the voters of memberships before this entry are no longer needed
         # Returns whether it has injected a fault, which the server then gets time to notice
         self.before_change: Callable[[SimServer, ChangeRequest], bool] = lambda _server, _request: False
 
@@ -65,7 +66,7 @@ class Operators:
     def lost(self) -> list[SimServer]:
         """The destroyed servers whose member is still in the membership."""
         servers = self._world.all_servers
-        return [servers[member_id] for member_id in self._model.newest.members if servers[member_id].is_lost]
+        return [servers[member_id] for member_id in self.model.newest.members if servers[member_id].is_lost]
 
     async def _change_members(self) -> None:
         while await self._clients.pause(*self._world.options.operator_think_us):
@@ -94,13 +95,22 @@ class Operators:
             member.ID: ListedMember(tuple(member.peerURLs), member.isLearner)
             for member in answer.response.members
         }
-        memberships = self._model.between(0, answer.applied_index)
+        memberships = self.model.between(0, answer.applied_index)
         if not any(members == membership.members for membership in memberships) or not _is_done(
             request, members
         ):
             raise Violation(
                 f"{answer.server.name} acknowledges the change {request} with the members {members}"
             )
+        is_sealed = answer.server.is_strict or not isinstance(request, MemberAddRequest)
+        if is_sealed and answer.server.member_id in members:
+            self.promised_index = max(self.promised_index, self._index_of_voters(request, members))
+
+    def _index_of_voters(self, request: ChangeRequest, members: dict[int, ListedMember]) -> int:
+        """Returns the entry that made a request's change, or 0 if that has left the voters as they were."""
+        index = self.model.index_of(members)
+        is_update = isinstance(request, MemberUpdateRequest)
+        return 0 if is_update or self.model.at(index - 1).voters == self.model.at(index).voters else index
 
     # Requests ---------------------------------------------------------------------------------
     def _choose(self, server: SimServer, member: Member) -> ChangeRequest | None:
@@ -146,7 +156,7 @@ class Operators:
 
     def _invalid_request(self, members: Sequence[MemberInfo]) -> ChangeRequest:
         some, other = self._random.choice(members), self._random.choice(members)
-        gone = self._random.choice(sorted(self._model.removed) or [1])
+        gone = self._random.choice(sorted(self.model.removed) or [1])
         urls = some.peer_urls
         return self._random.choice(
             (
@@ -160,8 +170,8 @@ class Operators:
 
     def _free_url(self) -> str:
         """Returns an unused URL: a new one, or that of a removed member."""
-        taken = {url for listed in self._model.newest.members.values() for url in listed.urls}
-        left = sorted({url for removal in self._model.removed.values() for url in removal.urls} - taken)
+        taken = {url for listed in self.model.newest.members.values() for url in listed.urls}
+        left = sorted({url for removal in self.model.removed.values() for url in removal.urls} - taken)
         if left and self._random.random() < 0.4:
             return self._random.choice(left)
         return peer_url(f"h{self._random.randrange(1_000_000)}")
@@ -173,7 +183,7 @@ class Operators:
         No other server may be lost or an old copy, no change may be pending, and all other voters must have
         applied the last one.
         """
-        servers, voters = self._world.all_servers, self._model.newest.voters
+        servers, voters = self._world.all_servers, self.model.newest.voters
         return (
             member_id in voters
             and len(voters) >= _MIN_SIZE_TO_LOSE_ONE
@@ -181,7 +191,7 @@ class Operators:
             and not self.lost
             and not any(server.is_behind for server in self._world.servers)
             and all(
-                servers[voter].applied_index >= self._model.newest_index
+                servers[voter].applied_index >= self.model.newest_index
                 for voter in voters
                 if voter != member_id
             )
@@ -194,7 +204,7 @@ class Operators:
 
     def move_all(self, share: float = 1) -> None:
         """Moves (a share of) the members that do not listen at their URL."""
-        for member_id, listed in self._model.newest.members.items():
+        for member_id, listed in self.model.newest.members.items():
             server = self._world.all_servers[member_id]
             if server.url not in listed.urls and not server.is_lost and self._random.random() < share:
                 server.move(listed.urls[0])

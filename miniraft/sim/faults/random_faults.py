@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 _TRACE_SOURCE = "faults"
 _ISOLATION_MS = (1_000, 6_000)  # how long a leader is isolated; the election timeout is 1 to 2 seconds
 _COPY_AGE_MS = (600, 1_000)
+_TAIL_MS = (100, 500)  # for so long, an isolated leader appends entries before it is copied
+_TAIL_COPY_AGE_MS = (3_000, 4_000)  # the next leader replaces them meanwhile
 _CLOCK_JUMP_SECONDS = 1_000.0
 
 
@@ -34,7 +36,7 @@ class Faults:
         self._servers = world.servers
         self._clients = clients
         self._operators = operators
-        self.mix_ups = MixUps(world, random)
+        self.mix_ups = MixUps(world, random, operators.model)
         self.is_healed = False
         self._kept_down: set[SimServer] = set()  # these are started when their fault ends
 
@@ -252,12 +254,26 @@ class Faults:
             self._end_later(end)
 
     def _roll_back(self) -> None:
-        """Copies the directory of a follower in a healthy cluster, and soon puts the copy back."""
-        followers = [server for server in self._servers if not server.leads]
-        if followers and all(server.is_serving and not server.is_behind for server in self._servers):
-            server = self._random.choice(followers)
+        """Copies a directory, and soon puts the copy back. A leader's ends with entries that get replaced."""
+        if not all(server.is_serving and not server.is_behind for server in self._servers):
+            return  # the cluster would hardly ever be up; `_back_up` and `_mix_up` do not wait for that
+        server = self._random.choice(self._servers)
+
+        def copy(age_ms: tuple[int, int]) -> None:
             self._back_up(server)
-            self._end_later(partial(self._mix_up_one, server), _COPY_AGE_MS)
+            self._end_later(put_back, age_ms)
+
+        def put_back() -> None:
+            if server.process is not None and self.mix_ups.may_roll_back(server):
+                server.crash(power_loss=False, reason="fault")
+                self.mix_ups.roll_back(server)
+                self._start(server)
+
+        if server.leads and self._random.random() < 0.5:
+            self.isolate([server.member_id], (1_000, 2_000))
+            self._end_later(partial(copy, _TAIL_COPY_AGE_MS), _TAIL_MS)
+        else:
+            copy(_COPY_AGE_MS)
 
     def _flip_bit(self) -> None:
         """Flips a bit while a server is down. Its member must detect this, unless the data is unused."""

@@ -18,18 +18,23 @@ from typing import TYPE_CHECKING
 
 from miniraft.member.healing import decisions
 from miniraft.member.healing.healer import ABSENT_MS, LISTEN_MS
-from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import new_cluster
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.entry import EntryKind
 from miniraft.sim.checkers.membership import is_majority
 from miniraft.sim.cluster.pods import Pod, PodServer
 from miniraft.sim.cluster.server import Servers, ServerSetup
+from miniraft.sim.faults.quorums import (
+    COPY_WAIT_US,
+    applied_index,
+    copies_block,
+    unapplied_changes,
+    voters_in_force,
+)
 from miniraft.sim.world import Violation
-from miniraft.storage.log.write_ahead_log import log_exists, open_log
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Sequence
+    from collections.abc import Container
 
     from miniraft.member.healing.decisions import Wanted
     from miniraft.member.start.bootstrap import FirstState
@@ -144,7 +149,8 @@ class StatefulSet(Servers):
         pod = self._random.choice(self._wanted_pods or [*self.pods.values()])
         if pod.server is None:
             return
-        intact = self._intact() - {pod.server.member_id}
+        copies = {server.member_id for server in self.world.servers if server.is_behind}
+        intact = self._intact() - {pod.server.member_id} - copies
         if self._has_majority(intact) or (intact and self._random.random() < _RECKLESS_SHARE):
             self.lost_volumes += 1
             self._may_go.add(pod.server.member_id)
@@ -161,17 +167,7 @@ class StatefulSet(Servers):
 
     def _has_majority(self, member_ids: Container[int]) -> bool:
         """Whether these are a majority in each membership that a voter has, or that its log will give it."""
-        model, all_servers = self._membership, self.world.all_servers
-        servers = [all_servers[voter] for voter in model.newest.voters if not all_servers[voter].is_lost]
-        oldest = min(map(_applied_index, servers), default=0)
-        choices = [one.voters for one in model.between(max(oldest, 1), model.newest_index)]
-        for server in servers:
-            for change in _unapplied_changes(server):
-                voters = {*model.newest.voters}
-                if change.kind == ConfigChange.REMOVE:
-                    choices.append(tuple(voters - {change.member_id}))
-                elif change.kind == ConfigChange.PROMOTE:
-                    choices.append(tuple(voters | {change.member_id}))
+        choices = voters_in_force(self.world, self._membership)
         return all(is_majority(member_ids, voters) for voters in choices)
 
     # Checks -----------------------------------------------------------------------------------
@@ -200,7 +196,7 @@ class StatefulSet(Servers):
         server = pod.server
         if server is None or server.member_id in self._membership.removed or server.may_be_turned_away:
             return
-        if _applied_index(server) or server.member_id in self._membership.newest.voters:
+        if applied_index(server) or server.member_id in self._membership.newest.voters:
             raise Violation(f"{server.name} sets its directory aside, though it was not removed")
         self._may_go.add(server.member_id)
 
@@ -234,7 +230,7 @@ class StatefulSet(Servers):
     def _is_between_removal_and_addition(self) -> bool:
         """Whether a pod is not in the member list, or an entry in some log may still remove it."""
         servers = [pod.server for pod in self._wanted_pods if pod.server is not None]
-        changes = (change for server in servers for change in _unapplied_changes(server))
+        changes = (change for server in servers for change in unapplied_changes(server))
         is_removing = any(change.kind == ConfigChange.REMOVE for change in changes)
         return is_removing or len(self._membership.newest.members) < self.size
 
@@ -243,6 +239,8 @@ class StatefulSet(Servers):
         began_us = scheduler.now_us
         while problems := self._problems():
             if scheduler.now_us >= began_us + _STUCK_US and not self._has_majority(self._intact()):
+                self.is_stuck = True
+            if scheduler.now_us >= began_us + COPY_WAIT_US and copies_block(self.world, self._membership):
                 self.is_stuck = True
             if self.is_stuck:
                 return
@@ -257,25 +255,8 @@ class StatefulSet(Servers):
             server = pod.server
             if server is None or not server.is_serving or server.member_id not in newest.voters:
                 found.append(f"{pod.name} is no voter that serves")
-            elif pod.is_terminating or _unapplied_changes(server):
+            elif pod.is_terminating or unapplied_changes(server):
                 found.append(f"{pod.name} is in the middle of a change")
         if len(newest.members) != self.size:
             found.append(f"the members are {[self.world.names[member_id] for member_id in newest.members]}")
         return found
-
-
-def _applied_index(server: SimServer) -> int:
-    return server.applied_index or load_position(server.persistence.store).index
-
-
-def _unapplied_changes(server: SimServer) -> list[ConfigChange]:
-    entries: Sequence[Entry] = ()
-    if server.member is not None:
-        log = server.member.raft.log
-        entries = log.slice(log.applied + 1, log.last_index) if log.applied < log.last_index else ()
-    elif log_exists(server.persistence.disk):
-        wal, recovered = open_log(server.persistence.disk.copy())
-        wal.close()
-        applied = _applied_index(server)
-        entries = [entry for entry in recovered.entries if entry.index > applied]
-    return [ConfigChange.FromString(one.data) for one in entries if one.kind == EntryKind.CONFIG_CHANGE]

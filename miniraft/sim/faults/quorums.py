@@ -1,0 +1,74 @@
+"""Which majorities a cluster may still need, while its members differ in the changes that they know."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.member.position import load_position
+from miniraft.pb.log_pb2 import ConfigChange
+from miniraft.raft.entry import EntryKind
+from miniraft.sim.checkers.membership import is_majority
+from miniraft.storage.log.write_ahead_log import log_exists, open_log
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from miniraft.raft.entry import Entry
+    from miniraft.sim.checkers.membership import MembershipModel
+    from miniraft.sim.cluster.server import SimServer
+    from miniraft.sim.world import World
+
+COPY_WAIT_US = 20_000_000  # only after this time without faults is `copies_block` taken as the reason
+
+
+def voters_in_force(world: World, model: MembershipModel, since: int | None = None) -> set[frozenset[int]]:
+    """Returns the voters of each membership from entry `since` on, and of those that a log may still bring.
+
+    By default, `since` is the entry that all of today's voters have applied.
+    """
+    newest = frozenset(model.newest.voters)
+    servers = [server for voter in newest if not (server := world.all_servers[voter]).is_lost]
+    if since is None:
+        since = min(map(applied_index, servers), default=0)
+    found = {frozenset(one.voters) for one in model.between(max(since, 1), model.newest_index)}
+    for server in servers:
+        for change in unapplied_changes(server):
+            if change.kind == ConfigChange.REMOVE:
+                found.add(newest - {change.member_id})
+            elif change.kind in (ConfigChange.PROMOTE, ConfigChange.ADD_VOTER):
+                found.add(newest | {change.member_id})
+    return found
+
+
+def copies_block(world: World, model: MembershipModel) -> bool:
+    """Whether old copies may keep the cluster waiting for good: see docs/reference/reliability.md.
+
+    The others are no majority then, and "all voters" do not decide: one is gone, or they are about to change.
+    """
+    present = [server for one in model.newest.members if not (server := world.all_servers[one]).is_lost]
+    whole = {server.member_id for server in present if not server.is_behind}
+    choices = voters_in_force(world, model)
+    if len(whole) == len(present) or all(is_majority(whole, voters) for voters in choices):
+        return False
+    voters = model.newest.voters
+    is_one_gone = any(world.all_servers[voter].is_lost for voter in voters)
+    return is_one_gone or len(voters) == 1 or len(choices) > 1 or any(map(unapplied_changes, present))
+
+
+def applied_index(server: SimServer) -> int:
+    """Returns the last entry that a server has applied, also while it is down."""
+    return server.applied_index or load_position(server.persistence.store).index
+
+
+def unapplied_changes(server: SimServer) -> list[ConfigChange]:
+    """Returns the membership changes that a server has in its log, and has not applied."""
+    entries: Sequence[Entry] = ()
+    if server.member is not None:
+        log = server.member.raft.log
+        entries = log.slice(log.applied + 1, log.last_index) if log.applied < log.last_index else ()
+    elif log_exists(server.persistence.disk) and not server.is_damaged:
+        wal, recovered = open_log(server.persistence.disk.copy())
+        wal.close()
+        applied = applied_index(server)
+        entries = [entry for entry in recovered.entries if entry.index > applied]
+    return [ConfigChange.FromString(one.data) for one in entries if one.kind == EntryKind.CONFIG_CHANGE]
