@@ -69,7 +69,7 @@ services:
     image: miniraft
     build: .
     pull_policy: build  # on each `up`, because another clone may have built an image with this name
-    command: miniraft-certs --quiet --out /certs --member n1 --member n2 --member n3 --member n4 --member n5
+    command: miniraft certs --quiet --out /certs --member n1 --member n2 --member n3 --member n4 --member n5
     healthcheck:
       disable: true
     volumes:

@@ -24,6 +24,7 @@ spec:
               {{- include "miniraft.container" . | nindent 14 }}
               {{- include "miniraft.smallResources" . | nindent 14 }}
               command:
+                {{- /* Not `miniraft backup`, which the images of earlier releases lack. */}}
                 - etcdctl-py
                 - backup
                 - {{ ($backup.s3).url | default "/backups" | quote }}

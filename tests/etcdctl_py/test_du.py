@@ -1,4 +1,4 @@
-"""`etcdctl-py du`, against a count from the snapshot file."""
+"""`miniraft du`, against a count from the snapshot file."""
 
 import json
 import re
