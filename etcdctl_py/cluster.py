@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NoReturn, TypeVar
 from etcdctl_py.endpoints import url_of, urls_of
 from etcdctl_py.failure import CommandError, bad_arguments, server_error
 from etcdctl_py.options import DAY_SECONDS
+from miniraft.advice import Advice, Setting
 from miniraft.client import Client, EtcdError, OutcomeUnknownError, UnavailableError
 from miniraft.client.transport.interfaces import ConnectionFailure
 from miniraft.client.transport.sockets import SETTINGS, SocketGrpc
@@ -80,7 +81,11 @@ class Cluster:
         """Yields a client with the timeout and the errors of `send`."""
         timeout_seconds = self._options["command-timeout"] if limited else math.inf
         if timeout_seconds < _SHORTEST_REQUEST_SECONDS:
-            advice = "Nothing was sent: --command-timeout leaves no time. For a long wait, give it as 1h."
+            advice = Advice(
+                "Nothing was sent: ",
+                Setting("--command-timeout"),
+                " leaves no time. For a long wait, give it as 1h.",
+            )
             raise CommandError("context deadline exceeded", notes=(advice,))
         with self.explaining():
             yield self.client.within(timeout_seconds, wait_for_ready=False)
@@ -167,7 +172,13 @@ def check_tls_flags(options: Options) -> None:
     if bool(options["cert"]) != bool(options["key"]):
         raise bad_arguments(
             f"KeyFile and CertFile must both be present[key: {options['key']}, cert: {options['cert']}]",
-            "Give both --cert and --key: the client certificate and its private key.",
+            Advice(
+                "Give both ",
+                Setting("--cert"),
+                " and ",
+                Setting("--key"),
+                ": the client certificate and its private key.",
+            ),
         )
 
 
@@ -197,7 +208,7 @@ class UnreachableError(CommandError):
     def __init__(self, causes: dict[str, Cause]) -> None:
         notes: list[str] = []
         for written, cause in causes.items():
-            notes += [f"{written}: {cause.summary}", f"  {cause.advice}"]
+            notes += [f"{written}: {cause.summary}", "  " + cause.advice]
         if len(causes) == 1:
             ((written, cause),) = causes.items()
             message = f"{written}: {cause.summary}"
@@ -232,7 +243,13 @@ def _diagnose(urls: dict[str, str], options: Options, *, timed_out: bool) -> Unr
     if timed_out:
         slow = Cause(
             "no answer in time, although the member reports that it is healthy",
-            "Give it more time with --command-timeout, or try another member with --endpoints.",
+            Advice(
+                "Give it more time with ",
+                Setting("--command-timeout"),
+                ", or try another member with ",
+                Setting("--endpoints"),
+                ".",
+            ),
         )
         causes = {written: slow if cause is HEALTHY else cause for written, cause in causes.items()}
     return UnreachableError(causes)

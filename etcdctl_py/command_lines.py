@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from etcdctl_py.cli import TOOLS
 from etcdctl_py.console import to_bytes
+from etcdctl_py.failure import LONG
 from etcdctl_py.options import variable
 
 if TYPE_CHECKING:
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
     from etcdctl_py.console import Console
     from etcdctl_py.options import Options
 
-LONG_TIMEOUT = "--command-timeout=30m"  # for a compaction or a defragmentation
+LONG_TIMEOUT = f"--command-timeout={LONG}"  # for a compaction or a defragmentation
 _FILES = ("cacert", "cert", "key")
 _CONNECTION = (
     *("endpoints", "discovery-srv", "discovery-srv-name", "insecure-discovery", *_FILES),
@@ -69,7 +70,7 @@ def command_line(console: Console, options: Options, words: Iterable[str], *, is
             variables.append(f"{variable(name)}={shell_word(value)}")
     if "command-timeout" in options.from_variables and LONG_TIMEOUT in (words := list(words)):
         words.remove(LONG_TIMEOUT)
-        variables.append(f"{variable('command-timeout')}={LONG_TIMEOUT.partition('=')[2]}")
+        variables.append(f"{variable('command-timeout')}={LONG}")
     program, before, after = spelled(list(words))
     start = map(shell_word, (*_start(console, program), *before))
     return " ".join((*variables, *start, *flags, *map(shell_word, after)))

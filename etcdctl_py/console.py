@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from etcdctl_py.failure import CommandError
 from miniraft.gotext import quote_text
-from miniraft.progress import Progress
 from miniraft.system import IS_WINDOWS, calling_after
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from miniraft.client.transport.interfaces import Runtime, Transport
+    from miniraft.progress import Progress
 
 _NOTICE_AFTER_SECONDS = 1.0
 
@@ -86,6 +86,8 @@ class Console:
 
     def progress(self, label: str) -> Progress:
         """Returns what shows the progress of long work on this console's standard error."""
+        from miniraft.progress import Progress
+
         is_terminal = self.uses_process_streams and self.stderr.isatty()
         return Progress(label, None if is_terminal else self.error_line)
 

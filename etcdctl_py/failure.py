@@ -6,6 +6,7 @@ from enum import IntEnum
 from typing import TYPE_CHECKING
 
 from miniraft import errors
+from miniraft.advice import Advice, Setting, Steps, Task
 
 if TYPE_CHECKING:
     from miniraft.client import EtcdError
@@ -65,12 +66,18 @@ _TIMED_OUT = (
     "The member accepted the request, but no majority confirmed it in time. It may still be applied.",
     "See which members are up with: etcdctl-py endpoint status -w table, on all endpoints",
 )
-_ADVICE = {
+LONG = "30m"  # the timeout for these
+LONG_TASKS = {
+    Task.COMPACT: "etcdctl-py compaction <revision> --physical --cluster",
+    Task.DEFRAGMENT: "etcdctl-py defrag --cluster",
+}
+_COMPACT, _DEFRAGMENT = (Steps(task, f"{line} --command-timeout={LONG}") for task, line in LONG_TASKS.items())
+_ADVICE: dict[str, tuple[str, ...]] = {
     errors.NoSpace.message: (
         "The store has reached its quota, and writes are refused until space is freed. Three steps:",
-        "  1. etcdctl-py compaction <revision> --physical --cluster --command-timeout=30m",
+        Advice("  1. ", _COMPACT),
         "     (drops the history; 'endpoint status -w fields' shows the revision)",
-        "  2. etcdctl-py defrag --cluster --command-timeout=30m",
+        Advice("  2. ", _DEFRAGMENT),
         "     (returns the freed space)",
         "  3. etcdctl-py alarm disarm",
         "     (allows writes again)",
@@ -84,12 +91,16 @@ _ADVICE = {
     errors.TimedOutLeaderFailure.message: _TIMED_OUT,
     errors.TimedOutConnectionLost.message: _TIMED_OUT,
     errors.UserNameEmpty.message: (
-        "Authentication is on: log in with --user name:password or a client certificate.",
+        Advice(
+            "Authentication is on: log in with ", Setting("--user"), " name:password or a client certificate."
+        ),
     ),
     errors.PermissionDenied.message: (
         "The user's roles do not allow this. To see them: etcdctl-py user get <name> --detail",
     ),
-    errors.AuthFailed.message: ("Check --user and the password; user names are case-sensitive.",),
+    errors.AuthFailed.message: (
+        Advice("Check ", Setting("--user"), " and the password; user names are case-sensitive."),
+    ),
     errors.Compacted.message: (
         "The history before that revision was discarded. Leave out --rev to read the current state.",
     ),
@@ -100,7 +111,9 @@ _ADVICE = {
     errors.NotLeader.message: (
         "Send it to the leader, which is shown by: etcdctl-py endpoint status --cluster -w table",
     ),
-    errors.LearnerUnsupported.message: ("This endpoint is a learner. Add a voting member to --endpoints.",),
+    errors.LearnerUnsupported.message: (
+        Advice("This endpoint is a learner. Add a voting member to ", Setting("--endpoints"), "."),
+    ),
     errors.UnhealthyCluster.message: (
         "After this change, the members that are up would no longer be a majority.",
         "A member counts as up five seconds after it has connected: if one has just started, try again.",

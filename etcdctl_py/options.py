@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from etcdctl_py.failure import CommandError
+from etcdctl_py.failure import LONG, LONG_TASKS, CommandError
 from etcdctl_py.flags import DURATION, LIST, TEXT, Flag, number, string, switch
+from miniraft.advice import Advice, Setting, Words
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -121,11 +121,19 @@ class Options:
         given = self.given & frozenset(_SHARED) | {name for name in own if own[name] != values[name]}
         return Options(values | own | {"endpoints": [endpoint]}, given)
 
-    def as_given(self, hint: str) -> str:
-        """Replaces flags in a hint by the variables that set them, since giving both is an error."""
-        for name in self.from_variables:
-            hint = re.sub(rf"--{name}(?![\w-])", variable(name), hint)
-        return hint
+    def words(self, renamed: Mapping[str, str] | None = None) -> Words:
+        """Returns the words for advice: a variable that is set stands for its flag, since both is an error.
+
+        `renamed` has the flags that stand for others, as for a second server.
+        """
+        names = {f"--{flag.long}": f"--{flag.long}" for flag in GLOBAL_FLAGS}
+        names |= {f"--{name}": variable(name) for name in self.from_variables}
+        tasks = {}
+        if "command-timeout" in self.from_variables:
+            tasks = {
+                task: f"{variable('command-timeout')}={LONG} {line}" for task, line in LONG_TASKS.items()
+            }
+        return Words({**names, **(renamed or {})}, tasks)
 
 
 def gather(given: Mapping[str, Any], console: Console) -> Options:
@@ -167,7 +175,9 @@ def _discover(domain: str, suffix: str, is_insecure: bool) -> list[str]:
         raise CommandError(str(error)) from None
     urls = [target.url for target in targets if is_insecure or target.scheme == "https"]
     if not urls:
-        advice = "Add records for _etcd-client-ssl, or leave out --insecure-discovery=false."
+        advice = Advice(
+            "Add records for _etcd-client-ssl", Setting("--insecure-discovery", ", or leave out {}=false.")
+        )
         raise CommandError(f"the SRV records of {domain} have only endpoints without TLS", notes=(advice,))
     return urls
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from etcdctl_py.failure import CommandError, ExitCode
+from miniraft.advice import Advice, Setting
 from miniraft.gotext import quote, quote_text, to_json
 
 if TYPE_CHECKING:
@@ -33,7 +34,12 @@ class Output:
             raise CommandError(
                 "unsupported output format",
                 ExitCode.BAD_FEATURE,
-                (f"--write-out {form} is none of simple, json, fields, table and protobuf.",),
+                (
+                    Advice(
+                        Setting("--write-out"),
+                        f" {form} is none of simple, json, fields, table and protobuf.",
+                    ),
+                ),
             )
         self.console = console
         self.form = form

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
@@ -27,6 +26,9 @@ SOURCE = (
     string("from-key", "key file of that certificate"),
     string("from-user", "name[:password] at that endpoint"),
 )
+_OWN_FLAGS = {"--endpoints": "--from"} | {
+    f"--{name}": f"--from-{name}" for name in ("cacert", "cert", "key", "user")
+}
 
 
 def where_to_look(call: Invocation) -> tuple[str, ...]:
@@ -59,31 +61,30 @@ def open_source(call: Invocation, keys: Keys) -> Iterator[Client | None]:
                 raise bad_arguments("--from is empty" if name == "from" else f"--{name} is only for --from")
         yield None
         return
-    with _as_errors_of_source():
+    with _as_errors_of_source(call):
         if ":" not in call.flags["from"] and os.path.exists(call.flags["from"]):  # noqa: PTH110
             raise bad_arguments(f"{call.flags['from']} is a file or directory")
         options = call.options.for_other(call.flags["from"], call.flags, "from-")
         source = connect(options, call.console, prompt="Password for --from: ")
     with source.client:
-        _check(source, keys)
+        _check(call, source, keys)
         try:
             yield source.client.within(options.start_timeout_seconds, wait_for_ready=False)
         except UnavailableError:  # of either server
-            _check(source, keys)
+            _check(call, source, keys)
             raise
 
 
-def _check(source: Cluster, keys: Keys) -> None:
-    with _as_errors_of_source(), source.requesting() as client:
+def _check(call: Invocation, source: Cluster, keys: Keys) -> None:
+    with _as_errors_of_source(call), source.requesting() as client:
         client.get_range(keys, limit=1, keys_only=True)
 
 
 @contextmanager
-def _as_errors_of_source() -> Iterator[None]:
+def _as_errors_of_source(call: Invocation) -> Iterator[None]:
     try:
         yield
     except CommandError as error:
-        notes = (re.sub(r"--(?=(cacert|cert|key|user)\b)", "--from-", note) for note in error.notes)
-        notes = (note.replace("--endpoints", "--from") for note in notes)
+        notes = map(call.options.words(_OWN_FLAGS).say, error.notes)
         last = "--from takes the address of a server. To serve a backup: miniraft open BACKUP"
         raise CommandError(f"--from: {error.message}", error.code, (*notes, last)) from None

@@ -27,6 +27,8 @@ class Task(Enum):
 
     REPLACE_MEMBER = "replace a member whose data is lost"
     RECOVER_MAJORITY = "go on after a majority is lost"
+    COMPACT = "compact a large keyspace"
+    DEFRAGMENT = "defragment large members"
 
 
 class Steps(NamedTuple):

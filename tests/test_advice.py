@@ -3,12 +3,16 @@
 import copy
 import errno
 import pickle
+from types import SimpleNamespace
 
 import pytest
 
+from etcdctl_py.failure import server_error
+from etcdctl_py.options import gather
 from miniraft.advice import Advice, Setting, Task, Words
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.embed.trouble import WORDS as EMBEDDED
+from miniraft.errors import NoSpace
 from miniraft.member.identity import stop_messages
 from miniraft.member.identity.introduction import Introduction
 from miniraft.server.config.load import load
@@ -59,6 +63,18 @@ def test_each_user_replaces_a_member_in_their_own_way(message):
         assert words.tasks[Task.REPLACE_MEMBER] in words.say(text)
         assert "--" not in words.say(text)
     assert "member remove" not in words_of("--self-heal").say(text)
+
+
+@pytest.mark.parametrize(
+    ("variables", "command"),
+    [
+        ({}, "2. etcdctl-py defrag --cluster --command-timeout=30m"),
+        ({"ETCDCTL_COMMAND_TIMEOUT": "9s"}, "2. ETCDCTL_COMMAND_TIMEOUT=30m etcdctl-py defrag --cluster"),
+    ],
+)
+def test_a_printed_command_does_not_give_a_flag_beside_its_variable(variables, command):
+    words = gather({}, SimpleNamespace(environment=variables)).words()
+    assert command in [words.say(note).strip() for note in server_error(NoSpace()).notes]
 
 
 @pytest.mark.parametrize(

@@ -19,6 +19,7 @@ from etcdctl_py.flags import Flag, Kind
 from etcdctl_py.output import unsupported
 from etcdctl_py.splits import Standpoint, sides_of
 from miniraft import errors
+from miniraft.advice import Advice, Setting
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from miniraft.gotext import format_duration, humanize_bytes
@@ -175,7 +176,8 @@ def _sources(call: Invocation) -> list[Source]:
     if len({source.cluster_id for source in sources}) > 1:
         notes = [f"{source.endpoint}: cluster {source.cluster_id:x}" for source in sources]
         raise CommandError(
-            "the endpoints belong to different clusters", notes=(*notes, "Give those of one in --endpoints.")
+            "the endpoints belong to different clusters",
+            notes=(*notes, Advice("Give those of one in ", Setting("--endpoints"), ".")),
         )
     if len(sides := sides_of(standpoints[one] for one in endpoints if one in standpoints)) > 1:
         notes = [f"side {n}: {', '.join(one.url for one in side)}" for n, side in enumerate(sides, 1)]
@@ -196,7 +198,13 @@ def _no_source(failures: dict[str, CommandError]) -> CommandError:
             return failure
     notes = [f"{endpoint}: {failure.summary}" for endpoint, failure in failures.items()]
     notes += dict.fromkeys(note for failure in failures.values() for note in failure.notes)
-    notes.append("To copy a member as it is, give it alone in --endpoints to: etcdctl-py snapshot save FILE")
+    notes.append(
+        Advice(
+            "To copy a member as it is, give it alone in ",
+            Setting("--endpoints"),
+            " to: etcdctl-py snapshot save FILE",
+        )
+    )
     return CommandError("no backup was made: no member is healthy", notes=tuple(notes))
 
 

@@ -9,6 +9,7 @@ from etcdctl_py.command import Group, command
 from etcdctl_py.failure import CommandError, bad_arguments
 from etcdctl_py.flags import number, string, switch
 from etcdctl_py.output import go_bool, name_of, plain, unsupported
+from miniraft.advice import Advice, Setting
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from miniraft.errors import PermissionDenied
@@ -60,7 +61,7 @@ def _send_to_each(
         except CommandError as error:
             call.console.error_line(f"{failed.format(endpoint)} ({error.summary})")
             for note in error.notes:
-                call.console.error_line(f"  {call.options.as_given(note)}")
+                call.console.error_line(f"  {call.options.words().say(note)}")
             yield endpoint, None, error
 
 
@@ -92,7 +93,7 @@ def health(call: Invocation) -> None:
     healths = list(each(lambda endpoint: _check_health(cluster, endpoint, request), endpoints))
     show(healths)
     if any(health.error for health in healths):
-        notes = [f"{health.endpoint}: {note}" for health in healths for note in health.notes]
+        notes = [f"{health.endpoint}: " + note for health in healths for note in health.notes]
         raise CommandError("unhealthy cluster", notes=tuple(notes))
 
 
@@ -344,7 +345,8 @@ def _find_leader(call: Invocation) -> tuple[Cluster, int]:
             return member, status.leader
     raise bad_arguments(
         f"no leader endpoint given at [{' '.join(endpoints)}]",
-        "Give the leader's client URL in --endpoints. It is shown by: etcdctl-py endpoint status --cluster",
+        Advice("Give the leader's client URL in ", Setting("--endpoints"))
+        + ". It is shown by: etcdctl-py endpoint status --cluster",
     )
 
 

@@ -120,7 +120,7 @@ def _explaining(call: Invocation) -> Iterator[None]:
             "Is it a backup of another cluster, or was this one restored since?",
             "If its keys are what you want nevertheless, add --allow-other-history.",
         )
-        raise CommandError(str(error).replace("the source", "--from", 1), notes=notes) from None
+        raise CommandError(f"--from: {error}", notes=notes) from None
     except InvalidRequestError as error:
         if error.message != errors.FutureRevision.message:
             raise

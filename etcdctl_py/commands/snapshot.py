@@ -14,6 +14,7 @@ from etcdctl_py.command_lines import shell_word
 from etcdctl_py.failure import CommandError, ExitCode, SilentExit
 from etcdctl_py.flags import string, switch, unsigned
 from miniraft import system
+from miniraft.advice import Advice, Setting
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from miniraft.program import module_command
@@ -65,8 +66,11 @@ def save(call: Invocation) -> None:
     if len(endpoints) > 1:
         raise _failed(
             f"snapshot must be requested to one selected node, not multiple [{' '.join(endpoints)}]",
-            "Each member has its own store: give only the one to copy in --endpoints,"
-            f" as in --endpoints={shell_word(endpoints[0])}",
+            Advice(
+                "Each member has its own store: give only the one to copy",
+                Setting("--endpoints", " in {0}, as in {0}="),
+                shell_word(endpoints[0]),
+            ),
         )
     if name == "-":
         _save_to_output(call)
@@ -130,7 +134,7 @@ def _answers(call: Invocation, cluster: Cluster) -> Iterator[pb.SnapshotResponse
                     yield chunk
         except TimeoutError:
             text = f"the snapshot was not complete within {limit_seconds:g}s"
-            raise _failed(text, "Increase --command-timeout.") from None
+            raise _failed(text, Advice("Increase ", Setting("--command-timeout"), ".")) from None
         except CommandError as error:
             error.code = ExitCode.INTERRUPTED
             raise

@@ -321,6 +321,8 @@ def test_a_hint_names_an_option_by_the_variable_it_came_from():
     assert "give its client URL with --endpoints" in run_ours("get", "k", "--endpoints", closed).error_text
     several = run_ours("snapshot", "save", "x", environment={"ETCDCTL_ENDPOINTS": "a,b"})
     assert "give only the one to copy in ETCDCTL_ENDPOINTS" in several.error_text
+    health = run_ours("endpoint", "health", environment={"ETCDCTL_ENDPOINTS": closed})
+    assert "give its client URL with ETCDCTL_ENDPOINTS" in health.error_text
 
 
 @needs_linux("writes to /dev/full")

@@ -202,7 +202,8 @@ def test_https_to_a_port_that_waits_for_http(monkeypatch):
 def test_an_unknown_authority(tls_server, tmp_path):
     untrusted = Authority(tmp_path, "stranger")
     stderr, _ = failure("--endpoints", tls_server, "--cacert", untrusted.cert_file, "get", "k")
-    assert "authority unknown to --cacert" in stderr
+    assert f"authority unknown to {untrusted.cert_file}" in stderr
+    assert "that signed the server's with --cacert" in stderr
     stderr, _ = failure("--endpoints", f"https://{tls_server}", "get", "k")
     assert "authority unknown to the system's authorities" in stderr
 

@@ -240,6 +240,7 @@ def test_after_a_compaction_it_says_where_to_look(operator):
         ("revert a --to-rev 99999", 1, "there is no revision 99999"),
         ("revert a --from /", 128, "is a file or directory"),
         ("revert a --from 127.0.0.1:{closed}", 1, "To serve a backup: miniraft open"),
+        ("revert a --from 127.0.0.1:{closed}", 1, "give its client URL with --from."),
     ],
 )
 def test_mistakes(operator, line, code, said):

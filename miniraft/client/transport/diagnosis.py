@@ -4,18 +4,18 @@ Nothing here runs while requests succeed. After a failure the endpoint is probed
 name resolve, does the port accept connections, does it speak TLS, is its certificate valid, does it require a
 client certificate, does the member have a leader.
 
-Advice names etcdctl's flags; `diagnose` replaces them with the parameters of the Python client.
+Advice names settings by etcdctl's flags; `diagnose` says it with the parameters of the Python client.
 """
 
 from __future__ import annotations
 
 import math
-import re
 import socket
 import ssl
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.advice import Advice, Setting, Words
 from miniraft.certs.contexts import EtcdContext
 from miniraft.certs.remedies import EXPIRED, NAME_MISMATCH, OUT_OF_DATE, UNKNOWN_AUTHORITY, weakness
 from miniraft.client.transport.certificates import make_context, secure
@@ -31,6 +31,10 @@ _ANSWER_TIMEOUT_SECONDS = 3.0
 _HTTP2_TYPE_AT, _HTTP2_SETTINGS = 3, b"\4\0"
 _HTTP2_GREETING = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"  # preface, empty SETTINGS
 _PEER_PORT = 2380  # and 12380, 22380, ... where several members are on one machine
+_ENDPOINTS, _CACERT, _CERT, _KEY = map(Setting, ("--endpoints", "--cacert", "--cert", "--key"))
+_PARAMETERS = Words(
+    {"--endpoints": "the endpoints", "--cacert": "cacert=", "--cert": "cert=", "--key": "key="}
+)
 
 
 class Cause(NamedTuple):
@@ -118,8 +122,7 @@ def diagnose(
         return None
     if cause is HEALTHY:
         return None
-    text = f"{cause.summary}. {cause.advice}".replace("--endpoints", "the endpoints")
-    return Diagnosis(re.sub(r"--(cacert|cert|key)\b=?", r"\1=", text).rstrip("."), cause.is_permanent)
+    return Diagnosis(f"{cause.summary}. {_PARAMETERS.say(cause.advice)}".rstrip("."), cause.is_permanent)
 
 
 HEALTHY = Cause(
@@ -150,12 +153,14 @@ def _connect_cause(endpoint: _Endpoint, error: OSError) -> Cause:
     if isinstance(error, socket.gaierror):
         return Cause(
             f"the name {endpoint.host!r} has no address ({error.strerror or error})",
-            "Check the spelling, /etc/hosts and the DNS server, or use an IP address in --endpoints.",
+            Advice(
+                "Check the spelling, /etc/hosts and the DNS server, or use an IP address in ", _ENDPOINTS, "."
+            ),
         )
     if isinstance(error, ConnectionRefusedError):
         return Cause(
             f"connection refused: nothing listens on {where}",
-            "Start the member, or give its client URL with --endpoints.",
+            Advice("Start the member, or give its client URL with ", _ENDPOINTS, "."),
             advises_start=True,
         )
     if isinstance(error, TimeoutError):
@@ -164,7 +169,7 @@ def _connect_cause(endpoint: _Endpoint, error: OSError) -> Cause:
             "The host is down, or a firewall drops the packets. Check the address and the port.",
         )
     if isinstance(error, FileNotFoundError):
-        return Cause(f"there is no socket at {where}", "Check the path in --endpoints.")
+        return Cause(f"there is no socket at {where}", Advice("Check the path in ", _ENDPOINTS, "."))
     text = error.strerror or str(error)
     return Cause(
         f"no connection to {where}: {text[:1].lower()}{text[1:]}", "Check the address and the network."
@@ -189,8 +194,8 @@ def _probe_plain(endpoint: _Endpoint, connection: socket.socket, *, timed_out: b
     if _speaks_tls(endpoint):
         return Cause(
             "http was used for a port that expects https",
-            f"Write https://{endpoint.host}:{endpoint.port} in --endpoints, with --cacert (and, if"
-            " members ask for client certificates, --cert and --key).",
+            Advice(f"Write https://{endpoint.host}:{endpoint.port} in ", _ENDPOINTS, ", with ", _CACERT)
+            + Advice(" (and, if members ask for client certificates, ", _CERT, " and ", _KEY, ")."),
             is_permanent=True,
         )
     if timed_out:
@@ -199,7 +204,7 @@ def _probe_plain(endpoint: _Endpoint, connection: socket.socket, *, timed_out: b
         return silence
     return Cause(
         "it answers, but not in HTTP",
-        "Another kind of server listens there: check the port in --endpoints.",
+        Advice("Another kind of server listens there: check the port in ", _ENDPOINTS, "."),
     )
 
 
@@ -241,8 +246,8 @@ def _answers_in_http2(connection: socket.socket) -> bool:
 def _expects_http(endpoint: _Endpoint) -> Cause:
     return Cause(
         "https was used for a port that expects http",
-        f"Write http://{endpoint.host}:{endpoint.port} in --endpoints, or leave out --cacert, --cert"
-        " and --key.",
+        Advice(f"Write http://{endpoint.host}:{endpoint.port} in ", _ENDPOINTS)
+        + Advice(", or leave out ", _CACERT, ", ", _CERT, " and ", _KEY, "."),
         is_permanent=True,
     )
 
@@ -282,7 +287,13 @@ def _handshake_cause(endpoint: _Endpoint, error: OSError, *, is_over: bool = Fal
     if is_refusal:
         return Cause(
             "the server asks for a client certificate, and none was given",
-            f"{endpoint.peer_port_hint}Give --cert and --key, signed by the authority it trusts.",
+            Advice(
+                f"{endpoint.peer_port_hint}Give ",
+                _CERT,
+                " and ",
+                _KEY,
+                ", signed by the authority it trusts.",
+            ),
             is_permanent=has_alert,
         )
     return Cause(f"the TLS handshake failed ({reason})", "Check the member's log for the reason.")
@@ -313,12 +324,11 @@ def _certificate_cause(endpoint: _Endpoint, error: ssl.SSLCertVerificationError)
             is_permanent=True,
         )
     if code in UNKNOWN_AUTHORITY:
-        cacert = endpoint.files[0]
-        trusted = f"--cacert={cacert}" if cacert else "the system's authorities"
+        trusted = endpoint.files[0] or "the system's authorities"
         return Cause(
             f"the server's certificate is signed by an authority unknown to {trusted}",
-            f"{endpoint.peer_port_hint}Give the authority's certificate that signed the server's with"
-            " --cacert.",
+            endpoint.peer_port_hint
+            + Advice("Give the authority's certificate that signed the server's with ", _CACERT, "."),
             is_permanent=True,
         )
     if code in NAME_MISMATCH:
@@ -327,7 +337,9 @@ def _certificate_cause(endpoint: _Endpoint, error: ssl.SSLCertVerificationError)
             f"the server's certificate is not for {endpoint.server_name or endpoint.host}: it is for {names}",
             "With secure discovery, its SAN must cover the domain itself."
             if endpoint.server_name
-            else "Use one of these in --endpoints, or make a certificate whose SAN covers the address.",
+            else Advice(
+                "Use one of these in ", _ENDPOINTS, ", or make a certificate whose SAN covers the address."
+            ),
             is_permanent=True,
         )
     if code in OUT_OF_DATE:
@@ -342,7 +354,7 @@ def _certificate_cause(endpoint: _Endpoint, error: ssl.SSLCertVerificationError)
         return Cause(f"the server's certificate is refused: {weak.cause}", advice, is_permanent=True)
     return Cause(
         f"the server's certificate does not verify: {error.verify_message}",
-        "Check --cacert and the server's certificate.",
+        Advice("Check ", _CACERT, " and the server's certificate."),
         is_permanent=True,
     )
 
@@ -423,5 +435,5 @@ def _health_cause(answer: bytes) -> Cause:
         )
     return Cause(
         "it did not answer as etcd does",
-        "Is another server, or a proxy, listening there? Check --endpoints.",
+        Advice("Is another server, or a proxy, listening there? Check ", _ENDPOINTS, "."),
     )

@@ -117,7 +117,8 @@ def test_a_rejected_certificate_is_reported_immediately(server, error_message, t
     other_ca = Authority(tmp_path / "other", "another ca")
     eve = other_ca.issue("eve")
     message = error_message(address, **files(other_ca, eve))
-    assert f"{address}: the server's certificate is signed by an authority unknown to cacert=/" in message
+    assert f"{address}: the server's certificate is signed by an authority unknown to /" in message
+    assert "that signed the server's with cacert=" in message
     message = error_message(address, **files(authority, eve))
     assert f"the server rejects the client certificate {eve.cert_file}" in message
     message = error_message(address, cacert=authority.cert_file)
