@@ -5,11 +5,7 @@ vote, and removing a running member may leave the cluster without a quorum. The 
 request therefore first checks, by etcd's rules (--strict-reconfig-check), that enough voters have been
 started and that it has been connected to enough of them for a while. Whether a learner is in sync is known
 only to the leader, which is asked for it. A change that had to wait is checked again before it is proposed.
-
-A change takes effect on each member when that member applies it. If the leader were lost before anyone else
-knew of the commit, the others would still need a majority of the old voters. So a change of the voters is
-answered only after a second change, the seal, which changes nothing. A majority of the new voters has stored
-the seal by then, and a log with two changes shows that the first is committed (`raft/log.py`).
+It is answered once the new voters can do without the old ones (`confirmation.py`).
 """
 
 from __future__ import annotations
@@ -29,11 +25,11 @@ from miniraft.errors import (
 )
 from miniraft.member.host import CHECK_LEARNER, PeerUnreachableError
 from miniraft.member.identity.ids import added_member_id, format_id
+from miniraft.member.membership.confirmation import confirm_change, needs_confirmation
 from miniraft.member.membership.member_list import MemberInfo, voters_of
 from miniraft.pb import peer_pb2
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.quorum import majority
-from miniraft.raft.state import NO_MEMBER
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -47,7 +43,6 @@ _LEADER_RETRY_MS = 50
 _PEER_TIMEOUT_MS = 1000
 HEALTHY_AFTER_MS = 5000  # a connection counts as healthy once it has lasted this long
 READY_SHARE = 0.9  # a learner is in sync if it has at least this share of the leader's log
-SEAL = ConfigChange(kind=ConfigChange.UPDATE, member_id=NO_MEMBER)  # every release rejects it when applying
 
 
 async def _no_objection() -> None:
@@ -126,9 +121,8 @@ class MembershipChanges:
         members = await self._service.propose_config_change(change.SerializeToString())
         # Without the checks, the new voter may be needed for a majority; and it is started after the answer.
         may_lack_quorum = change.kind == ConfigChange.ADD_VOTER and not self._is_strict
-        if needs_seal(before, members, self._member.member_id) and not may_lack_quorum:
-            with contextlib.suppress(MemberNotFound):
-                await self._service.propose_config_change(SEAL.SerializeToString())
+        if needs_confirmation(before, members, self._member.member_id) and not may_lack_quorum:
+            await confirm_change(self._member, self._host)
         return members
 
     # Checks -----------------------------------------------------------------------------------
@@ -236,16 +230,6 @@ class Links(NamedTuple):
         needed_ms = HEALTHY_AFTER_MS if self.healthy_after_ms is None else self.healthy_after_ms
         ages_ms = (needed_ms if one.id == self.own_id else self.connected_since_ms(one.id) for one in members)
         return sum(age_ms is not None and age_ms >= needed_ms for age_ms in ages_ms)
-
-
-def needs_seal(before: Iterable[MemberInfo], after: Sequence[MemberInfo], own_id: int) -> bool:
-    """Returns whether this member has to seal a change that it has applied.
-
-    Of one or two voters, every majority includes this member. One that was removed can propose nothing.
-    """
-    voters = {voter.id for voter in voters_of(after)}
-    has_changed = voters != {voter.id for voter in voters_of(before)}
-    return has_changed and len(voters) > 2 and any(member.id == own_id for member in after)
 
 
 def check_addition(members: Iterable[MemberInfo], is_learner: bool, links: Links) -> None:

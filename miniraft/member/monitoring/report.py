@@ -155,8 +155,6 @@ def _entry(entry: Entry, members: list[pb.Member]) -> pb.Entry:
         if entry.kind == EntryKind.CONFIG_CHANGE:
             change = ConfigChange.FromString(entry.data)
             request_id, operation = change.request_id, _CHANGES[change.kind][0]
-            if not change.member_id:
-                operation = "members confirmed"  # the seal: see membership/changes.py
         elif entry.data:
             request_id, kind, request = peek_proposal(entry.data)
             operation, key = _OPERATIONS[kind], bytes(_first_key(kind, request)[:MAX_KEY_BYTES])

@@ -149,9 +149,7 @@ class LeaseChecker(Observer):
             elif (granted_us := self._reused_us.pop(lease_id, None)) is not None:
                 age_us = now_us - granted_us
                 if is_expiry and age_us < _REUSED_TTL_US * (1 - self._world.options.clock_drift):
-                    raise Violation(
-                        f"lease {lease_id} ends early: {age_us / 1e6:.3f} s after its id was reused"
-                    )
+                    raise Violation(f"lease {lease_id} ends early: {age_us / 1e6:.3f} s after its grant")
 
     def drained(self, server: SimServer, member: Member, effects: Effects) -> None:  # noqa: ARG002
         """Compares the changed leases on the first member that has applied the whole log."""

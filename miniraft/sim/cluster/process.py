@@ -96,8 +96,8 @@ class Process(Host):
         member.watches.max_messages = self.random.choice(_MAX_WATCH_MESSAGES)
         if pause_us := self._world.options.watch_pause_us:
             member.watches.pauses.rule = PauseRule(min_messages=1, member_us=pause_us)
+        self.defragmenter = SimDefragmenter(service, self._server, self._world)
         if self._world.options.auto_defragment:
-            self.defragmenter = SimDefragmenter(service, self._server, self._world)
             self._defragmenting = Task(self.defragmenter.run(), _raise_error)
         self.later(self.random.randrange(self._tick_us), self._tick)
         self.wake()

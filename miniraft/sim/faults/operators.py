@@ -102,8 +102,8 @@ class Operators:
             raise Violation(
                 f"{answer.server.name} acknowledges the change {request} with the members {members}"
             )
-        is_sealed = answer.server.is_strict or not isinstance(request, MemberAddRequest)
-        if is_sealed and answer.server.member_id in members:
+        is_confirmed = answer.server.is_strict or not isinstance(request, MemberAddRequest)
+        if is_confirmed and answer.server.member_id in members:
             self.promised_index = max(self.promised_index, self._index_of_voters(request, members))
 
     def _index_of_voters(self, request: ChangeRequest, members: dict[int, ListedMember]) -> int:

@@ -9,6 +9,7 @@ from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.entry import EntryKind
 from miniraft.sim.checkers.membership import is_majority
 from miniraft.storage.log.write_ahead_log import log_exists, open_log
+from miniraft.storage.store import StoreDamaged
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -56,8 +57,11 @@ def copies_block(world: World, model: MembershipModel) -> bool:
 
 
 def applied_index(server: SimServer) -> int:
-    """Returns the last entry that a server has applied, also while it is down."""
-    return server.applied_index or load_position(server.persistence.store).index
+    """Returns the last entry that a server has applied, also while it is down; 0 if that is unknown."""
+    try:
+        return server.applied_index or load_position(server.persistence.store).index
+    except StoreDamaged:
+        return 0
 
 
 def unapplied_changes(server: SimServer) -> list[ConfigChange]:

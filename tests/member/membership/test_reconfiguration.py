@@ -11,8 +11,8 @@ from miniraft.member.membership.changes import (
     check_learner_ready,
     check_promotion,
     check_removal,
-    needs_seal,
 )
+from miniraft.member.membership.confirmation import needs_confirmation
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.message import AppendEntries, CommitNotice, ForwardProposals
@@ -245,14 +245,9 @@ def test_the_remaining_member_of_two_is_elected_although_it_missed_the_removal()
         (members(started=2), members(started=2, unstarted=1), 1, True),
         (members(started=4), members(started=3), 1, True),
         (members(started=4), members(started=3), 4, False),  # it has removed itself
-        (
-            members(started=1),
-            members(started=1, unstarted=1),
-            1,
-            False,
-        ),  # that would wait for the new one
+        (members(started=1), members(started=1, unstarted=1), 1, False),  # that would wait for the new one
         (members(started=3), members(started=3, learners=1), 1, False),
     ],
 )
-def test_which_changes_are_sealed(before, after, own_id, expected):
-    assert needs_seal(before, after, own_id) == expected
+def test_which_changes_wait_for_the_new_voters(before, after, own_id, expected):
+    assert needs_confirmation(before, after, own_id) == expected

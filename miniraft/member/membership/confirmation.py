@@ -1,0 +1,58 @@
+"""Waits until a majority of the new voters has applied a change of the voters.
+
+A change takes effect on each member when that member applies it. If the leader were lost before anyone else
+knew of the commit, the others would still need a majority of the old voters. Once this wait is over, every
+majority of the new voters has a member that knows of the commit, also after a crash, and its vote requests
+tell the others.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from miniraft.errors import TimedOut
+from miniraft.member.host import ASK_SPACE, PeerUnreachableError
+from miniraft.member.membership.member_list import voters_of
+from miniraft.pb.peer_pb2 import SpaceAnswer
+from miniraft.raft.quorum import majority
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from miniraft.member.host import Host
+    from miniraft.member.member import Member
+    from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.tasks import Future
+
+_LOOK_MS = 10
+_PEER_TIMEOUT_MS = 1000
+
+
+def needs_confirmation(before: Iterable[MemberInfo], after: Sequence[MemberInfo], own_id: int) -> bool:
+    """Returns whether this member has to wait, after it has applied a change.
+
+    Of one or two voters, every majority includes this member. One that was removed gets no answers.
+    """
+    voters = {voter.id for voter in voters_of(after)}
+    has_changed = voters != {voter.id for voter in voters_of(before)}
+    return has_changed and len(voters) > 2 and any(member.id == own_id for member in after)
+
+
+async def confirm_change(member: Member, host: Host) -> None:
+    """Returns once a majority of the voters has applied as much as this member. Raises TimedOut."""
+    index, until_ms = member.raft.applied, host.now_ms() + member.requests.timeout_ms
+    confirmed = {member.member_id}
+    calls: dict[int, Future[bytes]] = {}
+    while len(confirmed.intersection(voters := member.raft.config.voters)) < majority(len(voters)):
+        if host.now_ms() >= until_ms:
+            raise TimedOut
+        for voter in voters:
+            if voter not in confirmed and voter not in calls:
+                # Of the answers that earlier releases give too, this one has the applied index.
+                calls[voter] = host.call_peer(voter, ASK_SPACE, b"", _PEER_TIMEOUT_MS)
+        await host.sleep(_LOOK_MS)
+        for voter in [voter for voter, call in calls.items() if call.is_done]:
+            with suppress(PeerUnreachableError):
+                if SpaceAnswer.FromString(calls.pop(voter).result()).applied_index >= index:
+                    confirmed.add(voter)
