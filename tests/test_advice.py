@@ -1,5 +1,6 @@
 """A message carries its remedy as data, and each program says it in the words of its own user."""
 
+import asyncio
 import copy
 import errno
 import pickle
@@ -15,10 +16,14 @@ from miniraft.embed.trouble import WORDS as EMBEDDED
 from miniraft.errors import NoSpace
 from miniraft.member.identity import stop_messages
 from miniraft.member.identity.introduction import Introduction
+from miniraft.member.start.bootstrap import BootstrapError
 from miniraft.server.config.load import load
 from miniraft.server.config.remedies import with_remedy
+from miniraft.server.start.bootstrap import bootstrap
 from miniraft.server.start.self_heal import SelfHeal
 from miniraft.urls import Reach, reach_of
+
+POD = ("--statefulset=store", "--name=store-0", "--initial-advertise-peer-urls=http://store-0.a:1")
 
 
 def words_of(*flags):
@@ -55,14 +60,24 @@ def test_nobody_is_told_of_a_flag_that_they_lack():
 def test_each_user_replaces_a_member_in_their_own_way(message):
     text = message(Introduction(1, 2, "n2"), Introduction(1, 3, "n3"), ["http://n2:2380"])
     assert "etcdctl member remove 2" in text
-    chart = words_of(
-        "--statefulset=store", "--name=store-0", "--initial-advertise-peer-urls=http://store-0.a:1"
-    )
+    chart = words_of(*POD)
     assert "kubectl delete pvc/data-store-0" in chart.say(text)
     for words in (chart, EMBEDDED):
         assert words.tasks[Task.REPLACE_MEMBER] in words.say(text)
         assert "--" not in words.say(text)
     assert "member remove" not in words_of("--self-heal").say(text)
+
+
+def test_a_forced_start_without_data_names_the_file_for_whoever_has_no_flags(tmp_path):
+    config = load(["--force-new-cluster"], {}).config
+    folder = DataDirectory(tmp_path)
+    with pytest.raises(BootstrapError, match=r"--force-new-cluster creates .* or omit the flag") as refused:
+        asyncio.run(bootstrap(config, folder, None, None))
+    folder.release()
+    for words in (words_of(*POD), EMBEDDED):
+        said = words.say(with_remedy(refused.value, "data"))
+        assert said.startswith("the file force-new-cluster creates a cluster")
+        assert "--" not in said
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,14 @@ _FORCE = (
 _LOST_MAJORITY = f"If a majority is gone for good, {_FORCE}"
 # A program has the arguments of a constructor in place of flags.
 WORDS = Words(
-    {"--listen-peer-urls": "members=", "--listen-client-urls": "members=", "--data-dir": "folder="},
+    {
+        "--listen-peer-urls": "members=",
+        "--listen-client-urls": "members=",
+        "--data-dir": "folder=",
+        "--initial-cluster": "members=",
+        "--auto-defragment": "automatic defragmentation, like these,",
+        "--force-new-cluster": f"the file {FORCE_FILE}",
+    },
     {
         Task.REPLACE_MEMBER: "move its folder away and restart it, and the others add it again by themselves",
         Task.RECOVER_MAJORITY: f"if a majority is gone for good, {_FORCE}",

@@ -12,6 +12,7 @@ import socket
 import ssl
 from dataclasses import replace
 
+from miniraft.advice import Advice, Setting
 from miniraft.certs.hosts import CertificateNames
 from miniraft.certs.remedies import weakness
 from miniraft.errors import Code, EtcdError
@@ -100,22 +101,27 @@ def _explain_tls(url: str, host: str, port: int, tls: TlsOptions) -> str:
         return f"the certificate of {url} is refused, because {weak.cause}: {weak.remedy}"
     if chain_error:
         trusted = tls.trusted_ca_file or "the system's certificate authorities"
-        return (
+        return Advice(
             f"the certificate of {url} was issued by [{names.issuer}] and is not trusted by {trusted}: "
-            f"{chain_error.verify_message}; all members need the same CA in --peer-trusted-ca-file"
+            f"{chain_error.verify_message}",
+            Setting("--peer-trusted-ca-file", "; all members need the same CA in {}"),
         )
     presented = tls.client_cert_file or "none, because --peer-cert-file is not set"
-    return (
+    return Advice(
         f"{url} has a valid certificate but ended the handshake: most likely it does not accept this "
-        f"member's certificate ({presented}); its --peer-trusted-ca-file must contain the CA that issued "
-        f"it, its --peer-crl-file must not list it, and the certificate must allow client authentication"
+        f"member's certificate ({presented}), which must allow client authentication",
+        Setting("--peer-trusted-ca-file", "; its {} must contain the CA that issued it"),
+        Setting("--peer-crl-file", ", and its {} must not list it"),
     )
 
 
 def _no_agreement(url: str, error: Exception) -> str:
-    return (
-        f"TLS handshake with {url} failed: {describe_tls_error(error)}; see the log of that member. Check "
-        f"that --tls-min-version, --tls-max-version and --cipher-suites of the two members overlap"
+    return Advice(
+        f"TLS handshake with {url} failed: {describe_tls_error(error)}; see the log of that member",
+        Setting(
+            "--cipher-suites",
+            ". Check that --tls-min-version, --tls-max-version and {} of the two members overlap",
+        ),
     )
 
 

@@ -417,5 +417,5 @@ class PeerLink:
             if not self.peer.peer_urls:
                 level = "debug"  # not in the member list: anyone can cause many of these
             is_telling = reason not in ("", CONNECTION_LOST)
-            brief = message.replace("peer", self._short_name) + (f": {reason}" if is_telling else "")
+            brief = message.replace("peer", self._short_name) + (": " + reason if is_telling else "")
             log.event(level, message, brief=brief, logger="peer", peer=self.name, url=url, **fields)

@@ -60,7 +60,9 @@ def event(level: str, message: str, *, brief: str = "", **fields: Any) -> None:
     """Logs one event. `level` is one of LEVELS; `fatal` does not end the process, the caller must."""
     if _logger.isEnabledFor(LEVELS[level]):
         said = {name: _words.say(one) if isinstance(one, Advice) else one for name, one in fields.items()}
-        _logger.log(LEVELS[level], LogEvent(level, _words.say(message), said, brief), stacklevel=2)
+        _logger.log(
+            LEVELS[level], LogEvent(level, _words.say(message), said, _words.say(brief)), stacklevel=2
+        )
 
 
 def use_words(words: Words) -> None:

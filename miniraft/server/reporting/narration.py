@@ -209,7 +209,7 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int, is_uncompress
             f"2. {_DEFRAG} (frees their space)  3. etcdctl alarm disarm. If that is not "
             "enough, delete keys first",
             Setting(flag, ", or restart the members with a larger {}"),
-            ". Members with --auto-defragment do steps 2 and 3 by themselves",
+            Setting("--auto-defragment", ". Members with {} do steps 2 and 3 by themselves"),
         )
     elif note.alarm.type == CORRUPT:
         message = (
@@ -274,9 +274,9 @@ class UncompressedWatch(_Steps):
             return None
         return LogEvent(
             "warn",
-            f"uncompressed, the keyspace takes {share}% of --quota-uncompressed-bytes; at 100% writes are "
+            f"uncompressed, the keyspace takes {share}% of its quota; at 100% writes are "
             f"rejected. To free space: etcdctl compact {revision}, after deleting keys if need be"
-            + Advice(Setting("--quota-uncompressed-bytes", "; or raise that flag")),
+            + Advice(Setting("--quota-uncompressed-bytes", "; or raise {}")),
             {"uncompressed_bytes": size_bytes, "quota_bytes": self._quota_bytes, "percent": share},
         )
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from random import SystemRandom
 from typing import TYPE_CHECKING
 
-from miniraft.advice import Advice, Setting
+from miniraft.advice import Advice, Setting, Steps, Task
 from miniraft.datadir.directory import DataDirectoryError
 from miniraft.member.identity.ids import DirectoryIdentity, forced_identity, format_id, new_identity
 from miniraft.member.identity.remedies import REPLACE_THIS
@@ -61,9 +61,14 @@ async def bootstrap(
         return await _restart(config, folder, tls, placement)
     if config.force_new_cluster:
         raise BootstrapError(
-            f"--force-new-cluster creates a cluster from the data of one member, but there is no log in "
-            f"{folder.wal}: point --data-dir (and --wal-dir) at that member's data directory, "
-            "or omit the flag"
+            Advice(
+                Setting("--force-new-cluster"),
+                f" creates a cluster from the data of one member, but there is no log in {folder.wal}: ",
+                Steps(
+                    Task.RECOVER_MAJORITY,
+                    "point --data-dir (and --wal-dir) at that member's data directory, or omit the flag",
+                ),
+            )
         )
     with contextlib.ExitStack() as opened:
         store = await asyncio.to_thread(folder.open_keyspace)

@@ -18,6 +18,7 @@ from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING
 
+from miniraft.advice import Advice, Setting
 from miniraft.datadir.layout import peers_file
 from miniraft.member.host import SEND_KEYSPACE, PeerUnreachableError
 from miniraft.member.identity.recognition import Recognition
@@ -66,7 +67,8 @@ async def replace_keyspace(
         members = await asyncio.to_thread(_members_in, folder)
         if not members:
             if not other_urls(config):
-                raise BootstrapError(f"{damage}. If there are other members, list them in --initial-cluster")
+                others_listed = Setting("--initial-cluster", ". If there are other members, list them in {}")
+                raise BootstrapError(Advice(str(damage), others_listed))
             members = await fetch_members(config, tls, cluster_id)
         others = [member for member in members if member.id != member_id]
         if not others:

@@ -309,6 +309,9 @@ def _words_for(config: ServerConfig) -> Words:
     return Words(
         {
             "--auto-compaction-retention": "autoCompactionRetention",
+            "--auto-defragment": "automatic defragmentation, as in this chart,",
+            "--force-new-cluster": f"the file {FORCE_FILE}",
+            "--peer-trusted-ca-file": "ca.crt in tls.memberSecret",
             "--quota-backend-bytes": "--quota-backend-bytes in extraArgs",
             "--quota-uncompressed-bytes": "--quota-uncompressed-bytes in extraArgs",
         },

@@ -28,7 +28,8 @@ def test_writes_end_at_eight_times_the_quota_after_warnings(caplog):
         assert 0.95 < number * len(VALUE) / (8 * QUOTA_BYTES) < 1.5
         assert etcd.client.maintenance.status().db_size < QUOTA_BYTES / 2
         assert "raise --quota-uncompressed-bytes" in doctor(etcd)["alarm-nospace"]["advice"]
-    assert re.search(r"takes \d+% of --quota-uncompressed-bytes(.|\n)*on the uncompressed size", caplog.text)
+    warning = r"uncompressed, the keyspace takes \d+% of its quota.*raise --quota-uncompressed-bytes"
+    assert re.search(warning + r"(.|\n)*on the uncompressed size", caplog.text)
 
 
 def test_data_beyond_it_opens_and_the_printed_steps_bring_it_back(tmp_path, caplog):
