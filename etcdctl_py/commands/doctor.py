@@ -101,8 +101,8 @@ def line_of(console: Console, options: Options, mend: Command, *, is_whole: bool
     line = command_line(
         console, Options(values, options.given, options.from_variables), mend.words, is_whole=is_whole
     )
-    # The variable may be that of a command which doctor has printed, and the shell's may name other members.
-    if mend.endpoints[1:] and "endpoints" in options.from_variables and "ETCDCTL_ENDPOINTS=" not in line:
+    # The variable may have been set for this command only; the next one would then go to the default port.
+    if "endpoints" in options.from_variables and "ETCDCTL_ENDPOINTS=" not in line:
         line = f"ETCDCTL_ENDPOINTS={shell_word(','.join(mend.endpoints))} {line}"
     return f"ETCDCTL_DISCOVERY_SRV= {line}" if "discovery-srv" in options.from_variables else line
 

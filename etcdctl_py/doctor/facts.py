@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from etcdctl_py.doctor.report import Command, Unchecked
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from etcdctl_py.doctor.metrics import Metrics
     from etcdctl_py.splits import Standpoint
     from miniraft.client import messages as pb
@@ -130,6 +132,7 @@ class Facts:
     closed_peer_urls: list[str] = field(default_factory=list)  # tried only while a new member is missing
     leases: LeaseSample | None = None  # taken only while many expire
     unchecked: list[Unchecked] = field(default_factory=list)
+    write: Callable[[Command], str] = str  # makes the line that the user copies
 
     @property
     def is_backup(self) -> bool:
@@ -194,3 +197,8 @@ class Facts:
         """Returns a command for the working members; none if there are none, because it would fail."""
         urls = self.working_urls(without)
         return (Command(words, urls),) if urls else ()
+
+    def quoted(self, *words: str, without: int = 0) -> str:
+        """Returns a command within a sentence: it must wait for an earlier step, or lacks a value."""
+        urls = self.working_urls(without) or tuple(one.url for one in self.answering)
+        return f"`{self.write(Command(words, urls))}`"

@@ -76,8 +76,8 @@ def restart_once_with_force(patient, member):
 
 
 def update_peer_url(patient, finding, url):
-    (update,) = re.findall("'(member update .*)URL'", finding["advice"])
-    patient.run_line(f"etcdctl-py --endpoints={patient.members[0].url} {update}{url}")
+    (update,) = re.findall("`(.* member update .*)URL`", finding["advice"])
+    patient.run_line(update + url)
 
 
 # Members ------------------------------------------------------------------------------------
@@ -143,6 +143,45 @@ def test_a_member_comes_back_at_another_peer_url_etcd_1430(start):
     assert_recovers(patient)
 
 
+@follows("peer-link")
+@pytest.mark.parametrize("kind", ["etcd", "etcd-3.4"])
+def test_a_member_that_cannot_call_its_peers(start, kind):
+    def has_both_links():
+        found = patient.examine(timeout_seconds=1)["findings"]
+        sentences = [found[name]["sentence"] for name in ("peer-url", "peer-link") if name in found]
+        for one in healthy:
+            assert not re.search(f"connect to {one.name}|{one.name} and its peers", str(sentences))
+        return f"between {sick.name} and its peers" in str(sentences)
+
+    patient = start(3, "--pre-vote", program=PROGRAMS[kind](), links=True)
+    *healthy, sick = patient.by_role()
+    caller = b"X-Server-From: %x" % patient.status(sick).member_id
+    for one in healthy:
+        one.link.breaks = lambda first: caller in first
+    until(has_both_links, "the finding")
+    patient.restart(sick)
+    until(has_both_links, "the finding after a restart")
+    for one in healthy:
+        one.link.breaks = lambda _: False
+    assert_recovers(patient)
+
+
+@pytest.mark.parametrize("kind", PROGRAMS)
+@pytest.mark.parametrize("has_tls", [False, True])
+def test_asking_leaves_no_warning_but_for_a_peer_certificate(start, tmp_path, kind, has_tls):
+    folder = tmp_path / "certificates"
+    make_certificates(f"--out={folder}", "--member=n1", "--member=n2", "--member=n3")
+    patient = start(3, "--logger=zap", program=PROGRAMS[kind](), certificates=folder if has_tls else None)
+    patient.wait_for()
+    before = {one: len(one.log_file.read_text()) for one in patient.members}
+    assert_clean(patient, "--sample=1s")
+    for one, length in before.items():
+        warnings = re.findall('"level":"(?:warn|error)".*', one.log_file.read_text()[length:])
+        ours = [line for line in warnings if not re.search("took too long|slow|clock", line)]
+        assert [line for line in ours if not (has_tls and "rejected connection" in line)] == []
+        assert len(ours) <= 2, "one for each examination; the line of the first may come late"
+
+
 def test_a_removed_member_exits_at_each_start_apisix_12141(start):
     patient = start(3)
     leader, _, removed = patient.by_role()
@@ -155,9 +194,8 @@ def test_a_removed_member_exits_at_each_start_apisix_12141(start):
     assert "permanently removed" in removed.log_file.read_text()
     found = patient.wait_for("bad-endpoint", "even-count")
     assert not found["even-count"]["commands"], "they would remove a second member"
-    (add,) = re.findall("'(member add .*)URL'", found["bad-endpoint"]["advice"])
-    add = add.replace("NAME", removed.name) + removed.peer_url
-    patient.join(removed, patient.run_line(f"etcdctl-py --endpoints={leader.url} {add}"))
+    (add,) = re.findall("`(.* member add .*)URL`", found["bad-endpoint"]["advice"])
+    patient.join(removed, patient.run_line(add.replace("NAME", removed.name) + removed.peer_url))
     patient.follow(patient.wait_for("learner")["learner"])
     assert_recovers(patient)
 
@@ -213,7 +251,7 @@ def test_two_of_five_members_are_lost(start):
     patient.follow(patient.wait_for("learner")["learner"])
     (add,) = re.findall("Then run `(.*?)`", lost["advice"])
     patient.members.append(first)
-    patient.join(first, patient.run_line(f"etcdctl-py --endpoints={','.join(staying)} {add}"))
+    patient.join(first, patient.run_line(add))
     patient.follow(patient.wait_for("learner")["learner"])
     assert_recovers(patient)
 

@@ -2,6 +2,7 @@
 
 import ast
 import inspect
+import re
 import shlex
 from functools import partial
 from io import BytesIO
@@ -31,6 +32,7 @@ from tests.test_architecture import IO_MODULES, read
 HOUR, DAY = 3600, 86_400
 NOW = 1000 * DAY
 SYNCS = "etcd_disk_wal_fsync_duration_seconds"
+ROUND_TRIPS = "etcd_network_peer_round_trip_time_seconds"
 ELECTIONS = "etcd_server_leader_changes_seen_total"
 
 
@@ -152,6 +154,72 @@ def test_a_member_is_down_only_if_its_peers_miss_it_or_it_hangs():
     assert found(without_n3("it accepts connections but does not answer", 1, is_silent=True)) == down
     assert found(without_n3("connection refused", 1)) == {}
     assert judge(without_n3("connection refused", 1)).unchecked[0].what == "Member n3"
+
+
+def linked(down=(), unanswered=(), uptimes=()):
+    """`down` and `unanswered` have 31 if n3 reports so about n1. The first members have `uptimes`."""
+
+    def metrics(own):
+        return "".join(
+            f'etcd_network_active_peers{{Local="{own}",Remote="{peer}"}} {int(10 * own + peer not in down)}\n'
+            f'{ROUND_TRIPS}_count{{To="{peer}"}} 4\n'
+            f'{ROUND_TRIPS}_sum{{To="{peer}"}} {0 if 10 * own + peer in unanswered else 0.01}\n'
+            for peer in {1, 2, 3} - {own}
+        )
+
+    seconds = dict(enumerate(uptimes, 1))
+    return cluster(*(member(n, now=metrics(n), uptime_seconds=seconds.get(n, DAY)) for n in (1, 2, 3)))
+
+
+@pytest.mark.parametrize(
+    ("facts", "named"),
+    [
+        (linked(), None),
+        # As etcd 3.4 and 3.5 report them. The healthy follower, too, says that it has no connection.
+        (linked([31, 32, 23]), "between n3 and its peers n1 and n2 fail"),
+        (linked([31, 32, 23], [31, 32], [DAY, DAY, 9]), "between n3 and its peers n1 and n2 fail"),
+        (linked([], [31, 32], [DAY, DAY, 40]), "between n3 and its peers n1 and n2 fail"),  # calls hang
+        (linked([31]), "between n1 and n3 fail"),
+        (linked([23], uptimes=[DAY, DAY, 9]), "between n2 and n3 fail"),  # either may be at fault
+        (linked([31, 32, 23], uptimes=[DAY, 2]), "between n1 and n3 fail"),  # one witness accuses nobody
+        (linked([13, 23, 32]), "The other members cannot connect to n3"),
+        (linked([13, 23, 31, 32], [31, 32], [DAY, DAY, 2]), None),  # it has just started
+        (linked([], [13, 23], [DAY, DAY, 20]), None),  # the others have waited for it
+    ],
+)
+def test_a_link_that_fails_in_one_direction(facts, named):
+    assert [named in one.sentence for one in judge(facts).findings] == [True] * bool(named)
+
+
+def test_a_link_that_has_come_back_is_in_order():
+    facts = linked([31, 32])
+    facts.answering[2].last = linked().answering[2].last
+    assert found(facts) == {}
+
+
+@pytest.mark.parametrize("leader", [0, 1, 2])
+@pytest.mark.parametrize("survivor", [1, 2])
+def test_the_only_survivor_is_never_to_be_removed(survivor, leader):
+    facts = cluster(member(survivor, leader=leader), count=2)
+    facts.answering = [facts.find(survivor)]
+    (even,) = (one for one in judge(facts).findings if one.name == "even-count")
+    assert ("remove" in even.advice, even.commands) == (False, ())
+
+
+def test_a_learner_is_not_the_one_to_go_on_alone():
+    facts = cluster(member(1, leader=0), member(3, leader=0, isLearner=True, raftIndex=60))
+    facts.members[2].isLearner = True
+    del facts.answering[1]
+    assert "copy the data directory of n1" in judge(facts).findings[0].advice
+
+
+def test_a_command_within_the_advice_has_the_users_flags_and_endpoints():
+    errors = ["memberID:2 alarm:NOSPACE ", "memberID:2 alarm:CORRUPT "]
+    facts = cluster(member(1, errors=errors, dbSize=2 << 30), count=2)
+    advice = " ".join(one.advice for one in judge(facts, lambda command: f"{command} --user=ann").findings)
+    quoted = re.findall("`(.*?)`", advice)
+    assert len(quoted) == 3
+    assert all("--endpoints=http://n2:2379,http://n1:2379" in one and "--user=ann" in one for one in quoted)
 
 
 def test_hashes_are_compared_only_where_they_must_be_equal():
@@ -330,7 +398,7 @@ def test_commands_do_not_conflict_with_the_users_variables(etcd):
     assert f"    ETCDCTL_ENDPOINTS={etcd.url} etcdctl-py alarm disarm\n" in text
 
 
-def test_commands_have_only_what_the_shell_lacks():
+def test_commands_have_their_endpoints_and_what_the_shell_lacks():
     exported = {
         "ENDPOINTS": "https://a:2379",
         "CACERT": "/ca.crt",
@@ -339,7 +407,9 @@ def test_commands_have_only_what_the_shell_lacks():
     }
     console = Console(BytesIO(), BytesIO(), BytesIO(), {f"ETCDCTL_{k}": v for k, v in exported.items()})
     line = partial(line_of, console, gather({}, console))
-    assert line(Command(("doctor",), ("https://a:2379",))) == "miniraft doctor"
+    assert (
+        line(Command(("doctor",), ("https://a:2379",))) == "ETCDCTL_ENDPOINTS=https://a:2379 miniraft doctor"
+    )
     assert "the same ETCDCTL_* variables" in note_on_variables(console, gather({}, console))[0]
     assert line(Command(("defrag", LONG_TIMEOUT), ("https://b:2379",))) == (
         "ETCDCTL_ENDPOINTS=https://b:2379 ETCDCTL_COMMAND_TIMEOUT=30m etcdctl-py defrag"

@@ -53,6 +53,7 @@ class Link:
     def __init__(self, port, target_port):
         self.delay_seconds = 0
         self.holds = lambda _first_bytes: False
+        self.breaks = lambda _first_bytes: False
         self._target = ("127.0.0.1", target_port)
         self._sockets = [socket.create_server(("127.0.0.1", port))]
         self._is_closed = False
@@ -94,6 +95,8 @@ class Link:
                 time.sleep(max(due - time.monotonic(), 0))
                 while self.holds(first[0]) and not self._is_closed:
                     time.sleep(0.05)
+                if self.breaks(first[0]):
+                    break
                 sink.sendall(piece)
             sink.shutdown(socket.SHUT_RDWR)
 

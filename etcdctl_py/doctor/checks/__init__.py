@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from etcdctl_py.doctor.checks import certificates, clients, data, members, speed
+from etcdctl_py.doctor.checks import certificates, clients, data, links, members, speed
 from etcdctl_py.doctor.checks.common import CHECKS
 from etcdctl_py.doctor.report import Finding, Report, Unchecked
 from etcdctl_py.selection import counted
@@ -16,7 +17,9 @@ if TYPE_CHECKING:
     from etcdctl_py.doctor.facts import Facts
     from etcdctl_py.doctor.report import Command
 
-_MODULES = [module.__name__ for module in (members, certificates, data, clients, speed)]  # causes first
+_MODULES = [
+    module.__name__ for module in (members, certificates, links, data, clients, speed)
+]  # causes first
 _NOT_IN_A_BACKUP = Unchecked(
     "Members, leader, quota, free space, disks, peers, elections, hashes, certificates and versions",
     "they do not apply to files that 'miniraft open' serves; 'du' shows what fills these",
@@ -25,7 +28,7 @@ _NOT_IN_A_BACKUP = Unchecked(
 
 def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
     """Runs all checks. `write` makes a line from a command."""
-    findings, unchecked = [], list(facts.unchecked)
+    facts, findings, unchecked = replace(facts, write=write), [], list(facts.unchecked)
     if facts.is_backup:
         unchecked.append(_NOT_IN_A_BACKUP)
     checks = sorted(CHECKS, key=lambda one: _MODULES.index(one[0].__module__))

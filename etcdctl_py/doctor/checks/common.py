@@ -58,6 +58,11 @@ def restoring(facts: Facts) -> str:
     return f"etcd's own '{'etcdctl' if is_old else 'etcdutl'} snapshot restore'"
 
 
+def url_update(facts: Facts, member_id: int) -> str:
+    """Returns the command that gives a member another peer URL, for a sentence."""
+    return facts.quoted("member", "update", f"{member_id:x}", "--peer-urls=URL")
+
+
 def replacement(facts: Facts, member_id: int) -> tuple[str, tuple[Command, ...]]:
     """Returns the steps and commands that replace a member by a learner, which cannot cost the majority."""
     member = next((member for member in facts.members if member_id == member.ID), None)
@@ -75,5 +80,6 @@ def replacement(facts: Facts, member_id: int) -> tuple[str, tuple[Command, ...]]
     ]
     if obstacles:
         later = f"Adding it is refused until {listed(obstacles)} can vote, or is removed too."
-        return f"The command removes it. {later} Then run `{Command(add)}`, and {start}.", remove
+        addition = facts.quoted(*add, without=member_id)
+        return f"The command removes it. {later} Then run {addition}, and {start}.", remove
     return f"Run the commands; then {start}.", (*remove, *facts.command(*add, without=member_id))

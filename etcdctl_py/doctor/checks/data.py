@@ -121,9 +121,9 @@ def room(facts: Facts) -> Results:
     is_uncompressed = any(_uncompressed_share(one) >= _NEARLY_FULL for one in facts.answering)
     flag = "--quota-uncompressed-bytes" if is_uncompressed else "--quota-backend-bytes"
     advice = (
-        "Run 'du' first: it names the keys that have filled it, by the history that the next step discards."
-        f" Then compact and defragment. {_DEFRAG_COST} If that frees too little, delete keys, or raise {flag}"
-        " on every member."
+        f"Run {facts.quoted('du')} first: it names the keys that have filled it, by the history that the next"
+        f" step discards. Then compact and defragment. {_DEFRAG_COST} If that frees too little, delete keys,"
+        f" or raise {flag} on every member."
     )
     if learners := [one.name for one in _nearly_full(facts) if one.status.isLearner]:
         advice += f" A learner refuses to defragment: promote {listed(learners)} first."
@@ -277,7 +277,9 @@ def corruption(facts: Facts) -> Results:
         return
     present = [member.ID for member in facts.members if member.ID in alarmed]
     agree = len({one.hash for one in facts.answering}) == 1 and facts.answering[0].hash is not None
-    advice = "Compare the members with 'doctor --hashes'; disarm the alarm once they agree."
+    advice = (
+        f"Compare the members with {facts.quoted('doctor', '--hashes')}; disarm the alarm once they agree."
+    )
     commands: tuple[Command, ...] = ()
     if agree and len(facts.answering) == len(facts.members):
         advice = "All members have the same data now, so disarm the alarm."

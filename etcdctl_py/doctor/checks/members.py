@@ -4,7 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdctl_py.doctor.checks.common import AUTHORITIES_NEED_RESTART, check, listed, replacement, restoring
+from etcdctl_py.doctor.checks.common import (
+    AUTHORITIES_NEED_RESTART,
+    check,
+    listed,
+    replacement,
+    restoring,
+    url_update,
+)
 from etcdctl_py.doctor.report import Command, Finding, Unchecked
 from etcdctl_py.selection import counted
 from miniraft.urls import Reach, reach_of
@@ -16,7 +23,6 @@ if TYPE_CHECKING:
     from etcdctl_py.doctor.facts import Answering, Facts, Failure
     from miniraft.client import messages as pb
 
-_CONNECTING_SECONDS = 5  # after a start
 _START = (
     "Start the member again, on its data directory: for instance with 'systemctl restart etcd' or 'docker"
     " start'. It catches up by itself. If it exits, its log says why."
@@ -24,11 +30,6 @@ _START = (
 _OF_ANOTHER_CLUSTER = (
     "It was probably started on an empty or a wrong data directory, and has formed a cluster of its own. Stop"
     " it, keep that directory if clients have written to it, and start it on the right one."
-)
-_REMOVED = (
-    "If a member ran there, it was removed, and exits at each start. To bring it back, move its data"
-    " directory away, run 'member add NAME --learner --peer-urls=URL', and start it with the settings that"
-    " this prints. Otherwise correct the endpoint, or leave it out."
 )
 
 
@@ -46,6 +47,11 @@ def _is_hidden(facts: Facts, member: pb.Member) -> bool:
 def _is_working(facts: Facts, member: pb.Member) -> bool:
     found = facts.find(member.ID)
     return bool(found.status.leader) if found else _is_hidden(facts, member)
+
+
+def _has_majority(facts: Facts) -> bool:
+    """For a while after the others have died, a survivor still names a leader."""
+    return 2 * sum(_is_working(facts, member) for member in facts.voters) > len(facts.voters)
 
 
 def _causes(failures: list[Failure]) -> tuple[str, ...]:
@@ -124,7 +130,8 @@ def no_leader(facts: Facts) -> Results:
         "Check the network and the certificates between the members' peer URLs; their logs say what fails."
     )
     if 2 * len(missing) >= len(facts.voters):
-        furthest = max(facts.answering, key=lambda one: one.status.raftIndex, default=None)
+        voting = [one for one in facts.answering if not one.status.isLearner]  # a learner cannot go on alone
+        furthest = max(voting, key=lambda one: one.status.raftIndex, default=None)
         advice = (
             f"Start {listed(missing or ['the other members'])}. Only if a majority is lost for good: first"
             " make sure that no other member runs or can start again, by moving their data directories away."
@@ -192,7 +199,12 @@ def unreachable_endpoints(facts: Facts) -> Results:
                 advice += f" {AUTHORITIES_NEED_RESTART}"
             if _may_be_removed(facts, one):
                 evidence += ("all members of the list answer elsewhere, so one at this address is not in it",)
-                advice = _REMOVED
+                add = facts.quoted("member", "add", "NAME", "--learner", "--peer-urls=URL")
+                advice = (
+                    "If a member ran there, it was removed, and exits at each start. To bring it back, move"
+                    f" its data directory away, run {add}, and start it with the settings that this prints."
+                    " Otherwise correct the endpoint, or leave it out."
+                )
             elif facts.members:
                 advice += " If no member is there any more, leave it out."
             if one.is_silent and not facts.answering:
@@ -242,8 +254,8 @@ def first_peer_url(facts: Facts) -> Results:
         f"A new member cannot connect to {first.name}, so it cannot join.",
         (f"the member list has {first.name} at {', '.join(first.peerURLs)}", why),
         f"Check its --listen-peer-urls. New flags do not change the list, nor does --force-new-cluster: run"
-        f" 'member update {first.ID:x} --peer-urls=URL', which needs a leader. Give the new member that URL"
-        " in --initial-cluster too.",
+        f" {url_update(facts, first.ID)}, which needs a leader. Give the new member that URL in"
+        " --initial-cluster too.",
     )
 
 
@@ -263,8 +275,8 @@ def never_started(facts: Facts) -> Results:
                 f"Member {member.ID:x} was added, but has never started.",
                 tuple(evidence),
                 "Start it at that URL, with --initial-cluster-state=existing and all members in"
-                " --initial-cluster. If the URL is not its --initial-advertise-peer-urls, first run 'member"
-                f" update {member.ID:x} --peer-urls=URL'. {removal}",
+                " --initial-cluster. If the URL is not its --initial-advertise-peer-urls, first run"
+                f" {url_update(facts, member.ID)}. {removal}",
                 facts.command("member", "remove", f"{member.ID:x}"),
             )
 
@@ -316,26 +328,6 @@ def lagging(facts: Facts) -> Results:
 
 
 @check
-def unreachable_peer_urls(facts: Facts) -> Results:
-    """A member keeps up only by the connections that it makes itself."""
-    settled = [one for one in facts.answering if (facts.uptime_seconds(one) or 0) >= _CONNECTING_SECONDS]
-    for member in facts.members:
-        found, others = facts.find(member.ID), [one for one in settled if one.id != member.ID]
-        if not (found and found in settled and others) or facts.is_behind(found):
-            continue
-        looks = [look.metrics for one in others for look in (one.first, one.last)]
-        if all(one.value("etcd_network_active_peers", Remote=f"{member.ID:x}") == 0 for one in looks):
-            yield Finding(
-                "peer-url",
-                True,
-                f"The other members cannot connect to {member.name}, so a long pause would cut it off.",
-                (f"the member list has it at {', '.join(member.peerURLs)}",),
-                "Check its --listen-peer-urls, its peer certificate and the firewall. If it has moved,"
-                f" new flags are not enough: also run 'member update {member.ID:x} --peer-urls=URL'.",
-            )
-
-
-@check
 def learners(facts: Facts) -> Results:
     """A learner has caught up. With an odd number of voters it may be meant as a copy without a vote."""
     for one in facts.answering:
@@ -357,12 +349,15 @@ def even_count(facts: Facts) -> Results:
     count = len(facts.voters)
     if not count or count % 2 or count < len(facts.members) or not all(one.name for one in facts.members):
         return
-    followers = [member for member in facts.voters if facts.leader_id != member.ID]
-    last = min(reversed(followers), key=lambda member: _is_working(facts, member))
     survives = counted(count // 2 - 1, "failure")
-    advice = "Add a member with 'member add --learner', to survive one more."
+    add = facts.quoted("member", "add", "NAME", "--learner", "--peer-urls=URL")
+    advice = f"Add a member with {add}, to survive one more."
     commands: tuple[Command, ...] = ()
-    if not any(_may_be_removed(facts, one) for one in facts.failures):  # then that one is to come back
+    if not _has_majority(facts):
+        advice = f"First bring back a majority. {advice}"
+    elif not any(_may_be_removed(facts, one) for one in facts.failures):  # then that one is to come back
+        followers = [member for member in facts.voters if facts.leader_id != member.ID]
+        last = min(reversed(followers), key=lambda member: _is_working(facts, member))
         advice += f" Or remove {last.name} for good."
         commands = facts.command("member", "remove", f"{last.ID:x}", without=last.ID)
     yield Finding(
