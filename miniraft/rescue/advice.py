@@ -77,7 +77,11 @@ class _Case:
         has_cause = any(one.is_in_use or roster.standing(one) is Standing.REMOVED for one in directories)
         if self._faulty or has_cause or len(self.started) < self._needed <= len(roster.voters):
             return
-        sentence = "If a member does not start, the cause is not in these files: its own log names it."
+        sentence = (
+            "If a member does not start, the cause is not in these files: its own log names it. If that just "
+            "ends, the member was killed while it loaded: raise its memory limit, and the time that its "
+            "probes or systemd allow for a start."
+        )
         if len(roster.voters) > 1:
             sentence += (
                 f" It serves only once {self._needed} of the {len(roster.voters)} voters run and reach "

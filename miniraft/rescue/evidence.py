@@ -203,6 +203,7 @@ class Remains:
     log: MemberLog | None
     snap_files: dict[str, int]  # etcd's, with the index of each; -1 if it is damaged
     memberships: dict[int, Membership] = field(default_factory=dict)  # in those files, by index
+    unplaced_ids: tuple[int, ...] = ()  # members that the newest of those lists without a peer URL
     is_blank: bool = False  # it has never had a leader's entry, nor any data
     is_in_use: bool = False
     owner: str = ""  # the user, if the files are no copy from an archive

@@ -103,7 +103,11 @@ def _notes(outcome: Outcome, saved: Saved) -> Iterator[str]:
             "checksums, and there is no second copy in a log, another member or a backup."
         )
     if saved.revision == 1:
-        yield "No key was ever written here. If the cluster had keys, check --data-dir and its mount."
+        yield (
+            "No key was ever written here. If the cluster had keys, this is a new one, founded on an empty "
+            "directory, so do not restore it. Check --data-dir, its mount, and any script that empties it. "
+            "The keys are in the old directory, another member's, or a backup."
+        )
     voter_count = len(outcome.roster.voters)
     voters = (one for one in outcome.findings if outcome.roster.standing(one) is Standing.VOTER)
     ends = {one.id for one in voters if one.log and not one.log.bad_end}

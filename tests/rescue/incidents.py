@@ -20,6 +20,7 @@ from random import Random
 import grpc
 
 from miniraft.pb import rpc_pb2 as pb
+from miniraft.rescue import RescueError
 from miniraft.storage.log.recovery import end_of_nonzero
 from tests.migrate.takeover.etcds import Session, start_etcd
 from tests.rescue.ageing import database_of
@@ -38,6 +39,7 @@ _HARMS = (
     "hole in log",
     "missing log",
 )
+_NO_KEY = "No key was ever written"
 _COMMIT_SECONDS = 0.15  # etcd commits its database every 100 ms
 _START_SECONDS = 1.0  # that a supervisor gives a damaged member
 
@@ -209,7 +211,14 @@ class Incident:
     def rescue(self, members):
         folder = Path(tempfile.mkdtemp(dir=self.processes.folder))
         copies = [copy(member.data, folder / member.name) for member in members]
-        report = rescued(*copies, "--output", folder / "rescued.db", "--scratch-dir", folder)[1]
+        words = [*copies, "--output", folder / "rescued.db", "--scratch-dir", folder]
+        try:
+            report = rescued(*words)[1]
+        except RescueError as error:
+            if "two histories" not in str(error):
+                raise
+            self._choose_a_history(members, copies)
+            report = rescued(*words)[1]
         (folder / "report.json").write_text(json.dumps(report, indent=1))
         for member, found in zip(members, report["directories"], strict=True):
             is_ordinary = member in self.voters and member not in self.victims
@@ -220,6 +229,16 @@ class Incident:
         for line in (line for step in report["steps"] for line in step["commands"]):
             assert "--endpoints=" in line or not re.match("etcdctl|miniraft doctor", line), line
         return report
+
+    def _choose_a_history(self, members, copies):
+        """The first member, on a lost volume, founds a cluster again. The operator gives that one up."""
+        for member, one in zip(members, copies, strict=True):
+            if _NO_KEY in str(rescued(one)[1].get("notes")):
+                assert member in self.victims
+                self.story.append(f"gives up {member.name}")
+                for data in (member.data, one):
+                    shutil.rmtree(data / "member")
+                    (data / "member").mkdir()
 
     def keep_the_majority(self, report, able):
         for member in able:
@@ -264,22 +283,27 @@ class Incident:
         for member in members:
             self.stop(member)
             (member.data / "member").mkdir(exist_ok=True)
-        while more := [
-            one
-            for one in members
-            if (objection(report, one.data) if "revision" in report else one not in given)
-        ]:
+        by_name = {member.name: member for member in self.processes.all}
+
+        def objecting():  # an old report may name members that have been removed since
+            named = [by_name[step["member"]] for step in steps_of(report, "restore")]
+            if not named:
+                return [one for one in members if one not in given]
+            return [one for one in dict.fromkeys([*members, *named]) if objection(report, one.data)]
+
+        while more := objecting():
             assert not set(more) <= set(given), "the check objects to a directory that was read"
             self.story.append(f"then also {[one.name for one in more]}")
             report = self.rescue(given := [*dict.fromkeys([*given, *more])])
-        by_name = {member.name: member for member in self.processes.all}
         restored = [by_name[step["member"]] for step in steps_of(report, "restore")]
         for step, member in zip(steps_of(report, "restore"), restored, strict=True):
             done = paste(step, member.data, self.system)
             assert done.returncode == 0, done.stderr
         for member in restored:
             self.start(member)
-        return report, {*retry_until(restored[0].keys, "the restored cluster")} if restored else set()
+        if not restored:
+            return report, set()
+        return report, {*retry_until(lambda: [restored[0].keys()], "the restored cluster")[0]}  # or none
 
     def recover(self):
         """Returns how it has ended."""
@@ -299,7 +323,8 @@ class Incident:
             assert self.held.get(member, set()) <= served, f"{member.name} had more"
         if self.acknowledged <= served:
             return "restored whole"
-        assert report["verdict"] != "complete" or "later writes" in str(report["notes"]), "a silent loss"
+        is_noted = re.search(f"later writes|{_NO_KEY}", str(report.get("notes")))
+        assert report["verdict"] != "complete" or is_noted, "a silent loss"
         return "restored, and the loss was reported" if served else "nothing was left"
 
 

@@ -95,6 +95,23 @@ def test_sound_files_in_an_archive(lives, tmp_path):
     ]
 
 
+def test_sound_files_have_their_owner_named(lives):
+    data = lives / "first"
+    assert f"{data} belongs to the user {data.owner()};" in str(rescued(data)[1]["steps"])
+
+
+def test_a_long_rescue_shows_its_progress(lives, tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr("miniraft.rescue.bar._PLAIN_INTERVAL_SECONDS", 3600)
+    rescued(lives / "first")
+    assert capsys.readouterr().err == ""
+    monkeypatch.setattr("miniraft.rescue.bar._PLAIN_INTERVAL_SECONDS", 0)
+    rescued(lives / "first", "--output", tmp_path / "out.db")
+    shown = re.findall(r"^\[#* *\] (\d+)%.*: (.*)$", capsys.readouterr().err, re.MULTILINE)
+    percents = [int(percent) for percent, _ in shown]
+    assert percents == sorted(percents)
+    assert (shown[0][1], shown[-1]) == ("reading a database", ("100", "writing"))
+
+
 def test_parts_of_a_directory_are_one_member(lives, tmp_path):
     def members(*paths):
         code, report = rescued(*paths)

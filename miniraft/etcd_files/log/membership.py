@@ -55,6 +55,7 @@ class SnapFile(NamedTuple):
 
     membership: Membership
     has_v2_keys: bool
+    unplaced_ids: tuple[int, ...] = ()  # of members that it lists without a peer URL
 
 
 def decode_snap_file(data: bytes) -> tuple[tuple[int, int], SnapFile] | None:
@@ -72,7 +73,8 @@ def decode_snap_file(data: bytes) -> tuple[tuple[int, int], SnapFile] | None:
         return None
     metadata = snapshot.metadata
     listed = corrected(Membership(tuple(members), tuple(removed)), config_in(metadata.configuration), ())
-    return (metadata.index, metadata.term), SnapFile(listed, has_v2_keys)
+    unplaced_ids = tuple(one.id for one in members if not one.peer_urls)
+    return (metadata.index, metadata.term), SnapFile(listed, has_v2_keys, unplaced_ids)
 
 
 def _children(node: dict[str, Any], *path: str) -> dict[str, Any]:

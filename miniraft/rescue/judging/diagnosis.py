@@ -124,6 +124,9 @@ def _of_both(member: Remains, log: MemberLog) -> Iterator[Finding]:
         )
     if member.version >= "3.7":
         return
+    for member_id in member.unplaced_ids:
+        sentence = f"The newest .snap file lists the member {member_id:x} without a peer URL."
+        yield Finding(sentence, "Up to 3.6, etcd stops at that, with 'failed to nodeToMember'.")
     effect = "Up to 3.6, etcd needs one that its log continues, and stops without it."
     for name in (name for name, one in member.snap_files.items() if one < 0):
         yield Finding(f"{name} is damaged.", effect)

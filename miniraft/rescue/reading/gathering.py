@@ -13,7 +13,7 @@ from miniraft.etcd_files.directory import (
     segments_of,
     snap_files,
 )
-from miniraft.etcd_files.log.membership import Membership, decode_snap_file
+from miniraft.etcd_files.log.membership import Membership, SnapFile, decode_snap_file
 from miniraft.etcd_files.packed import inputs_in, unpacked
 from miniraft.etcd_files.salvage.files import File
 from miniraft.rescue import RescueError
@@ -145,7 +145,8 @@ class _Gatherer:
             has_database=(snap / "db").is_file(),
             log=log.facts if log else None,
             snap_files={name: index for name, (index, _) in snaps.items()},
-            memberships=dict(snaps.values()),
+            memberships={index: one.membership for index, one in snaps.values()},
+            unplaced_ids=max(snaps.values())[1].unplaced_ids if snaps else (),
             is_in_use=is_in_use,
             owner=_owner(snap) if self._name(path) == str(path) and snap.exists() else "",
         )
@@ -182,8 +183,8 @@ def _owner(path: Path) -> str:
         return f"the user {path.stat().st_uid}"
 
 
-def _snap_file(path: Path) -> tuple[int, Membership]:
+def _snap_file(path: Path) -> tuple[int, SnapFile]:
     """The index is -1 if the file is damaged."""
     with closing(File(path, "")) as file:
         decoded = decode_snap_file(file.read(0, _MAX_SNAP_FILE_BYTES))
-    return (decoded[0][0], decoded[1].membership) if decoded else (-1, Membership())
+    return (decoded[0][0], decoded[1]) if decoded else (-1, SnapFile(Membership(), has_v2_keys=False))
