@@ -88,6 +88,8 @@ class _Case:
                 "each other."
             )
         yield Step(sentence)
+        if version := max((one.version for one in directories if one.is_etcds), default=""):
+            yield Step(f"The cluster's version is {version}: no earlier etcd starts on these files.")
         for directory in directories:
             if directory.owner:
                 yield Step(

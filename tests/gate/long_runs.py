@@ -44,7 +44,13 @@ TESTERS = (
     Tester("lifecycle", _variants("-m tests.lifecycle --seed {seed} --runs 2", "", "", "--self-heal")),
     Tester(
         "rescue",
-        _variants("-m tests.rescue.generator --seed {seed} --runs 20 --system", "3.5", "miniraft", "3.4"),
+        _variants(
+            "-m tests.rescue.generator --seed {seed} --runs 20",
+            "--system 3.5",
+            "--incidents",
+            "--system miniraft",
+            "--system 3.4",
+        ),
         (needs.etcd, needs.old_etcd),
     ),
     Tester("embedding", ("-m tests.embed --first {seed} --seeds 1",)),

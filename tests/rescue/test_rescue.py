@@ -190,6 +190,7 @@ def test_the_printed_commands_bring_three_members_of_etcd_back(tmp_path):
 
         for sound in (folders, folders[:1]):
             assert "do not restore" in str(rescued(*sound)[1]["steps"])
+        assert "version is 3.5: no earlier etcd" in str(rescued(*folders)[1]["steps"])
         overwrite(database_of(folders[0]), 0, bytes(8192))
         first, second, third, _ = rescued(*folders)[1]["steps"]
         assert "do not restore" in first["sentence"]
