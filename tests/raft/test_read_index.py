@@ -61,3 +61,10 @@ def test_a_deposed_leader_fails_its_own_and_its_followers_reads():
     assert ready.read_states == [ReadState(7, -1)]
     refused = of_type(ReadIndexReply, ready.messages_after_persist)
     assert [(m.receiver, m.context, m.index) for m in refused] == [(3, 8, FAILED)]
+
+
+def test_a_read_that_was_forwarded_in_an_earlier_term_needs_a_round():
+    raft = lead(member(term=3))
+    ack(raft, 2, raft.last_index)
+    assert of_type(ReadIndexReply, step(raft, ReadIndex, 3, term=raft.term, context=1))
+    assert not of_type(ReadIndexReply, step(raft, ReadIndex, 3, term=raft.term - 1, context=2))

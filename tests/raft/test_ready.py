@@ -234,3 +234,9 @@ def test_committed_entries_are_handed_out_in_bounded_batches(monkeypatch):
     while ready := raft.ready():
         parts.append([entry.index for entry in ready.committed])
     assert parts == [[2, 3, 4], [5, 6, 7], [8]]
+
+
+def test_a_start_takes_the_second_last_change_as_committed():
+    entries = [Entry(1, index, kind, b"") for index, kind in enumerate((0, 1, 0, 1), start=1)]
+    restored = RestoredState(HardState(1, 0, 0), SnapshotMetadata(0, 0, CONFIG), entries, 0, CONFIG)
+    assert Raft(RaftConfig(1), restored, random.Random(1)).committed == 2

@@ -5,8 +5,10 @@ import copy
 import pytest
 
 from miniraft.raft.message import (
+    AppendEntries,
     AppendEntriesReply,
     Heartbeat,
+    InstallSnapshot,
     RecoveryReply,
     RecoveryRequest,
     RequestVote,
@@ -15,7 +17,7 @@ from miniraft.raft.message import (
 )
 from miniraft.raft.observation import MajorityForgot, RecoveryStarted
 from miniraft.raft.read_index import FAILED
-from miniraft.raft.state import ConfigChangeKind, OtherHistory
+from miniraft.raft.state import ConfigChangeKind, OtherHistory, SnapshotMetadata
 from tests.raft.harness import Cluster, entries_of
 
 ELECTIONS = 80  # ticks: enough for several
@@ -275,3 +277,26 @@ def test_a_learner_that_is_ahead_of_all_voters_notices_the_other_history():
     restart(cluster, 1, disk, is_told=False)
     with pytest.raises(OtherHistory):
         cluster.tick(ELECTIONS)
+
+
+def test_a_leader_that_is_told_that_it_is_a_copy_steps_down():
+    cluster = started(1, learners=(2,))
+    cluster[1].recover(witness=2)
+    assert not cluster.leader()
+
+
+def test_a_copy_that_is_told_does_not_acknowledge_what_it_has_just_received():
+    raft = Cluster()[3]
+    raft.step(AppendEntries(1, 3, 1, 0, 0, 0, entries_of(1)))
+    raft.recover(witness=2)
+    assert not raft.ready().messages_after_persist
+
+
+def test_a_copy_that_is_told_does_not_acknowledge_the_snapshot_that_it_was_installing():
+    raft = Cluster()[3]
+    snapshot = SnapshotMetadata(9, 1, raft.config)
+    raft.step(InstallSnapshot(1, 3, 1, snapshot))
+    raft.ready()
+    raft.recover(witness=2)
+    raft.snapshot_installed(snapshot)
+    assert not raft.ready().messages_after_persist

@@ -1,0 +1,267 @@
+"""The conditions of our own rules. Each is taken out in turn, by changing the text of its function."""
+
+import __future__
+
+import contextlib
+import inspect
+import io
+import textwrap
+from typing import NamedTuple
+
+import pytest
+
+from miniraft.member.identity import old_copies
+from miniraft.member.membership import confirmation
+from miniraft.member.proposals import ProposalBuffer
+from miniraft.raft import (
+    election,
+    following,
+    leadership,
+    log,
+    proposals,
+    read_index,
+    ready,
+    recovery,
+    replication,
+)
+from miniraft.raft.raft import Raft
+from tests.search import progress
+from tests.search.explore import search
+from tests.search.scenarios import SCENARIOS
+
+_CONDITION_SECONDS = 120
+
+
+class Condition(NamedTuple):
+    function: object
+    text: str
+    without: str  # what takes the place of that text
+    noticed_by: str  # a scenario; or a file of tests, if the search finds no harm
+
+    def source_without(self):
+        source = textwrap.dedent(inspect.getsource(self.function))
+        assert source.count(self.text) == 1, f"{self.function.__name__} no longer has {self.text!r} once"
+        return source.replace(self.text, self.without)
+
+    @contextlib.contextmanager
+    def taken_out(self):
+        function, defined = self.function, {}
+        code = compile(self.source_without(), "changed", "exec", __future__.annotations.compiler_flag)
+        exec(code, function.__globals__, defined)
+        original, function.__code__ = function.__code__, defined[function.__name__].__code__
+        progress.is_answered.cache_clear()
+        try:
+            yield
+        finally:
+            function.__code__ = original
+            progress.is_answered.cache_clear()
+
+
+C = Condition
+CONDITIONS = {
+    # Who counts
+    "a leader doubts its voters while it has inherited a change": C(
+        Raft.is_quorum,
+        "max(self.log.committed, self.term_start_index)",
+        "self.log.committed",
+        "a copy and an inherited promotion",
+    ),
+    "a candidate doubts its voters while it has an unapplied change": C(
+        election._has_quorum, "is_settled=is_settled", "is_settled=True", "a copy after a promotion"
+    ),
+    "a copy says that it is one when it votes": C(
+        election._consent, "RejectReason.RECOVERING", "RejectReason.NONE", "a copy of a follower"
+    ),
+    "a copy is elected only by all": C(
+        election._has_quorum, "if raft.recovery is None else voters", "", "a copy that has voted among five"
+    ),
+    "all voters decide, copies or not": C(
+        election.is_quorum, "return is_settled and", "return False and", "a copy among two"
+    ),
+    "a sole voter on a copy does not campaign": C(
+        election.may_campaign, "== 1", "== 0", "a copy of a former sole voter"
+    ),
+    "a copy begins with a pre-vote": C(
+        election.campaign, "raft.recovery is not None or ", "", "a copy of a leader whose entries are late"
+    ),
+    "a vote counts only for the process that asked": C(
+        election.handle_vote_reply, "not raft.is_own(message.start_id)", "False", "a copy and late votes"
+    ),
+    "a copy acknowledges nothing before the leader knows": C(
+        Raft.step, "self.must_not_confirm and", "False and", "a copy and a deposed leader"
+    ),
+    "a copy forwards no read before the leader knows": C(
+        read_index.request, " or raft.must_not_confirm", "", "a copy and a deposed leader"
+    ),
+    "a copy does not count for a commit": C(
+        replication.advance_commit, "if raft.barriers", "if False", "a copy and a deposed leader"
+    ),
+    "a copy does not confirm its forwarded read": C(
+        read_index.handle_read_index,
+        "message.sender not in raft.barriers",
+        "True",
+        "a copy and a deposed leader",
+    ),
+    "a copy does not confirm a round of reads": C(
+        read_index._is_confirmed, "if raft.barriers", "if False", "a copy and a deposed leader"
+    ),
+    "a copy does not keep a leader in office": C(
+        leadership._hears_quorum,
+        "raft.is_quorum(active)",
+        "2 * len(active) > len(voters)",
+        "tests/raft/test_recovery.py",
+    ),
+    "a copy takes over no leadership": C(
+        election.handle_timeout_now, " and raft.recovery is None", "", "tests/raft/test_recovery.py"
+    ),
+    "a copy acknowledges no snapshot before the leader knows": C(
+        following.snapshot_installed, " and not raft.must_not_confirm", "", "tests/raft/test_recovery.py"
+    ),
+    # Recovery
+    "a copy drops the acknowledgement that it was about to send": C(
+        recovery.start, "raft.pending_ack = None", "pass", "tests/raft/test_recovery.py"
+    ),
+    "a leader that finds itself a copy steps down": C(
+        recovery.start, "raft.role != Role.FOLLOWER", "False", "tests/raft/test_recovery.py"
+    ),
+    "a copy takes only the reply to its own request": C(
+        recovery.handle_reply, " and recovery.nonce == message.nonce", "", "a second copy"
+    ),
+    "a leader makes a barrier for each recovery": C(
+        recovery.handle_request, " or barrier.nonce != message.nonce", "", "a copy that syncs slowly"
+    ),
+    "a barrier holds only in its term": C(
+        recovery.Recovery.is_known_in, " and self.term == term", "", "a copy and a deposed leader"
+    ),
+    "a recovery ends only when the barrier is committed": C(
+        recovery.finish_if_whole, "raft.durability.commit", "raft.durable", "a copy and a deposed leader"
+    ),
+    "a recovery ends only when that commit is durable": C(
+        recovery.finish_if_whole,
+        "raft.durability.commit",
+        "min(raft.committed, raft.durable)",
+        "a copy that syncs slowly",
+    ),
+    "a leader counts a copy only when the barrier is committed": C(
+        recovery.count_again,
+        "min(raft.log.committed, raft.followers[member_id].match)",
+        "raft.followers[member_id].match",
+        "a copy and a deposed leader",
+    ),
+    "a leader counts a copy only when it has the barrier": C(
+        recovery.count_again,
+        "min(raft.log.committed, raft.followers[member_id].match)",
+        "raft.log.committed",
+        "a copy of a follower",
+    ),
+    "a leader starts over with a copy that rejects what it had acknowledged": C(
+        replication.handle_append_rejection,
+        "message.sender in raft.barriers",
+        "False",
+        "a copy of a follower",
+    ),
+    "a heartbeat commits no entry of an earlier leader": C(
+        following.handle_heartbeat, "log.last_term == message.term", "True", "a copy with a long tail"
+    ),
+    # Recognition
+    "a report is compared with the commit index": C(
+        old_copies.is_old_copy, "subject.held_index is None", "True", "a copy with a long tail"
+    ),
+    "a heartbeat shows a log that is too short": C(
+        following._has_forgotten, "> log.last_index", "< 0", "a copy that only its leader knows"
+    ),
+    "a heartbeat shows an entry of another term": C(
+        following._has_forgotten,
+        "message.match_term != 0",
+        "False",
+        "a copy with a long tail that only its leader knows",
+    ),
+    # Changes of members
+    "a change is answered when the new voters know of it": C(
+        confirmation.needs_confirmation, "return has_changed", "return False", "two voters to three"
+    ),
+    "a vote request tells of the commit": C(
+        election.handle_vote_request,
+        "learn_commit(raft, message.commit, message.commit_term)",
+        "pass",
+        "a promoted learner with the longest log",
+    ),
+    "a refused vote tells of the commit": C(
+        election.handle_vote_reply,
+        "learn_commit(raft, message.commit, message.commit_term)",
+        "pass",
+        "a leader that has removed itself",
+    ),
+    "a change is applied when its commit is durable": C(
+        ready._deliverable, "if change:", "if False:", "a removal on a slow disk"
+    ),
+    "a start takes the second-last change as committed": C(
+        log.restore_log, "len(changes) > 1", "False", "tests/raft/test_ready.py"
+    ),
+    "a member with a committed, unapplied change does not campaign": C(
+        election.may_campaign,
+        "not raft.log.config_changes(raft.log.applied, raft.log.committed)",
+        "True",
+        "tests/raft/test_leadership.py",
+    ),
+    # Forwarded writes
+    "each process of a follower has its own numbers": C(
+        proposals.handle_forward_proposals,
+        "(sender, start_id), Received",
+        "(sender, 0), Received",
+        "tests/raft/test_proposals.py",
+    ),
+    "a leader accepts no number twice": C(
+        proposals.handle_forward_proposals, "number > received.seen", "True", "forwarding in one term"
+    ),
+    "a leader accepts nothing after a gap": C(
+        proposals.handle_forward_proposals,
+        "message.previous in (0, received.accepted)",
+        "True",
+        "forwarding in one term",
+    ),
+    "a refusal is handled once": C(
+        proposals.handle_forward_refusal,
+        "message.number > forwarding.refused",
+        "True",
+        "forwarding in one term",
+    ),
+    "a refusal is only for the process that asked": C(
+        proposals.handle_forward_refusal, "raft.is_own(message.start_id)", "True", "forwarding and restarts"
+    ),
+    "a refusal does not cover earlier terms": C(
+        proposals.handle_forward_refusal,
+        "max(message.accepted, forwarding.earlier)",
+        "message.accepted",
+        "forwarding to a new leader",
+    ),
+    "a leader drops what was forwarded in an earlier term": C(
+        Raft.step,
+        "kind not in _VALID_IN_A_LATER_TERM",
+        "kind not in {*_VALID_IN_A_LATER_TERM, ForwardProposals}",
+        "forwarding and elections",
+    ),
+    "only writes of earlier terms are proposed again": C(
+        ProposalBuffer.term_applied, "offer.term < term", "True", "forwarding to a new leader"
+    ),
+    "a write that a snapshot may hold is not proposed again": C(
+        ProposalBuffer.snapshot_installed, "set(self._accepted)", "set()", "forwarding and snapshots"
+    ),
+    "a read that was forwarded in an earlier term needs a round": C(
+        read_index.handle_read_index, "message.term == raft.term", "True", "tests/raft/test_read_index.py"
+    ),
+}
+
+
+def notice(name):
+    """Returns how the lack of a condition shows, or ""."""
+    condition = CONDITIONS[name]
+    with condition.taken_out():
+        if condition.noticed_by in SCENARIOS:
+            outcome = search(SCENARIOS[condition.noticed_by], seconds=_CONDITION_SECONDS)
+            return outcome.violation and str(outcome)
+        with contextlib.redirect_stdout(io.StringIO()):
+            has_failed = (
+                pytest.main([condition.noticed_by, "-x", "--assert=plain"]) == pytest.ExitCode.TESTS_FAILED
+            )
+        return f"a test in {condition.noticed_by} fails" if has_failed else ""

@@ -1,0 +1,237 @@
+"""The bounds of the search: the members, the steps that every execution begins with, and what may follow.
+
+A beginning leads to a fragile moment that lies too deep for a search from the start. `steps.py` explains
+the words.
+"""
+
+from types import MappingProxyType
+from typing import NamedTuple
+
+from miniraft.raft import message as rpc
+
+
+class Scenario(NamedTuple):
+    actions: str  # a pattern for the words of the actions that are drawn
+    beginning: tuple = ()
+    quick_depth: int = 2  # the number of steps that `test_search.py` exhausts
+    voters: str = "abc"
+    learners: str = ""
+    keeps: tuple = ()  # the kinds of messages that may arrive late, and repeatedly
+    has_waves: bool = True  # otherwise, each step delivers one kept message at most
+    max_requests: int = 99
+    settings: object = MappingProxyType({})  # of RaftConfig
+
+
+def led(group):
+    return (f"a times out; all in {group}",)
+
+
+def reported(member, group):
+    """The member is copied, and then all learn that it has got further."""
+    return f"{member} is copied", f"a takes a write; all in {group}", f"{member} reports; all in {group}"
+
+
+USUAL = "times out|heartbeats|write"
+NO_PRE_VOTE = {"pre_vote": False}
+FORWARDING = (rpc.ForwardProposals, rpc.ForwardRefusal)
+VOTES = (rpc.RequestVote, rpc.RequestVoteReply)
+COPY_OF_C = (*led("abc"), *reported("c", "abc"))
+# a has been deposed without knowing it, and b has committed with c
+DEPOSED = (*COPY_OF_C, "b times out; all in bc", "c is rolled back")
+# c has the commit of its promotion, b only the entry
+HALF_PROMOTED = (
+    *led("abc"),
+    *reported("a", "abc"),
+    "a promotes c; 2 waves in ab",
+    "a sends heartbeats; all in ac",
+)
+# a's copy ends with entries that b has replaced
+LONG_TAIL = (
+    *led("abc"),
+    *["a takes a write"] * 5,
+    "a is copied",
+    "a crashes",
+    "b times out; all in bc",
+    "b sends heartbeats; all in abc",
+)
+TWO_AND_A_LEARNER = {"voters": "ab", "learners": "c"}
+
+SCENARIOS = {
+    # Raft itself
+    "elections": Scenario(USUAL + "|crashes"),
+    "elections without pre-vote": Scenario(USUAL + "|crashes", settings=NO_PRE_VOTE),
+    "elections by single messages": Scenario(
+        "[ab] times out|crashes", quick_depth=5, keeps=(rpc.Message,), has_waves=False, settings=NO_PRE_VOTE
+    ),
+    "late messages": Scenario(USUAL, led("abc"), keeps=(rpc.Message,)),
+    "crashes around a sync": Scenario("times out|a takes a write|crashes|sync", led("abc")),
+    "snapshots": Scenario(
+        USUAL + "|compacts|crashes", (*led("abc"), "a takes a write; all in ab", "a compacts its log")
+    ),
+    "reads": Scenario("times out|heartbeats|read", (*led("abc"), "b times out; all in bc")),
+    "late reads": Scenario("c takes a read|[ab] times out", led("abc"), keeps=(rpc.ReadIndex,)),
+    "transfers": Scenario(USUAL + "|hands over", led("abc"), keeps=(rpc.TimeoutNow,)),
+    "five voters": Scenario("[ab] times out|a takes a write", led("abcde"), voters="abcde"),
+    # Changes of members
+    "two voters to three": Scenario(
+        "times out|heartbeats|a promotes|crashes", led("abc"), **TWO_AND_A_LEARNER
+    ),
+    "one voter to three": Scenario(
+        "times out|a promotes|crashes|b stops", led("abc"), voters="a", learners="bc"
+    ),
+    "three voters to four": Scenario("times out|a promotes|a takes a write", led("abcd"), learners="d"),
+    "a promoted learner with the longest log": Scenario(
+        "a sends|b times out",
+        (
+            *led("abcd"),
+            "b stops syncing",
+            "c stops syncing",
+            "a promotes d; all in abcd",
+            "a takes a write; all in ad",
+            "b syncs; 1 wave in ab",
+            "c syncs; 1 wave in ac",
+        ),
+        learners="d",
+    ),
+    "three voters to one": Scenario("times out|a removes|crashes", led("abc")),
+    "two voters to one": Scenario("times out|removes|a takes a write|crashes", led("ab"), voters="ab"),
+    "a removal on a slow disk": Scenario("a removes b|a stops|a sends|a crashes", led("ab"), 5, "ab"),
+    "a leader that has removed itself": Scenario(
+        "b times out|a removes a|a takes a write|b syncs", (*led("ab"), "b stops syncing"), 4, "ab"
+    ),
+    # Forwarded writes
+    "forwarding in one term": Scenario(
+        "b takes a write|b retries", led("ab"), 6, "ab", keeps=FORWARDING, max_requests=2
+    ),
+    "forwarding and restarts": Scenario(
+        "b takes a write|b retries|b crashes|heartbeats",
+        (
+            *led("ab"),
+            "b takes a write",
+            "b retries; 1 wave in ab",
+            "b crashes",
+            "a sends heartbeats; 1 wave in ab",
+        ),
+        3,
+        "ab",
+        keeps=FORWARDING,
+        max_requests=3,
+    ),
+    "forwarding and elections": Scenario(
+        "c takes a write|c retries|[ab] times out|heartbeats", led("abc"), keeps=FORWARDING
+    ),
+    "forwarding and snapshots": Scenario(
+        "times out|heartbeats|compacts|c retries",
+        (
+            *led("abc"),
+            "c takes a write; 1 wave in ac",
+            "a sends heartbeats; all in ab",
+            "b times out; all in ab",
+            "b compacts its log",
+        ),
+    ),
+    "forwarding to a new leader": Scenario(
+        "c takes a write|c retries|b sends",
+        (*led("abc"), "c takes a write; 2 waves in abc", "b times out; 5 waves in bc"),
+        keeps=FORWARDING,
+        max_requests=2,
+    ),
+    # Old copies
+    "a copy of a follower": Scenario(
+        USUAL + "|rolled back|c crashes", (*COPY_OF_C, "a takes a write; all in ac")
+    ),
+    "a copy of the leader": Scenario(USUAL + "|rolled back", (*led("abc"), *reported("a", "abc"))),
+    "a copy at any time": Scenario("times out|a takes a write|c is|c reports", led("abc")),
+    "a copy among two": Scenario(
+        USUAL + "|is rolled|crashes", (*led("ab"), *reported("b", "ab")), voters="ab"
+    ),
+    "a copy and a deposed leader": Scenario("heartbeats|write|read|c crashes", DEPOSED),
+    "a copy after a promotion": Scenario(
+        "times out|heartbeats|read|rolled back",
+        (*HALF_PROMOTED, "c takes a write; all in ac"),
+        **TWO_AND_A_LEARNER,
+    ),
+    "a copy and an inherited promotion": Scenario(
+        "[ac] times out|b sends|rolled back",
+        (*HALF_PROMOTED, "b times out; 4 waves in ab", "c times out; 2 waves in ac"),
+        **TWO_AND_A_LEARNER,
+    ),
+    "a copy with a long tail": Scenario(
+        "times out|b takes a write|rolled back",
+        (*LONG_TAIL, "a reports; all in abc", "b takes a write; all in ab"),
+    ),
+    "a copy with a long tail that only its leader knows": Scenario(
+        "times out|b takes a write|rolled back", (*LONG_TAIL, "b takes a write; all in ab")
+    ),
+    "a copy and snapshots": Scenario(
+        "heartbeats|times out|c stops|c syncs|c crashes|rolled back", (*COPY_OF_C, "a compacts its log")
+    ),
+    "a copy and late messages": Scenario(
+        "heartbeats|a takes a write|b times out|rolled back|c crashes",
+        COPY_OF_C,
+        keeps=(rpc.RecoveryRequest, rpc.RecoveryReply),
+    ),
+    "a copy and late votes": Scenario(
+        "b times out",
+        (*led("abc"), *reported("b", "abc"), "b times out; 3 waves in abc", "b is rolled back", "b meets a"),
+        5,
+        keeps=(rpc.RequestVoteReply,),
+        has_waves=False,
+    ),
+    "a copy among five": Scenario(
+        "[de] times out|heartbeats|rolled back", (*led("abcde"), *reported("e", "abcde")), 1, "abcde"
+    ),
+    "a copy of a former sole voter": Scenario(
+        "times out|heartbeats",
+        (*led("abc"), *reported("a", "abc"), "a promotes b; all in ab", "a is rolled back", "a meets c"),
+        voters="a",
+        learners="bc",
+    ),
+    "a copy that only its leader knows": Scenario(
+        "times out|a takes a write|rolled back", (*led("abc"), "c is copied")
+    ),
+    "a copy that has voted among five": Scenario(
+        "e sends",
+        (
+            *led("abcde"),
+            *reported("e", "abcde"),
+            "b times out",
+            "b times out; 2 waves in be",
+            "e is rolled back",
+            "a sends heartbeats; all in ae",
+            "e times out; 4 waves in acde",
+        ),
+        voters="abcde",
+        keeps=(rpc.RequestVote,),
+        settings=NO_PRE_VOTE,
+    ),
+    "a copy that campaigns before it is told": Scenario(
+        "c times out|b times out", (*COPY_OF_C, "c is rolled back"), keeps=VOTES, settings=NO_PRE_VOTE
+    ),
+    "a copy of a leader whose entries are late": Scenario(
+        "b times out|b sends|b takes a write",
+        (
+            *led("abc"),
+            *reported("b", "abc"),
+            "b times out; 2 waves in bc",
+            "b takes a write",
+            "b sends heartbeats; 2 waves in bc",
+            "b is rolled back",
+            "a sends heartbeats; all in ab",
+        ),
+        keeps=(rpc.AppendEntries,),
+        settings=NO_PRE_VOTE,
+    ),
+    "a copy that syncs slowly": Scenario(
+        "heartbeats|c stops|c syncs|c crashes", (*COPY_OF_C, "c is rolled back")
+    ),
+    "a second copy": Scenario(
+        "times out|a sends|a takes a write",
+        (*COPY_OF_C, "c is rolled back", *["a sends heartbeats; all in abc"] * 3, "c is rolled back"),
+        keeps=(rpc.RecoveryReply,),
+    ),
+    "copies of a majority": Scenario(
+        USUAL + "|crashes",
+        (*COPY_OF_C, *reported("b", "abc"), "b is rolled back, and hears a", "c is rolled back, and hears a"),
+    ),
+}

@@ -1,0 +1,61 @@
+"""The first steps of each scenario, and that the search can fail. `python -m tests.search` goes deeper."""
+
+from random import Random
+
+import pytest
+
+from tests.search.conditions import CONDITIONS
+from tests.search.explore import search, walk
+from tests.search.history import Violation
+from tests.search.scenarios import SCENARIOS
+from tests.search.steps import Cluster
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_no_execution_breaks_a_guarantee(name):
+    outcome = search(SCENARIOS[name], SCENARIOS[name].quick_depth)
+    assert not outcome.violation, str(outcome)
+    assert outcome.states > 1
+
+
+@pytest.mark.parametrize(
+    ("name", "violation"),
+    [
+        pytest.param(
+            "a leader doubts its voters while it has inherited a change",
+            "a write is lost",
+            marks=pytest.mark.slow,
+        ),
+        ("a report is compared with the commit index", "a write is lost"),
+        ("a heartbeat shows an entry of another term", "a write is lost"),
+        ("a change is answered when the new voters know of it", "no progress"),
+        ("a copy does not confirm its forwarded read", "a read is stale"),
+        ("a leader accepts no number twice", "a request is applied twice"),
+    ],
+)
+def test_the_search_finds_what_is_taken_out(name, violation):
+    condition = CONDITIONS[name]
+    with condition.taken_out():
+        assert search(SCENARIOS[condition.noticed_by], max_depth=4).violation.startswith(violation)
+
+
+def test_a_printed_execution_can_be_replayed():
+    condition = CONDITIONS["a report is compared with the commit index"]
+    scenario = SCENARIOS[condition.noticed_by]
+    with condition.taken_out():
+        execution = search(scenario, max_depth=2).execution
+        with pytest.raises(Violation, match="a write is lost"):
+            Cluster(scenario).replay(execution)
+    Cluster(scenario).replay(execution)
+
+
+def test_a_random_walk_finds_a_fault_too():
+    condition = CONDITIONS["a copy does not count for a commit"]
+    with condition.taken_out():
+        assert walk(SCENARIOS[condition.noticed_by], Random(1), walks=5, length=5).violation
+
+
+def test_each_condition_is_still_in_the_code():
+    for condition in CONDITIONS.values():
+        assert condition.source_without()
