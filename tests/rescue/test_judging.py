@@ -1,5 +1,6 @@
 """Damage that the generator draws about once in 500 seeds, written down as evidence."""
 
+import json
 from contextlib import closing
 from dataclasses import replace
 
@@ -19,6 +20,7 @@ from miniraft.pb.rpc_pb2 import (
     TxnRequest,
 )
 from miniraft.raft.entry import Entry, EntryKind
+from miniraft.rescue.advice import steps
 from miniraft.rescue.building import rescue
 from miniraft.rescue.evidence import (
     END,
@@ -269,6 +271,21 @@ def test_of_two_members_that_lost_their_end_the_one_with_more_is_taken(tmp_path,
     saved = rescue(Evidence(members, [], Log(lambda _: iter(()), runs)), tmp_path).saved
     assert saved.plan.base.file == "much"
     assert saved.counts["keys"] == 8  # the other member fills its first hole
+
+
+def test_first_members_that_etcd_has_stored_again_are_not_taken_at_their_word(tmp_path):
+    """n1 has lost its log, and restarted. n3 was removed, n4 has joined, and 5 has never started."""
+    listed = [{"id": n, "name": f"n{n}", "peerURLs": [f"http://n{n}"]} for n in (1, 2, 3, 4)]
+    listed[3]["clientURLs"] = ["http://n4:2379"]
+    listed.append({"id": 5, "peerURLs": ["http://n5"]})
+    state = state_of("db", [put(2, b"key")])
+    state.buckets[Bucket.MEMBERS] = {b"%x" % one["id"]: json.dumps(one).encode() for one in listed}
+    state.buckets[Bucket.MEMBERS_REMOVED] = {b"3": b"removed"}
+    member = member_with(state)
+    member.log = MemberLog("log", is_etcds=True, member_id=1, last_index=3, commit=3)
+    outcome = rescue(Evidence([member], [], Log(lambda _: iter(()))), tmp_path)
+    advised = steps(outcome, tmp_path / "out.db", {})
+    assert [step.member for step in advised if step.action == "restore"] == ["n1", "n2", "n4"]
 
 
 def test_overlapping_spans():

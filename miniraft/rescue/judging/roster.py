@@ -24,7 +24,7 @@ from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterator, Sequence
 
     from miniraft.member.membership.member_list import MemberInfo
     from miniraft.raft.entry import Entry
@@ -64,12 +64,18 @@ class Roster(NamedTuple):
             return Standing.LEARNER if listed.is_learner else Standing.VOTER
         return Standing.JOINING if member.id and self.is_current else Standing.VOTER
 
-    def never_started(self, directories: Iterable[Remains]) -> list[MemberInfo]:
+    def never_started(self, directories: Sequence[Remains]) -> list[MemberInfo]:
         """Returns the members of which there is no sign, in a cluster that has run."""
-        if not (self.is_current and any(one.has_run for one in self.voters)):
-            return []
         with_data = {one.id for one in directories if not one.is_blank}
-        return [one for one in self.members if not (one.has_run or one.id in with_data)]
+        silent = [one for one in self.members if not (one.has_run or one.id in with_data)]
+        if any(one.has_run for one in self.voters) and not any(map(_has_begun_again, directories)):
+            return silent if self.is_current else []
+        return [one for one in silent if self.is_current and not one.name]  # only first members have a name
+
+
+def _has_begun_again(member: Remains) -> bool:
+    """Without its log, etcd 3.4 stores its first members again: as unstarted, and also removed ones."""
+    return any(member.log and member.log.last_index < state.index for state in member.states)
 
 
 class _Start(NamedTuple):
@@ -92,6 +98,7 @@ def roster_of(evidence: Evidence, states: Sequence[State]) -> Roster:
     # The earliest start adds the names and addresses of members that have come and gone since.
     _after(starts[0], log.member_changes, known)
     members, removed = _after(best, log.member_changes, known)
+    members = tuple(one for one in members if one.id not in removed)
     return Roster(members, frozenset(removed), known, is_current=bool(reaching and members))
 
 
