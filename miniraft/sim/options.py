@@ -317,7 +317,7 @@ _SELF_HEAL: dict[str, tuple[Any, ...]] = {
     "accept_removed_peers": (False,),
     "operators": (0,),
     "rollback_rate": (0.0, 0.0, 0.8),
-    **dict.fromkeys(("mix_up_rate", "bit_flip_rate", "value_damage_rate"), (0.0,)),
+    **dict.fromkeys(("mix_up_rate", "bit_flip_rate"), (0.0,)),
     "after_rollback_share": (0.0,),
 }
 # Laid over the theme. Members take turns only while the cluster is whole, and a turn takes seconds.

@@ -9,10 +9,12 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from miniraft.member.healing.decisions import Holding, Sighting, Start
 from miniraft.member.healing.healer import Healer, Surroundings
 from miniraft.member.identity.ids import new_identity
+from miniraft.member.start.bootstrap import BootstrapError
 from miniraft.sim.cluster.persistence import Persistence
 from miniraft.sim.cluster.server import SimServer, peer_url
 from miniraft.sim.world import Violation
 from miniraft.storage.log.write_ahead_log import log_exists, open_log
+from miniraft.storage.store import StoreDamaged
 from miniraft.tasks import Cancelled, Future, Task
 
 if TYPE_CHECKING:
@@ -148,8 +150,13 @@ class Pod(Surroundings):
     async def _find_place(self, healer: Healer) -> None:
         await self.sleep(0)  # not within the fault or the batch that has ended the last run
         self.callers, self.looks_since_us = [], self._world.scheduler.now_us
+        try:
+            holding = self._holding()
+        except (BootstrapError, OSError):  # its damaged keyspace cannot be replaced yet
+            self.end_process()
+            return
         calls = self._run(self._be_called())
-        place = await healer.find_place(self._holding(), has_former_data=self.has_former_data)
+        place = await healer.find_place(holding, has_former_data=self.has_former_data)
         if place.start is Start.SET_ASIDE:
             self._owner.check_set_aside(self)
             self._trace("sets its directory aside")
@@ -195,7 +202,11 @@ class Pod(Surroundings):
         persistence = self.server.persistence
         wal, recovered = open_log(persistence.disk.copy())
         wal.close()
-        return Holding.on_disk(recovered, persistence.store, persistence.identity)
+        try:
+            return Holding.on_disk(recovered, persistence.store, persistence.identity)
+        except StoreDamaged as damage:
+            self.server.replace_keyspace(damage)
+        return self._holding()
 
     def _new_directory(self, place: Place) -> PodServer | None:
         if place.member is None:

@@ -164,10 +164,13 @@ class SimServer:
         try:
             return self._restore(process)
         except StoreDamaged as damage:
-            self.trace(f"takes a copy of another member's keyspace: {damage}")
-        metadata = WalMetadata(self.setup.cluster_id, self.member_id)
-        self.persistence.replace_store(metadata, self._fetch_copies)
+            self.replace_keyspace(damage)
         return self._restore(process)
+
+    def replace_keyspace(self, damage: StoreDamaged) -> None:
+        """Takes a peer's copy while the member is down. Raises BootstrapError and OSError."""
+        self.trace(f"takes a copy of another member's keyspace: {damage}")
+        self.persistence.replace_store(WalMetadata(self.setup.cluster_id, self.member_id), self._fetch_copies)
 
     def _restore(self, process: Process) -> tuple[RecoveredLog, Member]:
         setup, persistence = self.setup, self.persistence

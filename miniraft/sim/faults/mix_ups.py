@@ -129,13 +129,13 @@ class MixUps:
     def may_roll_back(self, server: SimServer) -> bool:
         """Whether nothing may be lost: see the limits in docs/reference/reliability.md."""
         backup, servers = self._backups.get(server), self._world.servers
-        if backup is None or self._running or server not in servers or not all(map(_is_intact, servers)):
+        if backup is None or server.stand_in is not None or server not in servers or server.is_damaged:
             return False
         behind = [other for other in servers if other.is_behind]
         if server in behind or not all(other.persistence.identity.is_catching_up for other in behind):
             return False  # a copy that is not recognised yet cannot recognise another
         copied = load_position(backup.directory.store)
-        lost = [other for other in self._world.all_servers.values() if other.is_lost]
+        lost = [other for other in self._world.all_servers.values() if other.is_lost or other.is_damaged]
         forgetful = {other.member_id for other in (server, *behind, *lost)}
         choices = voters_in_force(self._world, self._membership, copied.index)
         if any(len(forgetful & voters) >= majority(len(voters)) for voters in choices):

@@ -7,7 +7,9 @@ from itertools import permutations
 from typing import TYPE_CHECKING
 
 from miniraft.pb.rpc_pb2 import MoveLeaderRequest
+from miniraft.sim.checkers.membership import is_majority
 from miniraft.sim.faults.mix_ups import MixUps
+from miniraft.sim.faults.quorums import voters_in_force
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
@@ -294,11 +296,15 @@ class Faults:
 
         The member detects the damage when it reads the value, and copies another member's keyspace.
         """
-        servers = self._world.all_servers.values()
-        damaged = sum(server.persistence.store.holds_damage or server.is_behind for server in servers)
-        is_one_lost = any(server.is_lost or server.is_damaged for server in servers)
-        if 2 * (damaged + 1) < len(servers) and not is_one_lost and not self._options.operators:
-            server = self._random.choice(self._servers)
+        server = self._random.choice(self._servers)
+        intact = {
+            other.member_id
+            for other in self._servers
+            if other is not server
+            and not (other.persistence.store.holds_damage or other.is_behind or other.is_damaged)
+        }
+        choices = voters_in_force(self._world, self._operators.model)
+        if server.persistence.identity.is_established and all(is_majority(intact, one) for one in choices):
             where = server.persistence.store.damage_value(self._random)
             self._trace(f"the disk of {server.name} damages {where}")
 

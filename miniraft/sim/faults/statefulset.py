@@ -149,8 +149,8 @@ class StatefulSet(Servers):
         pod = self._random.choice(self._wanted_pods or [*self.pods.values()])
         if pod.server is None:
             return
-        copies = {server.member_id for server in self.world.servers if server.is_behind}
-        intact = self._intact() - {pod.server.member_id} - copies
+        lacking = [one for one in self.world.servers if one.is_behind or one.persistence.store.holds_damage]
+        intact = self._intact() - {one.member_id for one in (pod.server, *lacking)}
         if self._has_majority(intact) or (intact and self._random.random() < _RECKLESS_SHARE):
             self.lost_volumes += 1
             self._may_go.add(pod.server.member_id)
