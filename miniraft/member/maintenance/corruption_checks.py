@@ -7,6 +7,8 @@ a check at a compaction raises an alarm that names no member.
 
 Since compactions are log entries, every member performs the same ones and computes a hash at each. Comparing
 these existing hashes costs almost nothing.
+
+An `AmbiguousHash` is neither compared nor sent, so the checks pass over a revision that has one.
 """
 
 from __future__ import annotations
@@ -14,12 +16,12 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from miniraft.errors import EtcdError, ServerStopped, error_from
+from miniraft.errors import Compacted, EtcdError, ServerStopped, error_from
 from miniraft.member.commands import RequestKind
 from miniraft.member.host import HASH_KEYSPACE, PeerUnreachableError
 from miniraft.member.maintenance.alarms import CORRUPT, alarm_request
 from miniraft.pb import peer_pb2
-from miniraft.storage.keyspace.hashes import RevisionHash
+from miniraft.storage.keyspace.hashes import AmbiguousHash, RevisionHash
 from miniraft.storage.store import StoreDamaged
 from miniraft.tasks import gather
 
@@ -31,6 +33,7 @@ if TYPE_CHECKING:
 _PEER_TIMEOUT_MS = 10_000
 _LATE_HASH_DELAYS_MS = (100, 200, 400, 800, 1500, 3000, 4000)  # ten seconds in all
 _STEP_REVISIONS = 1000  # takes about a millisecond
+_AMBIGUOUS = "the hash at a delete that emptied the keyspace cannot be compared"
 UNKNOWN_MEMBER = 0  # the alarm's member id if there is no majority
 
 
@@ -41,25 +44,14 @@ class CorruptDataError(Exception):
 # Hashing ------------------------------------------------------------------------------------------
 async def hash_keyspace(service: Service, revision: int) -> RevisionHash:
     """Hashes this member's keyspace at a revision (0: the current one), in steps. Raises EtcdError."""
-    try:
-        return await _hash_in_steps(service, revision)
-    except StoreDamaged:
-        raise ServerStopped from None  # the member is about to stop, and logs the reason
-
-
-async def _hash_in_steps(service: Service, revision: int) -> RevisionHash:
     figures = service.member.figures
     began = figures.clock()
-    while True:
-        keyspace = service.member.keyspace
-        work = keyspace.begin_hash(revision)
-        while work.step(_STEP_REVISIONS):
-            await service.turns.next()
-            if service.member.keyspace is not keyspace or keyspace.compact_revision != work.compact_revision:
-                break  # a snapshot or a compaction has made the partial hash useless: start over
-        else:
-            figures.hash_seconds.observe(figures.clock() - began)
-            return work.result
+    try:
+        hashed = await service.read_in_turns(lambda one: one.hash_in_steps(revision, _STEP_REVISIONS))
+    except StoreDamaged:
+        raise ServerStopped from None  # the member is about to stop, and logs the reason
+    figures.hash_seconds.observe(figures.clock() - began)
+    return hashed
 
 
 async def ask_hash(service: Service, member_id: int, revision: int) -> RevisionHash:
@@ -86,6 +78,8 @@ async def answer_hash(service: Service, encoded: bytes) -> bytes:
         hashed = await hash_keyspace(service, revision)
     except EtcdError as error:
         return peer_pb2.HashAnswer(error_code=error.code, error=error.message).SerializeToString()
+    if isinstance(hashed, AmbiguousHash):
+        return peer_pb2.HashAnswer(error_code=Compacted.code, error=_AMBIGUOUS).SerializeToString()
     answer = peer_pb2.HashAnswer(
         hash=hashed.hash, compact_revision=hashed.compact_revision, hash_revision=hashed.revision
     )
@@ -116,7 +110,11 @@ async def check_before_serving(service: Service) -> int:
     Raises CorruptDataError, EtcdError.
     """
     revision = service.revision
-    hashes = await _collect(service, revision)
+    try:
+        hashes = await _collect(service, revision)
+    except Compacted:  # the keyspace is no longer the one that this member started with
+        service.host.log("info", "the data was not compared: a snapshot has replaced it", revision=revision)
+        return 0
     service.host.log(
         "info", "compared the data with other members", revision=revision, members=len(hashes) - 1
     )
@@ -168,7 +166,7 @@ async def _collect(service: Service, revision: int) -> dict[int, RevisionHash]:
     for found in (own, others):
         if isinstance(found, BaseException):
             raise found
-    return {service.member.member_id: own, **others}
+    return {service.member.member_id: own, **({} if isinstance(own, AmbiguousHash) else others)}
 
 
 async def _ask_others(service: Service, revision: int, level: str) -> dict[int, RevisionHash]:
@@ -260,6 +258,8 @@ class CompactionCheck:
         for taken in reversed([*service.member.keyspace.compaction_hashes.values()]):
             if taken.revision <= self._checked_revision:
                 break
+            if isinstance(taken, AmbiguousHash):
+                continue
             others = await _ask_others(service, taken.revision, "debug")
             known = await _with_late_hashes(service, {service.member.member_id: taken, **others})
             hashes = {member_id: hashed.hash for member_id, hashed in known.items()}

@@ -29,6 +29,15 @@ class RevisionHash(NamedTuple):
     revision: int  # the last revision included
 
 
+class AmbiguousHash(RevisionHash):
+    """The hash at a delete that emptied a compacted keyspace. Members cannot be compared by it.
+
+    As in etcd, a compaction at that revision computes another hash than a request does before it.
+    """
+
+    __slots__ = ()
+
+
 class HashWork:
     """Computes a CRC-32C over the bucket's name and all stored revisions up to `revision`, in steps.
 
@@ -36,43 +45,28 @@ class HashWork:
     some key as of `revision`, or as of the compaction if there are no keys at `revision`. So the hash does
     not depend on the progress of a compaction.
 
-    Writes may happen between two steps. After a new compaction the work must be started again.
+    Writes may happen between two steps. A later compaction must not drop anything meanwhile.
     """
 
-    def __init__(self, pairs: Pairs, revision: int, compact_revision: int) -> None:
+    def __init__(
+        self, pairs: Pairs, revision: int, compact_revision: int, *, is_of_compaction: bool = False
+    ) -> None:
+        """`is_of_compaction`: of one at `revision`; `compact_revision` is then that of the one before."""
         self.revision = revision
         self.compact_revision = compact_revision
         self.checksum: int = crc32c(BUCKET_NAMES[Bucket.KEY])
         self._pairs = pairs
+        self._is_of_compaction = is_of_compaction
+        self._is_ambiguous = False
         self._next = b"\0" if revision >= 0 else None  # like etcd, hashes nothing if it is negative
         self._horizon: int | None = None  # compacted revisions are included if they are pairs as of this one
         self._search = KeyCursor(pairs.index, b"", None, revision).take(1)
 
-    @classmethod
-    def of_compaction(cls, pairs: Pairs, revision: int, compact_revision: int) -> HashWork:
-        """Returns the work for the hash of a compaction at `revision`.
-
-        It must be completed before the compaction drops anything. `compact_revision` is that of the previous
-        compaction. Unlike with other hashes, a new compaction may be recorded in the meantime.
-        """
-        work = cls(pairs, revision, compact_revision)
-        at_revision = pairs.store.scan(Bucket.KEY, revision_key(revision), revision_key(revision + 1))
-        if any(is_tombstone(place) for place, _ in at_revision):
-            work._horizon = revision  # a tombstone at exactly this revision is kept like a pair
-        return work
-
-    @classmethod
-    def done(cls, known: RevisionHash) -> HashWork:
-        """Returns completed work for a hash that is already known."""
-        work = cls.__new__(cls)
-        work.checksum, work.compact_revision, work.revision = known
-        work._next = None
-        return work
-
     @property
     def result(self) -> RevisionHash:
         """The hash, once `step` has returned False."""
-        return RevisionHash(self.checksum, self.compact_revision, self.revision)
+        kind = AmbiguousHash if self._is_ambiguous else RevisionHash
+        return kind(self.checksum, self.compact_revision, self.revision)
 
     def step(self, limit: int) -> bool:
         """Hashes up to `limit` revisions; returns whether there are more."""
@@ -102,4 +96,12 @@ class HashWork:
             next(self._search)
         except StopIteration as end:
             keys, _ = end.value
-            self._horizon = self.revision if keys else self.compact_revision
+            is_emptied = not keys and self._has_tombstone()
+            self._is_ambiguous = is_emptied and self.compact_revision > 0
+            # A compaction keeps a tombstone at exactly its revision, which then counts like a key.
+            has_keys = bool(keys) or (is_emptied and self._is_of_compaction)
+            self._horizon = self.revision if has_keys else self.compact_revision
+
+    def _has_tombstone(self) -> bool:
+        first, end = revision_key(self.revision), revision_key(self.revision + 1)
+        return any(is_tombstone(place) for place, _ in self._pairs.store.scan(Bucket.KEY, first, end))

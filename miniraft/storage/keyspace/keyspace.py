@@ -29,7 +29,7 @@ from miniraft.storage.keyspace.results import Change, CompactionResult, PutResul
 from miniraft.storage.keyspace.sizes import Sizes
 from miniraft.storage.keyspace.transaction import Transaction
 from miniraft.storage.leases import Lessor
-from miniraft.storage.steps import STEP_BYTES, STEP_KEYS, run
+from miniraft.storage.steps import PAUSE, STEP_BYTES, STEP_KEYS, run
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -341,7 +341,9 @@ class Keyspace:
         if not self.is_compacting:
             # As in etcd, there is no hash if another compaction is in progress: it may have removed revisions
             # that the hash must include.
-            self._compaction_hash = HashWork.of_compaction(self._pairs, revision, self.compact_revision)
+            self._compaction_hash = HashWork(
+                self._pairs, revision, self.compact_revision, is_of_compaction=True
+            )
         self.compact_revision = revision
         self._store.put(Bucket.META, SCHEDULED_COMPACTION_KEY, revision_key(revision))
         self.counters.ranges += 1  # etcd counts the read of the revision in its response
@@ -358,7 +360,9 @@ class Keyspace:
         """
         if not self.is_compacting:
             return False
-        if self._writing is not None or any(revision < self.compact_revision for revision in self._pins):
+        # Reads that began before the last compaction must not hold up the earlier ones as well.
+        revision = min(self._pins, default=self.compact_revision)
+        if self._writing is not None or revision <= self.finished_compaction:
             return True
         if (work := self._compaction_hash) is not None:
             if not work.step(limit):
@@ -367,20 +371,22 @@ class Keyspace:
                     del self.compaction_hashes[next(iter(self.compaction_hashes))]
                 self._compaction_hash = None
             return True
-        if not self._drop_some(max(limit, 1)) or self._pairs.index.forget_before(self._visited_compaction):
+        if not self._drop_some(revision, max(limit, 1)):
+            return True
+        if self._pairs.index.forget_before(self._visited_compaction):
             return True
         self._dropped, self.finished_compaction = None, self._visited_compaction
         self._store.put(Bucket.META, FINISHED_COMPACTION_KEY, revision_key(self.finished_compaction))
         return self.is_compacting
 
-    def _drop_some(self, limit: int) -> bool:
+    def _drop_some(self, revision: int, limit: int) -> bool:
         """Drops revisions from the index, and after the last of them from the store. Returns whether done."""
         index, store = self._pairs.index, self._store
         if self._dropped is None:
             index.begin_compaction()
-            self._dropped, self._visited_compaction = DroppedPlaces(), self.compact_revision
+            self._dropped, self._visited_compaction = DroppedPlaces(), revision
         if index.is_compacting:
-            places = index.compact_step(self.compact_revision, limit)
+            places = index.compact_step(revision, limit)
             self._dropped.add(places)
             self.counters.compacted_revisions += len(places)
         has_more = not index.is_compacting and not self._dropped.is_exhausted
@@ -394,18 +400,21 @@ class Keyspace:
 
         Raises Compacted, FutureRevision.
         """
-        work = self.begin_hash(revision)
-        while work.step(STEP_KEYS):
-            pass
-        return work.result
+        return run(self.hash_in_steps(revision, STEP_KEYS))
 
-    def begin_hash(self, revision: int) -> HashWork:
-        """Like `hash_kv`, but returns the work to do in steps. Raises Compacted, FutureRevision."""
+    def hash_in_steps(self, revision: int, limit: int) -> Steps[RevisionHash]:
+        """Like `hash_kv`, `limit` revisions at a time. As for any read, later compactions wait for it."""
+        return self.pinned(lambda: self._hash(revision, limit))
+
+    def _hash(self, revision: int, limit: int) -> Steps[RevisionHash]:
         known = self.compaction_hashes.get(revision)
         if known is not None:
-            return HashWork.done(known)
+            return known
         if 0 < revision < self.compact_revision:
             raise Compacted
         if revision > self.revision:
             raise FutureRevision
-        return HashWork(self._pairs, revision or self.revision, self.compact_revision)
+        work = HashWork(self._pairs, revision or self.revision, self.compact_revision)
+        while work.step(limit):
+            yield PAUSE
+        return work.result

@@ -123,15 +123,16 @@ def test_a_large_keyspace_is_hashed_in_slices_with_the_same_result(tmp_path, mon
         hashing = as_asyncio(hash_keyspace(node.service, revision))
         await put(server, "in between", "v")
         assert (await hashing)[:3] == expected
-        # A concurrent compaction restarts the hashing, which then finds its revision compacted.
+        # A compaction waits for the hash.
         compacted = Future()
         monkeypatch.setattr(node.service, "turns", SimpleNamespace(next=lambda: compacted))
         hashing = as_asyncio(hash_keyspace(node.service, revision))
-        await compact(server)
+        compacting = asyncio.ensure_future(compact(server))
+        await eventually(lambda: node.member.keyspace.compact_revision > revision)
         monkeypatch.undo()
         compacted.resolve(None)
-        with pytest.raises(EtcdError, match="compacted"):
-            await hashing
+        assert await hashing == expected
+        await compacting
         assert (await as_asyncio(hash_keyspace(node.service, 0)))[:3] == node.member.keyspace.hash_kv(0)
         assert await as_asyncio(node.hash_store()) == await as_asyncio(node.hash_store())
         await server.stop()

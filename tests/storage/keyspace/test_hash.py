@@ -5,6 +5,7 @@ from google_crc32c import value as crc32c
 
 from miniraft.errors import EtcdError
 from miniraft.storage.keyspace.keyspace import Keyspace
+from miniraft.storage.steps import run
 from miniraft.storage.store import Bucket
 from tests.storage.keyspace.helpers import compact, delete, new_keyspace, put
 from tests.support.dict_store import DictStore
@@ -107,3 +108,17 @@ def test_revisions_that_cannot_be_hashed():
     with pytest.raises(EtcdError, match="has been compacted"):
         keyspace.hash_kv(2)
     assert keyspace.hash_kv(3)[2] == 3
+
+
+def test_hashes_that_overlap_hold_up_only_the_compactions_after_their_start():
+    keyspace, earlier = busy_keyspace(), None
+    for revision in range(10, 40, 5):
+        expected, steps = keyspace.hash_kv(0), keyspace.hash_in_steps(0, 1)
+        next(steps)
+        if earlier is not None:
+            assert run(earlier[1]) == earlier[0]
+        earlier = expected, steps
+        compact(keyspace, revision, finish=False)
+        for _ in range(20):
+            keyspace.compact_step(1000)
+        assert keyspace.finished_compaction == expected.compact_revision

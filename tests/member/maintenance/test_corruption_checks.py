@@ -1,0 +1,148 @@
+"""No check blames a sound member, wherever the members are in the log and in their compactions."""
+
+from collections import deque
+from functools import partial
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from miniraft.errors import Compacted
+from miniraft.member.maintenance import corruption_checks
+from miniraft.member.maintenance.corruption_checks import (
+    CompactionCheck,
+    answer_hash,
+    check_before_serving,
+    check_once,
+)
+from miniraft.member.service import Service
+from miniraft.tasks import Future, Task
+from tests.storage.keyspace.helpers import compact, delete, new_keyspace, put
+
+CHECKS = {
+    "at the start": check_before_serving,
+    "periodic": check_once,
+    "at compactions": lambda service: CompactionCheck(service).check(),
+}
+
+
+def drawn_log(random):
+    """Returns entries as functions of a keyspace. Compactions often meet a delete of all keys."""
+    log, keyspace = [], new_keyspace()
+    for _ in range(30):
+        key, oldest = b"k%d" % random.randrange(3), max(keyspace.compact_revision + 1, 1)
+        entries = [partial(put, key=key), partial(delete, key=key), partial(delete, key=b"k", range_end=b"l")]
+        if oldest <= keyspace.revision:
+            revisions = keyspace.revision, random.randint(oldest, keyspace.revision)
+            entries += [partial(compact, revision=one, finish=False) for one in revisions]
+        log.append(random.choice([entries[0], *entries]))
+        log[-1](keyspace)
+    return log
+
+
+class Follower:
+    """The part of a `Service` that the checks use, around a real keyspace that follows a log."""
+
+    read_in_turns = Service.read_in_turns
+    name_of = str
+
+    def __init__(self, cluster, member_id):
+        self.cluster, self.speed = cluster, cluster.random.choice((0.05, 0.3, 0.9))
+        self.position = SimpleNamespace(index=0)
+        self.member = SimpleNamespace(
+            member_id=member_id,
+            keyspace=new_keyspace(),
+            applied_snapshot=self.position,
+            raft=SimpleNamespace(committed=0),
+            cluster=SimpleNamespace(members=lambda: [SimpleNamespace(id=one) for one in range(1, 4)]),
+            alarms=SimpleNamespace(is_raised=lambda *_: False),
+            figures=SimpleNamespace(clock=int, hash_seconds=SimpleNamespace(observe=int)),
+        )
+        self.turns = SimpleNamespace(next=cluster.later)
+        self.host = SimpleNamespace(call_peer=cluster.call, sleep=cluster.later, log=lambda *_, **__: None)
+        self.read_index = cluster.later
+
+    @property
+    def revision(self):
+        return self.member.keyspace.revision
+
+    def propose(self, _kind, alarm):
+        raise AssertionError(f"an alarm was raised: {alarm!r}")
+
+    def apply(self):
+        if self.position.index < len(self.cluster.log):
+            self.cluster.log[self.position.index](self.member.keyspace)
+            self.member.raft.committed = self.position.index = self.position.index + 1
+
+
+class Cluster:
+    def __init__(self, seed):
+        self.random, self.waiting = Random(seed), deque()
+        self.log = drawn_log(self.random)
+        self.members = {member_id: Follower(self, member_id) for member_id in range(1, 4)}
+
+    def later(self, *_):
+        self.waiting.append(Future())
+        return self.waiting[-1]
+
+    async def call(self, member_id, _method, question, _timeout_ms):
+        await self.later()
+        return await answer_hash(self.members[member_id], question)
+
+    def advance(self):
+        for one in self.members.values():
+            if self.random.random() < one.speed:
+                one.apply()
+            for _ in range(self.random.choice((0, 1, 30))):
+                one.member.keyspace.compact_step(2)
+
+    def run(self, check):
+        """Returns the result and the error of a check, during which the members go on."""
+        outcomes = []
+        Task(check, lambda *outcome: outcomes.append(outcome))
+        while not outcomes:
+            if self.random.random() < 0.3:
+                self.advance()
+            self.waiting.popleft().resolve(None)
+        return outcomes[0]
+
+
+@pytest.mark.parametrize("name", CHECKS)
+def test_sound_members_pass_while_the_cluster_compacts(monkeypatch, name):
+    monkeypatch.setattr(corruption_checks, "_STEP_REVISIONS", 2)
+    compared = 0
+    for seed in range(4):
+        cluster = Cluster(seed)
+        while any(one.position.index < len(cluster.log) for one in cluster.members.values()):
+            cluster.advance()
+            result, error = cluster.run(CHECKS[name](cluster.random.choice([*cluster.members.values()])))
+            assert error is None, f"seed {seed}"
+            compared += result == 2
+    assert compared or name != "at the start"
+
+
+@pytest.mark.parametrize("name", CHECKS)
+@pytest.mark.parametrize("ahead", [(1,), (2,), (1, 2), (2, 3)], ids=str)
+def test_a_compaction_at_the_delete_that_emptied_the_keyspace(name, ahead):
+    cluster = Cluster(0)
+    cluster.log = []
+    for member_id, one in cluster.members.items():
+        keyspace = one.member.keyspace
+        put(keyspace, b"k")
+        compact(keyspace, 2)
+        delete(keyspace, b"k")
+        if member_id in ahead:
+            compact(keyspace, 3)
+    assert len({one.member.keyspace.hash_kv(3) for one in cluster.members.values()}) == 2, "as in etcd"
+    assert cluster.run(CHECKS[name](cluster.members[1]))[1] is None
+
+
+def test_a_member_starts_although_a_compacted_snapshot_replaces_what_it_hashes():
+    cluster = Cluster(0)
+    cluster.log, member, newer = [], cluster.members[1].member, new_keyspace()
+    put(newer, b"k")
+    compact(newer, 2)
+    with pytest.raises(Compacted):
+        newer.hash_kv(1)
+    cluster.later().when_done(lambda: setattr(member, "keyspace", newer))
+    assert cluster.run(check_before_serving(cluster.members[1])) == (0, None)
