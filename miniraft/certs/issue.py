@@ -39,12 +39,14 @@ def new_key() -> ec.EllipticCurvePrivateKey:
     return ec.generate_private_key(ec.SECP256R1())
 
 
-def make_authority(common_name: str, key: ec.EllipticCurvePrivateKey, days: int) -> x509.Certificate:
-    """Returns a self-signed authority that can sign only leaf certificates."""
+def make_authority(
+    common_name: str, key: ec.EllipticCurvePrivateKey, days: int, *, since: datetime | None = None
+) -> x509.Certificate:
+    """Returns a self-signed authority that can sign only leaf certificates. `since`: by default, now."""
     name = _name(common_name)
     identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     return (
-        _builder(name, name, key.public_key(), days)
+        _builder(name, name, key.public_key(), days, since=since)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_key_usage(signs_certificates=True), critical=True)
         .add_extension(identifier, critical=False)
@@ -61,6 +63,7 @@ def make_leaf(
     days: int,
     *,
     organization: str = "",
+    since: datetime | None = None,
 ) -> x509.Certificate:
     """Returns a certificate for a member or a client that expires no later than its issuer.
 
@@ -72,12 +75,12 @@ def make_leaf(
         name = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, organization), *name])
     if issuer is None:
         name = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, common_name)])
-        builder = _builder(name, name, key.public_key(), days)
+        builder = _builder(name, name, key.public_key(), days, since=since)
     else:
         authority = issuer.certificate
         identifier = authority.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
         builder = _builder(
-            name, authority.subject, key.public_key(), days, authority.not_valid_after_utc
+            name, authority.subject, key.public_key(), days, authority.not_valid_after_utc, since=since
         ).add_extension(
             x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier), critical=False
         )
@@ -99,6 +102,8 @@ def _builder(
     key: ec.EllipticCurvePublicKey,
     days: int,
     latest: datetime | None = None,
+    *,
+    since: datetime | None = None,
 ) -> x509.CertificateBuilder:
     now = datetime.now(UTC).replace(microsecond=0)
     end = now + timedelta(days=days)
@@ -108,7 +113,7 @@ def _builder(
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - CLOCK_SKEW)
+        .not_valid_before(since or now - CLOCK_SKEW)
         .not_valid_after(min(end, latest) if latest else end)
     )
 

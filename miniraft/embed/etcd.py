@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from miniraft import system
@@ -122,8 +121,7 @@ class EmbeddedEtcd(Generic[AnyClient]):
             raise RuntimeError("this EmbeddedEtcd is in use already: make another for the same folder")
         folder = self._folder
         try:
-            folder.make()
-            self._use = _Use(folder, self._record_settings())
+            self._use = _Use(folder, self._with_certificates())
         except OSError as error:
             raise EmbedError(
                 f"cannot run a member in {folder.root} ({error}): choose a folder on a local disk to which "
@@ -136,33 +134,12 @@ class EmbeddedEtcd(Generic[AnyClient]):
         if use is not None:
             use.end()
 
-    def _record_settings(self) -> Settings:
-        """A running member ends if they have changed, and is started with the new ones."""
-        folder, wanted = self._folder, self._settings
-        recorded = folder.read_settings()
-        if recorded is not None and recorded.id == wanted.id:
-            return recorded
-        if recorded is not None and recorded.fingerprint and folder.has_data():
-            _check_same_member(folder, recorded, wanted)
-        if wanted.members:
-            host, _ = host_and_port(wanted.members[wanted.name])
-            wanted = wanted._replace(certificates=issue(self._secret, wanted.name, host))
-        with contextlib.suppress(FileNotFoundError):  # the folder is gone: the supervisor makes it again
-            folder.write_settings(wanted)
-        return wanted
-
-
-def _check_same_member(folder: Folder, recorded: Settings, wanted: Settings) -> None:
-    found = f"{folder.root} has the data of {recorded.name}, in the cluster of {', '.join(recorded.members)}"
-    if not wanted.members:
-        raise EmbedError(f"{found}: give name=, members= and secret= as before, or choose another folder")
-    if recorded.fingerprint != wanted.fingerprint:
-        raise EmbedError(
-            f"{found}, which has another secret: correct the secret, or choose another folder. To change a "
-            "cluster's secret, stop all instances and delete embed/settings.json in the folder of each"
-        )
-    if recorded.name != wanted.name:
-        raise EmbedError(f"{found}: correct the name {wanted.name!r}, or give it a folder of its own")
+    def _with_certificates(self) -> Settings:
+        wanted = self._settings
+        if not wanted.members:
+            return wanted
+        host, _ = host_and_port(wanted.members[wanted.name])
+        return wanted._replace(certificates=issue(self._secret, wanted.name, host))
 
 
 class _Use(Endpoints):
@@ -174,12 +151,12 @@ class _Use(Endpoints):
 
         super().__init__([folder.socket_url])
         self._folder = folder
-        self._new_supervisor = partial(Supervisor, folder, settings)
         self._has_ended = False
-        first = self._new_supervisor()
+        first = Supervisor(folder, settings)
+        self._new_supervisor = first.for_fork
         self._supervisors: dict[int, Supervisor] = {os.getpid(): first}
         try:
-            first.wait_until_started()
+            first.enter()
             first.supervise()
         except BaseException:
             first.leave()

@@ -1,7 +1,9 @@
 """The folder of an embedded member: a data directory, and in it `embed/`, which only its owner can enter.
 
-settings.json   what the member is to run with; written by the last process that has entered
+settings.json   what the member is to run with; while they are on trial, also the last that have worked
 status.json     how far the member has come, and why it does not serve
+entry.lock      held by the process that enters; a trial without it has lost its process
+release-*.lock  shared by the users that have this release of miniraft
 users.lock      shared by the processes that use the member; exclusive while the member ends
 member.lock     held by the member; whoever else gets it starts one, and hands it over
 log.lock        held by the one process that passes member.log on to `logging`
@@ -43,13 +45,14 @@ class Settings(NamedTuple):
     name: str
     members: dict[str, str]  # peer URLs, by name
     fingerprint: str  # of the secret
-    release: str
+    release: str  # of the process that wrote them; then + and what tells this trial from others
     certificates: tuple[str, ...] = ()  # see `Certificates`
+    last_good: dict[str, Any] | None = None  # only during a trial; empty if there were none
 
     @property
     def id(self) -> str:
-        """Equal for settings that differ only in when their certificates were issued."""
-        essence = json.dumps(self._replace(certificates=()))
+        """A member ends when this changes. All releases must compute it alike."""
+        essence = json.dumps([self.name, self.members, self.fingerprint, self.release, []])
         return hashlib.sha256(essence.encode()).hexdigest()[:16]
 
 
@@ -68,6 +71,7 @@ class Status(NamedTuple):
     trouble: str = ""
     settings_id: str = ""
     client_url: str = ""  # for tools
+    release: str = ""  # of the process that has started it
 
 
 class Folder:
@@ -78,6 +82,7 @@ class Folder:
         self.private = self.root / "embed"
         self.settings_file = self.private / "settings.json"
         self.status_file = self.private / "status.json"
+        self.entry_lock = self.private / "entry.lock"
         self.users_lock = self.private / "users.lock"
         self.member_lock = self.private / "member.lock"
         self.log_lock = self.private / "log.lock"
@@ -103,6 +108,10 @@ class Folder:
             if stat.S_IMODE(found.st_mode) != _PRIVATE_MODE:
                 folder.chmod(_PRIVATE_MODE)
 
+    def release_lock(self, release: str) -> Path:
+        """Returns the lock that the users with this release share."""
+        return self.private / f"release-{release}.lock"
+
     def has_data(self) -> bool:
         """Whether the member has founded or joined a cluster."""
         return identity_file(self.root).exists()
@@ -117,6 +126,16 @@ class Folder:
     def write_settings(self, settings: Settings) -> None:
         """Durable, because they also say whose data the folder has."""
         system.replace_durably(self._draft(json.dumps(settings._asdict())), self.settings_file)
+
+    def undo_trial(self) -> None:
+        """Brings the last good settings back, if others are on trial. Only for the holder of entry.lock."""
+        found = self.read_settings()
+        if found is None or found.last_good is None:
+            return
+        if found.last_good:
+            system.replace_durably(self._draft(json.dumps(found.last_good)), self.settings_file)
+        else:
+            self.settings_file.unlink()
 
     def read_status(self) -> Status:
         """Returns an empty status if there is none."""

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+_FIRST_DESCRIPTOR = 3
 _held: set[FileLock] = set()
 _no_fork = threading.RLock()  # held while a descriptor is open that `_held` does not show
 
@@ -22,14 +23,15 @@ class FileLock:
         """`descriptor`: of the lock, if it was handed over."""
         self._path = path
         self._descriptor = descriptor
+        self._file = None if descriptor is None else os.fstat(descriptor)
 
     @property
     def is_held(self) -> bool:
         """False also once the file has been deleted, because the others then lock a new one."""
-        if self._descriptor is None:
+        if self._file is None or not self._is_open():
             return False
         try:
-            return os.path.samestat(os.fstat(self._descriptor), self._path.stat())
+            return os.path.samestat(self._file, self._path.stat())
         except FileNotFoundError:
             return False
 
@@ -41,7 +43,12 @@ class FileLock:
             return True
         with _no_fork:
             self.release()
-            self._descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
+            opened = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
+            try:  # a daemon may have closed a standard stream, and will put another file in its place
+                self._descriptor = fcntl.fcntl(opened, fcntl.F_DUPFD_CLOEXEC, _FIRST_DESCRIPTOR)
+            finally:
+                os.close(opened)
+            self._file = os.fstat(self._descriptor)
             _held.add(self)
             try:
                 fcntl.flock(self._descriptor, (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
@@ -56,10 +63,20 @@ class FileLock:
     def release(self) -> None:
         """Does nothing if it is not held. A copy in another process keeps the lock."""
         with _no_fork:
-            descriptor, self._descriptor = self._descriptor, None
+            descriptor = self._descriptor if self._is_open() else None
+            self._descriptor = None
             _held.discard(self)
             if descriptor is not None:
                 os.close(descriptor)
+
+    def _is_open(self) -> bool:
+        """A daemon closes all descriptors, and the number may be that of another file by now."""
+        if self._descriptor is None or self._file is None:
+            return False
+        try:
+            return os.path.samestat(os.fstat(self._descriptor), self._file)
+        except OSError:
+            return False
 
     @contextmanager
     def handing_over(self) -> Iterator[int]:

@@ -18,13 +18,13 @@ import uvloop
 from miniraft import system
 from miniraft.embed.folder import Folder, Phase
 from miniraft.embed.locks import FileLock
+from miniraft.embed.members import listening_address
 from miniraft.embed.placement import Embedded
 from miniraft.local.process import MAX_LOG_BYTES, STOP_TIMEOUT_SECONDS
-from miniraft.server.config.checks import ConfigError, is_ip
+from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import load
 from miniraft.server.reporting import log
 from miniraft.server.server import run_server
-from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
     from miniraft.embed.folder import Settings
@@ -32,15 +32,18 @@ if TYPE_CHECKING:
 HISTORY = "1h"
 _POLL_SECONDS = 0.05
 _ALONE_URL = "unix://peer:0"  # a socket in the working directory, at which no cluster can expect it
+# systemd sends these to all processes of a service, and the program needs its member until it has ended.
+_FOR_THE_PROGRAM = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
 
 
 def main() -> None:
-    """Takes the folder, and the descriptor of its member.lock."""
+    """Takes the folder, the descriptor of its member.lock, and the release of the process that starts it."""
     gc.disable()  # until the member has started, as in the command `miniraft`
     folder, descriptor = Folder(sys.argv[1]), int(sys.argv[2])
     os.set_inheritable(descriptor, False)
     os.environ.pop("NOTIFY_SOCKET", None)  # systemd would take this member's stop for the program's
-    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    signal.pthread_sigmask(signal.SIG_SETMASK, _FOR_THE_PROGRAM)
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)  # the program may ignore it
     system.set_title(("miniraft: embedded member in", str(folder.root)))
     log.configure("json")
     if (settings := folder.read_settings()) is None:
@@ -53,7 +56,7 @@ def main() -> None:
         config = load(_flags(folder, settings), {}).config
     except ConfigError as error:
         sys.exit(f"{error.message} ({error.fix})")
-    placement = Embedded(config, folder, settings)
+    placement = Embedded(config, folder, settings, release="".join(sys.argv[3:4]))
     logging.root.addHandler(_LastWords(placement))
     gc.freeze()
     os._exit(uvloop.run(run_server(config, placement)))  # at once: the last user may be waiting
@@ -79,14 +82,13 @@ def _flags(folder: Folder, settings: Settings) -> list[str]:
 
 def _cluster_flags(folder: Folder, settings: Settings) -> dict[str, object]:
     url = settings.members[settings.name]
-    own, without_port = parse_url(url), url.rpartition(":")[0]
-    # A name may resolve to another address here than for the others, or stand for a NAT.
-    listening = without_port if is_ip(own.host) or own.host == "localhost" else "https://0.0.0.0"
+    (host, port), without_port = listening_address(url), url.rpartition(":")[0]
+    listening = f"https://[{host}]" if ":" in host else f"https://{host}"
     tools_port = _free_port()
     flags: dict[str, object] = {
         "listen-client-urls": f"{folder.socket_url},{listening}:{tools_port}",
         "advertise-client-urls": f"{without_port}:{tools_port}",
-        "listen-peer-urls": f"{listening}:{own.port}",
+        "listen-peer-urls": f"{listening}:{port}",
         "initial-advertise-peer-urls": url,
         "initial-cluster": ",".join(f"{name}={url}" for name, url in settings.members.items()),
         "peer-skip-client-san-verification": "true",  # whoever has the secret can issue any address
@@ -135,6 +137,7 @@ class _Watchman:
             self._rotate_log()
             time.sleep(_POLL_SECONDS)
         log.event("info", reason)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
         signal.raise_signal(signal.SIGTERM)
         time.sleep(STOP_TIMEOUT_SECONDS)
         os._exit(1)

@@ -60,6 +60,18 @@ def _url(name: str, address: str) -> str:
     return f"https://[{ip_address}]:{port}" if ip_address.version == 6 else f"https://{ip_address}:{port}"
 
 
+def listening_address(url: str) -> tuple[str, int]:
+    """Returns where the member with this peer URL listens."""
+    host, _, port = url.removeprefix("https://").rpartition(":")
+    host = host.strip("[]")
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        if host != "localhost":  # a name may resolve to another address for the others, or stand for a NAT
+            return "0.0.0.0", int(port)  # noqa: S104
+    return host, int(port)
+
+
 def agreed_list(lists: Iterable[str], voter_count: int) -> str:
     """Returns the list that counts, or "". `lists`: one for each voter that has told its own."""
     counts = Counter(filter(None, lists))

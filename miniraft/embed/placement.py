@@ -47,14 +47,14 @@ _FAILURES = (EtcdError, OSError, DecodeError)
 class Embedded(SelfHeal):
     """The placement of an embedded member."""
 
-    def __init__(self, config: ServerConfig, folder: Folder, settings: Settings) -> None:
+    def __init__(self, config: ServerConfig, folder: Folder, settings: Settings, release: str) -> None:
         super().__init__(config)
         self.wanted_members = config.initial_cluster
         self.words = WORDS
         self._folder = folder
         self._others = {name: url for name, url in settings.members.items() if name != settings.name}
         self._is_alone = not settings.members
-        self._status = Status(Phase.STARTING, "", settings.id, config.advertise_client_urls[0])
+        self._status = Status(Phase.STARTING, "", settings.id, config.advertise_client_urls[0], release)
         self._history: History | None = None  # of the data that it means to keep
         self._node: Node | None = None
         self._is_serving = False

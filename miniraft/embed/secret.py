@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
@@ -16,6 +17,7 @@ _PREFIX = "miniraft-"
 _SECRET = re.compile(_PREFIX + "[0-9a-f]{64}")
 _AUTHORITY = "miniraft embedded authority"
 _DAYS = 36500  # an expiry would protect nothing: the instance can issue another at any time
+_SINCE = datetime(1970, 1, 1, tzinfo=UTC)  # so that no clock, here or at the others, can be wrong for it
 _NOT_A_SECRET = (
     f"the secret is not one of miniraft, which is {_PREFIX} and 64 hexadecimal digits: copy it whole, or "
     "make one with `miniraft embed secret` and give it to all instances"
@@ -52,9 +54,10 @@ def issue(secret: str, name: str, host: str) -> Certificates:
     from miniraft.certs.issue import MEMBER_USAGES, Issuer, make_authority, make_leaf, new_key
 
     authority_key, key = _authority_key(secret), new_key()
-    authority = make_authority(_AUTHORITY, authority_key, _DAYS)
+    authority = make_authority(_AUTHORITY, authority_key, _DAYS, since=_SINCE)
+    issuer = Issuer(authority, authority_key)
     try:
-        certificate = make_leaf(name, [host], MEMBER_USAGES, key, Issuer(authority, authority_key), _DAYS)
+        certificate = make_leaf(name, [host], MEMBER_USAGES, key, issuer, _DAYS, since=_SINCE)
     except CertificateError:
         raise ValueError(f"members: {host!r} is neither an IP address nor a host name; correct it") from None
     return Certificates(

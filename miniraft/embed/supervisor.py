@@ -2,6 +2,9 @@
 
 Every user supervises, so none depends on the one that started the member. They agree by the locks in
 `folder.py` alone.
+
+New settings are on trial until the member has started with them. If it fails, or the process that tries them
+dies, the last good ones come back.
 """
 
 from __future__ import annotations
@@ -9,18 +12,23 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
+import re
 import threading
 import time
 from typing import TYPE_CHECKING
 
+from miniraft.embed.entry import check_address, check_code, check_same_member
 from miniraft.embed.folder import IS_STARTING, EmbedError, Phase, Status
+from miniraft.embed.interpreter import member_command
 from miniraft.embed.locks import FileLock, is_free
 from miniraft.local.detached import start_detached
 from miniraft.local.logs import Tail, level_and_text
 from miniraft.local.process import STOP_TIMEOUT_SECONDS
-from miniraft.program import python_command
+from miniraft.version import RELEASE
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from miniraft.embed.folder import Folder, Settings
 
 START_TIMEOUT_SECONDS = 60.0
@@ -40,36 +48,38 @@ class Supervisor:
     def __init__(self, folder: Folder, settings: Settings) -> None:
         self.problem = ""  # what keeps this process from supervising
         self._folder = folder
-        self._settings = settings  # the last that were seen, in case the folder is lost
+        self._settings = settings  # the last good ones that were seen, in case the folder is lost
         self._process_id = os.getpid()
         self._use = FileLock(folder.users_lock)
+        self._release = FileLock(folder.release_lock(RELEASE))
+        self._entry = FileLock(folder.entry_lock)
         self._member = FileLock(folder.member_lock)
         self._logging = FileLock(folder.log_lock)
+        self._tried_to_replace = ""  # the member with this id of its settings
         self._tail: Tail | None = None
         self._leaving = threading.Event()
         self._thread = threading.Thread(target=self._run, name="etcd supervisor", daemon=True)
 
-    def wait_until_started(self) -> None:
-        """Starts the member unless it runs. Raises EmbedError and OSError; call `leave` then too."""
-        folder, attempts = self._folder, 0
-        deadline = time.monotonic() + START_TIMEOUT_SECONDS
-        while time.monotonic() < deadline:
-            try:
-                if self._join():
-                    if self._member.take():
-                        self._check_attempts(attempts)
-                        self._start_member()
-                        attempts += 1
-                    elif self._has_started():
-                        return
-            except FileNotFoundError:
-                if folder.private.exists():  # otherwise it was deleted just now, and is made again
-                    raise
-            time.sleep(_WAITING_POLL_SECONDS)
-        raise EmbedError(
-            f"the member in {folder.root} has not started within {START_TIMEOUT_SECONDS:g} s: see "
-            f"{folder.log_file}, and whether its process is paused"
-        )
+    def for_fork(self) -> Supervisor:
+        """Returns the supervisor for a fork of this process, which need not enter."""
+        return Supervisor(self._folder, self._settings)
+
+    def enter(self) -> None:
+        """Waits until the member runs with these settings. Raises EmbedError, OSError; `leave` then too."""
+        folder, wanted = self._folder, self._settings
+        member_command("")  # without a Python, this process could not restart the member either
+        try:
+            self._wait_until(self._take_entry)
+            folder.undo_trial()
+            recorded = folder.read_settings()
+            if recorded is not None:
+                check_same_member(folder, recorded, wanted)
+            if recorded is not None and _is_like(recorded, wanted) and not is_free(folder.member_lock):
+                self._wait_until_started()
+            else:
+                self._try(wanted, recorded)
+        finally:
+            self._entry.release()
 
     def supervise(self) -> None:
         """Goes on in the background, until `leave`."""
@@ -81,6 +91,7 @@ class Supervisor:
         if self._thread.is_alive():
             self._thread.join()
         self._member.release()
+        self._release.release()
         self._use.release()
         deadline = time.monotonic() + STOP_TIMEOUT_SECONDS + 1
         with contextlib.suppress(OSError):  # the folder is gone, so the member ends too
@@ -89,22 +100,85 @@ class Supervisor:
             self._pass_log_on()
         self._logging.release()
 
-    def _join(self) -> bool:
-        """Counts this process as a user, also in a folder that was deleted. False while the member ends."""
+    def _take_entry(self) -> bool:
+        self._folder.make()
+        return self._entry.take()
+
+    def _try(self, wanted: Settings, last_good: Settings | None) -> None:
+        """Has the member start with other settings, and with this release. Needs entry.lock."""
+        folder = self._folder
+        if last_good is not None and not is_free(folder.member_lock):
+            check_address(last_good, wanted)
+            check_code(folder, START_TIMEOUT_SECONDS)
+        self._release.take(shared=True)
+        wanted = wanted._replace(release=f"{RELEASE}+{os.urandom(8).hex()}")
+        self._settings = wanted._replace(last_good=last_good._asdict() if last_good else {})
+        try:
+            with contextlib.suppress(FileNotFoundError):  # the folder is gone: `_join` makes it again
+                folder.write_settings(self._settings)
+            self._wait_until_started()
+            if self._settings.id == wanted.id:  # or a process of an earlier release has entered
+                self._settings = wanted
+                with contextlib.suppress(FileNotFoundError):
+                    folder.write_settings(wanted)
+        except BaseException:
+            self._settings = last_good or wanted
+            with contextlib.suppress(OSError):  # then the next holder of entry.lock does it
+                folder.undo_trial()
+            raise
+        finally:
+            self._member.release()
+
+    def _wait_until_started(self) -> None:
+        """Starts the member unless it runs."""
+        attempts = 0
+
+        def has_started() -> bool:
+            nonlocal attempts
+            if not (settings := self._join()):
+                return False
+            if not self._member.take():
+                status = self._folder.read_status()
+                return status.phase == Phase.STARTED and status.settings_id == settings.id
+            self._check_attempts(attempts)
+            self._start_member()
+            attempts += 1
+            return False
+
+        self._wait_until(has_started)
+
+    def _wait_until(self, condition: Callable[[], bool]) -> None:
+        folder, deadline = self._folder, time.monotonic() + START_TIMEOUT_SECONDS
+        while time.monotonic() < deadline:
+            try:
+                if condition():
+                    return
+            except FileNotFoundError:
+                if folder.private.exists():  # otherwise it was deleted just now, and is made again
+                    raise
+            time.sleep(_WAITING_POLL_SECONDS)
+        raise EmbedError(
+            f"the member in {folder.root} has not started within {START_TIMEOUT_SECONDS:g} s: see "
+            f"{folder.log_file}, and whether it or a process that enters is paused"
+        )
+
+    def _join(self) -> Settings | None:
+        """Counts this process as a user, also in a folder that was deleted. Returns None while the member
+        ends, and otherwise the settings in the folder: so a worker of an earlier deployment undoes nothing.
+        """
         folder = self._folder
         if not self._use.is_held:
             folder.make()
         self._pass_log_on()
-        # Those in the folder count, so that a worker of an earlier deployment undoes nothing.
-        if found := folder.read_settings():
+        if (found := folder.read_settings()) is None:
+            found = self._settings
+            if found.last_good is not None:
+                self._entry.take()  # the trial of this process goes on
+            folder.write_settings(found)
+        elif found.last_good is None:
             self._settings = found
-        else:
-            folder.write_settings(self._settings)
-        return self._use.take(shared=True)
-
-    def _has_started(self) -> bool:
-        status = self._folder.read_status()
-        return status.phase == Phase.STARTED and status.settings_id == self._settings.id
+        self._release.take(shared=True)
+        return found if self._use.take(shared=True) else None
 
     def _check_attempts(self, attempts: int) -> None:
         status = self._folder.read_status()
@@ -141,28 +215,59 @@ class Supervisor:
             _log.warning("%s was deleted; the member starts again without it", self._folder.private)
             if self._leaving.wait(_LOST_FOLDER_SECONDS):
                 return
+        if not (settings := self._join()):
+            return
         try:
-            if self._join() and self._member.take() and self._is_restart_due():
-                _log.warning("the member does not run; starting it")
-                self._start_member()
+            if settings.last_good is not None and self._entry.take():
+                _log.warning("a process has ended while it entered; the earlier settings count again")
+                self._folder.undo_trial()
+            elif self._member.take():
+                if self._is_restart_due(settings):
+                    _log.warning("the member does not run; starting it")
+                    self._start_member()
+            elif self._is_outdated(settings) and self._entry.take():
+                self._replace_member(settings)
         finally:
             self._member.release()
+            self._entry.release()
 
-    def _is_restart_due(self) -> bool:
-        delay_seconds = _RESTART_DELAY_SECONDS.get(self._folder.read_status().phase)
-        if delay_seconds is None:
+    def _is_restart_due(self, settings: Settings) -> bool:
+        release = settings.release.partition("+")[0]
+        if release != RELEASE and self._has_users(release):
+            return False  # one of them starts it, with the code that goes with the settings
+        status = self._folder.read_status()
+        delay_seconds = _RESTART_DELAY_SECONDS.get(status.phase)
+        if delay_seconds is None or status.settings_id not in ("", settings.id):
             return True
         return abs(time.time() - self._folder.status_file.stat().st_mtime) >= delay_seconds
+
+    def _is_outdated(self, settings: Settings) -> bool:
+        """Whether the member runs an earlier release, which no user has any longer."""
+        status = self._folder.read_status()
+        if status.phase != Phase.STARTED or status.settings_id != settings.id:
+            return False
+        if settings.id == self._tried_to_replace or _numbers(status.release) >= _numbers(RELEASE):
+            return False
+        return not self._has_users(status.release)
+
+    def _has_users(self, release: str) -> bool:
+        lock = self._folder.release_lock(release)
+        return lock.exists() and not is_free(lock)
+
+    def _replace_member(self, settings: Settings) -> None:
+        if self._folder.read_settings() == settings:  # or another process has entered meanwhile
+            _log.info("the member runs an earlier release; restarting it with %s", RELEASE)
+            self._tried_to_replace = settings.id
+            self._try(settings, settings)
 
     def _start_member(self) -> None:
         folder = self._folder
         folder.make()
         earlier = folder.read_status()
-        trouble = earlier.trouble if earlier.phase == Phase.FAILED else IS_STARTING
-        folder.write_status(Status(Phase.STARTING, trouble))
+        has_failed = earlier.phase == Phase.FAILED and earlier.settings_id == self._settings.id
+        folder.write_status(Status(Phase.STARTING, earlier.trouble if has_failed else IS_STARTING))
         with self._member.handing_over() as lock:
-            main = "from miniraft.embed.member import main; main()"
-            command = python_command(main, str(folder.root), str(lock))
+            command = member_command("member.main()", str(folder.root), str(lock), RELEASE)
             start_detached(command, folder.log_file, folder.private, lock)
 
     def _pass_log_on(self) -> None:
@@ -171,3 +276,13 @@ class Supervisor:
         for line in self._tail.read() if self._tail else ():
             level, text = level_and_text(line)
             _log.log(_LEVELS.get(level, logging.ERROR), "%s", text)
+
+
+def _is_like(recorded: Settings, wanted: Settings) -> bool:
+    """Whether a process with this release has recorded the same arguments."""
+    arguments = {(one.name, *one.members.items(), one.fingerprint) for one in (recorded, wanted)}
+    return len(arguments) == 1 and recorded.release.startswith(f"{RELEASE}+")
+
+
+def _numbers(release: str) -> list[int]:
+    return [int(digits) for digits in re.findall(r"\d+", release)]

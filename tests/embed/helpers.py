@@ -2,6 +2,8 @@
 
 import contextlib
 import os
+import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -41,6 +43,20 @@ def wait_until_none_is_left(folder):
 
 def log_of(folder):
     return Folder(folder).log_file.read_text()[-3000:]
+
+
+def copy_as_release(folder, release):
+    """Copies today's code as another release. Returns the line with which a program imports the copy."""
+    for package in ("miniraft", "etcdctl_py"):
+        shutil.copytree(ROOT / package, folder / package)
+    with (folder / "miniraft" / "version.py").open("a") as file:
+        file.write(f"RELEASE = {release!r}\n")
+    return f"import sys; sys.path.insert(0, {str(folder)!r})\n"
+
+
+def started_releases(folder):
+    """Returns the release of each member that has started in a folder, in order."""
+    return re.findall(r'"miniraft-version": ?"(.*?)"', Folder(folder).log_file.read_text())
 
 
 @contextlib.contextmanager

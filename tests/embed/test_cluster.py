@@ -62,10 +62,10 @@ class Instances:
 
         until(lambda: voters() == names, lambda: f"the voters are {voters()}: {log_of(self.folder / name)}")
 
-    def expect_refusal(self, name, names, pattern):
-        """A restart waits only briefly for the others. If they answer later, requests have the error."""
+    def expect_refusal(self, name, names, pattern, **changed):
+        """A start waits only briefly for the others. If they answer later, requests have the error."""
         try:
-            with self.make(name, names) as etcd:
+            with self.make(name, names, **changed) as etcd:
                 until(lambda: re.search(pattern, error_of(etcd.client)), lambda: error_of(etcd.client))
         except EmbedError as refusal:
             assert re.search(pattern, str(refusal))  # noqa: PT017
@@ -130,12 +130,12 @@ def check_that_only_the_secret_gives_access(instances, folder):
 
 
 def check_that_mistakes_are_refused(instances, folder):
-    with EmbeddedEtcd(folder / "other"):
-        until((folder / "other" / "member" / "identity").exists)
-    newcomer = functools.partial(instances.make, "d", "abcd")
-    for words, mistake in {
-        "secret differs from that of a .*: give all instances the same": newcomer(secret=new_secret()),
-        "another cluster than that of a .*: correct the folder": newcomer(folder=folder / "other"),
+    with EmbeddedEtcd(folder / "other") as other:  # a folder without data would give way to any cluster
+        other.client.within(PATIENCE_SECONDS).put("k", "v")
+    newcomer = functools.partial(instances.expect_refusal, "d", "abcd")
+    newcomer("secret differs from that of a .*: give all instances the same", secret=new_secret())
+    newcomer("another cluster than that of a .*: correct the folder", folder=folder / "other")
+    for words, mistake in {  # which the folder alone reveals
         "which has another secret: correct the secret": instances.make("a", "abc", secret=new_secret()),
         "has the data of a, .*: correct the name 'b'": instances.make("b", "abc", folder=folder / "a"),
         "give name=, members= and secret= as before": EmbeddedEtcd(folder / "a"),

@@ -1,0 +1,69 @@
+"""What is checked before a process changes the settings, because a change ends the member of the others."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+from typing import TYPE_CHECKING
+
+from miniraft.embed.folder import EmbedError
+from miniraft.embed.interpreter import member_command
+from miniraft.embed.members import listening_address
+
+if TYPE_CHECKING:
+    from miniraft.embed.folder import Folder, Settings
+
+
+def check_same_member(folder: Folder, recorded: Settings, wanted: Settings) -> None:
+    """Raises EmbedError if the folder has the data of another instance or cluster."""
+    if not (recorded.fingerprint and folder.has_data()):
+        return
+    found = f"{folder.root} has the data of {recorded.name}, in the cluster of {', '.join(recorded.members)}"
+    if not wanted.members:
+        raise EmbedError(f"{found}: give name=, members= and secret= as before, or choose another folder")
+    if recorded.fingerprint != wanted.fingerprint:
+        raise EmbedError(
+            f"{found}, which has another secret: correct the secret, or choose another folder. To change a "
+            "cluster's secret, stop all instances and delete embed/settings.json in the folder of each"
+        )
+    if recorded.name != wanted.name:
+        raise EmbedError(f"{found}: correct the name {wanted.name!r}, or give it a folder of its own")
+
+
+def check_address(running: Settings, wanted: Settings) -> None:
+    """Raises EmbedError if the next member could not listen, even after the running one has ended."""
+    if not wanted.members:
+        return
+    url = wanted.members[wanted.name]
+    host, port = listening_address(url)
+    if running.members and listening_address(running.members[running.name])[1] == port:
+        port = 0  # the running member has it
+    try:
+        socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
+    except OSError as error:
+        reason = str(error.strerror).partition(" (while")[0]
+        raise EmbedError(
+            f"cannot listen on {url.removeprefix('https://')} ({reason}): give {wanted.name} an address of "
+            "this machine and a free port in members="
+        ) from None
+
+
+def check_code(folder: Folder, timeout_seconds: float) -> None:
+    """Raises EmbedError if this process's Python cannot load the member, as when a package is missing."""
+    command = member_command("pass")
+    try:
+        done = subprocess.run(
+            command,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            cwd=folder.private,
+            timeout=timeout_seconds,
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        last_words = f"it has not ended within {timeout_seconds:g} s"
+    else:
+        if done.returncode == 0:
+            return
+        last_words = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+    raise EmbedError(f"{command[0]} cannot load the member ({last_words}): install miniraft for it again")

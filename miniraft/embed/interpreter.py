@@ -1,0 +1,48 @@
+"""Finds the Python for the member. `sys.executable` may be a server such as uWSGI, or a frozen program."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+from miniraft.embed.folder import EmbedError
+from miniraft.program import python_command
+
+_NAMES = ("python", "pypy", "platform-python")
+
+
+def member_command(statement: str, *arguments: str) -> list[str]:
+    """Returns the command that imports the module `member`, and runs a statement. Raises EmbedError."""
+    python, statement = _find_python(), f"from miniraft.embed import member; {statement}"
+    if _is_frozen():  # its modules are in no folder, so that Python needs a miniraft of its own
+        return [python, "-P", "-c", statement, *arguments]
+    return [python, *python_command(statement, *arguments)[1:]]
+
+
+def _find_python() -> str:
+    own = sys.executable or ""
+    spawn = sys.modules.get("multiprocessing.spawn")  # imported by `set_executable`
+    named = os.fsdecode(spawn.get_executable() or "") if spawn else ""
+    if named and named != own:
+        candidates = [named]
+    elif _is_frozen():
+        candidates = []
+    else:
+        version = f"python{sys.version_info.major}.{sys.version_info.minor}{sys.abiflags}"
+        candidates = [own] if Path(own).name.lower().startswith(_NAMES) else []
+        candidates += [str(Path(prefix, "bin", version)) for prefix in (sys.prefix, sys.base_exec_prefix)]
+    for candidate in candidates:
+        if Path(candidate).is_file() and os.access(candidate, os.X_OK):
+            return candidate
+    reason = (
+        f"there is none at {' or '.join(dict.fromkeys(candidates))}" if candidates else f"{own} is frozen"
+    )
+    raise EmbedError(
+        f"the member needs a Python, and {reason}: name one that has miniraft installed, with "
+        'multiprocessing.set_executable("/path/to/python")'
+    )
+
+
+def _is_frozen() -> bool:
+    return bool(getattr(sys, "frozen", False)) or "__compiled__" in globals()  # the latter is Nuitka's
