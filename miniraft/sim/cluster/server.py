@@ -189,7 +189,7 @@ class SimServer:
             recovered,
             persistence.store,
             self.random,
-            first_request_id(self.member_id, self.random),
+            first_request_id(self.member_id, Random(f"{self.name} {self.incarnation}")),
             process.now_ms(),
             store_identity=persistence.store_identity,
             first_forward_number=int(process.unix_seconds() * 1000) << 8,  # by the clock, as in `server/`
