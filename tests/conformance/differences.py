@@ -17,11 +17,6 @@ class Difference(NamedTuple):
 
 KNOWN_DIFFERENCES = (
     Difference(
-        "keys_only answers carry the lease",
-        "3.7 reads them from its index, which has no leases (unless sorted by VALUE)",
-        "the lease is removed from the real answer",
-    ),
-    Difference(
         "an unknown sort order or target is accepted",
         "3.6 made it the error `invalid sort option`; 3.5 panics on an unknown target",
         "not sent; tested against validation alone",
@@ -69,21 +64,6 @@ _APPLY_ERRORS = {
     (int(error.code), error.message)
     for error in (errors.KeyNotFound, errors.LeaseNotFound, errors.Compacted, errors.FutureRevision)
 }
-
-
-def without_keys_only_leases(request, response):
-    """Removes the leases that 3.5 sends with keys_only from `response`, in place."""
-    if isinstance(request, rpc.RangeRequest):
-        if request.keys_only and request.sort_target != rpc.RangeRequest.VALUE:
-            for pair in response.kvs:
-                pair.ClearField("lease")
-    elif isinstance(request, rpc.TxnRequest):
-        branch = request.success if response.succeeded else request.failure
-        for operation, answer in zip(branch, response.responses, strict=True):
-            kind = operation.WhichOneof("request")
-            if kind in ("request_range", "request_txn"):
-                part = getattr(answer, kind.replace("request", "response"))
-                without_keys_only_leases(getattr(operation, kind), part)
 
 
 def differ_only_in_error_order(request, one, other):

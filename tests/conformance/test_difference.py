@@ -6,11 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from miniraft.pb import rpc_pb2 as rpc
-from tests.conformance.differences import (
-    deletes_from_key_and_puts,
-    differ_only_in_error_order,
-    without_keys_only_leases,
-)
+from tests.conformance.differences import deletes_from_key_and_puts, differ_only_in_error_order
 from tests.conformance.endpoint import KeyspaceEndpoint
 from tests.conformance.examples import examples
 from tests.conformance.requests import LEASES, ORIGIN, PROLOGUE, any_request, ranges, relative, shifted
@@ -41,8 +37,6 @@ def compare(request, expected, actual):
     if isinstance(expected, Failure) or isinstance(actual, Failure):
         assert actual == expected or differ_only_in_error_order(request, expected, actual)
         return
-    without_keys_only_leases(request, expected)
-    without_keys_only_leases(request, actual)
     assert actual == expected
 
 

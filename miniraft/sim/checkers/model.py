@@ -224,7 +224,6 @@ class Model:
         if request.keys_only:
             for pair in response.kvs:
                 pair.ClearField("value")
-                pair.ClearField("lease")
         return response
 
     def _holds(self, compare: rpc.Compare, revision: int) -> bool:

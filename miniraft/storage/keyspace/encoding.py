@@ -69,6 +69,11 @@ def encode_without_values(
     return [*map(_WITHOUT_VALUE.__mod__, fields)]
 
 
+def with_leases(pairs: list[bytes], leases: Iterable[int | None]) -> list[bytes]:
+    """Adds a lease to each of some serialized KeyValues that have none."""
+    return [pair + _lease_field(lease) if lease else pair for pair, lease in zip(pairs, leases, strict=True)]
+
+
 def decode_pairs(pairs: Sequence[bytes]) -> list[KeyValue]:
     """Decodes many pairs. As the parts of one message, they take half the time."""
     return RangeResponse.FromString(repeated(_KVS_TAG, pairs)).kvs[:]

@@ -22,13 +22,10 @@ from miniraft.storage.keyspace.key_ranges import upper_bound
 from miniraft.storage.keyspace.plain_puts import put_bytes
 from miniraft.storage.keyspace.ranges import (
     RangeReader,
-    complete,
     has_bounds,
     is_in_key_order,
     is_within_bounds,
     keys_needed,
-    without_value,
-    without_values,
 )
 from miniraft.storage.keyspace.results import OperationCounters, RangeResult
 from miniraft.storage.steps import STEP_BYTES, STEP_KEYS
@@ -162,25 +159,23 @@ class Pairs:
         """Applies the options of a request for one key."""
         if request.count_only:
             return ()
-        numbers = numbers_of(entry)
+        numbers, lease = numbers_of(entry), self._lease_of.get(request.key, 0)
         if numbers is None:
             old = KeyValue.FromString(self.read(entry))
-            numbers = old.mod_revision, old.create_revision, old.version
+            numbers, lease = (old.mod_revision, old.create_revision, old.version), old.lease
         mod_revision, create_revision, version = numbers
         if not is_within_bounds(request, mod_revision, create_revision):
             return ()
         if not request.keys_only:
             return (self.read(entry),)
-        if request.sort_target == _BY_VALUE:
-            return (without_value(KeyValue.FromString(self.read(entry))),)
-        return (encode_pair(request.key, create_revision, mod_revision, version, b"", 0),)
+        return (encode_pair(request.key, create_revision, mod_revision, version, b"", lease),)
 
     def _select(
         self, request: RangeRequest, keys: list[bytes], entries: list[Entry], current: int, count: int
     ) -> RangeResult | None:
         """Applies the options of a request to the keys that it needs, of a range of `count`."""
-        reader = RangeReader(self.store, request)
-        if reader.needs_numbers and not self._complete(entries):
+        reader = RangeReader(self.store, request, self._lease_of)
+        if reader.needs_numbers and next(reader.complete(keys, entries), 0):  # one read is not enough
             return None
         keys, entries = reader.within_bounds(keys, entries)
         has_more = len(keys) > reader.limit
@@ -188,13 +183,8 @@ class Pairs:
             pairs = self._read_in_one_step(entries)
             return None if pairs is None else RangeResult(current, reader.by_value(pairs), has_more, count)
         keys, entries = reader.first(keys, entries)
-        pairs = without_values(keys, entries) if request.keys_only else self._read_in_one_step(entries)
+        pairs = reader.without_values(keys, entries) if request.keys_only else self._read_in_one_step(entries)
         return None if pairs is None else RangeResult(current, pairs, has_more, count)
-
-    def _complete(self, entries: list[Entry]) -> bool:
-        """Completes the entries, as far as one step allows. Returns whether all are complete."""
-        positions = only_places(entries)
-        return not positions or len(next(complete(self.store, entries, positions))) == len(positions)
 
     def work_of(self, request: RangeRequest, result: RangeResult) -> tuple[int, int]:
         """Returns at most how many keys and bytes `short_range` has handled for a result."""
@@ -212,7 +202,7 @@ class Pairs:
         count = yield from KeyCursor(self.index, key, end, revision).count()
         if request.count_only or count == 0:
             return RangeResult(current, (), False, count)
-        reader = RangeReader(self.store, request)
+        reader = RangeReader(self.store, request, self._lease_of)
         keys = KeyCursor(self.index, key, end, revision, reverse=reader.reads_backwards)
         more = yield from reader.read(keys, count)
         return RangeResult(current, (), more, count)

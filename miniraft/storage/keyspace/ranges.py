@@ -12,7 +12,7 @@ from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from miniraft.pb.rpc_pb2 import RangeRequest
-from miniraft.storage.keyspace.encoding import decode_pairs, encode_without_values
+from miniraft.storage.keyspace.encoding import decode_pairs, encode_without_values, with_leases
 from miniraft.storage.keyspace.key_index import (
     CREATE,
     MOD,
@@ -27,7 +27,7 @@ from miniraft.storage.steps import PAUSE, STEP_BYTES, STEP_KEYS, Sorting, batche
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from miniraft.pb.kv_pb2 import KeyValue
     from miniraft.storage.keyspace.key_index import Entry, Found, KeyCursor
@@ -41,8 +41,8 @@ _COLUMNS: Final = {RangeRequest.MOD: MOD, RangeRequest.CREATE: CREATE, RangeRequ
 NO_LIMIT: Final = 1 << 48  # more keys than can exist
 _NO_BOUND: Final = 1 << 63
 
-_Row = tuple[Any, ...]  # what it is sorted by; then its key and entry, or its pair if that is the value
-_FIRST, _SECOND, _THIRD = itemgetter(0), itemgetter(1), itemgetter(2)
+_Row = tuple[Any, ...]  # what it is sorted by; then its key, entry and lease, or its pair if by value
+_FIRST, _SECOND, _THIRD, _FOURTH = map(itemgetter, range(4))
 _VALUE: Final = attrgetter("value")
 
 
@@ -109,22 +109,26 @@ def read_pairs(store: Store, entries: Sequence[Entry]) -> Iterator[list[bytes]]:
         del places[: len(pairs)]
 
 
-def complete(store: Store, entries: list[Entry], positions: list[int]) -> Iterator[list[bytes]]:
-    """Completes the entries at these positions, which are only places. Yields the pairs that it reads."""
-    unread = iter(positions)
-    for pairs in read_pairs(store, [entries[position] for position in positions]):
-        for pair, decoded, position in zip(pairs, decode_pairs(pairs), unread, strict=False):
-            entries[position] = entry_of(entries[position], decoded, len(pair))
-        yield pairs
-
-
 class RangeReader:
     """Reads the pairs for one Range request."""
 
-    __slots__ = ("_has_bounds", "_is_descending", "_request", "_store", "_target", "limit", "needs_numbers")
+    __slots__ = (
+        "_has_bounds",
+        "_is_descending",
+        "_lease_of",
+        "_leases",
+        "_request",
+        "_store",
+        "_target",
+        "limit",
+        "needs_numbers",
+    )
 
-    def __init__(self, store: Store, request: RangeRequest) -> None:
+    def __init__(self, store: Store, request: RangeRequest, lease_of: Mapping[bytes, int]) -> None:
+        """`lease_of`: the current lease of each key that has one."""
         self._store = store
+        self._lease_of = lease_of
+        self._leases: dict[bytes, int | None] = {}  # for `keys_only`: of the current batch of keys
         self._request = request
         limit = request.limit
         self.limit = limit if 0 < limit < NO_LIMIT else NO_LIMIT
@@ -180,11 +184,30 @@ class RangeReader:
         """Returns the next keys within the bounds, about `wanted` at most; none only at the end."""
         while True:
             keys, entries = yield from cursor.take(STEP_KEYS if self._has_bounds else wanted)
-            for _ in complete(self._store, entries, only_places(entries) if self.needs_numbers else []):
-                yield PAUSE
+            if self.needs_numbers:
+                for _ in self.complete(keys, entries):
+                    yield PAUSE
             if (within := self.within_bounds(keys, entries))[0] or not keys:
                 return within
             yield PAUSE
+
+    def complete(self, keys: list[bytes], entries: list[Entry]) -> Iterator[int]:
+        """Completes the entries that are only places. After each read, yields how many are left.
+
+        Also notes the leases. So it must begin in the step that has found the entries, before any write.
+        """
+        has_leases = self._request.keys_only and self._lease_of
+        leases = self._leases = (
+            dict(zip(keys, map(self._lease_of.get, keys), strict=True)) if has_leases else {}
+        )
+        positions = only_places(entries)
+        unread, left = iter(positions), len(positions)
+        for pairs in read_pairs(self._store, [entries[position] for position in positions]):
+            for pair, decoded, position in zip(pairs, decode_pairs(pairs), unread, strict=False):
+                entries[position] = entry_of(entries[position], decoded, len(pair))
+                leases[keys[position]] = decoded.lease
+            left -= len(pairs)
+            yield left
 
     def within_bounds(self, keys: list[bytes], entries: list[Entry]) -> Found:
         """Returns the keys whose revisions the request admits."""
@@ -216,7 +239,10 @@ class RangeReader:
             else:
                 numbers = column(entries, _COLUMNS[self._target])
                 order = self._order(numbers, count)  # so that only these need a row
-                yield from sorting.add([(numbers[at], keys[at], entries[at]) for at in order])
+                lease = self._leases.get
+                yield from sorting.add(
+                    [(numbers[at], keys[at], entries[at], lease(keys[at])) for at in order]
+                )
                 yield PAUSE
             left -= len(keys)
         return sorting.result()
@@ -243,28 +269,26 @@ class RangeReader:
             if self._target == _BY_VALUE:
                 yield from batches([*map(_SECOND, batch)])
             else:
-                yield from self._pairs_in_batches([*map(_SECOND, batch)], [*map(_THIRD, batch)])
+                keys = [*map(_SECOND, batch)]
+                self._leases = dict(filter(_SECOND, zip(keys, map(_FOURTH, batch), strict=True)))
+                yield from self._pairs_in_batches(keys, [*map(_THIRD, batch)])
             left -= len(batch)
         return next(rows, None) is not None
 
     # Pairs ------------------------------------------------------------------------------------
     def _pairs_in_batches(self, keys: list[bytes], entries: list[Entry]) -> Iterator[list[bytes]]:
         if self._request.keys_only:
-            return iter([without_values(keys, entries)])
+            return iter([self.without_values(keys, entries)])
         return read_pairs(self._store, entries)
 
-
-def without_values(keys: list[bytes], entries: list[Entry]) -> list[bytes]:
-    """Returns the pairs of complete entries as `keys_only` has them."""
-    numbers = column(entries, CREATE), column(entries, MOD), column(entries, VERSION)
-    return encode_without_values(keys, *numbers)
+    def without_values(self, keys: list[bytes], entries: list[Entry]) -> list[bytes]:
+        """Returns pairs of the current batch as `keys_only` has them."""
+        numbers = column(entries, CREATE), column(entries, MOD), column(entries, VERSION)
+        pairs = encode_without_values(keys, *numbers)
+        return with_leases(pairs, map(self._leases.get, keys)) if self._leases else pairs
 
 
 def without_value(pair: KeyValue) -> bytes:
-    """Removes the value but keeps the lease.
-
-    Since 3.7, etcd answers keys_only from its index, which has no leases, unless it must sort by value. Only
-    then does the response include the lease.
-    """
+    """Returns the pair as `keys_only` has it."""
     pair.value = b""
     return pair.SerializeToString()

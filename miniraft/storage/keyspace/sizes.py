@@ -118,7 +118,7 @@ class Sizes:
 
     def _search(self, request: RangeRequest, revision: int, pace: Pace) -> Steps[Size]:
         """Does not sort: of a limited range in another order than by key, it assumes the largest pairs."""
-        reader, key = RangeReader(self._pairs.store, request), request.key
+        reader, key = RangeReader(self._pairs.store, request, {}), request.key
         end = upper_bound(key, request.range_end)
         cursor = KeyCursor(self._pairs.index, key, end, revision, reverse=reader.reads_backwards)
         reader.needs_numbers |= not request.keys_only  # the size is one of them

@@ -102,8 +102,6 @@ class NaiveKeyspace:
             copy.CopyFrom(pair)
             if request.keys_only:
                 copy.ClearField("value")
-                if field != "value":
-                    copy.ClearField("lease")
         return response
 
     def put(self, request):

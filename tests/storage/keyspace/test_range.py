@@ -141,11 +141,11 @@ def test_limit_comes_before_an_implied_order(keyspace):
 
 
 @pytest.mark.parametrize("single", [True, False])
-def test_keys_only_has_neither_value_nor_lease(keyspace, single):
+def test_keys_only_has_all_but_the_value(keyspace, single):
     ends = (b"b", b"") if single else (b"\0", b"\0")
     pairs = decoded(read(keyspace, *ends, keys_only=True).kvs)
     found = next(pair for pair in pairs if pair.key == b"b")
-    assert (found.value, found.lease) == (b"", 0)
+    assert (found.value, found.lease) == (b"", 7)
     assert (found.create_revision, found.mod_revision, found.version) == (3, 6, 2)
 
 

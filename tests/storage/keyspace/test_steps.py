@@ -12,6 +12,7 @@ from miniraft.storage.steps import STEP_BYTES, STEP_KEYS, batches, run
 from miniraft.storage.store import Bucket
 from tests.storage.keyspace.helpers import (
     compact,
+    decoded,
     delete,
     get,
     keys,
@@ -229,6 +230,19 @@ def test_a_read_sees_one_revision_whatever_is_written(steps_of_two, before, mean
 
     pairs, result = finish(keyspace.range_in_steps(request), write_more)
     assert result._replace(kvs=pairs) == expected._replace(kvs=list(expected.kvs))
+
+
+@pytest.mark.parametrize("target", ["KEY", "MOD", "VALUE"])
+def test_keys_only_has_the_leases_of_its_revision(steps_of_two, target):
+    keyspace, leases = new_keyspace(1, 2, 3), {b"k%d" % number: number % 3 for number in range(9)}
+    for key, lease in leases.items():
+        put(keyspace, key, lease=lease)
+    request, unchanged = rpc.RangeRequest(**EVERYTHING, keys_only=True, sort_target=target), [*leases]
+    steps = keyspace.range_in_steps(request)
+    pairs = [*next(steps)]
+    pairs += finish(steps, lambda: unchanged and put(keyspace, unchanged.pop(), lease=3))[0]
+    assert len(unchanged) < 6
+    assert {pair.key: pair.lease for pair in decoded(pairs)} == leases
 
 
 def test_a_read_only_txn_sees_one_revision(steps_of_two):
