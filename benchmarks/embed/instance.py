@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from miniraft.client import Client
     from miniraft.embed import EmbeddedEtcd
 
 IN_FLIGHT = 50
@@ -29,7 +30,7 @@ class Embedded:
 
     def __init__(self, folder: Path, name: str, members: dict[str, str]) -> None:
         self._folder, self._name, self._members = folder, name, members
-        self._etcd = self._make()
+        self._etcd: EmbeddedEtcd[Client] = self._make()
         self._etcd.start()
 
     def _make(self) -> EmbeddedEtcd:

@@ -12,7 +12,7 @@ from miniraft.client import AsyncClient, EtcdError, put
 from miniraft.embed import EmbeddedEtcd
 
 NAME = os.environ["NAME"]
-MEMBERS = dict(member.split("=") for member in os.environ["MEMBERS"].split(","))
+MEMBERS = os.environ["MEMBERS"]
 
 Message = dict[str, Any]
 logging.basicConfig(level=logging.INFO)

@@ -6,15 +6,15 @@ import threading
 import time
 from wsgiref.types import StartResponse, WSGIEnvironment
 
-from miniraft.client import EtcdError, put
+from miniraft.client import Client, EtcdError, put
 from miniraft.embed import EmbeddedEtcd
 
 NAME = os.environ["NAME"]
-MEMBERS = dict(member.split("=") for member in os.environ["MEMBERS"].split(","))
+MEMBERS = os.environ["MEMBERS"]
 
 logging.basicConfig(level=logging.INFO)
 log = logging.getLogger("service")
-etcd = EmbeddedEtcd(f"data-{NAME}", name=NAME, members=MEMBERS, secret=os.environ["SECRET"])
+etcd = EmbeddedEtcd[Client](f"data-{NAME}", name=NAME, members=MEMBERS, secret=os.environ["SECRET"])
 etcd.start()
 
 

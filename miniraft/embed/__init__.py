@@ -5,8 +5,8 @@
         with etcd.client.lock("nightly-report"):
             ...
 
-The program's processes run `etcd.py` and `supervisor.py`; the member's process runs `member.py` and
-`placement.py`. They meet in `folder.py`. `members.py` and `trouble.py` decide, and do no I/O.
+The program's processes run `etcd.py` and `supervisor.py`, or only `visitor.py`; the member's process runs
+`member.py` and `placement.py`. They meet in `folder.py`. `members.py` and `trouble.py` decide, and do no I/O.
 
 No process is in charge: they agree by file locks, which end with their holder. The settings are in the
 folder, so a worker of an earlier deployment restarts the member with the newest. The member heals as with
@@ -16,5 +16,6 @@ folder, so a worker of an earlier deployment restarts the member with the newest
 from miniraft.embed.etcd import EmbeddedEtcd
 from miniraft.embed.folder import EmbedError
 from miniraft.embed.secret import new_secret
+from miniraft.embed.visitor import check_ready, connect
 
-__all__ = ["EmbedError", "EmbeddedEtcd", "new_secret"]
+__all__ = ["EmbedError", "EmbeddedEtcd", "check_ready", "connect", "new_secret"]

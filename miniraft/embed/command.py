@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 import click
 
 from miniraft.certs import client_environment
-from miniraft.embed.folder import EmbedError, Folder
-from miniraft.embed.locks import is_free
+from miniraft.embed.folder import TOOLS_SOCKET_NAME, EmbedError
 from miniraft.embed.secret import new_secret
+from miniraft.embed.visitor import find_running
 from miniraft.program import run_command
 
 if TYPE_CHECKING:
@@ -33,23 +33,17 @@ def secret() -> None:
 def env(folder: str) -> None:
     """Print the variables that point etcdctl and miniraft view at the member that runs in FOLDER.
 
-    Use it as: eval "$(miniraft embed env FOLDER)". They hold until the member is restarted.
+    Use it as: eval "$(miniraft embed env FOLDER)".
     """
-    found = Folder(folder)
-    if not found.root.exists():
-        raise EmbedError(
-            f"{found.root} does not exist: name the folder that the program gives to EmbeddedEtcd"
-        )
-    try:
-        is_running = found.member_lock.exists() and not is_free(found.member_lock)
-    except PermissionError:
-        raise EmbedError(f"{found.private} belongs to another user: run this as that user") from None
-    url = found.read_status().client_url
-    if not (is_running and url):
-        raise EmbedError(f"no member runs in {found.root}: start the program, or name its folder")
+    found = find_running(folder)
+    settings, status = found.read_settings(), found.read_status()
+    has_tls = bool(settings and settings.members)  # tools then need certificates, for the other members
+    url = f"unixs://{found.socket.with_name(TOOLS_SOCKET_NAME)}" if has_tls else found.socket_url
+    if status.client_url and not status.release:  # the member is of a release without that socket
+        url = status.client_url
     click.echo(f"export ETCDCTL_ENDPOINTS={shlex.quote(url)}")
     for name, file in client_environment(found.private, "member").items():
-        click.echo(f"export {name}={shlex.quote(file)}" if url.startswith("https:") else f"unset {name}")
+        click.echo(f"export {name}={shlex.quote(file)}" if has_tls else f"unset {name}")
 
 
 def main(arguments: Sequence[str]) -> int:

@@ -6,6 +6,7 @@ import socket
 import subprocess
 from typing import TYPE_CHECKING
 
+from miniraft.client.transport.endpoints import host_and_port
 from miniraft.embed.folder import EmbedError
 from miniraft.embed.interpreter import member_command
 from miniraft.embed.members import listening_address
@@ -36,7 +37,10 @@ def check_address(running: Settings, wanted: Settings) -> None:
         return
     url = wanted.members[wanted.name]
     host, port = listening_address(url)
-    if running.members and listening_address(running.members[running.name])[1] == port:
+    earlier = running.members.get(running.name, "")
+    if not earlier or host_and_port(earlier)[0] != host_and_port(url)[0]:
+        _check_name(wanted.name, host_and_port(url)[0])
+    if earlier and host_and_port(earlier)[1] == port:
         port = 0  # the running member has it
     try:
         socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
@@ -48,7 +52,18 @@ def check_address(running: Settings, wanted: Settings) -> None:
         ) from None
 
 
-def check_code(folder: Folder, timeout_seconds: float) -> None:
+def _check_name(name: str, host: str) -> None:
+    """The member would start under a mistyped name, but the others would refuse its certificate."""
+    try:
+        socket.getaddrinfo(host, None)
+    except (OSError, UnicodeError):
+        raise EmbedError(
+            f"{host}, the new address of {name}, is not known here: correct it in members=. If only the "
+            "other instances know this name, stop all processes of this one first"
+        ) from None
+
+
+def check_code(timeout_seconds: float) -> None:
     """Raises EmbedError if this process's Python cannot load the member, as when a package is missing."""
     command = member_command("pass")
     try:
@@ -56,7 +71,7 @@ def check_code(folder: Folder, timeout_seconds: float) -> None:
             command,
             stdin=subprocess.DEVNULL,
             capture_output=True,
-            cwd=folder.private,
+            cwd="/",  # the working directory may be that of a deleted deployment
             timeout=timeout_seconds,
             check=False,
         )

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 from miniraft import system
 from miniraft.client.client import AsyncClient, Client
 from miniraft.client.transport.endpoints import Endpoints, host_and_port
+from miniraft.embed.arguments import members_of, text_of
 from miniraft.embed.folder import EmbedError, Folder, Settings
 from miniraft.embed.members import peer_urls
 from miniraft.embed.secret import fingerprint, issue
@@ -22,9 +23,9 @@ if TYPE_CHECKING:
 
     from miniraft.embed.supervisor import Supervisor
 
-    AnyClient = typing_extensions.TypeVar("AnyClient", Client, AsyncClient, default=Client)
+    AnyClient = typing_extensions.TypeVar("AnyClient", bound=Client | AsyncClient, default=Any)
 else:
-    AnyClient = TypeVar("AnyClient", Client, AsyncClient)  # a default needs Python 3.13
+    AnyClient = TypeVar("AnyClient", bound=Client | AsyncClient)  # a default needs Python 3.13
 
 _ALONE = "default"  # the name of a member without others
 
@@ -35,8 +36,8 @@ class EmbeddedEtcd(Generic[AnyClient]):
         with EmbeddedEtcd("data", name="a", members=members, secret=SECRET) as etcd:
             etcd.client.put("greeting", "hello")
 
-    With `async with`, `client` is an `AsyncClient`, and the type is `EmbeddedEtcd[AsyncClient]`. Processes
-    that give the same folder share one member.
+    With `async with`, `client` is an `AsyncClient`. A type checker learns which from `as`, or from
+    `EmbeddedEtcd[Client](...)`. Processes that give the same folder share one member.
     """
 
     def __init__(
@@ -44,26 +45,33 @@ class EmbeddedEtcd(Generic[AnyClient]):
         folder: str | os.PathLike[str],
         *,
         name: str | None = None,
-        members: Mapping[str, str] | None = None,
-        secret: str | None = None,
+        members: Mapping[str, str] | str | None = None,
+        secret: str | bytes | None = None,
     ) -> None:
         """Takes the folder for the data, which is created if it is missing. Starts nothing yet.
 
         For a cluster, give all three: `members` has `host:port` for the name of each instance, `name` is this
         one's, and `secret` comes from `new_secret`. Without them the member is alone, and opens no port.
+        `members` may be one string, such as `a=10.0.0.1:2380,b=10.0.0.2:2380`.
 
         Raises ValueError.
         """
         self._folder = Folder(folder)
-        self._secret = (secret or "").strip()
+        self._secret = "" if secret is None else text_of(secret, "secret")
         self._use: _Use | None = None
         self._client: Any = None
         if name is None and members is None and secret is None:
             self._settings = Settings(_ALONE, {}, "", RELEASE)
         elif name is None or members is None or secret is None:
-            raise ValueError("give name=, members= and secret= for a cluster, or none of them to run alone")
+            missing = "name" if name is None else "members" if members is None else "secret"
+            raise ValueError(
+                f"{missing} is None: give name=, members= and secret= for a cluster, or none of them to run "
+                "alone"
+            )
         else:
-            self._settings = Settings(name, peer_urls(name, members), fingerprint(self._secret), RELEASE)
+            name = text_of(name, "name")
+            urls = peer_urls(name, members_of(members))
+            self._settings = Settings(name, urls, fingerprint(self._secret), RELEASE)
 
     def __repr__(self) -> str:
         return f"<EmbeddedEtcd {self._settings.name} in {self._folder.root}>"

@@ -7,7 +7,8 @@ release-*.lock  shared by the users that have this release of miniraft
 users.lock      shared by the processes that use the member; exclusive while the member ends
 member.lock     held by the member; whoever else gets it starts one, and hands it over
 log.lock        held by the one process that passes member.log on to `logging`
-client.sock     for the program's clients
+client.sock     for the program's clients; if its path is too long, each links to it from its own /tmp
+tools.sock      the same with TLS, because etcdctl uses its certificates for all endpoints or for none
 ca.crt, member.crt, member.key
 
 During a rolling deployment, two releases share these files.
@@ -15,6 +16,7 @@ During a rolling deployment, two releases share these files.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import json
 import os
@@ -30,13 +32,14 @@ from miniraft.certs import ClientFiles, client_certificate
 from miniraft.datadir.layout import identity_file
 from miniraft.local.control import MAX_SOCKET_PATH
 
+SOCKET_NAME, TOOLS_SOCKET_NAME = "client.sock", "tools.sock"
 IS_STARTING = "the member is starting"
 _PRIVATE_MODE = 0o700
 _FITS_IN_A_URL = re.compile(r"[\w/. +@~-]+", re.ASCII)
 
 
 class EmbedError(Exception):
-    """An embedded member cannot start. The message says why, and what to do."""
+    """An embedded member cannot start, or is not ready. The message says why, and what to do."""
 
 
 class Settings(NamedTuple):
@@ -70,8 +73,10 @@ class Status(NamedTuple):
     phase: str = ""
     trouble: str = ""
     settings_id: str = ""
-    client_url: str = ""  # for tools
+    client_url: str = ""  # for tools, where the release of one or the other lacks tools.sock
     release: str = ""  # of the process that has started it
+    can_lose: int = -1  # of the connected voters; less than 0 unless it is one, and serves
+    missing: str = ""  # the names of the other voters
 
 
 class Folder:
@@ -88,25 +93,29 @@ class Folder:
         self.log_lock = self.private / "log.lock"
         self.log_file = self.private / "member.log"
         self.tls_files: ClientFiles = client_certificate(self.private, "member")
-        self.socket = self.private / "client.sock"
+        self.socket = self.private / SOCKET_NAME
         if len(bytes(self.socket)) > MAX_SOCKET_PATH or not _FITS_IN_A_URL.fullmatch(str(self.socket)):
             # Not $TMPDIR, which may be long, and differ between the processes.
             digest = hashlib.sha256(bytes(self.root)).hexdigest()[:24]
-            self.socket = Path("/tmp", f"miniraft-{digest}", "client.sock")  # noqa: S108 (`make` checks it)
+            self.socket = Path("/tmp", f"miniraft-{digest}", SOCKET_NAME)  # noqa: S108 (checked before use)
         self.socket_url = f"unix://{self.socket}"
 
     def make(self) -> None:
         """Creates what is missing, and keeps other users out. Also raises EmbedError."""
-        for folder in {self.private, self.socket.parent}:
-            _make_durably(folder)
-            found = folder.lstat()
-            if found.st_uid != os.geteuid() or not stat.S_ISDIR(found.st_mode):
-                raise EmbedError(
-                    f"{folder} is not a folder of this user: run all processes that share {self.root} as one "
-                    "user, and make that its owner"
-                )
-            if stat.S_IMODE(found.st_mode) != _PRIVATE_MODE:
-                folder.chmod(_PRIVATE_MODE)
+        _make_private(self.private, self.root)
+        self.link_socket()
+
+    def link_socket(self) -> None:
+        """Makes `socket` lead to the member, whatever this process has as /tmp. Also raises EmbedError."""
+        if self.socket.parent == self.private:
+            return
+        _make_private(self.socket.parent, self.root)
+        for name in (SOCKET_NAME, TOOLS_SOCKET_NAME):
+            link = self.socket.with_name(name)
+            if link.is_socket() and not link.is_symlink() and self.read_status().release:
+                link.unlink(missing_ok=True)  # a member of an earlier release has listened there
+            with contextlib.suppress(FileExistsError):
+                link.symlink_to(self.private / name)
 
     def release_lock(self, release: str) -> Path:
         """Returns the lock that the users with this release share."""
@@ -165,6 +174,18 @@ class Folder:
 
 def _read(file: Path, known: tuple[str, ...]) -> dict[str, Any]:
     return {name: value for name, value in dict(json.loads(file.read_bytes())).items() if name in known}
+
+
+def _make_private(folder: Path, root: Path) -> None:
+    _make_durably(folder)
+    found = folder.lstat()
+    if found.st_uid != os.geteuid() or not stat.S_ISDIR(found.st_mode):
+        raise EmbedError(
+            f"{folder} is not a folder of this user: run all processes that share {root} as one user, and "
+            "make that its owner"
+        )
+    if stat.S_IMODE(found.st_mode) != _PRIVATE_MODE:
+        folder.chmod(_PRIVATE_MODE)
 
 
 def _make_durably(folder: Path) -> None:

@@ -1,4 +1,4 @@
-"""Finds the Python for the member. `sys.executable` may be a server such as uWSGI, or a frozen program."""
+"""What runs the program need not be a plain Python: it may be a server such as uWSGI, or be frozen."""
 
 from __future__ import annotations
 
@@ -10,6 +10,21 @@ from miniraft.embed.folder import EmbedError
 from miniraft.program import python_command
 
 _NAMES = ("python", "pypy", "platform-python")
+_UWSGI_HOOKS = {"py-call-uwsgi-fork-hooks", "py-call-fork-hooks"}
+
+
+def check_host() -> None:
+    """Raises EmbedError if this process cannot look after a member."""
+    _find_python()
+    uwsgi = sys.modules.get("uwsgi")
+    if uwsgi is None or not hasattr(uwsgi, "masterpid") or not _UWSGI_HOOKS.isdisjoint(uwsgi.opt):
+        return
+    # A worker would wait for ever for the GIL, to hand it to a thread that only its parent has.
+    if uwsgi.worker_id() == 0 and uwsgi.masterpid() in (0, os.getpid()):
+        raise EmbedError(
+            "uWSGI will fork this process without telling Python, and then its workers can hang: start uWSGI "
+            "with --lazy-apps, or with --py-call-uwsgi-fork-hooks"
+        )
 
 
 def member_command(statement: str, *arguments: str) -> list[str]:

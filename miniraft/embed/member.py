@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import uvloop
 
 from miniraft import system
-from miniraft.embed.folder import Folder, Phase
+from miniraft.embed.folder import SOCKET_NAME, TOOLS_SOCKET_NAME, Folder, Phase
 from miniraft.embed.locks import FileLock
 from miniraft.embed.members import listening_address
 from miniraft.embed.placement import Embedded
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
 HISTORY = "1h"
 _POLL_SECONDS = 0.05
+_SOCKET_URL = f"unix://{SOCKET_NAME}"  # in the working directory, however long its path is
 _ALONE_URL = "unix://peer:0"  # a socket in the working directory, at which no cluster can expect it
 # systemd sends these to all processes of a service, and the program needs its member until it has ended.
 _FOR_THE_PROGRAM = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
@@ -69,7 +70,7 @@ def _flags(folder: Folder, settings: Settings) -> list[str]:
         "self-heal": "true",
         "auto-defragment": "true",
         "auto-compaction-retention": HISTORY,
-        "listen-client-urls": folder.socket_url,
+        "listen-client-urls": _SOCKET_URL,
         "advertise-client-urls": folder.socket_url,
         "listen-peer-urls": _ALONE_URL,
         "initial-advertise-peer-urls": _ALONE_URL,
@@ -86,7 +87,7 @@ def _cluster_flags(folder: Folder, settings: Settings) -> dict[str, object]:
     listening = f"https://[{host}]" if ":" in host else f"https://{host}"
     tools_port = _free_port()
     flags: dict[str, object] = {
-        "listen-client-urls": f"{folder.socket_url},{listening}:{tools_port}",
+        "listen-client-urls": f"{_SOCKET_URL},unixs://{TOOLS_SOCKET_NAME},{listening}:{tools_port}",
         "advertise-client-urls": f"{without_port}:{tools_port}",
         "listen-peer-urls": f"{listening}:{port}",
         "initial-advertise-peer-urls": url,

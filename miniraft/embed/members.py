@@ -12,6 +12,7 @@ import re
 from collections import Counter
 from typing import TYPE_CHECKING
 
+from miniraft.client.transport.endpoints import host_and_port
 from miniraft.raft.quorum import majority
 
 if TYPE_CHECKING:
@@ -20,13 +21,13 @@ if TYPE_CHECKING:
 MAX_MEMBERS = 9
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 _ADDRESS = re.compile(r"(?:\[(?P<ipv6>[0-9a-f:.]+)\]|(?P<host>[a-z0-9._-]{1,253})):(?P<port>[0-9]{1,5})")
-_EXAMPLE = '{"a": "10.0.0.1:2380", "b": "10.0.0.2:2380", "c": "10.0.0.3:2380"}'
+EXAMPLE = '{"a": "10.0.0.1:2380", "b": "10.0.0.2:2380", "c": "10.0.0.3:2380"}'
 
 
 def peer_urls(name: str, members: Mapping[str, str]) -> dict[str, str]:
     """Returns the members' URLs, the same however they were ordered and spelled. Raises ValueError."""
     if not 0 < len(members) <= MAX_MEMBERS:
-        raise ValueError(f"members has {len(members)} entries: give 1 to {MAX_MEMBERS}, such as {_EXAMPLE}")
+        raise ValueError(f"members has {len(members)} entries: give 1 to {MAX_MEMBERS}, such as {EXAMPLE}")
     for one in members:
         if not _NAME.fullmatch(one):
             raise ValueError(f"members: {one!r} is not a name; use up to 63 letters, digits and . _ -")
@@ -62,14 +63,13 @@ def _url(name: str, address: str) -> str:
 
 def listening_address(url: str) -> tuple[str, int]:
     """Returns where the member with this peer URL listens."""
-    host, _, port = url.removeprefix("https://").rpartition(":")
-    host = host.strip("[]")
+    host, port = host_and_port(url)
     try:
         ipaddress.ip_address(host)
     except ValueError:
         if host != "localhost":  # a name may resolve to another address for the others, or stand for a NAT
-            return "0.0.0.0", int(port)  # noqa: S104
-    return host, int(port)
+            return "0.0.0.0", port  # noqa: S104
+    return host, port
 
 
 def agreed_list(lists: Iterable[str], voter_count: int) -> str:

@@ -63,7 +63,13 @@ class Embedded(SelfHeal):
 
     def report(self, phase: Phase, text: str) -> None:
         """Tells the users how far the member has come, and why it does not serve."""
-        status = self._status._replace(phase=phase, trouble=text)
+        status = self._status._replace(phase=phase, trouble=text, can_lose=-1, missing="")
+        if (node := self._node) is not None and self._is_well() and not node.member.is_learner:
+            voters, missing = node.member.raft.config.voters, _missing_voters(node)
+            status = status._replace(
+                can_lose=len(voters) - len(missing) - majority(len(voters)),
+                missing=" and ".join(sorted(map(node.service.name_of, missing))),
+            )
         if status != self._status and self._status.phase != Phase.FAILED:
             with contextlib.suppress(OSError):  # a full disk must not stop the member
                 self._folder.write_status(status)
@@ -125,8 +131,21 @@ class Embedded(SelfHeal):
         members = node.member.cluster.members()
         voters = voters_of(members)
         if agreed := agreed_list((self._list_of(node, voter) for voter in voters), len(voters)):
-            return Wanted(parse_initial_cluster(agreed), is_complete=True)
+            wanted = dict(parse_initial_cluster(agreed))
+            for member in members if len(members) > 1 else ():
+                if not await self._is_found_at(member, wanted.get(member.name, member.peer_urls)):
+                    wanted[member.name] = member.peer_urls
+            return Wanted(wanted, is_complete=True)
         return Wanted(addresses_to_keep(members))
+
+    async def _is_found_at(self, member: MemberInfo, urls: tuple[str, ...]) -> bool:
+        """A member moves only to where it answers, because a mistyped address would cut it off."""
+        if urls == member.peer_urls:
+            return True
+        try:
+            return (await self._describe(urls[0], _ASK_SECONDS)).member_name in (member.name, "")
+        except _FAILURES:
+            return False
 
     def _list_of(self, node: Node, member: MemberInfo) -> str:
         """Returns "" if it is not known. An answer holds as long as the connection, which a restart ends."""
@@ -163,8 +182,7 @@ class Embedded(SelfHeal):
         if (node := self._node) is None or not self._is_serving or not node.member.raft.leader:
             return False
         voters = node.member.raft.config.voters
-        connected = [voter for voter in voters if node.connected_since_ms(voter) is not None]
-        return 1 + len(connected) >= majority(len(voters))
+        return len(voters) - len(_missing_voters(node)) >= majority(len(voters))
 
     async def _find_trouble(self) -> str:
         own, others = Own(self._config.name, self._history), self._others
@@ -202,3 +220,8 @@ class Embedded(SelfHeal):
             with contextlib.closing(await dial(url, self._tls)) as connection:
                 encoded = await connection.ask(SERVICE + DESCRIBE, b"", int(timeout_seconds * 1000))
         return peer_pb2.DescribeReply.FromString(encoded)
+
+
+def _missing_voters(node: Node) -> list[int]:
+    others = (voter for voter in node.member.raft.config.voters if voter != node.member.member_id)
+    return [voter for voter in others if node.connected_since_ms(voter) is None]

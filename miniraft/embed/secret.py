@@ -10,6 +10,8 @@ import re
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.embed.folder import TOOLS_SOCKET_NAME
+
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric import ec
 
@@ -56,8 +58,9 @@ def issue(secret: str, name: str, host: str) -> Certificates:
     authority_key, key = _authority_key(secret), new_key()
     authority = make_authority(_AUTHORITY, authority_key, _DAYS, since=_SINCE)
     issuer = Issuer(authority, authority_key)
+    hosts = list(dict.fromkeys([host, "localhost", TOOLS_SOCKET_NAME]))  # what tools expect at a socket
     try:
-        certificate = make_leaf(name, [host], MEMBER_USAGES, key, issuer, _DAYS, since=_SINCE)
+        certificate = make_leaf(name, hosts, MEMBER_USAGES, key, issuer, _DAYS, since=_SINCE)
     except CertificateError:
         raise ValueError(f"members: {host!r} is neither an IP address nor a host name; correct it") from None
     return Certificates(

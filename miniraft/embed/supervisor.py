@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.embed.entry import check_address, check_code, check_same_member
 from miniraft.embed.folder import IS_STARTING, EmbedError, Phase, Status
-from miniraft.embed.interpreter import member_command
+from miniraft.embed.interpreter import check_host, member_command
 from miniraft.embed.locks import FileLock, is_free
 from miniraft.local.detached import start_detached
 from miniraft.local.logs import Tail, level_and_text
@@ -67,7 +67,7 @@ class Supervisor:
     def enter(self) -> None:
         """Waits until the member runs with these settings. Raises EmbedError, OSError; `leave` then too."""
         folder, wanted = self._folder, self._settings
-        member_command("")  # without a Python, this process could not restart the member either
+        check_host()
         try:
             self._wait_until(self._take_entry)
             folder.undo_trial()
@@ -109,7 +109,7 @@ class Supervisor:
         folder = self._folder
         if last_good is not None and not is_free(folder.member_lock):
             check_address(last_good, wanted)
-            check_code(folder, START_TIMEOUT_SECONDS)
+            check_code(START_TIMEOUT_SECONDS)
         self._release.take(shared=True)
         wanted = wanted._replace(release=f"{RELEASE}+{os.urandom(8).hex()}")
         self._settings = wanted._replace(last_good=last_good._asdict() if last_good else {})
@@ -169,6 +169,7 @@ class Supervisor:
         folder = self._folder
         if not self._use.is_held:
             folder.make()
+        folder.link_socket()  # /tmp may have been cleaned
         self._pass_log_on()
         if (found := folder.read_settings()) is None:
             found = self._settings

@@ -37,6 +37,7 @@ def main(folder, name, members):
     director = os.getppid()
     logging.basicConfig(level=logging.INFO, format=f"%(asctime)s {name} %(process)d %(message)s")
     with EmbeddedEtcd(folder / name, name=name, members=members, secret=os.environ["SECRET"]) as etcd:
+        (folder / f"entered-{os.getpid()}").touch()
         for number in itertools.count():
             if os.getppid() != director:
                 return

@@ -8,6 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from miniraft.embed import EmbedError, check_ready
 from miniraft.embed.folder import Folder
 from tests.support.free_ports import free_ports
 from tests.support.waiting import until
@@ -39,6 +40,16 @@ def member_of(folder):
 
 def wait_until_none_is_left(folder):
     until(lambda: not processes_in(folder), lambda: f"processes are left: {processes_in(folder)}")
+
+
+def wait_until_not_ready(folder, words, can_lose=0):
+    def answer():
+        try:
+            return str(check_ready(folder, can_lose=can_lose))
+        except EmbedError as error:
+            return str(error)
+
+    until(lambda: words in answer(), answer)
 
 
 def log_of(folder):

@@ -1,4 +1,4 @@
-"""Embedded members as a cluster. One story, because each start of a member costs half a second."""
+"""Embedded members as a cluster. Few stories, because each start of a member costs half a second."""
 
 import functools
 import os
@@ -7,13 +7,14 @@ import shutil
 import ssl
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
 
 from miniraft.client import Client, EtcdError, UnavailableError
-from miniraft.embed import EmbeddedEtcd, EmbedError, new_secret
-from tests.embed.helpers import addresses, log_of, member_of, wait_until_none_is_left
+from miniraft.embed import EmbeddedEtcd, EmbedError, check_ready, new_secret
+from tests.embed.helpers import addresses, log_of, member_of, wait_until_none_is_left, wait_until_not_ready
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import needs_linux
 from tests.support.waiting import until
@@ -90,6 +91,7 @@ def test_a_cluster_grows_from_one_member_changes_and_survives_the_loss_of_its_ma
     instances.start("b", "abc")
     instances.start("c", "abc")
     instances.wait_for_voters("c", "abc")
+    assert check_ready(tmp_path / "c", can_lose=1, wait=PATIENCE_SECONDS) == 1
     check_that_only_the_secret_gives_access(instances, tmp_path)
     check_that_mistakes_are_refused(instances, tmp_path)
 
@@ -101,7 +103,10 @@ def test_a_cluster_grows_from_one_member_changes_and_survives_the_loss_of_its_ma
     instances.wait_for_voters("d", "abd")
     instances.wait_for_error("c", "c is not a member of the cluster of a, b, d")
 
-    instances.stop("c", "a", "d")
+    instances.stop("c", "a")
+    wait_until_not_ready(tmp_path / "b", "the cluster can lose 0 of its members, not 1: start a", can_lose=1)
+    instances.stop("d")
+    wait_until_not_ready(tmp_path / "b", "there is no majority")
     instances.wait_for_error("b", "there is no majority, only 1 of the 3 members that have joined: a (")
     instances.wait_for_error("b", "create the file force-new-cluster")
     instances.stop("b")
@@ -142,3 +147,23 @@ def check_that_mistakes_are_refused(instances, folder):
     }.items():
         with pytest.raises(EmbedError, match=words):
             mistake.start()
+
+
+def test_a_member_is_moved_only_to_where_it_answers(instances):
+    def addresses_listed():
+        return {one.name: one.peer_urls[0].removeprefix("https://") for one in client.cluster.members()}
+
+    right = {name: instances.addresses[name] for name in "abc"}
+    for name in "abc":
+        instances.start(name, "abc")
+    instances.wait_for_voters("a", "abc")
+    instances.stop("c")
+    instances.addresses |= addresses("bc")  # b goes there, and c's is mistyped
+    instances.start("a", "abc")
+    instances.start("b", "abc")
+    client = instances.client("a")
+    until(lambda: addresses_listed()["b"] == instances.addresses["b"], addresses_listed)
+    time.sleep(3)  # in which c would follow
+    assert addresses_listed()["c"] == right["c"]
+    instances.start("c", "abc")
+    until(lambda: addresses_listed()["c"] == instances.addresses["c"], addresses_listed)

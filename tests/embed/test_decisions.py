@@ -23,6 +23,25 @@ def test_order_and_spelling_do_not_make_another_list():
 
 
 @pytest.mark.parametrize(
+    "changed",
+    [
+        {"secret": f"{SECRET}\n".encode()},
+        {"secret": f"\ufeff{SECRET}\r\n"},
+        {"secret": SECRET.encode("utf-8-sig")},
+        {"secret": SECRET.encode("utf-16")},
+        {"name": "a\n"},
+        {"members": "a=h:1, b=h:2,"},
+        {"members": "b=https://h:2,a=http://h:1"},
+        {"members": "\ufeffa=h:1\r\nb=h:2\r\n"},
+    ],
+    ids=lambda changed: next(iter(changed)),
+)
+def test_arguments_work_as_they_come_from_a_file_or_a_variable(changed):
+    plain = {"name": "a", "members": {"a": "h:1", "b": "h:2"}, "secret": SECRET}
+    assert EmbeddedEtcd("data", **plain | changed)._settings == EmbeddedEtcd("data", **plain)._settings
+
+
+@pytest.mark.parametrize(
     ("changed", "words"),
     [
         ({"name": "d"}, "'d' is not in members: give this instance one of a, b"),
@@ -35,7 +54,12 @@ def test_order_and_spelling_do_not_make_another_list():
         ({"members": {"a": "0.0.0.0:1"}}, "the address at which the others reach a"),
         ({"members": {"a": "h:1", "b": "H:1"}}, "a and b have the same address"),
         ({"secret": SECRET[:-1]}, "miniraft embed secret"),
-        ({"secret": None}, "give name=, members= and secret="),
+        ({"secret": 7}, "secret is of type int: give the text itself"),
+        ({"members": ["a=h:1"]}, "members is of type list: write it like"),
+        ({"members": "h:1,h:2"}, "'h:1' is not name=host:port; write it like"),
+        ({"members": "a=h:1,a=h:2"}, "a is there twice"),
+        ({"members": '{"a": "h:1"}'}, "give json.loads"),
+        ({"secret": None}, "secret is None: give name=, members= and secret="),
         ({"members": None}, "give name=, members= and secret="),
     ],
 )

@@ -76,6 +76,8 @@ def test_a_process_that_cannot_enter_leaves_the_member_running(tmp_path):
         for wrong in (f"127.0.0.1:{taken.getsockname()[1]}", address.replace("127.0.0.1", "192.0.2.1")):
             with pytest.raises(EmbedError, match=f"cannot listen on {wrong} .* in members="):
                 instance(folder, wrong).start()
+        with pytest.raises(EmbedError, match=r"mistyped\.invalid, the new address of a, is not known here"):
+            instance(folder, address.replace("127.0.0.1", "mistyped.invalid")).start()
         arguments = json.dumps({"name": "a", "members": {"a": address}, "secret": SECRET})
         with program(broken + WORKER, folder, arguments) as worker:
             assert "cannot load the member (ModuleNotFoundError" in worker.stdout.readline()

@@ -10,10 +10,12 @@ import subprocess
 import sys
 import tomllib
 import urllib.request
+from pathlib import Path
 
 import pytest
 
-from tests.embed.helpers import ROOT, addresses, processes_in, wait_until_none_is_left
+from miniraft.embed import new_secret
+from tests.embed.helpers import ROOT, addresses, member_of, processes_in, wait_until_none_is_left
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import needs_linux
@@ -23,11 +25,11 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.programs, needs_linux("finds processes in /proc")]
 
 
-def install(folder):
+def install(folder, *servers):
     """Returns the environment of a Python with the servers, and with a wheel of this checkout in `folder`."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     needs = (*project["project"]["dependencies"], *project["build-system"]["requires"])
-    python = venv_python("embed", "gunicorn", "uvicorn", *needs)
+    python = venv_python("embed", *servers, *needs)
     build = [python, "-m", "hatchling", "build", "--target", "wheel", "--directory", folder]
     subprocess.run(build, cwd=ROOT, check=True, capture_output=True)
     (wheel,) = folder.glob("*.whl")
@@ -46,7 +48,7 @@ def reporter(port):
 
 
 def test_the_job_moves_on_when_its_instance_is_killed_and_nothing_is_left(tmp_path):
-    environment, work = install(tmp_path / "installed"), tmp_path / "work"
+    environment, work = install(tmp_path / "installed", "gunicorn", "uvicorn"), tmp_path / "work"
     shutil.copytree(ROOT / "docs" / "examples", work)
     secret = subprocess.check_output(["miniraft", "embed", "secret"], env=environment, cwd=work, text=True)
     members = ",".join(f"{name}={address}" for name, address in addresses("abc").items())
@@ -88,3 +90,39 @@ def test_the_job_moves_on_when_its_instance_is_killed_and_nothing_is_left(tmp_pa
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(server.pid, signal.SIGKILL)
             server.wait()
+
+
+def test_under_uwsgi_it_survives_a_killed_member_and_a_reload_and_then_stops(tmp_path):
+    # It is compiled, and pip's cache could have it for another Python.
+    environment, work = install(tmp_path / "installed", "uwsgi", "--no-cache-dir"), tmp_path / "work"
+    shutil.copytree(ROOT / "docs" / "examples", work)
+    environment |= {"NAME": "a", "MEMBERS": f"a={addresses('a')['a']}", "SECRET": new_secret()}
+    environment["VIRTUAL_ENV"] = str(Path(shutil.which("uwsgi", path=environment["PATH"])).parents[1])
+    page, port = (ROOT / "docs" / "programming" / "embed.md").read_text(), free_ports(1)[0]
+    command = "exec " + re.search(r"^uwsgi .*", page, re.MULTILINE)[0].replace("8001", str(port))
+    log = tmp_path / "log"
+
+    @contextlib.contextmanager
+    def running(line):
+        with log.open("w") as file:
+            options = {"cwd": work, "stdout": file, "stderr": file, "start_new_session": True}
+            server = subprocess.Popen(["sh", "-c", line], env=environment, **options)
+        try:
+            yield server
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(server.pid, signal.SIGKILL)
+            server.wait()
+
+    with running(command.replace("--lazy-apps", "--need-app")) as server:
+        assert server.wait(PATIENCE_SECONDS) != 0
+        assert "start uWSGI with --lazy-apps" in log.read_text()
+    with running(command) as server:
+        until(lambda: reporter(port) and log.read_text().count("ready in") == 2, log.read_text)
+        os.kill(member_of(work / "data-a"), signal.SIGKILL)
+        server.send_signal(signal.SIGHUP)
+        until(lambda: log.read_text().count("ready in") == 4, log.read_text, 3 * PATIENCE_SECONDS)
+        until(lambda: reporter(port), log.read_text)
+        server.terminate()
+        assert server.wait(PATIENCE_SECONDS) == 0
+    wait_until_none_is_left(work)

@@ -1,0 +1,89 @@
+"""For a process that only visits the member in a folder: it cannot start, restart or keep it."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from miniraft import system
+from miniraft.client import Client, EtcdError
+from miniraft.client.transport.endpoints import Endpoints
+from miniraft.embed.folder import EmbedError, Folder
+from miniraft.embed.locks import is_free
+
+if TYPE_CHECKING:
+    import os
+
+_READ_SECONDS = 2.0
+_POLL_SECONDS = 0.1
+
+
+def connect(folder: str | os.PathLike[str]) -> Client:
+    """Returns a client for the member that a program runs in this folder. Raises EmbedError if none does.
+
+    It is for cron and `manage.py`: it needs no secret, changes no setting, and neither starts nor keeps the
+    member. Use it with `with`, or close it.
+    """
+    found = find_running(folder)
+    return Client([found.socket_url])._with(endpoints=_Visit(found))
+
+
+def check_ready(folder: str | os.PathLike[str], *, can_lose: int = 0, wait: float = 0.0) -> int:
+    """Returns how many members the cluster can lose, if the instance in this folder serves.
+
+    Raises EmbedError, with the reason, if it does not serve or the number is less than `can_lose`, and that
+    is still so after `wait` seconds. Each attempt is a read through a majority, of at most two seconds.
+    """
+    deadline = time.monotonic() + wait
+    while True:
+        try:
+            return _check_once(folder, can_lose)
+        except EmbedError:
+            if time.monotonic() >= deadline:
+                raise
+        time.sleep(_POLL_SECONDS)
+
+
+def _check_once(folder: str | os.PathLike[str], can_lose: int) -> int:
+    try:
+        with connect(folder) as client:
+            client.within(_READ_SECONDS).cluster.members()
+    except EtcdError as error:
+        raise EmbedError(f"this instance does not serve: {error}") from error
+    status = Folder(folder).read_status()
+    if status.can_lose < 0:
+        raise EmbedError(f"this instance does not serve: {status.trouble or 'its member does not vote yet'}")
+    if status.can_lose < can_lose:
+        reason = f"start {status.missing}" if status.missing else "that needs more members"
+        raise EmbedError(f"the cluster can lose {status.can_lose} of its members, not {can_lose}: {reason}")
+    return status.can_lose
+
+
+def find_running(path: str | os.PathLike[str]) -> Folder:
+    """Returns a folder in which a member runs, or is being restarted. Raises EmbedError."""
+    if system.IS_WINDOWS:
+        raise EmbedError(f"an embedded member {system.NOT_ON_WINDOWS}")
+    folder = Folder(path)
+    try:
+        if not folder.root.exists():
+            raise EmbedError(
+                f"{folder.root} does not exist: name the folder that the program gives to EmbeddedEtcd"
+            )
+        if not any(lock.exists() and not is_free(lock) for lock in (folder.member_lock, folder.users_lock)):
+            raise EmbedError(f"no member runs in {folder.root}: start the program, or name its folder")
+        folder.link_socket()
+    except PermissionError:
+        raise EmbedError(f"{folder.private} belongs to another user: run this as that user") from None
+    except OSError as error:
+        raise EmbedError(f"cannot reach the member in {folder.root} ({error})") from error
+    return folder
+
+
+class _Visit(Endpoints):
+    def __init__(self, folder: Folder) -> None:
+        super().__init__([folder.socket_url])
+        self._folder = folder
+
+    def cause(self) -> str:
+        trouble = self._folder.read_status().trouble
+        return f"; {trouble}" if trouble else ""

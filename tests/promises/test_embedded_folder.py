@@ -1,0 +1,82 @@
+"""The folder of an embedded member of 702f3490 opens whole, also while that release still runs in it.
+
+data/embedded/702f3490.tar.xz is what that commit left after it had run as `a`, the only member, with SECRET
+and the writes of HISTORY. Only embed/member.log is left out.
+"""
+
+import tarfile
+
+import pytest
+
+from miniraft.client import prefix
+from miniraft.embed import EmbeddedEtcd, EmbedError, connect, new_secret
+from miniraft.embed.folder import Folder
+from miniraft.version import RELEASE
+from tests.embed.helpers import addresses, program, wait_until_none_is_left
+from tests.promises.releases import export
+from tests.promises.stored import DATA
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import needs_linux
+from tests.support.waiting import until
+
+SECRET = "miniraft-" + "62" * 32
+MEMBER_ID = 8155726955188751967
+HISTORY = {
+    2: {b"greeting": b"hello"},
+    3: {b"greeting": b"again"},
+    4: {b"gone": b"soon", b"greeting": b"again"},
+    5: {b"greeting": b"again"},
+    6: {b"bytes": bytes(range(256)), b"greeting": b"again"},
+}
+OLD_WORKER = """
+import sys
+sys.path.insert(0, sys.argv[1])
+from miniraft.embed import EmbeddedEtcd
+
+with EmbeddedEtcd(sys.argv[2]) as etcd:
+    print(etcd.client.within(60).put("k", "old").revision, flush=True)
+    input()
+    print(etcd.client.within(60).get("k").text, flush=True)
+"""
+
+
+@pytest.fixture
+def folder(tmp_path):
+    with tarfile.open(DATA / "embedded" / "702f3490.tar.xz") as archive:
+        archive.extractall(tmp_path, filter="data")
+    return Folder(tmp_path / "data")
+
+
+def test_its_settings_are_read_and_still_say_whose_data_it_is(folder):
+    assert folder.read_settings().id == folder.read_status().settings_id
+    recorded = folder.settings_file.read_bytes()
+    for words, name, secret in (("has another secret", "a", new_secret()), ("correct the name", "b", SECRET)):
+        with pytest.raises(EmbedError, match=words):
+            EmbeddedEtcd(folder.root, name=name, members={name: "127.0.0.1:1"}, secret=secret).start()
+    assert folder.settings_file.read_bytes() == recorded
+
+
+@pytest.mark.slow
+def test_the_same_member_serves_its_whole_history(folder):
+    with EmbeddedEtcd(folder.root, name="a", members=addresses("a"), secret=SECRET) as etcd:
+        client = etcd.client.within(PATIENCE_SECONDS)
+        for revision, pairs in HISTORY.items():
+            assert {one.key: one.value for one in client.get_range(prefix(""), revision=revision)} == pairs
+        assert [member.id for member in client.cluster.members()] == [MEMBER_ID]
+        assert client.put("k", "v").revision == 7
+
+
+@pytest.mark.slow
+@pytest.mark.programs
+@needs_linux("finds processes in /proc")
+def test_a_worker_of_that_release_goes_on_with_todays_member(tmp_path):
+    folder = tmp_path / "data"
+    with program(OLD_WORKER, export("702f3490", tmp_path / "release"), folder) as old:
+        assert old.stdout.readline() == "2\n"
+        with connect(folder) as client:
+            assert client.within(PATIENCE_SECONDS).get("k").text == "old"
+        with EmbeddedEtcd(folder) as etcd:
+            until(lambda: Folder(folder).read_status().release == RELEASE)
+            etcd.client.within(PATIENCE_SECONDS).put("k", "new")
+            assert old.communicate("\n")[0] == "new\n"
+    wait_until_none_is_left(folder)
