@@ -386,7 +386,7 @@ class Member:
 
     def continue_compaction(self, limit: int) -> None:
         """Drops up to `limit` compacted revisions. `tick` does this too; a driver may do it more often."""
-        if self._stopped or not self.compaction_unfinished or self._applied.has_unapplied:
+        if self._stopped or not self.compaction_unfinished:
             return
         keyspace = self.keyspace
         if keyspace.is_compacting:

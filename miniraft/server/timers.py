@@ -14,7 +14,8 @@ if TYPE_CHECKING:
     from miniraft.storage.watch.hub import WatchHub
 
 _STEPS_PER_CHANGE = 6  # a revision is hashed, found in the index and dropped; twice that, to gain ground
-_MAX_EXTRA_REVISIONS = 20_000
+_MAX_EXTRA_REVISIONS = 120_000
+_SLICE_REVISIONS = 2000  # a call ends with its stage of the compaction, and the next stage gets the rest
 
 
 class Ticker:
@@ -127,7 +128,9 @@ class CompactionPacer:
         batch, changes = self._config.compaction_batch_limit, self._changes()
         extra = min(_STEPS_PER_CHANGE * (changes - self._changes_before), _MAX_EXTRA_REVISIONS)
         self._changes_before = changes
-        self._member.continue_compaction(batch + extra)
+        slices, rest = divmod(extra, _SLICE_REVISIONS)
+        for limit in [batch + rest] + [_SLICE_REVISIONS] * slices:
+            self._member.continue_compaction(limit)
         self._wake()
         if self._member.compaction_unfinished:
             self._timer = self._loop.call_later(self._config.compaction_sleep_interval_seconds, self._step)

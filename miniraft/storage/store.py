@@ -88,6 +88,7 @@ class Store(Protocol):
 
     name: str  # for messages: the path of the file, if there is one
     is_changing: bool  # set by the owner during a multi-step write, to prevent a commit
+    is_drop_awaited: bool  # set by the owner while a client waits for the end of a compaction
     failure: OSError | None  # if set, every call raises an error; StoreDamaged: replace the data
 
     def get(self, bucket: Bucket, key: bytes) -> bytes | None:
@@ -165,6 +166,7 @@ class CheckedStore(Store):
     """The error handling that both stores share."""
 
     failure: OSError | None = None
+    is_drop_awaited = False
 
     def damaged(self, reason: str) -> StoreDamaged:
         self.failure = damage = StoreDamaged(self.name, reason)

@@ -1,8 +1,10 @@
-"""Ticks follow their interval; missed ticks are skipped."""
+"""Ticks follow their interval; missed ticks are skipped. Compactions advance with the writes."""
 
 import asyncio
+from types import SimpleNamespace
 
-from miniraft.server.timers import Ticker
+from miniraft.server.timers import CompactionPacer, Ticker
+from tests.storage.keyspace.helpers import compact, new_keyspace, put
 from tests.support.waiting import eventually
 
 
@@ -87,3 +89,20 @@ def test_on_a_real_loop():
         ticker.stop()
 
     asyncio.run(scenario())
+
+
+def test_a_compaction_ends_in_one_round_with_as_many_writes_as_it_drops():
+    keyspace, rounds = new_keyspace(), []
+    member = SimpleNamespace(
+        keyspace=keyspace, continue_compaction=keyspace.compact_step, compaction_unfinished=True
+    )
+    loop = SimpleNamespace(call_later=lambda _delay, step: rounds.append(step))
+    config = SimpleNamespace(compaction_batch_limit=1, compaction_sleep_interval_seconds=0.01)
+    for _ in range(4000):
+        put(keyspace, b"k")
+    compact(keyspace, keyspace.revision, finish=False)
+    CompactionPacer(loop, member, config, lambda: None).resume()
+    for _ in range(4000):
+        put(keyspace, b"k")
+    rounds.pop()()
+    assert not keyspace.is_compacting

@@ -13,6 +13,7 @@ class DictStore:
         self.operations = 0
         self.name = "dict"
         self.is_changing = False
+        self.is_drop_awaited = False
 
     def get(self, bucket, key):
         return self.buckets[bucket].get(key)

@@ -71,18 +71,22 @@ class LmdbCommit(Commit):
             except lmdb.Error as error:
                 self._failure = self._store.fail_commit(error)
 
-    def reclaim(self, budget_seconds: float) -> bool:
-        """Frees room for this long, on the event loop. Called after `open`; returns whether there is more."""
-        return self._advance(self._reclaiming_parts, budget_seconds)
+    def reclaim(self, budget_seconds: float, owed_parts: int) -> bool:
+        """Frees room on the event loop, for this long or for so many parts, whichever is more.
+
+        Called after `open`; returns whether there is more.
+        """
+        return self._advance(self._reclaiming_parts, budget_seconds, owed_parts)
 
     def fill(self, budget_seconds: float = LOOP_BUDGET_SECONDS) -> None:
         """Makes as many changes as fit into `budget_seconds`, on the event loop. Called after `open`."""
         self._advance(chain(self._reclaiming_parts, self._parts), budget_seconds)
 
-    def _advance(self, parts: Iterator[None], budget_seconds: float) -> bool:
+    def _advance(self, parts: Iterator[None], budget_seconds: float, owed_parts: int = 0) -> bool:
         until = perf_counter() + budget_seconds
         try:
-            while self._failure is None and perf_counter() < until:
+            while self._failure is None and (owed_parts > 0 or perf_counter() < until):
+                owed_parts -= 1
                 if next(parts, _NO_MORE) is _NO_MORE:
                     return False
         except lmdb.Error as error:

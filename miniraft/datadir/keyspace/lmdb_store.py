@@ -42,7 +42,7 @@ from miniraft.datadir.keyspace.lmdb_file import (
 )
 from miniraft.datadir.keyspace.open_file import OpenFile
 from miniraft.datadir.keyspace.packing import MARKER, PackedValues
-from miniraft.datadir.keyspace.reclaiming import Reclaimer, copy_allowance_bytes, no_work
+from miniraft.datadir.keyspace.reclaiming import Reclaimer, copy_allowance_bytes, no_work, parts_owed
 from miniraft.datadir.keyspace.rewriting import LOAD_BYTES, load_some, rewrite, rewrite_in_process
 from miniraft.datadir.keyspace.uncommitted import Changes, merge
 from miniraft.datadir.room import NoRoomError, has_address_space, is_address_space_limited, no_address_space
@@ -62,6 +62,7 @@ _VALUES_AT_ONCE = 64
 _LARGE_VALUES_AT_ONCE = 8  # each may have a megabyte or more
 _WITHOUT_CHECKSUM = slice(-CHECKSUM_BYTES)
 _REWRITTEN_APART_BYTES = 8 << 20  # a smaller store is written anew before a process would have started
+_COPIED_PAGES = 12  # so few have no gaps worth the two unused pages of a file that was written anew
 _OPERATION_OVERHEAD_BYTES = 150  # the approximate memory of a change, without key and value
 _SPARE_ADDRESS_BYTES = 256 << 20  # not given to the map, so that requests still find memory
 
@@ -295,15 +296,19 @@ class LmdbStore(CheckedStore):
     def can_reclaim(self) -> bool:
         """Whether a commit would free room, or prepare for that, even without pending changes.
 
-        While a thread reads, no page that is copied becomes free. So each reader lets one such commit pass.
+        While a thread reads, no page that is copied becomes free. So each reader lets one such commit pass,
+        unless a client waits for the compaction: then the file grows instead.
         """
-        return self._reclaimer.has_work and all(state.is_over for state in self._readers_at_reclaiming)
+        if not self._reclaimer.has_work:
+            return False
+        return self.is_drop_awaited or all(state.is_over for state in self._readers_at_reclaiming)
 
     def _reclaiming(self, allowance_bytes: int) -> Work:
         self._readers_at_reclaiming = self._file.states
         changes = [layer[Bucket.KEY].between(b"", None) for layer in self._layers]
         first_new = min((next(some)[0] for some in changes if some is not None), default=None)
-        return self._reclaimer.work(allowance_bytes, self._used_bytes, first_new)
+        parts = parts_owed(self._pending_operations, self._pending_bytes)
+        return self._reclaimer.work(allowance_bytes, parts, self._used_bytes, first_new)
 
     def begin_write(self, layers: Sequence[Layer]) -> tuple[Any, Iterator[None]]:
         """Begins a transaction; returns it and an iterator that makes the changes, one part per step."""
@@ -488,7 +493,9 @@ class LmdbStore(CheckedStore):
         `drop_defragmented`. In between, the caller renames the copy to this store's name.
         """
         try:
-            if self._used_bytes >= _REWRITTEN_APART_BYTES or is_address_space_limited():
+            if self._used_bytes <= _COPIED_PAGES * self._file.environment.stat()["psize"]:
+                self.committed_state().copy_to(copy, check=True, sync=False)
+            elif self._used_bytes >= _REWRITTEN_APART_BYTES or is_address_space_limited():
                 rewrite_in_process(self._path, copy)
             else:
                 rewrite(self.committed_state(), copy)

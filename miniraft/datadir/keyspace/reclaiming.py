@@ -7,6 +7,9 @@ compaction that was committed at once would therefore double the file. The work 
 2. Count: find out how many leaves the remaining records need. That gives the size "in use".
 3. Refill: if a table has many more leaves than it needs, write its records again (`leaves.py`).
 
+Each stage advances with the writes (`copy_allowance_bytes`, `parts_owed`), not only with the clock. So a
+member that is short of processor time takes fewer writes, and does not fall behind.
+
 A file that was just opened begins at the second stage. None of this state is stored: after a crash, the
 keyspace drops again what is left of an unfinished compaction.
 """
@@ -40,9 +43,11 @@ _FEW_LEAVES: Final = 64  # a table that is no larger is not counted
 _GAPS_WORTH_REFILLING: Final = 1 / 12  # of the pages in use; so at most 12 pages are written to free one
 _REFILLED_PAGES: Final = 128  # in one piece, which leaves about one page of gaps at its ends
 _MIN_REFILLED_PAGES: Final = 8
-_COUNTED_PARTS: Final = 100  # in one commit
+_COUNTED_PARTS: Final = 100  # in one commit, besides those that it owes
 _PART_RECORDS: Final = 250
+_MAX_COUNTED_RECORDS: Final = 1000  # in a part: small ones are counted faster than they are dropped
 _PART_BYTES: Final = 256 << 10
+_PARTS_PER_WRITTEN: Final = 4  # a record is dropped, counted and maybe refilled; and one, to gain ground
 _SPARSEST: Final = 3  # a leaf may take this many times the size of its records
 
 
@@ -50,6 +55,11 @@ def copy_allowance_bytes(file_bytes: int, free_bytes: int, changed_bytes: int) -
     """Returns how much a commit may copy to free room. It grows with the other changes, to keep up."""
     reused_bytes = min(free_bytes // 4, _MAX_REUSED_BYTES)
     return max(_MIN_COPIED_BYTES, int(file_bytes * _COPIED_SHARE), reused_bytes, 2 * changed_bytes)
+
+
+def parts_owed(operations: int, changed_bytes: int) -> int:
+    """Returns how many small parts of the work must go with so many writes, however long that takes."""
+    return int(_PARTS_PER_WRITTEN * (operations / _PART_RECORDS + changed_bytes / _PART_BYTES))
 
 
 def no_work(_transaction: Any) -> Iterator[None]:
@@ -129,7 +139,7 @@ class Reclaimer:
             gaps += max(0, leaves - table.needed_leaves)
         return gaps * self._page_bytes
 
-    def work(self, allowance_bytes: int, used_bytes: int, first_new: bytes | None) -> Work:
+    def work(self, allowance_bytes: int, owed_parts: int, used_bytes: int, first_new: bytes | None) -> Work:
         """Returns the work for a commit that begins now, with the changes that are pending now.
 
         `used_bytes`: the size of all pages that are not free. `first_new`: the first place that is not in
@@ -138,17 +148,16 @@ class Reclaimer:
         places = self._places[: None if first_new is None else bisect_left(self._places, first_new)]
         if self._places:
             return lambda transaction: self._drop(transaction, places, allowance_bytes)
-        if counted := [table for table in self._tables if table.count]:
-            return lambda transaction: self._count(transaction, counted[0], used_bytes)
+        if any(table.count for table in self._tables):
+            parts = _COUNTED_PARTS + owed_parts
+            return lambda transaction: islice(self._count_all(transaction, used_bytes), parts)
         if refilled := [table for table in self._tables if table.refill_end]:
             return lambda transaction: self._refill(transaction, refilled[0], allowance_bytes)
         return no_work
 
     def count_now(self, transaction: Any, used_bytes: int) -> None:
         """Completes the counts that are running. Blocks. Raises lmdb.Error."""
-        for table in self._tables:
-            while table.count:
-                deque(self._count(transaction, table, used_bytes), maxlen=0)
+        deque(self._count_all(transaction, used_bytes), maxlen=0)
         self._look_for_work()
 
     def committed(self) -> None:
@@ -211,22 +220,24 @@ class Reclaimer:
                 break
         return max(copied_bytes, jump_bytes)
 
-    def _count(self, transaction: Any, table: _Table, used_bytes: int) -> Iterator[None]:
-        stat, count = transaction.stat(table.handle), table.count or self._new_count()
+    def _count_all(self, transaction: Any, used_bytes: int) -> Iterator[None]:
+        """May be abandoned after any part: the next call goes on from there."""
+        for table in self._tables:
+            if table.count:
+                yield from self._count(transaction, table, table.count, used_bytes)
+
+    def _count(self, transaction: Any, table: _Table, count: _Count, used_bytes: int) -> Iterator[None]:
+        stat = transaction.stat(table.handle)
         with transaction.cursor(table.handle) as cursor:
             if count.last_key is None:
                 count.leaves, count.last_key = stat["leaf_pages"], cursor.key() if cursor.last() else b""
             last_key = count.last_key
             following = cursor.iternext() if cursor.set_range(count.next_key) else iter(())
             records = takewhile(lambda record: record[0] <= last_key, following)
-            for _ in range(_COUNTED_PARTS):
-                if not (part := _next_part(records, has_large=stat["overflow_pages"] > 0)):
-                    break
+            while part := _next_part(records, stat):
                 count.needed.add(part)
                 count.next_key = part[-1][0] + b"\0"
                 yield
-            else:
-                return
         table.leaves, table.needed_leaves, table.count = count.leaves, count.needed.leaves, None
         if table.refill_end is not None:
             return
@@ -267,10 +278,11 @@ class Reclaimer:
         return records, size_bytes
 
 
-def _next_part(records: Iterator[Record], *, has_large: bool) -> list[Record]:
-    """Returns the next records, limited in number and in size."""
-    if not has_large:
-        return list(islice(records, _PART_RECORDS))
+def _next_part(records: Iterator[Record], stat: dict[str, int]) -> list[Record]:
+    """Returns the next records to count, limited in number and in size. `stat`: that of their table."""
+    if not stat["overflow_pages"]:
+        fitting = stat["entries"] * _PART_BYTES // (max(stat["leaf_pages"], 1) * stat["psize"])
+        return list(islice(records, min(max(fitting, _PART_RECORDS), _MAX_COUNTED_RECORDS)))
     part: list[Record] = []
     size_bytes = 0
     for record in records:

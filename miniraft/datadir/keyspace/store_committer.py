@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from miniraft.datadir.keyspace.reclaiming import parts_owed
 from miniraft.datadir.keyspace.rewriting import rewrite
 from miniraft.datadir.room import NoRoomError, require_disk
 from miniraft.member.monitoring.figures import StorageFigures
@@ -294,9 +295,13 @@ class StoreCommitter:
             await asyncio.to_thread(commit.release)
 
     async def _reclaim(self, commit: LmdbCommit) -> None:
-        """Takes as much of the event loop's time as all other work, so that it keeps up with any load."""
-        budget_seconds = _RECLAIMING_PAUSE_SECONDS
-        while commit.reclaim(budget_seconds):
+        """Takes as much of the event loop's time as all other work, and more if the writes call for it."""
+        budget_seconds, paid_parts, store = _RECLAIMING_PAUSE_SECONDS, 0, self.store
+        while True:
+            owed_parts = parts_owed(store.pending_operations(), store.pending_bytes())
+            if not commit.reclaim(budget_seconds, max(owed_parts - paid_parts, 1)):
+                return
+            paid_parts = owed_parts
             paused_at = perf_counter()
             await asyncio.sleep(_RECLAIMING_PAUSE_SECONDS)
             paused_seconds = max(perf_counter() - paused_at, _RECLAIMING_PAUSE_SECONDS)

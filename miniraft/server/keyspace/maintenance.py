@@ -94,6 +94,7 @@ class Maintenance:
         """A running compaction is about to free more space. It cannot go on without room on the disk."""
         member, revision = self._member, self._member.keyspace.compact_revision
         if member.keyspace.finished_compaction < revision:
+            member.store.is_drop_awaited = True
             log.event("info", "the defragmentation waits for a compaction to finish", revision=revision)
         while member.keyspace.finished_compaction < revision and self._committer.shortage is None:
             if self._is_closing:

@@ -59,7 +59,7 @@ Result = TypeVar("Result")
 SCHEDULED_COMPACTION_KEY = b"scheduledCompactRev"
 FINISHED_COMPACTION_KEY = b"finishedCompactRev"
 _RESTORE_COMPACTION_BATCH: Final = 10000
-_MAX_PENDING_DROPS: Final = 50_000  # in the store
+_MAX_PENDING_DROPS: Final = 50_000  # in the store; more if the next commit has many writes
 _MAX_COMPACTION_HASHES: Final = 10  # as in etcd
 _ANOTHER_WRITE: Final = "another write is in progress: complete it first"
 
@@ -345,6 +345,8 @@ class Keyspace:
                 self._pairs, revision, self.compact_revision, is_of_compaction=True
             )
         self.compact_revision = revision
+        if request.physical:
+            self._store.is_drop_awaited = True
         self._store.put(Bucket.META, SCHEDULED_COMPACTION_KEY, revision_key(revision))
         self.counters.ranges += 1  # etcd counts the read of the revision in its response
         return CompactionResult(self.revision, request.physical)
@@ -356,13 +358,13 @@ class Keyspace:
         revisions to remove count toward `limit` as well, so that the time of a step is bounded.
 
         The result is the same on all members, but they may progress at different speeds. Nothing is removed
-        during a write in steps, or while a read in steps needs the compacted revisions.
+        that a read in steps needs. A write in steps needs nothing that was compacted before it began.
         """
         if not self.is_compacting:
             return False
         # Reads that began before the last compaction must not hold up the earlier ones as well.
         revision = min(self._pins, default=self.compact_revision)
-        if self._writing is not None or revision <= self.finished_compaction:
+        if revision <= self.finished_compaction:
             return True
         if (work := self._compaction_hash) is not None:
             if not work.step(limit):
@@ -377,6 +379,7 @@ class Keyspace:
             return True
         self._dropped, self.finished_compaction = None, self._visited_compaction
         self._store.put(Bucket.META, FINISHED_COMPACTION_KEY, revision_key(self.finished_compaction))
+        self._store.is_drop_awaited &= self.is_compacting
         return self.is_compacting
 
     def _drop_some(self, revision: int, limit: int) -> bool:
@@ -390,7 +393,7 @@ class Keyspace:
             self._dropped.add(places)
             self.counters.compacted_revisions += len(places)
         has_more = not index.is_compacting and not self._dropped.is_exhausted
-        if has_more and store.pending_drops() < _MAX_PENDING_DROPS:
+        if has_more and store.pending_drops() < _MAX_PENDING_DROPS + 2 * store.pending_operations():
             store.drop(self._dropped.take(limit), is_last=self._dropped.is_exhausted)
         return self._dropped.is_exhausted and not store.pending_drops()
 

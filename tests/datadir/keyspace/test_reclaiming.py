@@ -11,6 +11,7 @@ from benchmarks import objects
 from miniraft.datadir.keyspace import lmdb_store, reclaiming
 from miniraft.datadir.keyspace.lmdb_file import verify_store
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.storage.keyspace.encoding import revision_key
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.store import Bucket, StoreDamaged
@@ -127,6 +128,28 @@ def test_a_compaction_waits_for_a_backup_that_keeps_the_old_pages(store):
     assert not keyspace.is_compacting
 
 
+def test_a_compaction_that_a_client_awaits_does_not_wait_for_a_backup(store):
+    keyspace = aged(store, (800, 1200))
+    hashed, backup = store.committed_state().hash(), store.committed_state()
+    keyspace.compact(CompactionRequest(revision=keyspace.revision, physical=True))
+    for _ in zip(range(100), commits(keyspace, store), strict=False):
+        pass
+    assert not keyspace.is_compacting
+    assert not store.is_drop_awaited, "the next one waits again"
+    assert backup.hash() == hashed
+
+
+def test_a_tiny_file_has_no_unused_page_after_a_defragmentation(store, tmp_path):
+    keyspace = Keyspace(store)
+    for value in (b"1", b"2", b"3"):
+        put(keyspace, b"k", value)
+        store.commit_now()
+    pairs = [*store.scan(Bucket.KEY)]
+    defragment(store, tmp_path)
+    assert store.size_bytes() == store.size_in_use_bytes()
+    assert [*store.scan(Bucket.KEY)] == pairs
+
+
 def test_a_file_that_an_earlier_release_has_thinned_out_recovers(store, tmp_path):
     for number in range(2, 12_000):
         store.put(Bucket.KEY, revision_key(number), Random(number).randbytes(300).replace(b"\xff", b"x"))
@@ -176,6 +199,19 @@ def test_a_compaction_ends_although_more_is_written_than_a_commit_counts(store, 
             put(keyspace, b"new/%d" % number, b"x")
         next(steps)
     assert not keyspace.is_compacting
+
+
+def test_a_count_advances_with_the_writes(store, monkeypatch):
+    monkeypatch.setattr(reclaiming, "_COUNTED_PARTS", 0)
+    keyspace = aged(store, (800, 1200))
+    compact(keyspace, keyspace.revision, finish=False)
+    steps = commits(keyspace, store)
+    while store.pending_drops() != 1:  # only the count remains
+        next(steps)
+    for number in range(len([*store.scan(Bucket.KEY)]) // 2):
+        put(keyspace, b"new/%d" % number, b"x")
+    next(steps)
+    assert not store.pending_drops()
 
 
 def test_after_a_commit_without_room_the_changes_go_alone(store):

@@ -4,6 +4,7 @@ import asyncio
 import errno
 import threading
 from contextlib import closing
+from itertools import count
 
 import pytest
 
@@ -87,6 +88,32 @@ def test_a_refill_that_finds_no_room_is_given_up_and_leaves_no_shortage(tmp_path
         owner.committer.schedule()
         await eventually(lambda: failures and not owner.store.can_reclaim())
         assert owner.committer.shortage is None
+        await owner.committer.close()
+        owner.store.close()
+
+    run_with_timeout(scenario())
+
+
+def test_drops_keep_up_with_writes_although_the_clock_leaves_them_no_time(tmp_path, monkeypatch):
+    monkeypatch.setattr("miniraft.datadir.keyspace.lmdb_commit.perf_counter", count().__next__)
+    places, reclaim = [b"%017d" % number for number in range(4000)], LmdbCommit.reclaim
+
+    async def scenario():
+        owner = Owner(tmp_path / "db")
+        owner.store.append(Bucket.KEY, places, [b"v"] * len(places))
+        await owner.committer.flush()
+
+        def write_and_reclaim(commit, *budget):
+            assert owner.index < len(places)
+            for _ in range(500):
+                owner.write(b"%d" % owner.index)
+            return reclaim(commit, *budget)
+
+        monkeypatch.setattr(LmdbCommit, "reclaim", write_and_reclaim)
+        owner.store.drop(places, is_last=False)
+        owner.committer.schedule()
+        await eventually(lambda: owner.failures or not any(owner.store.scan(Bucket.KEY)))
+        assert owner.failures == []
         await owner.committer.close()
         owner.store.close()
 

@@ -308,6 +308,27 @@ def test_a_write_becomes_visible_atomically(steps_of_two):
     assert keyspace.revision == result.revision == 7
 
 
+@given(before=WRITES)
+@settings(max_examples=50, suppress_health_check=list(HealthCheck))
+def test_a_compaction_goes_on_during_a_write_and_does_not_change_it(steps_of_two, before):
+    delete_all = rpc.RequestOp(request_delete_range=rpc.DeleteRangeRequest(**EVERYTHING, prev_kv=True))
+    keyspace, undisturbed = Keyspace(DictStore()), Keyspace(DictStore())
+    for one in keyspace, undisturbed:
+        for name in (b"a", b"b", b"c", b"d", b"e"):
+            put(one, b"first/" + name)
+        for change in before:
+            write(one, *change)
+        for name in (b"a", b"b", b"c", b"d", b"e") * 2:
+            put(one, b"last/" + name)
+        compact(one, one.revision - 3, finish=False)
+    oldest = range_operation(**EVERYTHING, revision=keyspace.compact_revision)
+    request = rpc.TxnRequest(success=[delete_all, oldest])
+    result = finish(keyspace.txn_in_steps(request), lambda: keyspace.compact_step(1000))[1]
+    assert not keyspace.is_compacting
+    assert result == run(undisturbed.txn_in_steps(request))
+    assert keyspace.hash_kv(0) == undisturbed.hash_kv(0)
+
+
 def test_nothing_else_is_written_or_committed_during_a_write(steps_of_two):
     store = MemoryStore()
     keyspace = Keyspace(store)
