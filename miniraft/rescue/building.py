@@ -27,7 +27,7 @@ from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY, SCHEDULE
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Container, Iterator
     from pathlib import Path
 
     from miniraft.datadir.keyspace.lmdb_store import LmdbStore
@@ -111,6 +111,7 @@ def rescue(given: Evidence, scratch: Path, release: Release | None = None, bar: 
     if best is not None:
         best.doubts += _doubts_about_the_end(evidence, last_known_index(evidence, found.states), best)
         best.doubts += _doubts_about_the_past(evidence, roster, best)
+        best.doubts += _doubts_about_repairs(evidence, faults)
         faults |= dict.fromkeys(best.lagging, "it lacks writes that it claims to have")
     if best is not None and not (best.counts["keys"] or best.is_complete):
         best = None
@@ -147,8 +148,16 @@ def _doubts_about_the_past(evidence: Evidence, roster: Roster, saved: Saved) -> 
     logged = [member for member in evidence.members if member.log]
     if logged and all(roster.standing(member) is not Standing.VOTER for member in logged):
         yield from _later_writes("No log is a voter's, and the cluster may have gone on", saved)
-    for file in (member.log.abandoned_file for member in logged if member.log and member.log.abandoned_file):
-        yield Doubt(Kind.ANYTHING, f"Writes that only {file} has may be missing.")
+
+
+def _doubts_about_repairs(evidence: Evidence, left_out: Container[State]) -> Iterator[Doubt]:
+    """After etcd has cut a log, a database that contradicts it may be right."""
+    for member in evidence.members:
+        files = [member.log.abandoned_file] if member.log else []
+        if member.log and member.log.has_lost_end:
+            files += [state.file for state in member.states if state.is_last_commit and state in left_out]
+        for file in filter(None, files):
+            yield Doubt(Kind.ANYTHING, f"Writes that only {file} has may be missing.")
 
 
 def _later_writes(cause: str, saved: Saved) -> list[Doubt]:

@@ -141,6 +141,7 @@ class MemberLog:
     version: str = ""  # of the cluster, such as 3.4, if an entry sets it
     broken_file: str = ""  # etcd's copy from before a repair, if it was read in place of the segment
     abandoned_file: str = ""  # such a copy, if it has committed entries and the member went on with others
+    has_lost_end: bool = False  # etcd has cut off an end that cannot be read, and the member went on
 
 
 class Logged(NamedTuple):

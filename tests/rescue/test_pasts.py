@@ -6,8 +6,11 @@ import os
 import pytest
 from google_crc32c import value as crc32c
 
+from miniraft.etcd_files.bolt.writer import packed, write_database
 from miniraft.pb import etcd_files_pb2 as etcd
 from miniraft.pb import rpc_pb2 as pb
+from miniraft.pb.kv_pb2 import KeyValue
+from miniraft.storage.keyspace.encoding import revision_key
 from tests.migrate.takeover.test_etcd_formats import Wal
 from tests.rescue.operating import objection, paste, rescued, steps_of
 from tests.support.requirements import require
@@ -42,6 +45,17 @@ def directory(root, wal, broken=None):
     return root
 
 
+def write_keys(file, keys, term, index):
+    pairs = [
+        KeyValue(key=key, value=b"v", create_revision=n, mod_revision=n, version=1)
+        for n, key in enumerate(keys, 2)
+    ]
+    stored = [revision_key(one.mod_revision) for one in pairs], [one.SerializeToString() for one in pairs]
+    meta = [b"consistent_index", b"term"], [index.to_bytes(8, "big"), term.to_bytes(8, "big")]
+    with file.open("wb") as opened:
+        write_database(opened.write, [(b"key", [packed(stored)]), (b"meta", [packed(meta)])], page_count=8)
+
+
 def sentences(report):
     return " ".join(one["sentence"] for found in report["directories"] for one in found["findings"])
 
@@ -67,6 +81,20 @@ def test_the_repair_of_a_write_that_was_never_committed_is_no_finding(tmp_path):
     broken = put(log_of(b"a"), 2, 4, b"torn", is_committed=False)
     code, report = rescued(directory(tmp_path, put(put(log_of(b"a"), 3, 4, b"b"), 3, 5, b"c"), broken))
     assert (code, report["keys"], ".broken" in str(report["directories"])) == (0, 3, False)
+
+
+@pytest.mark.parametrize("later_key", [None, b"new"])
+def test_a_restart_does_not_hide_an_end_that_only_the_database_has(tmp_path, later_key):
+    """Entry 4 cannot be read any more, and etcd has elected in its place."""
+    broken = log_of(b"a", b"b")
+    broken.segments[0] = broken.segments[0][: broken.segments[0].rindex(b"\x01b")]
+    cut = log_of(b"a").entries(3, 4, 4, b"").state(3, 4)
+    data = directory(tmp_path, put(cut, 3, 5, later_key) if later_key else cut, broken)
+    write_keys(data / "member" / "snap" / "db", [b"a", b"b"], term=2, index=4)
+    code, report = rescued(data)
+    assert (code, report["keys"]) == (3, 2)
+    assert ("snap/db has may be missing" in str(report["doubts"])) == bool(later_key)
+    assert ("snap/db" in report["sources"][0]) != bool(later_key)
 
 
 @pytest.mark.parametrize("unplaced_index", [2, 3])

@@ -30,13 +30,20 @@ def repaired_log(folder: str, files: dict[Segment, File], cut: Segment, broken: 
         found.entry.index: (found.entry.term, found.is_committed)
         for found in LogFiles(folder, earlier_files).entries(cut.first_index, before)
     }
-    has_lost_commits = has_replaced = has_other_writes = False
+    has_lost_commits = has_replaced = has_other_writes = has_gone_on = False
     for entry, _, _ in later.entries(cut.first_index, after):
         term, is_committed = terms.get(entry.index, (entry.term, False))
         has_replaced |= term != entry.term
         has_lost_commits |= term != entry.term and is_committed
-        is_write = entry.kind == EntryKind.NORMAL and term != entry.term and is_clients_write(entry)
-        has_other_writes |= is_write
+        is_write = entry.kind == EntryKind.NORMAL and is_clients_write(entry)
+        has_other_writes |= is_write and term != entry.term
+        has_gone_on |= entry.index > before.last_index and (is_write or entry.kind == EntryKind.CONFIG_CHANGE)
+    if before.bad_end and not (has_gone_on or has_other_writes):
+        # Nothing shows how many entries the damage has cost, so no later one can be put after them.
+        earlier = LogFiles(folder, earlier_files)
+        earlier.facts.broken_file = broken.name
+        return earlier
+    later.facts.has_lost_end = bool(before.bad_end)
     if has_lost_commits and has_other_writes:
         later.facts.abandoned_file = broken.name
     elif has_lost_commits or (after.last_index <= before.last_index and not has_replaced):
