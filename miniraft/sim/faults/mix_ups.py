@@ -129,8 +129,10 @@ class MixUps:
     def may_roll_back(self, server: SimServer) -> bool:
         """Whether nothing may be lost: see the limits in docs/reference/reliability.md."""
         backup, servers = self._backups.get(server), self._world.servers
-        if backup is None or server.stand_in is not None or server not in servers or server.is_damaged:
+        if backup is None or server not in servers or server.is_damaged:
             return False
+        if self._running:
+            return False  # it could forget the directory that a stand-in lacks
         behind = [other for other in servers if other.is_behind]
         if server in behind or not all(other.persistence.identity.is_catching_up for other in behind):
             return False  # a copy that is not recognised yet cannot recognise another

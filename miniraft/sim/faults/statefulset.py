@@ -163,7 +163,14 @@ class StatefulSet(Servers):
 
     def _intact(self, *, only_wanted: bool = False) -> set[int]:
         pods = self._wanted_pods if only_wanted else self.pods.values()
-        return {pod.server.member_id for pod in pods if pod.server is not None}
+        servers = [pod.server for pod in pods if pod.server is not None]
+        return {server.member_id for server in servers if not self._is_replaced(server)}
+
+    def _is_replaced(self, server: SimServer) -> bool:
+        """Whether a new directory has taken the id of a lost one, by an outdated member list."""
+        lists = (other.member.cluster for other in self.world.servers if other.member is not None)
+        known = (listed.directory_id for one in lists if (listed := one.member(server.member_id)))
+        return any(directory_id not in (0, server.persistence.identity.id) for directory_id in known)
 
     def _has_majority(self, member_ids: Container[int]) -> bool:
         """Whether these are a majority in each membership that a voter has, or that its log will give it."""
