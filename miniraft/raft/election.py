@@ -224,7 +224,7 @@ def learn_commit(raft: Raft, index: int, term: int) -> None:
     and never gets it if the removed member's log is longer.
 
     Candidates include it too. Otherwise a promoted learner that has the longest log and has missed the commit
-    would refuse its vote, and never campaign itself.
+    would refuse its vote, and never campaign itself; and such a voter would ask only the old voters.
     """
     if index > raft.log.committed and raft.log.term(index) == term:
         raft.log.commit_to(index)
@@ -293,7 +293,7 @@ def handle_vote_request(raft: Raft, message: RequestVote) -> None:
     applied yet, and may need this vote for a majority.
     """
     pre_vote, candidate = message.pre_vote, message.sender
-    if raft.role == Role.FOLLOWER and raft.installing is None:
+    if raft.role != Role.LEADER and raft.installing is None:
         learn_commit(raft, message.commit, message.commit_term)
     reason = _stale_or_unneeded(raft, message)
     if reason == RejectReason.NONE and not pre_vote and message.term > raft.term:

@@ -186,6 +186,12 @@ CONDITIONS = {
         "pass",
         "a promoted learner with the longest log",
     ),
+    "a candidate learns of the commit from a vote request too": C(
+        election.handle_vote_request,
+        "raft.role != Role.LEADER",
+        "raft.role == Role.FOLLOWER",
+        "a voter with the longest log that missed a promotion",
+    ),
     "a refused vote tells of the commit": C(
         election.handle_vote_reply,
         "learn_commit(raft, message.commit, message.commit_term)",

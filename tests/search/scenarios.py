@@ -76,6 +76,11 @@ SCENARIOS = {
     "two voters to three": Scenario(
         "times out|heartbeats|a promotes|crashes", led("abc"), **TWO_AND_A_LEARNER
     ),
+    "a voter with the longest log that missed a promotion": Scenario(
+        "times out",
+        (*led("abc"), "a promotes c; 2 waves in abc", "b times out; 4 waves in ab"),
+        **TWO_AND_A_LEARNER,
+    ),
     "one voter to three": Scenario(
         "times out|a promotes|crashes|b stops", led("abc"), voters="a", learners="bc"
     ),

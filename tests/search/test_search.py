@@ -30,6 +30,7 @@ def test_no_execution_breaks_a_guarantee(name):
         ("a report is compared with the commit index", "a write is lost"),
         ("a heartbeat shows an entry of another term", "a write is lost"),
         ("a change is answered when the new voters know of it", "no progress"),
+        ("a candidate learns of the commit from a vote request too", "no progress"),
         ("a copy does not confirm its forwarded read", "a read is stale"),
         ("a leader accepts no number twice", "a request is applied twice"),
     ],
