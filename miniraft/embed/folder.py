@@ -136,15 +136,16 @@ class Folder:
         """Durable, because they also say whose data the folder has."""
         system.replace_durably(self._draft(json.dumps(settings._asdict())), self.settings_file)
 
-    def undo_trial(self) -> None:
-        """Brings the last good settings back, if others are on trial. Only for the holder of entry.lock."""
+    def undo_trial(self) -> bool:
+        """Brings the last good settings back; False if none are on trial. Needs entry.lock."""
         found = self.read_settings()
         if found is None or found.last_good is None:
-            return
+            return False
         if found.last_good:
             system.replace_durably(self._draft(json.dumps(found.last_good)), self.settings_file)
         else:
             self.settings_file.unlink()
+        return True
 
     def read_status(self) -> Status:
         """Returns an empty status if there is none."""

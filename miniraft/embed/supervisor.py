@@ -220,8 +220,8 @@ class Supervisor:
             return
         try:
             if settings.last_good is not None and self._entry.take():
-                _log.warning("a process has ended while it entered; the earlier settings count again")
-                self._folder.undo_trial()
+                if self._folder.undo_trial():
+                    _log.warning("a process has ended while it entered; the earlier settings count again")
             elif self._member.take():
                 if self._is_restart_due(settings):
                     _log.warning("the member does not run; starting it")
