@@ -218,3 +218,12 @@ def test_a_lock_whose_descriptor_was_closed_is_taken_again_and_closes_no_other_f
         lock.release()
         assert os.path.samestat(os.fstat(number), os.fstat(other.fileno()))
     os.close(number)
+
+
+def test_a_lock_never_takes_the_place_of_a_closed_standard_stream(tmp_path):
+    source = (
+        "import os, pathlib, sys; from miniraft.embed.locks import FileLock, is_free; os.close(0); "
+        "path = pathlib.Path(sys.argv[1]); FileLock(path).take(); os.dup2(1, 0); print(is_free(path))"
+    )
+    with program(source, tmp_path / "lock") as daemon:
+        assert daemon.stdout.read() == "False\n"
