@@ -54,6 +54,11 @@ TESTERS = (
         (needs.etcd, needs.old_etcd),
     ),
     Tester("embedding", ("-m tests.embed --first {seed} --seeds 1",)),
+    Tester(
+        "deployments",
+        ("-m tests.embed --first {seed} --seeds 1 --deployments",),
+        needs.programs("unshare", "nsenter", "ip"),
+    ),
     Tester("bloat", ("-m benchmarks.bloat --only {seed}",), (needs.etcd,)),
 )
 
