@@ -54,7 +54,8 @@ def doctor(call: Invocation) -> None:
                 partial(line_of, call.console, call.options, is_whole=is_json),
             )
         except PermissionDeniedError as error:
-            advice = "This etcd shows its status only to root: give --user=root, or root's certificate."
+            as_root = Setting("--user", "{}=root, or ")
+            advice = Advice("This etcd shows its status only to root: give ", as_root, "root's certificate.")
             raise CommandError(error.message, notes=(advice,)) from None
     if is_json:
         fields = asdict(report) | {"unchecked": [one._asdict() for one in report.unchecked]}
