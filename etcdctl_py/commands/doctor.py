@@ -14,6 +14,7 @@ from etcdctl_py.failure import CommandError, ExitCode, SilentExit, bad_arguments
 from etcdctl_py.flags import DURATION, LIST, Flag, string, switch
 from etcdctl_py.options import GLOBAL_FLAGS, Options
 from etcdctl_py.selection import counted, to_json, wants_json
+from miniraft.advice import Advice, Setting
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
