@@ -142,6 +142,7 @@ OTHERS_PROGRAMS = (
     "make",
     "touch",
     "uvicorn",
+    "uwsgi",
 )
 
 
