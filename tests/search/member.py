@@ -15,6 +15,12 @@ from miniraft.raft.observation import LeaderElected, RecoveryFinished
 from miniraft.raft.raft import Raft
 from miniraft.raft.state import ConfigState, HardState, RaftConfig, Role, SnapshotMetadata
 
+NAMES = " abcde"  # by member id
+
+
+def names_of(ids):
+    return "".join(NAMES[one] for one in ids)
+
 
 class Keyspace(NamedTuple):
     position: SnapshotMetadata

@@ -8,8 +8,10 @@ from miniraft.member.membership import confirmation
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.pb.peer_pb2 import SpaceAnswer
 from miniraft.raft.quorum import majority
-from miniraft.tasks import Future, Task
+from miniraft.tasks import Task
 from tests.search.history import Violation
+from tests.search.member import names_of
+from tests.support.memory_service import resolved
 
 _ROUNDS = 3  # in each, every member times out once
 
@@ -42,11 +44,6 @@ def is_answered(before, after, applied):
 
 
 def _is_confirmed(own, index, config, applied):
-    def resolved(result):
-        future = Future()
-        future.resolve(result)
-        return future
-
     raft, errors = SimpleNamespace(applied=index, config=config), []
     member = SimpleNamespace(member_id=own, raft=raft, requests=SimpleNamespace(timeout_ms=2))
     host = SimpleNamespace(
@@ -90,7 +87,7 @@ def check(cluster, state):
         if key not in cluster.elections:
             cluster.elections[key] = _elects(cluster, state, group)
         if not cluster.elections[key]:
-            names = "".join(" abcde"[one] for one in group)
+            names = names_of(group)
             raise Violation(f"no progress: {names} elect no leader that all of them follow with a vote")
 
 

@@ -19,10 +19,9 @@ from miniraft.raft.quorum import majority
 from miniraft.raft.state import ConfigChangeKind, ConfigState
 from tests.search import progress
 from tests.search.history import History, Violation
-from tests.search.member import Member
+from tests.search.member import NAMES, Member, names_of
 from tests.search.numbering import Numbering
 
-NAMES = " abcde"  # by member id
 _REQUESTS = ("write", "read", "report", "change")
 _MAX_WAVES = 40
 
@@ -35,10 +34,6 @@ class State(NamedTuple):
 
 def ids_of(names):
     return tuple(map(NAMES.index, names))
-
-
-def names_of(ids):
-    return "".join(NAMES[one] for one in ids)
 
 
 class Cluster:
