@@ -69,6 +69,8 @@ class _Layout:
         self.has_entries = "entries" in names
         if self.has_entries:
             names.remove("entries")
+        if len(names) < len(letters):
+            raise TypeError(f"{kind.__name__} has the fields {names}, its layout is {letters!r}")
         self.fields_of = _getter(names[: len(letters)])
         self.added = names[len(letters) :]
         self._added_head = _HEAD.pack(_ADDED, 8 * len(self.added))
