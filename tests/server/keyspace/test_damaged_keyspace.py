@@ -15,7 +15,7 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.values import incompressible
 from tests.support.waiting import retry_until
 
-KEYS = 200
+KEYS = 200 * PAGE_BYTES // 4096  # several pages of them
 PAGE_KIND_OFFSET = 10
 MARK = b"this value is going to be damaged "
 
@@ -158,11 +158,11 @@ def test_damage_that_aborts_the_process_is_repaired_at_the_next_start(cluster):
 
 
 def corrupt_pages(path):
-    """Clears the type flags of a page in the middle of the keys."""
+    """Clears the type flags of a page in the middle of the keys. In the first one, LMDB reports that."""
     content = bytearray(path.read_bytes())
     for start in range(2 * PAGE_BYTES, len(content), PAGE_BYTES):
         page = content[start : start + PAGE_BYTES]
-        if MARK + b"100" in page:
+        if MARK + b"%03d" % (KEYS // 2) in page:
             content[start + PAGE_KIND_OFFSET] = 0
     path.write_bytes(content)
 
