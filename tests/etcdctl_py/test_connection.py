@@ -14,9 +14,11 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from miniraft.client.transport.diagnosis import HEALTHY, find_cause
 from tests.support.certificates import Authority
 from tests.support.etcdctl import as_in_3_5, run_ours, run_real
 from tests.support.free_ports import free_port
+from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
 from tests.support.waiting import until
@@ -197,6 +199,19 @@ def test_https_to_a_port_that_waits_for_http(monkeypatch):
         stderr, took_seconds = failure("--endpoints", f"https://{address}", *flags, "get", "k")
         assert "expects http" in stderr
         assert took_seconds < PATIENCE_SECONDS, "the command waited for a second handshake"
+
+
+def test_a_timeout_on_a_port_with_both_schemes_is_not_blamed_on_the_scheme(tmp_path, authority):
+    issued = authority.issue("server")
+    with Processes(tmp_path) as processes:
+        member = processes.new("m1")
+        url = f"https://{member.client}"
+        flags = ("--cert-file", issued.cert_file, "--key-file", issued.key_file)
+        member.start(
+            initial_cluster(member), "new", f"--listen-client-urls={url},http://{member.client}", *flags
+        )
+        member.keys()
+        assert find_cause(url, (authority.cert_file, None, None), timed_out=True) is HEALTHY
 
 
 def test_an_unknown_authority(tls_server, tmp_path):

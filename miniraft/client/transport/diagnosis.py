@@ -100,7 +100,7 @@ def find_cause(
     with connection:
         connection.settimeout(min(_ANSWER_TIMEOUT_SECONDS, timeout))
         if uses_tls(url):
-            if timed_out and _speaks_http(endpoint):
+            if timed_out and _speaks_only_http(endpoint):
                 return _expects_http(endpoint)  # it took our TLS hello for the start of a request
             return _probe_tls(endpoint, connection)
         return _probe_plain(endpoint, connection, timed_out=timed_out)
@@ -221,7 +221,7 @@ def _probe_tls(endpoint: _Endpoint, connection: socket.socket) -> Cause:
     except ssl.SSLCertVerificationError as error:
         return _certificate_cause(endpoint, error)
     except OSError as error:
-        if _speaks_http(endpoint):
+        if _speaks_only_http(endpoint):
             return _expects_http(endpoint)
         return _handshake_cause(endpoint, error)
     with secured:
@@ -390,13 +390,14 @@ def _speaks_tls(endpoint: _Endpoint) -> bool:
         return False
 
 
-def _speaks_http(endpoint: _Endpoint) -> bool:
+def _speaks_only_http(endpoint: _Endpoint) -> bool:
     try:
         with _connect(endpoint) as connection:
             answer = _ask_health(connection, endpoint)
-            return answer.startswith(b"HTTP/") and b"HTTPS server" not in answer
     except OSError:
         return False
+    # One port can serve both schemes.
+    return answer.startswith(b"HTTP/") and b"HTTPS server" not in answer and not _speaks_tls(endpoint)
 
 
 def _ask_health(connection: socket.socket, endpoint: _Endpoint) -> bytes:
