@@ -8,7 +8,7 @@ imports only those below it in this list:
     discovery/  finds the first members through DNS or a discovery service
     peers/      the connections between members
     config/     flags, environment variables and the YAML file, and the settings of each part
-    network/    listeners, connections and name lookups
+    network/    listeners, connections and the garbage that they leave, name lookups
     tls/        certificates and handshakes
     reporting/  the log of the process
 """

@@ -39,6 +39,7 @@ from miniraft.server.bridge import run
 from miniraft.server.config import assembly
 from miniraft.server.config.remedies import with_remedy
 from miniraft.server.network.descriptors import raise_descriptor_limit
+from miniraft.server.network.garbage import tune_collection
 from miniraft.server.network.sockets import ListenError
 from miniraft.server.node import Node, StopCause
 from miniraft.server.peers import introductions
@@ -73,7 +74,6 @@ if TYPE_CHECKING:
 
 _MAX_REPLACEMENTS = 3  # of the keyspace in one start, in case the disk damages every copy
 _DRAIN_ELECTION_TIMEOUTS = 2  # the time for pending requests when the member stops, in election timeouts
-_GC_THRESHOLDS = (50_000, 20, 100)
 _START_ERRORS = (
     BootstrapError,
     DataDirectoryError,
@@ -409,7 +409,7 @@ async def _serve_until_stopped(server: RunningServer, stop_requested: asyncio.Ev
     if await _done_before(serving, stop_requested):
         try:
             if serving.result():
-                _tune_garbage_collection()
+                tune_collection()
                 notify_systemd("READY=1")
         except (ListenError, OSError) as error:
             log.event("fatal", "cannot serve clients", error=str(error))
@@ -445,11 +445,3 @@ async def _done_before(work: asyncio.Future[Any], stop_requested: asyncio.Event)
     await asyncio.wait([work, stop], return_when=asyncio.FIRST_COMPLETED)
     stop.cancel()
     return work.done()
-
-
-def _tune_garbage_collection() -> None:
-    """Excludes the objects created during startup from garbage collection, because they are never freed."""
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(*_GC_THRESHOLDS)
-    gc.enable()

@@ -8,6 +8,7 @@ from time import perf_counter
 from typing import TYPE_CHECKING, cast
 
 from miniraft.http.exchange import Caller
+from miniraft.server.network.garbage import ARRIVALS, CONNECTION_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -66,8 +67,10 @@ class SocketConnection(asyncio.Protocol):
         own_host = str(own[0]).removeprefix("::ffff:") if isinstance(own, tuple) else ""
         self.remote = Caller(str(host).removeprefix("::ffff:"), port, tls is not None, certificate, own_host)
         self.check_timeouts_in(_CHECK_INTERVAL_SECONDS)
+        ARRIVALS.count(CONNECTION_BYTES)
 
     def data_received(self, data: bytes) -> None:
+        ARRIVALS.count(len(data))
         began = perf_counter()
         if self.http is None:
             data = self.begin(data)

@@ -1,0 +1,46 @@
+"""When a member runs Python's garbage collector.
+
+The collector counts objects, not bytes. But a failed request or a closed connection leaves only a few
+objects in a reference cycle, which hold its megabytes. So what arrives from the network counts as well.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+from typing import Final
+
+CONNECTION_BYTES: Final = 64 * 1024  # about what a connection holds, with TLS
+_THRESHOLDS: Final = (50_000, 20, 100)
+# A collection takes longer the more objects there are. In proportion to them, its share of the time is fixed.
+_BYTES_PER_OBJECT: Final = 128
+
+
+def tune_collection() -> None:
+    """Excludes the objects created during startup from garbage collection, because they are never freed."""
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(*_THRESHOLDS)
+    gc.enable()
+
+
+class Arrivals:
+    """Counts the bytes that may have become garbage, and collects it once they are many."""
+
+    def __init__(self) -> None:
+        self._left_bytes = _allowed_bytes()
+
+    def count(self, size_bytes: int) -> None:
+        """May run a full collection."""
+        self._left_bytes -= size_bytes
+        if self._left_bytes < 0:
+            if gc.isenabled():
+                gc.collect()
+            self._left_bytes = _allowed_bytes()
+
+
+def _allowed_bytes() -> int:
+    return _BYTES_PER_OBJECT * max(sys.getallocatedblocks(), 200_000)  # it is 0 with another allocator
+
+
+ARRIVALS: Final = Arrivals()  # one for the process, as the collector is
