@@ -68,6 +68,8 @@ def walk(scenario, random, walks, length):
                     return Outcome(len(seen), 0, False, str(after), (*execution, *last))
                 seen.add(after)
                 by_action.setdefault(step[0], []).append((step, after))
+            if not by_action:  # the scenario's bounds allow no further step
+                break
             step, state = random.choice(random.choice([*by_action.values()]))
             execution.append(in_words(step))
     return Outcome(len(seen), 1)

@@ -7,7 +7,7 @@ import pytest
 from tests.search.conditions import CONDITIONS
 from tests.search.explore import search, walk
 from tests.search.history import Violation
-from tests.search.scenarios import SCENARIOS
+from tests.search.scenarios import SCENARIOS, Scenario
 from tests.search.steps import Cluster
 
 
@@ -55,6 +55,10 @@ def test_a_random_walk_finds_a_fault_too():
     condition = CONDITIONS["a copy does not count for a commit"]
     with condition.taken_out():
         assert walk(SCENARIOS[condition.noticed_by], Random(1), walks=5, length=5).violation
+
+
+def test_a_random_walk_ends_where_no_step_is_left():
+    assert not walk(Scenario("nothing"), Random(1), walks=1, length=5).violation
 
 
 def test_each_condition_is_still_in_the_code():
