@@ -2,6 +2,7 @@
 
 import contextlib
 import re
+import signal
 
 import pytest
 
@@ -423,13 +424,19 @@ def test_members_and_labels_do_not_cover_each_other_in_any_split(page):
     assert page.evaluate(MISPLACED, sizes) == []
 
 
-def test_a_stopped_cluster_shows_no_leader(browser, tmp_path):
+def test_a_cluster_that_hangs_or_has_stopped_shows_no_leader(browser, tmp_path):
     base = str(free_ports(3)[0] + 1)
     with running(tmp_path, "--nodes", "1", "--no-tls", "--base-port", base) as cluster:
         url = cluster.wait_for("^web url=").partition("=")[2]
         with contextlib.closing(browser.new_page()) as page:
             page.set_default_timeout(PATIENCE_MS)
             page.goto(url)
+            wait_for_text(page, "#leads", "n1 leads in term")
+            cluster.process.send_signal(signal.SIGSTOP)
+            try:
+                wait_for_text(page, "#leads", "the cluster or its page server has stopped")
+            finally:
+                cluster.process.send_signal(signal.SIGCONT)
             wait_for_text(page, "#leads", "n1 leads in term")
             assert cluster.stop() == 0
             wait_for_text(page, "#leads", "the cluster or its page server has stopped")
