@@ -143,7 +143,8 @@ def earlier_restore(data: Path) -> str:
         return (data / RECORD).read_text().splitlines()[-1]
     sys.exit(
         "The first member's volume has data, and a restore never replaces data. To go on with that data, "
-        "leave out the values of restore. To restore, delete that volume's claim, or use another name."
+        "leave out the values of restore. To restore, use another name, or delete this job and then that "
+        "volume's claim."
     )
 
 

@@ -43,8 +43,12 @@ the others were down would start a second cluster with old data.
 {{- end }}
 {{- $claim := printf "data-%s-0" $name }}
 {{- $peerUrl := printf "https://%s-0.%s:2380" $name (include "miniraft.domain" .) }}
+{{- $found := lookup "v1" "PersistentVolumeClaim" $namespace $claim }}
+{{- if dig "metadata" "deletionTimestamp" "" $found }}
+  {{- fail (printf "the volume claim %s is being deleted, but a pod still uses it. If that is of an earlier restore, run `kubectl --namespace %s delete job %s-restore`. Repeat this command once the claim is gone" $claim $namespace $name) }}
+{{- end }}
 {{- /* Helm would delete a hook's claim that exists. After an install that failed, the next attempt may be an upgrade. */}}
-{{- if not (lookup "v1" "PersistentVolumeClaim" $namespace $claim) }}
+{{- if not $found }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -503,3 +503,22 @@ def test_a_restore_from_s3_after_the_namespace_was_deleted(store, node, tmp_path
         assert int(re.search(r"rev(\d+)", next_backup())[1]) > 1_000_000_000
         assert "Nothing was restored this time" in follow(store, command)
         assert store.settle(1) == ids
+
+
+def test_a_restore_onto_a_volume_that_was_left_behind(store):
+    """The pod of the job that refuses keeps the claim from being deleted."""
+    namespace = store.namespace
+    start(store, replicas=1)
+    backed_up = store.acknowledged()
+    namespace.create_claim("backups", namespace.name)
+    follow_manual(store, "backup.claim=backups")
+    store.stop_writer()
+    namespace.helm("uninstall", "store", "--wait", "--cascade=foreground")
+    store.values["restore"] = {"claim": "backups"}
+    assert "delete this job and then that volume's claim" in store.refusal("upgrade", "--install")
+    namespace.kubectl("delete", "pvc", "data-store-0", "--wait=false")
+    follow(store, re.search("`(kubectl .*?)`", store.refusal("upgrade", "--install"))[1])
+    namespace.kubectl("wait", "--for=delete", "pvc/data-store-0", "--timeout=5m")
+    store.helm("upgrade", "--install")
+    store.start_writer(inherited=backed_up)
+    store.settle(1)
