@@ -222,7 +222,8 @@ class MembershipChecker(Observer):
             change.kind == ConfigChange.PROMOTE
             and server.leads
             and learner is not None
-            and not learner.is_behind
+            # The leader may not know yet that it has lost entries, by a rollback or with its volume.
+            and not (learner.is_behind or learner.persistence.identity.is_catching_up)
         ):
             self._check_ready(server, learner)
         if server.is_strict and change.kind != ConfigChange.UPDATE:
