@@ -47,6 +47,7 @@ def top(cluster, *flags, user="root"):
 
 @contextmanager
 def repeating(work):
+    work()  # a first request logs in, which a sample would count as another client
     done = threading.Event()
 
     def repeat():
