@@ -57,6 +57,7 @@ def main() -> None:
             "choose a folder on another file system; in WSL, one in the home folder"
         )
     watchman = _Watchman(folder, settings, FileLock(folder.member_lock, descriptor))
+    watchman.end_if_folder_is_lost()  # its thread may look only after the successor's data has been locked
     threading.Thread(target=watchman.run, daemon=True).start()
     for file, text in zip(folder.tls_files, settings.certificates, strict=False):
         folder.write(file, text)
@@ -163,10 +164,15 @@ class _Watchman:
         time.sleep(STOP_TIMEOUT_SECONDS)
         os._exit(1)
 
-    def _reason_to_end(self) -> str:
-        with contextlib.suppress(OSError):  # such as too many open files: the next look decides
+    def end_if_folder_is_lost(self) -> None:
+        """Ends the process at once, because a clean stop could write into the folder's successor."""
+        with contextlib.suppress(OSError):
             if not self._own_lock.is_held:
-                os._exit(1)  # the folder was deleted, and a clean stop could write into its successor
+                os._exit(1)
+
+    def _reason_to_end(self) -> str:
+        self.end_if_folder_is_lost()
+        with contextlib.suppress(OSError):  # such as too many open files: the next look decides
             if self._no_users.take():  # and keeps it, so that a new user waits for the next member
                 return "the last process that used this member is gone"
             settings = self._folder.read_settings()

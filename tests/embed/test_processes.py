@@ -8,12 +8,15 @@ import shutil
 import signal
 import socket
 import stat
+import subprocess
 
 import pytest
 
 from miniraft.client import AsyncClient, ClosedError
 from miniraft.embed import EmbeddedEtcd, EmbedError, new_secret
-from miniraft.embed.folder import Folder
+from miniraft.embed.folder import Folder, Settings
+from miniraft.embed.interpreter import member_command
+from miniraft.version import RELEASE
 from tests.embed.helpers import addresses, member_of, program, wait_until_none_is_left
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import needs_linux
@@ -134,6 +137,23 @@ def test_a_start_goes_on_if_the_folder_is_lost_meanwhile(tmp_path):
         os.kill(member, signal.SIGCONT)
         assert ask(worker) == "2"
     wait_until_none_is_left(tmp_path)
+
+
+@pytest.mark.slow
+def test_a_member_whose_folder_was_lost_leaves_the_successor_alone(tmp_path):
+    successor = Folder(tmp_path / "data")
+    successor.make()
+    successor.write_settings(Settings("default", {}, "", RELEASE))
+    successor.member_lock.touch()
+    before = set(successor.root.rglob("*"))
+    with_late_watchman = "member._Watchman.run = lambda self: None; member.main()"
+    with (tmp_path / "lost.lock").open("w") as lock:
+        command = member_command(with_late_watchman, str(successor.root), str(lock.fileno()), RELEASE)
+        ended = subprocess.run(
+            command, pass_fds=[lock.fileno()], cwd=tmp_path, capture_output=True, timeout=PATIENCE_SECONDS
+        )
+    assert (ended.returncode, ended.stderr) == (1, b"")
+    assert set(successor.root.rglob("*")) == before
 
 
 @pytest.mark.slow
