@@ -108,6 +108,11 @@ class SimServer:
         return self.forgotten_index != 0
 
     @property
+    def lacks_data(self) -> bool:
+        """Whether it may need another member's copy. Faults ask this, to leave a majority whole."""
+        return self.is_behind or self.is_damaged or self.persistence.store.holds_damage
+
+    @property
     def may_be_turned_away(self) -> bool:
         """Whether it is no fault of the cluster if the member stops for its directory: see `pods.py`."""
         return False

@@ -138,8 +138,8 @@ class MixUps:
             return False  # a copy that is not recognised yet cannot recognise another
         copied = load_position(backup.directory.store)
         lost = [other for other in self._world.all_servers.values() if other.is_lost or other.is_damaged]
-        damaged = [other for other in servers if other.persistence.store.holds_damage]
-        forgetful = {other.member_id for other in (server, *behind, *lost, *damaged)}
+        lacking = [other for other in servers if other.lacks_data]
+        forgetful = {other.member_id for other in (server, *lost, *lacking)}
         choices = voters_in_force(self._world, self._membership, copied.index)
         if any(len(forgetful & voters) >= majority(len(voters)) for voters in choices):
             return False

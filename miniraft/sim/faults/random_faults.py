@@ -297,12 +297,7 @@ class Faults:
         The member detects the damage when it reads the value, and copies another member's keyspace.
         """
         server = self._random.choice(self._servers)
-        intact = {
-            other.member_id
-            for other in self._servers
-            if other is not server
-            and not (other.persistence.store.holds_damage or other.is_behind or other.is_damaged)
-        }
+        intact = {other.member_id for other in self._servers if other is not server and not other.lacks_data}
         choices = voters_in_force(self._world, self._operators.model)
         if server.persistence.identity.is_established and all(is_majority(intact, one) for one in choices):
             where = server.persistence.store.damage_value(self._random)

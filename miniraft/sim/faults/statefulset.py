@@ -149,7 +149,7 @@ class StatefulSet(Servers):
         pod = self._random.choice(self._wanted_pods or [*self.pods.values()])
         if pod.server is None:
             return
-        lacking = [one for one in self.world.servers if one.is_behind or one.persistence.store.holds_damage]
+        lacking = [one for one in self.world.servers if one.lacks_data]
         intact = self._intact() - {one.member_id for one in (pod.server, *lacking)}
         if self._has_majority(intact) or (intact and self._random.random() < _RECKLESS_SHARE):
             self.lost_volumes += 1
